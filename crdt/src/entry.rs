@@ -33,8 +33,7 @@ pub use conflict::{Conflict, Merged, Side, Written};
 use expiry::ExpiryRegister;
 pub use expiry::{ExpiryPolicy, UnknownExpiryPolicy};
 pub use merge::BrokenInvariant;
-pub use tags::TAGS_LIMIT;
-use tags::Tags;
+pub use tags::{Parent, TAGS_LIMIT, Tags};
 pub use wire::{EntryRef, MalformedEntry, ValueRef};
 
 /// How many writers an entry's version vector remembers: the present value's, and the most recent others.

@@ -9,6 +9,8 @@ pub use rumour_crdt::ExpiryPolicy;
 use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::cluster::placement::Replicas;
+#[cfg(feature = "redis")]
+pub use crate::namespace::InvalidRule;
 pub use crate::namespace::{DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
 pub use crate::store::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 

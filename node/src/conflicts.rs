@@ -49,7 +49,7 @@ impl ConflictLog {
         if merged.conflicts == 0 {
             return;
         }
-        let namespace = self.namespaces.of(key);
+        let namespace = self.namespaces.now().of(key);
         *self.counts.lock().entry(namespace.clone()).or_default() += merged.conflicts as u64;
         if self.events.receiver_count() == 0 {
             return;
@@ -103,6 +103,7 @@ mod tests {
     use rumour_crdt::{Entry, Minter};
 
     use super::*;
+    use crate::database::beginning_of;
     use crate::namespace::Namespace;
 
     #[test]
@@ -149,5 +150,9 @@ mod tests {
             (&"a".into(), &None::<String>.into())
         );
         assert_eq!(report.winning.written, Written::Value("new".into()));
+        log.record(&[&beginning_of(3)[..], b"user:2"].concat(), &merged);
+        let Some(Event::Conflict(report)) = events.next().await else { panic!("a conflict") };
+        let json = serde_json::to_value(&*report).expect("it is plain data");
+        assert_eq!((&json["database"], &json["key"]), (&3.into(), &"user:2".into()));
     }
 }

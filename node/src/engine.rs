@@ -7,6 +7,7 @@ mod blind_write;
 mod consistency_levels;
 #[cfg(feature = "redis")]
 mod copy_on_write;
+mod dependants;
 mod elements;
 mod invalidation;
 mod keys;

@@ -154,11 +154,25 @@ pub enum CacheError {
         /// Why not.
         problem: String,
     },
+    /// A namespace cannot have these rules, or not beside the others.
+    #[error("{problem}")]
+    InvalidNamespace {
+        /// Why not.
+        problem: String,
+    },
     /// [`get_with`](crate::Cache::get_with) was called for a key whose namespace does not allow it.
     #[error(
         "the namespace {namespace:?} does not load: say on every node how long a load may take, by `load_within` in its settings"
     )]
     NotLoading {
+        /// The namespace.
+        namespace: String,
+    },
+    /// A value was to be [made from](crate::SetRequest::made_from) a key whose namespace does not allow it.
+    #[error(
+        "nothing can be made from keys of the namespace {namespace:?}: say `cascade = true` in its settings on every node"
+    )]
+    NotCascading {
         /// The namespace.
         namespace: String,
     },

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rumour_crdt::{Hlc, Stamp};
+use rumour_crdt::{Hlc, Stamp, Tags};
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::database::{RESERVED, database_of};
 use crate::glob;
@@ -53,6 +53,21 @@ impl Invalidation {
     }
 }
 
+/// What a value hangs on.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Basis {
+    pub(crate) tags: Tags,
+    /// When the first of the keys ends that it was made from, Unix milliseconds.
+    pub(crate) ends_by_ms: Option<u64>,
+}
+
+impl Basis {
+    /// When a value ends that by itself would end at this time.
+    pub(crate) fn end(&self, at_ms: Option<u64>) -> Option<u64> {
+        at_ms.into_iter().chain(self.ends_by_ms).min()
+    }
+}
+
 /// Why something is hidden.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hidden {
@@ -69,6 +84,13 @@ pub(crate) struct Full;
 /// The hash by which a tag is known.
 pub(crate) fn hash_of(tag: &[u8]) -> u64 {
     xxh3_64(tag)
+}
+
+/// The hash of the tag that a key has by itself, for values that are made from it.
+pub(crate) fn tag_of_key(key: &[u8]) -> u64 {
+    /// Keeps those tags apart from the ones that people give.
+    const SEED: u64 = 1;
+    xxh3_64_with_seed(key, SEED)
 }
 
 fn bucket(tag: u64) -> u64 {
@@ -187,6 +209,11 @@ impl ByKey {
 }
 
 impl Table {
+    /// Whether one of its tags hides a value, by one of the two stamps of each.
+    fn hides_by_tag(&self, written: Stamp, tags: &Tags, stamp: fn(&Noted) -> Stamp) -> bool {
+        tags.hide(written, |tag| self.tags.get(&tag).map_or(Stamp::ZERO, stamp))
+    }
+
     fn get(&self, scope: &Scope) -> Option<Noted> {
         match scope {
             Scope::Tag(tag) => self.tags.get(tag),
@@ -286,7 +313,7 @@ impl Invalidations {
     }
 
     /// Why an entry is hidden that is held here, was written with this stamp and has these tags; `None` if it is not.
-    pub(crate) fn hides(&self, key: &[u8], stamp: Stamp, tags: &[u64]) -> Option<Hidden> {
+    pub(crate) fn hides(&self, key: &[u8], stamp: Stamp, tags: &Tags) -> Option<Hidden> {
         let of_key = self.of_key(key);
         if stamp < of_key {
             return Some(Hidden::ByKey(of_key));
@@ -294,28 +321,25 @@ impl Invalidations {
         if tags.is_empty() || !self.by_tag.load(SeqCst) {
             return None;
         }
-        let table = self.table.read();
-        let is_hidden = |tag| table.tags.get(tag).is_some_and(|noted| stamp < noted.stamp);
-        tags.iter().any(is_hidden).then_some(Hidden::ByTag)
+        self.table.read().hides_by_tag(stamp, tags, |noted| noted.stamp).then_some(Hidden::ByTag)
     }
 
     /// Whether a value may not even stand in for the one that takes its place.
-    pub(crate) fn hides_hard(&self, key: &[u8], stamp: Stamp, tags: &[u64]) -> bool {
+    pub(crate) fn hides_hard(&self, key: &[u8], stamp: Stamp, tags: &Tags) -> bool {
         if !self.has_any() {
             return false;
         }
         let table = self.table.read();
         stamp < table.keys.latest(key, |noted| noted.hard)
-            || tags.iter().any(|tag| table.tags.get(tag).is_some_and(|noted| stamp < noted.hard))
+            || table.hides_by_tag(stamp, tags, |noted| noted.hard)
     }
 
     /// The same for one that comes in. Tags that were invalidated long ago are not told apart: at worst an old value is dropped for another's.
-    pub(crate) fn hides_incoming(&self, key: &[u8], stamp: Stamp, tags: &[u64]) -> Option<Hidden> {
+    pub(crate) fn hides_incoming(&self, key: &[u8], stamp: Stamp, tags: &Tags) -> Option<Hidden> {
         self.hides(key, stamp, tags).or_else(|| {
             let table = (!tags.is_empty() && self.by_tag.load(SeqCst)).then(|| self.table.read())?;
-            let is_hidden =
-                |tag: &u64| table.buckets.get(&bucket(*tag)).is_some_and(|folded| stamp < *folded);
-            tags.iter().any(is_hidden).then_some(Hidden::ByTag)
+            let folded = |tag| table.buckets.get(&bucket(tag)).copied().unwrap_or(Stamp::ZERO);
+            tags.may_hide(stamp, folded).then_some(Hidden::ByTag)
         })
     }
 

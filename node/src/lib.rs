@@ -53,6 +53,7 @@ mod env;
 pub mod error;
 pub mod events;
 mod glob;
+mod handed_keys;
 mod invalidations;
 mod large;
 mod loads;

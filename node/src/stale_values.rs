@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rumour_crdt::Stamp;
+use rumour_crdt::{Stamp, Tags};
 
 /// What they may take where memory is not limited.
 const BYTES_LIMIT: u64 = 64 * 1024 * 1024;
@@ -24,7 +24,7 @@ pub(crate) struct StaleValue {
     pub(crate) value: Bytes,
     /// That of the value.
     pub(crate) stamp: Stamp,
-    pub(crate) tags: Vec<u64>,
+    pub(crate) tags: Tags,
     /// The latest write of the key before it ended.
     pub(crate) written: Stamp,
     /// The latest that was known of the key when it had ended: that write, or what invalidated it.
@@ -172,7 +172,8 @@ mod tests {
 
     fn stale(ms: u64, bytes: usize) -> StaleValue {
         let (value, until_ms) = (vec![b'v'; bytes].into(), ms + 100);
-        StaleValue { value, stamp: stamp(ms), tags: vec![], written: stamp(ms), newest: stamp(ms), until_ms }
+        let (tags, stamp) = (Tags::default(), stamp(ms));
+        StaleValue { value, stamp, tags, written: stamp, newest: stamp, until_ms }
     }
 
     #[test]

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 /// From the bottom up, a layer a line: its modules may import those of the lines above, and none beside them. What is inside a module goes with it.
 const LAYERS: &[&str] = &[
-    "certificate consistency counters database env glob large loads worker",
+    "certificate consistency counters database env glob handed_keys large worker",
     "cluster::slot",
     "cluster::slot_set invalidations stale_values tracked_keys",
+    "loads",
     "namespace",
     "cluster::placement",
     "cluster::agreement cluster::membership",

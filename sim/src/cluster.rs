@@ -35,6 +35,10 @@ use crate::runner::World;
 
 /// Keys that callers may load begin with this.
 pub(crate) const LOADED_PREFIX: &str = "loaded:";
+/// Some keys of the workload begin with this. All of them are in one slot.
+pub(crate) const TAGGED_PREFIX: &str = "{tag}-";
+/// What is made from keys that begin with this goes when they change.
+pub(crate) const PARENT_PREFIX: &str = "parent:";
 /// How many nodes everybody is told to begin with.
 pub(crate) const SEEDS: usize = 3;
 /// How soon something that is waited for is looked at again: later each time, as comparing all nodes takes long.
@@ -67,6 +71,8 @@ struct Shared {
     clients_rest: AtomicBool,
     /// What each node may hold; none: no limit.
     memory: Mutex<Vec<MemoryLimit>>,
+    /// How much of it keys with a tag may take.
+    tagged: Mutex<Vec<Option<u64>>>,
     /// Nodes that took more memory than they may when they were looked at last, and since when.
     over_limit: Mutex<BTreeMap<String, Instant>>,
     /// The zone of each node, if it has one.
@@ -119,6 +125,7 @@ impl Cluster {
             clocks_were_wrong: AtomicBool::new(false),
             clients_rest: AtomicBool::new(false),
             memory: Mutex::new(vec![MemoryLimit::default(); nodes]),
+            tagged: Mutex::new(vec![None; nodes]),
             over_limit: Mutex::default(),
             zones: Mutex::new(vec![None; nodes]),
             early_ms_max: Arc::default(),
@@ -163,6 +170,11 @@ impl Cluster {
     /// Limits what a node holds, from its next start on.
     pub fn limit_memory(&self, node: usize, limit: MemoryLimit) {
         self.shared.memory.lock()[node] = limit;
+    }
+
+    /// Limits what a node holds of keys with a tag, from its next start on.
+    pub fn limit_tagged(&self, node: usize, bytes: u64) {
+        self.shared.tagged.lock()[node] = Some(bytes);
     }
 
     /// Puts nodes into zones, from their next start on.

@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::check::Shown;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TAGGED_PREFIX};
 pub use collections::CollectionSettings;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
@@ -142,7 +142,7 @@ pub fn burst(cluster: &Cluster, node: usize, writes: usize) {
 
 /// Every third key has a tag, so that one slot holds many.
 fn key_name(key: usize) -> String {
-    if key.is_multiple_of(3) { format!("{{tag}}-{key}") } else { format!("key-{key}") }
+    if key.is_multiple_of(3) { format!("{TAGGED_PREFIX}{key}") } else { format!("key-{key}") }
 }
 
 struct Client {

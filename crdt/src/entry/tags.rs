@@ -1,36 +1,89 @@
 //! Tags by which values are invalidated together.
 
-use super::Entry;
+use serde::{Deserialize, Serialize};
 
-/// How many tags an entry has at most.
+use super::Entry;
+use crate::Stamp;
+
+/// How many tags an entry has at most, and how many parents.
 pub const TAGS_LIMIT: usize = 16;
 
-/// Hashes of tags, in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Tags(Box<[u64]>);
+/// By what a value is invalidated besides its key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tags {
+    pub(super) hashes: Vec<u64>,
+    pub(super) parents: Vec<Parent>,
+}
+
+/// A key that a value was made from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Parent {
+    /// The hash of the tag that stands for it.
+    pub tag: u64,
+    /// Its latest write of which the value knows.
+    pub seen: Stamp,
+}
+
+static NONE: Tags = Tags { hashes: Vec::new(), parents: Vec::new() };
 
 impl Tags {
-    /// `None` if there are none, or more than [`TAGS_LIMIT`].
-    pub(super) fn new(mut tags: Vec<u64>) -> Option<Self> {
-        tags.sort_unstable();
-        tags.dedup();
-        (1..=TAGS_LIMIT).contains(&tags.len()).then(|| Self(tags.into()))
+    /// Tags, given by their hashes, and parents. `None` if there are more than [`TAGS_LIMIT`] of either.
+    #[must_use]
+    pub fn new(mut hashes: Vec<u64>, mut parents: Vec<Parent>) -> Option<Self> {
+        hashes.sort_unstable();
+        hashes.dedup();
+        parents.sort_unstable();
+        // Of one that is named twice the earlier write counts.
+        parents.dedup_by_key(|parent| parent.tag);
+        (hashes.len().max(parents.len()) <= TAGS_LIMIT).then_some(Self { hashes, parents })
     }
 
-    pub(super) fn hashes(&self) -> &[u64] {
-        &self.0
+    /// None.
+    #[must_use]
+    pub fn none() -> &'static Self {
+        &NONE
+    }
+
+    /// Whether there are none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.hashes.is_empty() && self.parents.is_empty()
+    }
+
+    /// The hashes of the tags, in order.
+    #[must_use]
+    pub fn hashes(&self) -> &[u64] {
+        &self.hashes
+    }
+
+    /// The parents, in the order of their tags.
+    #[must_use]
+    pub fn parents(&self) -> &[Parent] {
+        &self.parents
+    }
+
+    /// Whether any of them hides a value with this stamp, where `invalidated` gives the stamp below which a tag does.
+    pub fn hide(&self, stamp: Stamp, invalidated: impl Fn(u64) -> Stamp) -> bool {
+        self.hashes.iter().any(|tag| stamp < invalidated(*tag))
+            || self.parents.iter().any(|parent| parent.seen < invalidated(parent.tag))
+    }
+
+    /// The same where tags are not told apart, so that `invalidated` may be about another one: what was written later stays.
+    pub fn may_hide(&self, stamp: Stamp, invalidated: impl Fn(u64) -> Stamp) -> bool {
+        self.hashes.iter().any(|tag| stamp < invalidated(*tag))
+            || self.parents.iter().any(|parent| stamp.max(parent.seen) < invalidated(parent.tag))
     }
 
     pub(super) fn heap_bytes(&self) -> usize {
-        size_of::<Self>() + size_of_val::<[u64]>(&self.0)
+        size_of::<Self>() + size_of_val::<[u64]>(&self.hashes) + size_of_val::<[Parent]>(&self.parents)
     }
 }
 
 impl Entry {
-    /// The same value with tags, which are kept as hashes: it has them until it is replaced. More than [`TAGS_LIMIT`] are no tags at all: check before.
+    /// The same value with tags: it has them until it is replaced.
     #[must_use]
-    pub fn tagged(self, tags: Vec<u64>) -> Self {
-        Self { tags: Tags::new(tags).map(Box::new), ..self }
+    pub fn tagged(self, tags: Tags) -> Self {
+        Self { tags: (!tags.is_empty()).then(|| Box::new(tags)), ..self }
     }
 
     /// Whether it is a register and nothing else: it has neither contributions nor tags.
@@ -38,9 +91,9 @@ impl Entry {
         self.contents.is_none() && self.tags.is_none()
     }
 
-    /// The hashes of its tags.
-    pub fn tags(&self) -> &[u64] {
-        self.tags.as_ref().map_or(&[], |tags| tags.hashes())
+    /// Its tags.
+    pub fn tags(&self) -> &Tags {
+        self.tags.as_deref().unwrap_or(Tags::none())
     }
 
     /// What it becomes once one of its tags is invalidated: a tombstone that lies above this value and below whatever was written over it, here or anywhere.

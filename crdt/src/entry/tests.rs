@@ -7,6 +7,10 @@ fn stamp(ms: u64, actor: u64, seq: u64) -> Stamp {
     Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(actor), seq }
 }
 
+fn tags(hashes: Vec<u64>) -> Tags {
+    Tags::new(hashes, Vec::new()).expect("there are few")
+}
+
 fn value(text: &'static str, at: Stamp, over: Option<&Entry>) -> Entry {
     Entry::value(Bytes::from_static(text.as_bytes()), None, at, over)
 }
@@ -417,8 +421,8 @@ fn merging_ends_again_changes_nothing_also_when_the_vectors_are_full() {
 
 #[test]
 fn an_invalidated_value_gives_way_to_whatever_was_written_over_it() {
-    let tagged = value("old", stamp(5, 9, 3), None).tagged(vec![7, 3, 7]);
-    assert_eq!(tagged.tags(), [3, 7]);
+    let tagged = value("old", stamp(5, 9, 3), None).tagged(tags(vec![7, 3, 7]));
+    assert_eq!(tagged.tags().hashes(), [3, 7]);
     let gone = tagged.invalidated();
     for (into, from) in [(&tagged, &gone), (&gone, &tagged)] {
         let merged = merged(into, from);
@@ -444,12 +448,24 @@ fn an_invalidated_value_gives_way_to_whatever_was_written_over_it() {
 
 #[test]
 fn tags_stay_until_the_value_is_replaced() {
-    let mut tagged = value("1", stamp(1, 1, 1), None).tagged(vec![7]);
+    let mut tagged = value("1", stamp(1, 1, 1), None).tagged(tags(vec![7]));
     assert!(tagged.set_expiry(Some(9), stamp(2, 1, 2)));
     let delta = tagged.with_contents(Contents::delta(Kind::String));
-    assert_eq!((tagged.tags(), delta.tags()), (&[7][..], &[7][..]));
+    assert_eq!([tagged.tags(), delta.tags()], [&tags(vec![7]); 2]);
     assert!(tagged.expire(9));
-    assert_eq!(tagged.tags(), [7]);
+    assert_eq!(tagged.tags(), &tags(vec![7]));
     assert!(value("2", stamp(3, 1, 3), Some(&tagged)).tags().is_empty());
-    assert!(value("2", stamp(3, 1, 3), None).tagged((0..=TAGS_LIMIT as u64).collect()).tags().is_empty());
+    assert_eq!(Tags::new((0..=TAGS_LIMIT as u64).collect(), Vec::new()), None);
+}
+
+#[test]
+fn a_parent_hides_what_was_made_before_its_latest_change_whenever_that_was_written() {
+    let seen = [stamp(5, 1, 1), stamp(8, 2, 1)].map(|seen| Parent { tag: 3, seen });
+    let tags = Tags::new(vec![4], seen.to_vec()).expect("there are few");
+    assert_eq!(tags.parents(), [seen[0]], "the earlier one, if it is named twice");
+    let made = stamp(20, 1, 9);
+    for (changed, hides) in [(stamp(5, 1, 1), false), (stamp(6, 2, 1), true), (stamp(30, 2, 2), true)] {
+        assert_eq!(tags.hide(made, |tag| if tag == 3 { changed } else { Stamp::ZERO }), hides);
+        assert_eq!(tags.hide(made, |tag| if tag == 4 { changed } else { Stamp::ZERO }), made < changed);
+    }
 }

@@ -32,12 +32,12 @@ pub(super) enum AnyBody<V, B> {
     Value(V),
     Tombstone,
     Expired,
-    Tagged(Vec<u64>, B),
+    Tagged(Tags, B),
 }
 
 /// One with tags as it is written: the last of [`AnyBody`].
 struct TaggedView<'a> {
-    tags: &'a [u64],
+    tags: &'a Tags,
     body: &'a Body,
 }
 
@@ -112,9 +112,7 @@ impl Serialize for Entry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.tags {
             None => self.view(&self.body).serialize(serializer),
-            Some(tags) => {
-                self.view(TaggedView { tags: tags.hashes(), body: &self.body }).serialize(serializer)
-            }
+            Some(tags) => self.view(TaggedView { tags, body: &self.body }).serialize(serializer),
         }
     }
 }
@@ -176,7 +174,8 @@ impl TryFrom<WireEntry> for Entry {
             AnyBody::Expired => (None, Body::Expired),
             AnyBody::Tagged(_, Body::Tombstone) => return Err(MalformedEntry::TagsMisplaced),
             AnyBody::Tagged(tags, body) => {
-                (Some(Box::new(Tags::new(tags).ok_or(MalformedEntry::TagsMisplaced)?)), body)
+                let tags = Tags::new(tags.hashes, tags.parents).filter(|tags| !tags.is_empty());
+                (Some(Box::new(tags.ok_or(MalformedEntry::TagsMisplaced)?)), body)
             }
         };
         let expires_at_ms = wire.expires_at_ms.unwrap_or(NEVER);

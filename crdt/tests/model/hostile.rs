@@ -4,8 +4,8 @@ use bincode::config::{Configuration, Limit, LittleEndian, Varint, standard};
 use bytes::Bytes;
 use proptest::prelude::*;
 use rumour_crdt::{
-    ActorId, Body, Cell, Contents, Counter, DotSet, ENTRY_DOTS_LIMIT, Entry, Fields, Hlc, Lattice, Score,
-    Stamp, TAGS_LIMIT, VECTOR_ACTORS_LIMIT, VersionVector,
+    ActorId, Body, Cell, Contents, Counter, DotSet, ENTRY_DOTS_LIMIT, Entry, Fields, Hlc, Lattice, Parent,
+    Score, Stamp, TAGS_LIMIT, Tags, VECTOR_ACTORS_LIMIT, VersionVector,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -135,23 +135,31 @@ fn entries_travel_in_a_known_form() {
     assert_eq!(encode(&moved), [5, 7, 9, 0, 2, 1, 33, 1, 0, 6, 1, 2, 0]);
     let over = Stamp { time: Hlc::from_bits(8), actor: ActorId::new(1), seq: 3 };
     assert_eq!(encode(&Entry::tombstone(over, Some(&moved))), [8, 1, 3, 1, 7, 9, 1, 0, 0, 0]);
-    let tagged = Entry::value(Bytes::from_static(b"ab"), None, stamp(9), None).tagged(vec![4, 3]);
-    let bytes = [5, 7, 9, 0, 3, 2, 3, 4, 0, 2, b'a', b'b', 0, 0, 0];
+    let tagged = Entry::value(Bytes::from_static(b"ab"), None, stamp(9), None);
+    let parent = Parent { tag: 6, seen: above };
+    let tagged = tagged.tagged(Tags::new(vec![4, 3], vec![parent]).expect("they are few"));
+    let bytes = [5, 7, 9, 0, 3, 2, 3, 4, 1, 6, 6, 1, 2, 0, 2, b'a', b'b', 0, 0, 0];
     assert_eq!(encode(&tagged), bytes);
     assert_eq!(decode::<Entry>(&bytes), Some(tagged));
 }
 
 #[test]
 fn malformed_tags_are_refused() {
-    let tagged =
-        |tags: &[u8], body: &[u8]| [&[5, 7, 9, 0, 3, tags.len() as u8], tags, body, &[0, 0, 0]].concat();
-    let is_good = |tags: &[u8], body: &[u8]| decode::<Entry>(&tagged(tags, body)).is_some();
+    let tagged = |tags: &[u8], parents: &[[u8; 4]], body: &[u8]| {
+        let (tags, parents) =
+            ([&[tags.len() as u8], tags].concat(), [&[parents.len() as u8], parents.as_flattened()].concat());
+        [&[5, 7, 9, 0, 3], &tags[..], &parents, body, &[0, 0, 0]].concat()
+    };
+    let is_good = |tags: &[u8], body: &[u8]| decode::<Entry>(&tagged(tags, &[], body)).is_some();
     let most: Vec<u8> = (0..TAGS_LIMIT as u8).collect();
     assert!(is_good(&most, &[0, 0]));
     assert!(!is_good(&[&most[..], &[99]].concat(), &[0, 0]), "one too many");
     assert!(!is_good(&[], &[0, 0]), "none");
     assert!(!is_good(&[1], &[1]), "a tombstone");
-    assert!(!is_good(&[1], &[3, 1, 1, 0, 0]), "tags of tags");
+    assert!(!is_good(&[1], &[3, 1, 1, 0, 0, 0]), "tags of tags");
+    let parents = |count: u8| (0..count).map(|tag| [tag, 5, 7, 1]).collect::<Vec<_>>();
+    let has_parents = |count| decode::<Entry>(&tagged(&[], &parents(count), &[0, 0])).is_some();
+    assert_eq!([0, 1, TAGS_LIMIT as u8, TAGS_LIMIT as u8 + 1].map(has_parents), [false, true, true, false]);
 }
 
 #[test]

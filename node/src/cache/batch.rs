@@ -125,7 +125,7 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let tags = self.tags?;
+            let basis = self.engine.basis(self.tags?, [], None)?;
             let levels = self.engine.levels();
             let engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });
             let expiry = self.ttl.map_or(SetExpiry::Clear, |ttl| SetExpiry::At(expiry_ms(&engine, ttl)));
@@ -137,14 +137,14 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
             for (level, entries) in groups {
                 let mut own = engine.at(engine.levels());
                 let goes_unread = level == Consistency::One
-                    || tags.is_empty() && entries.iter().all(|(key, _)| own.goes_unread(key));
+                    || basis.tags.is_empty() && entries.iter().all(|(key, _)| own.goes_unread(key));
                 let keys = entries.iter().map(|(key, _)| &key[..]);
                 let _kept = match goes_unread {
                     true => None,
                     false => Some(own.prepare(keys, Access::Write, level).await?),
                 };
                 for (key, value) in &entries {
-                    own.set_tagged(key, value.clone(), options, &tags)?;
+                    own.set_based(key, value.clone(), options, &basis)?;
                 }
                 own.confirm().await?;
             }

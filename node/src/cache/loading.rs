@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::Cache;
+use super::{Cache, basis};
 use crate::engine::{LoadTurn, Wanted, tags_of};
 use crate::error::CacheError;
 use crate::loads::{Keep, Lifetime, Outcome};
@@ -28,6 +28,7 @@ pub struct Loaded {
     value: Option<Bytes>,
     lifetime: Lifetime,
     tags: Result<Vec<u64>, CacheError>,
+    parents: Vec<Bytes>,
 }
 
 impl Loaded {
@@ -50,11 +51,19 @@ impl Loaded {
         self.tags = tags_of(tags);
         self
     }
+
+    /// Says from which keys the value was made; see [`SetRequest::made_from`](crate::SetRequest::made_from). If one of them has changed since the load began, the
+    /// value goes to its caller and is not kept. So if the load itself fills one of them, only the next one is.
+    pub fn made_from<K: Into<Bytes>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
+        self.parents = keys.into_iter().map(Into::into).collect();
+        self
+    }
 }
 
 impl<V: Into<Bytes>> From<Option<V>> for Loaded {
     fn from(value: Option<V>) -> Self {
-        Self { value: value.map(Into::into), lifetime: Lifetime::AsUsual, tags: Ok(Vec::new()) }
+        let (lifetime, tags, parents) = (Lifetime::AsUsual, Ok(Vec::new()), Vec::new());
+        Self { value: value.map(Into::into), lifetime, tags, parents }
     }
 }
 
@@ -150,9 +159,13 @@ where
     let within = turn.time_left();
     let (outcome, keep) = match timeout(within, load()).await {
         Ok(Ok(loaded)) => {
-            let Loaded { value, lifetime, tags } = loaded.into();
-            match tags {
-                Ok(tags) => (value.map_or(Outcome::Nothing, Outcome::Value), Keep { lifetime, tags }),
+            let Loaded { value, lifetime, tags, parents } = loaded.into();
+            let basis = match tags {
+                Ok(tags) => basis(turn.engine(), tags, &parents, Some(turn.began())).await,
+                Err(error) => Err(error),
+            };
+            match basis {
+                Ok(basis) => (value.map_or(Outcome::Nothing, Outcome::Value), Keep { lifetime, basis }),
                 Err(error) => (Outcome::Failed(error.to_string()), Lifetime::Not.into()),
             }
         }

@@ -19,13 +19,15 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::Kind;
+use rumour_crdt::{Kind, TAGS_LIMIT};
+use tokio::time::Instant;
 
 use crate::consistency::Consistency;
 use crate::engine::{
     Access, Condition, Engine, Levels, PinGuard, SetExpiry, SetOptions, Ttl, View, Writer, tags_of,
 };
 use crate::error::CacheError;
+use crate::invalidations::Basis;
 pub use batch::SetManyRequest;
 pub use changes::{Change, Changes};
 pub use counter::Counter;
@@ -82,6 +84,7 @@ pub struct SetRequest<'a> {
     condition: Condition,
     level: Option<Consistency>,
     tags: Result<Vec<u64>, CacheError>,
+    parents: Vec<Bytes>,
 }
 
 impl Cache {
@@ -144,7 +147,8 @@ impl Cache {
     pub fn set(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> SetRequest<'_> {
         let (key, value) = (key.into(), value.into());
         let (condition, tags) = (Condition::Always, Ok(Vec::new()));
-        SetRequest { engine: &self.engine, key, value, ttl: None, condition, level: None, tags }
+        let parents = Vec::new();
+        SetRequest { engine: &self.engine, key, value, ttl: None, condition, level: None, tags, parents }
     }
 
     /// Deletes a key of any type, and returns whether it was there.
@@ -242,6 +246,35 @@ impl SetRequest<'_> {
         self
     }
 
+    /// Says from which keys the value was made, 16 at most: it goes when one of them is changed, deleted or ends. Their namespaces have to
+    /// [allow](crate::NamespaceSettings::cascade) it.
+    ///
+    /// What counts is how this node has them when the request is awaited. If one may change between reading it and that, use [`get_with`](Cache::get_with), which
+    /// notices. Values that are set whole are always told apart; of a counter or a collection changes that two nodes make at the same time may pass for one.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// use rumour::NamespaceSettings;
+    ///
+    /// let users = NamespaceSettings::new("users", "user:").cascade();
+    /// # let key = rumour::ClusterKey::generate()?;
+    /// # let node = rumour::Node::builder().name("doc").cluster_key(key).listen("127.0.0.1:0").namespace(users).start().await?;
+    /// let cache = node.cache();
+    /// cache.set("user:42", "ada").await?;
+    /// cache.set("page:/ada", "<h1>ada</h1>").made_from(["user:42"]).await?;
+    /// cache.set("user:42", "Ada").await?;
+    /// assert_eq!(cache.get("page:/ada").await?, None);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// Awaiting the request fails with [`CacheError::NotCascading`], or with [`CacheError::InvalidTags`] if there are too many.
+    pub fn made_from<K: Into<Bytes>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
+        self.parents = keys.into_iter().map(Into::into).collect();
+        self
+    }
+
     /// Sets how many owners have to hold the value before the write succeeds, for this write only. See [`Cache::with`].
     pub fn consistency(mut self, level: Consistency) -> Self {
         self.level = Some(level);
@@ -273,9 +306,9 @@ impl<'a> IntoFuture for SetRequest<'a> {
             let levels = self.engine.levels();
             let mut engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });
             let key = self.key.clone();
-            let tags = self.tags?;
-            let is_tagged = !tags.is_empty();
-            let set = |engine: &Engine| engine.set_tagged(&key, self.value, options, &tags);
+            let basis = basis(self.engine, self.tags?, &self.parents, None).await?;
+            let is_tagged = !basis.tags.is_empty();
+            let set = |engine: &Engine| engine.set_based(&key, self.value, options, &basis);
             let is_blind = options.condition == Condition::Always;
             if is_blind && engine.level(&key, Access::Write) == Consistency::One {
                 // What the key holds does not matter to anybody.
@@ -289,6 +322,26 @@ impl<'a> IntoFuture for SetRequest<'a> {
             change(&engine, &key, Access::Write, set).await
         })
     }
+}
+
+/// What a value hangs on that has these tags and is made from these keys, by a load since some time if it was loaded.
+async fn basis(
+    engine: &Engine,
+    tags: Vec<u64>,
+    parents: &[Bytes],
+    loaded_since: Option<Instant>,
+) -> Result<Basis, CacheError> {
+    let keys = || parents.iter().map(|key| &key[..]);
+    let _kept = match keys().map(|key| engine.level(key, Access::Read)).max() {
+        // Too many are refused below, and need not be fetched.
+        Some(level) if parents.len() <= TAGS_LIMIT => {
+            let kept = engine.prepare(keys(), Access::Read, level).await?;
+            keys().try_for_each(|key| kept.check(key))?;
+            Some(kept)
+        }
+        _ => None,
+    };
+    engine.basis(tags, keys(), loaded_since)
 }
 
 /// Has `read` look at what the key shows, if it is of this type; `None` if there is nothing.

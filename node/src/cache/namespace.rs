@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::Cache;
 use crate::engine::Engine;
-use crate::namespace::NamespaceStats;
+use crate::error::CacheError;
+use crate::namespace::{NamespaceSettings, NamespaceStats};
 
 /// A namespace as this node knows it. [`Cache::namespace`] gives it.
 #[derive(Debug, Clone)]
@@ -14,6 +15,40 @@ pub struct CacheNamespace {
 }
 
 impl Cache {
+    /// Sets the rules of a namespace of this node from now on, whether there was one of this name or not. They hold until the node stops. Say it at every node, as
+    /// the rules have to be the same at all.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = rumour::Node::builder()
+    /// #     .name("doc").cluster_key(rumour::ClusterKey::generate()?).listen("127.0.0.1:0").start().await?;
+    /// # let cache = node.cache();
+    /// use std::time::Duration;
+    /// use rumour::{NamespaceSettings, Ttl};
+    ///
+    /// cache.set_namespace(NamespaceSettings::new("sessions", "session:").ttl(Duration::from_secs(60)))?;
+    /// cache.set("session:1", "ada").await?;
+    /// assert!(matches!(cache.ttl("session:1").await?, Ttl::At(_)));
+    /// assert!(cache.remove_namespace("sessions")?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`CacheError::InvalidNamespace`]; nothing was changed then.
+    pub fn set_namespace(&self, settings: impl Into<NamespaceSettings>) -> Result<(), CacheError> {
+        self.engine.set_namespace(settings.into())
+    }
+
+    /// Has the keys of a namespace of this node follow the rules of all others from now on. Returns whether there was one of this name.
+    ///
+    /// # Errors
+    /// [`CacheError::InvalidNamespace`], if the others cannot be without it.
+    pub fn remove_namespace(&self, name: &str) -> Result<bool, CacheError> {
+        self.engine.remove_namespace(name)
+    }
+
     /// Returns the namespace that keys which begin like this belong to: what a node that sets a memory limit or a time-to-live wants to see is how often
     /// their values are found.
     ///

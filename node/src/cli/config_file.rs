@@ -1,15 +1,15 @@
 //! The configuration file: what the flags of `rumour run` say, in TOML.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::num::{NonZeroU16, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::Duration;
 
 use bytesize::ByteSize;
 use rumour::membership::RedisAddr;
 use rumour::placement::Replicas;
-use rumour::{Consistency, EvictionPolicy, ExpiryPolicy, NamespaceSettings};
+use rumour::{EvictionPolicy, NamespaceSettings};
+use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::args::{RedisKeys, RunArgs};
@@ -53,75 +53,85 @@ struct ConfigFile {
 }
 
 /// One `[[namespaces]]`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NamespaceTable {
-    name: String,
-    prefix: String,
-    #[serde(default)]
-    expiry: ExpiryPolicy,
-    #[serde(default)]
-    read: Consistency,
-    #[serde(default)]
-    write: Consistency,
-    #[serde(default, deserialize_with = "said")]
-    ttl: Option<humantime::Duration>,
-    #[serde(default, deserialize_with = "said")]
-    load_within: Option<humantime::Duration>,
-    #[serde(default, deserialize_with = "said")]
-    stale_for: Option<humantime::Duration>,
-    #[serde(default, deserialize_with = "said")]
-    stale_wait: Option<humantime::Duration>,
-    refresh_from: Option<f64>,
-    pause_after: Option<u32>,
-    #[serde(default, deserialize_with = "said")]
-    pause: Option<humantime::Duration>,
+#[derive(Debug)]
+struct NamespaceTable(NamespaceSettings);
+
+impl<'de> Deserialize<'de> for NamespaceTable {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_map(Rules)
+    }
 }
 
-/// How long a failing source is left alone unless something else is said.
-const PAUSE: Duration = Duration::from_secs(30);
+struct Rules;
 
-impl From<NamespaceTable> for NamespaceSettings {
-    fn from(table: NamespaceTable) -> Self {
-        let mut settings =
-            Self::new(table.name, table.prefix).expiry(table.expiry).read(table.read).write(table.write);
-        type Set = fn(NamespaceSettings, Duration) -> NamespaceSettings;
-        let times: [(_, Set); 4] = [
-            (table.ttl, Self::ttl),
-            (table.load_within, Self::load_within),
-            (table.stale_for, Self::stale_for),
-            (table.stale_wait, Self::stale_wait),
-        ];
-        for (time, set) in times {
-            if let Some(time) = time {
-                settings = set(settings, time.into());
+impl<'de> Visitor<'de> for Rules {
+    type Value = NamespaceTable;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a table with a name, a prefix and rules")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut table: A) -> Result<NamespaceTable, A::Error> {
+        let (mut name, mut prefix, mut rules) = (None, None, Vec::new());
+        while let Some(key) = table.next_key::<String>()? {
+            match key.as_str() {
+                "name" => name = Some(table.next_value::<String>()?),
+                "prefix" => prefix = Some(table.next_value::<String>()?),
+                _ => {
+                    let value = table.next_value_seed(Rule(&key))?;
+                    rules.push((key, value));
+                }
             }
         }
-        if let Some(share) = table.refresh_from {
-            settings = settings.refresh_from(share);
+        let missing = |field| A::Error::missing_field(field);
+        let settings = NamespaceSettings::new(
+            name.ok_or_else(|| missing("name"))?,
+            prefix.ok_or_else(|| missing("prefix"))?,
+        );
+        let settings = rules.iter().try_fold(settings, |settings, (rule, value)| settings.rule(rule, value));
+        settings.map(NamespaceTable).map_err(A::Error::custom)
+    }
+}
+
+/// The value of a rule. It is tried at once, so that an error names its line.
+struct Rule<'a>(&'a str);
+
+impl<'de> DeserializeSeed<'de> for Rule<'_> {
+    type Value = String;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
+        let value = Said::deserialize(from)?.to_string();
+        let tried = NamespaceSettings::new("", "").rule(self.0, &value);
+        tried.map(|_| value).map_err(D::Error::custom)
+    }
+}
+
+/// A value that need not be quoted where it is no text.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a number, a text, true or false")]
+enum Said {
+    Whole(i64),
+    Number(f64),
+    Truth(bool),
+    Text(String),
+}
+
+impl Display for Said {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Whole(number) => number.fmt(f),
+            Self::Number(number) => number.fmt(f),
+            Self::Truth(truth) => truth.fmt(f),
+            Self::Text(text) => text.fmt(f),
         }
-        if table.pause_after.is_some() || table.pause.is_some() {
-            let pause = table.pause.map_or(PAUSE, Into::into);
-            settings = settings.pause_after(table.pause_after.unwrap_or(1), pause);
-        }
-        settings
     }
 }
 
 /// What a flag takes as text; a number need not be quoted.
 fn said<'de, D: Deserializer<'de>, T: FromStr<Err: Display>>(from: D) -> Result<Option<T>, D::Error> {
-    #[derive(Deserialize)]
-    #[serde(untagged, expecting = "a number or a text")]
-    enum Said {
-        Number(i64),
-        Text(String),
-    }
-    let text = match Said::deserialize(from)? {
-        Said::Number(number) => number.to_string(),
-        Said::Text(text) => text,
-    };
+    let text = Said::deserialize(from)?.to_string();
     let parsed = text.trim().parse().map(Some);
-    parsed.map_err(|error| serde::de::Error::custom(format_args!("{text:?} is not understood: {error}")))
+    parsed.map_err(|error| D::Error::custom(format_args!("{text:?} is not understood: {error}")))
 }
 
 /// Fills in from the file what neither flags nor environment gave.
@@ -163,13 +173,17 @@ fn merge(args: RunArgs, text: &str, path: &Path) -> Result<RunArgs, Failure> {
         eviction: args.eviction.or(file.eviction),
         rebalance_after: args.rebalance_after.or(file.rebalance_after),
         sync_rate: args.sync_rate.or(file.sync_rate),
-        namespaces: file.namespaces.into_iter().flatten().map(NamespaceSettings::from).collect(),
+        namespaces: file.namespaces.into_iter().flatten().map(|table| table.0).collect(),
         log_json: args.log_json || file.log_json.unwrap_or(false),
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use rumour::Consistency;
+
     use super::*;
 
     fn message(outcome: Result<RunArgs, Failure>) -> String {
@@ -225,8 +239,10 @@ mod tests {
         let ttl = Duration::from_secs(1800);
         let expected = NamespaceSettings::new("sessions", "session:").write(Consistency::Quorum).ttl(ttl);
         assert_eq!(args.namespaces, [expected]);
-        let message = message(merge(RunArgs::default(), &text.replace("30m", "soon"), Path::new("r.toml")));
-        assert!(message.starts_with("r.toml line 4: "), "{message}");
+        for wrong in [text.replace("30m", "soon"), text.replace("ttl", "tttl")] {
+            let message = message(merge(RunArgs::default(), &wrong, Path::new("r.toml")));
+            assert!(message.starts_with("r.toml line 4: "), "{message}");
+        }
     }
 
     #[test]

@@ -44,8 +44,10 @@ pub(super) fn describe(conflict: &Value) -> String {
         }
     };
     let element = conflict["element"].as_str().map(|element| format!(" [{element}]")).unwrap_or_default();
+    let database = conflict["database"].as_u64().filter(|database| *database > 0);
+    let database = database.map(|database| format!("database {database}, ")).unwrap_or_default();
     format!(
-        "{}: {}{element}: {} lost to {}",
+        "{}: {database}{}{element}: {} lost to {}",
         text(&conflict["namespace"]),
         text(&conflict["key"]),
         side(&conflict["losing"]),

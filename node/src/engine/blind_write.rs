@@ -85,6 +85,7 @@ mod tests {
     use crate::engine::SetOptions;
     use crate::engine::testing::engine_at;
     use crate::replication::testing::carry;
+    use crate::store::Brought;
 
     #[test]
     fn owners_say_whether_they_held_something_later() {
@@ -100,5 +101,37 @@ mod tests {
             assert!(tracker.is_held_by(there.incarnation));
             assert_eq!(tracker.is_overtaken(), overtaken, "written at {clock_ms}");
         }
+    }
+
+    #[test]
+    fn a_write_that_a_reader_has_fetched_before_it_came_is_not_overtaken() {
+        let [here, there] = [1, 2].map(|actor| engine_at(actor, 1_000_000));
+        here.fanout.queue(&there.node);
+        let writer = Engine::new(here.clone()).at(Consistency::Quorum.into());
+        writer.set(b"k", Bytes::from_static(b"v"), SetOptions::default()).expect("it serves");
+        for (key, entry) in here.export() {
+            there.apply(&key, entry, Brought::AsHeld).expect("not in the future");
+        }
+        carry(&here, &there);
+        let tracker = writer.tracker.as_ref().expect("a quorum is asked for");
+        assert_eq!((tracker.is_held_by(there.incarnation), tracker.is_overtaken()), (true, false));
+    }
+
+    /// What is sent of the key then is the other write, and whoever has that already says nothing of ours.
+    #[test]
+    fn a_write_that_loses_before_it_is_sent_counts_as_overtaken() {
+        let (here, there, ahead) =
+            (engine_at(1, 1_000_000), engine_at(2, 1_000_000), engine_at(3, 1_000_200));
+        here.fanout.queue(&there.node);
+        [&here, &there].iter().for_each(|node| _ = ahead.fanout.queue(&node.node));
+        let set = |engine: &Engine| engine.set(b"k", Bytes::from_static(b"v"), SetOptions::default());
+        set(&Engine::new(ahead.clone())).expect("it serves");
+        carry(&ahead, &there);
+        let writer = Engine::new(here.clone()).at(Consistency::Quorum.into());
+        set(&writer).expect("it serves");
+        carry(&ahead, &here);
+        carry(&here, &there);
+        let tracker = writer.tracker.as_ref().expect("a quorum is asked for");
+        assert_eq!((tracker.is_held_by(there.incarnation), tracker.is_overtaken()), (true, true));
     }
 }

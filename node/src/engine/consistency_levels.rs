@@ -49,7 +49,7 @@ impl Engine {
     pub fn asks_others(&self) -> bool {
         [self.levels.read, self.levels.write]
             .into_iter()
-            .any(|level| level.map_or(self.inner.namespaces.ask(), |level| level != Consistency::One))
+            .any(|level| level.map_or(self.inner.namespaces.now().ask(), |level| level != Consistency::One))
     }
 
     /// How many owners take part in a read or a write of a key with this handle.
@@ -60,7 +60,7 @@ impl Engine {
             Access::Write => self.levels.write,
         };
         said.unwrap_or_else(|| {
-            let (read, write) = self.inner.namespaces.consistency(key);
+            let (read, write) = self.inner.namespaces.now().consistency(key);
             match access {
                 Access::Read => read,
                 Access::Write => write,
@@ -74,6 +74,12 @@ impl Engine {
         let level = self.level(key, Access::Write);
         tracker.demand(level);
         (level != Consistency::One).then_some(tracker)
+    }
+
+    /// The same handle where namespaces have changed: since then other owners may take part, or need not any more.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.tracker.is_some() != self.asks_others()
     }
 
     fn with_tracker(mut self) -> Self {
@@ -145,7 +151,10 @@ impl Engine {
         };
         self.tracker = Some(tracker.next());
         self.inner.await_holders(&tracker).await?;
-        if self.inner.lies_above(&tracker) { Ok(()) } else { self.write_above(&tracker).await }
+        if !self.inner.lies_above(&tracker) {
+            self.write_above(&tracker).await?;
+        }
+        if tracker.has_cascaded() { self.confirm_invalidations(tracker.level()).await } else { Ok(()) }
     }
 
     /// The incarnations that hold what was written with this handle.

@@ -50,6 +50,7 @@ impl Engine {
     #[cold]
     pub(super) fn look_at(&self, key: &[u8], entry: &Entry, look: &mut dyn FnMut(Option<View<'_>>)) {
         let view = View::of(Held::Entry(entry), self.now_ms());
+        self.inner.show(key, || entry.newest());
         self.looked(key, || view.is_some());
         look(view);
     }
@@ -86,7 +87,7 @@ impl Engine {
     ) -> Result<(R, Built), CacheError> {
         self.check_key(key)?;
         let (store, now_ms) = (&self.inner.store, self.now_ms());
-        let rules = self.inner.namespaces.key_rules(key);
+        let rules = self.inner.namespaces.now().key_rules(key);
         let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
         let mut after = before.clone();
         let mut writer = Writer::new((key, &mut after), &self.inner.clock, store, rules, now_ms, lacks);

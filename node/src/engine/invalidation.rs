@@ -14,7 +14,7 @@ use crate::database::{RESERVED, beginning_of};
 use crate::engine::{Condition, SetExpiry};
 use crate::error::CacheError;
 use crate::glob;
-use crate::invalidations::{Full, Invalidation, Scope, hash_of};
+use crate::invalidations::{Basis, Full, Invalidation, Scope, hash_of};
 use crate::tombstone_watermarks::Transfer;
 use crate::worker;
 
@@ -112,7 +112,7 @@ impl Engine {
         };
         invalidations.check_room(&scope).map_err(is_full)?;
         // It may be about the keys of several namespaces.
-        let level = self.levels.write.unwrap_or_else(|| self.inner.namespaces.strictest_write());
+        let level = self.levels.write.unwrap_or_else(|| self.inner.namespaces.now().strictest_write());
         let herald = self.inner.herald.get().filter(|_| level != Consistency::One);
         if let Some(herald) = herald {
             herald.follow_clocks(level).await?;
@@ -122,6 +122,15 @@ impl Engine {
         self.inner.note_invalidations(vec![one]);
         match herald {
             Some(herald) => herald.confirm(invalidations.last(), level).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Waits until so many owners of every key have heard of all that this node has.
+    pub(super) async fn confirm_invalidations(&self, level: Consistency) -> Result<(), CacheError> {
+        // Where a member would not understand, nothing is there that could be hidden.
+        match self.inner.herald.get().filter(|herald| herald.outdated().is_none()) {
+            Some(herald) => herald.confirm(self.inner.store.invalidations().last(), level).await,
             None => Ok(()),
         }
     }
@@ -140,36 +149,41 @@ impl Engine {
         outdated.map_or(Ok(()), |node| Err(CacheError::Outdated { node }))
     }
 
-    /// As [`set`](Self::set), with tags by which the value can be invalidated, given by their [hashes](tags_of).
+    /// As [`set`](Self::set), for a value that can be invalidated by more than its key.
     ///
     /// # Errors
     /// [`CacheError::Outdated`], and see [`CacheError`]; nothing was written then.
-    pub(crate) fn set_tagged(
+    pub(crate) fn set_based(
         &self,
         key: &[u8],
         value: Bytes,
         options: SetOptions,
-        tags: &[u64],
+        basis: &Basis,
     ) -> Result<bool, CacheError> {
-        if tags.is_empty() {
+        if basis.tags.is_empty() {
             return self.set(key, value, options);
         }
         self.check_members()?;
         check_value(value.len())?;
         self.check_memory()?;
+        let own_end = match options.expiry {
+            SetExpiry::At(at_ms) => Some(at_ms),
+            SetExpiry::Clear | SetExpiry::Keep => {
+                self.inner.namespaces.now().key_rules(key).ends_at_ms(self.now_ms())
+            }
+        };
+        let expiry = basis.end(own_end).map_or(SetExpiry::Clear, SetExpiry::At);
         let mut written = false;
         let mut set = |key: &mut super::Writer<'_>| {
             written = options.condition.holds(key.kind().is_some());
             if written {
-                key.set(value.clone(), options.expiry);
-                key.tag(tags.to_vec());
+                key.set(value.clone(), expiry);
+                key.tag(basis.tags.clone());
             }
         };
-        match options {
-            SetOptions { condition: Condition::Always, expiry: SetExpiry::Clear | SetExpiry::At(_) } => {
-                self.overwrite(key, &mut set)?;
-            }
-            _ => self.write(key, &mut set)?,
+        match options.condition {
+            Condition::Always => self.overwrite(key, &mut set)?,
+            Condition::IfAbsent | Condition::IfPresent => self.write(key, &mut set)?,
         }
         Ok(written)
     }
@@ -195,7 +209,7 @@ impl EngineState {
         refused == 0
     }
 
-    fn note_invalidations(&self, invalidations: Vec<Invalidation>) {
+    pub(super) fn note_invalidations(&self, invalidations: Vec<Invalidation>) {
         let are_tags = invalidations.iter().all(|one| matches!(one.scope, Scope::Tag(_)));
         {
             let mut unswept = self.unswept.lock();
@@ -233,7 +247,8 @@ mod tests {
 
     fn put(engine: &Engine, key: &str, value: &'static str, tag: &str) {
         let tags = tags_of([tag]).expect("it is one");
-        let set = engine.set_tagged(key.as_bytes(), value.into(), SetOptions::default(), &tags);
+        let basis = engine.basis(tags, [], None).expect("there are few");
+        let set = engine.set_based(key.as_bytes(), value.into(), SetOptions::default(), &basis);
         assert_eq!(set, Ok(true));
     }
 

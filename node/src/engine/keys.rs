@@ -12,7 +12,7 @@ use crate::cluster::slot::slot_of;
 #[cfg(feature = "redis")]
 use crate::database::DATABASES;
 use crate::error::CacheError;
-use crate::namespace::{Counted, NamespaceStats};
+use crate::namespace::{Counted, NamespaceSettings, NamespaceStats};
 use crate::outbox::{Change, Priority, Replaced};
 #[cfg(feature = "redis")]
 use crate::store::CURSORS_END;
@@ -28,18 +28,57 @@ impl Engine {
 
     /// Counts a lookup for the namespace of its key.
     pub(crate) fn count_lookup(&self, key: &[u8], is_there: bool) {
-        self.inner.namespaces.count(key, if is_there { Counted::Hit } else { Counted::Miss });
+        self.inner.namespaces.now().count(key, if is_there { Counted::Hit } else { Counted::Miss });
     }
 
     /// Counts a value that is no such as its reader expects; gives how many there were in its namespace.
     pub(crate) fn count_undecodable(&self, key: &[u8]) -> u64 {
-        self.inner.namespaces.count(key, Counted::Undecodable);
-        self.inner.namespaces.stats(key).undecodable
+        self.inner.namespaces.now().count(key, Counted::Undecodable);
+        self.inner.namespaces.now().stats(key).undecodable
     }
 
     /// What is known of the namespace that keys like this one are in: its name, and its counts.
     pub(crate) fn namespace(&self, key: &[u8]) -> (Arc<str>, NamespaceStats) {
-        (self.inner.namespaces.of(key), self.inner.namespaces.stats(key))
+        (self.inner.namespaces.now().of(key), self.inner.namespaces.now().stats(key))
+    }
+
+    /// Sets the rules of a namespace from now on, be there one of this name or not.
+    ///
+    /// # Errors
+    /// [`CacheError::InvalidNamespace`]; nothing was changed then.
+    pub(crate) fn set_namespace(&self, settings: NamespaceSettings) -> Result<(), CacheError> {
+        self.change_namespaces(|all| match all.iter_mut().find(|one| one.name == settings.name) {
+            Some(present) => *present = settings,
+            None => all.push(settings),
+        })?;
+        self.inner.advise_of_shares();
+        Ok(())
+    }
+
+    /// Has the keys of a namespace follow the rules of all others. Gives whether there was one of this name.
+    ///
+    /// # Errors
+    /// None, as long as the others made sense with it.
+    pub(crate) fn remove_namespace(&self, name: &str) -> Result<bool, CacheError> {
+        self.change_namespaces(|all| {
+            let before = all.len();
+            all.retain(|one| one.name != name);
+            all.len() < before
+        })
+    }
+
+    fn change_namespaces<R>(
+        &self,
+        change: impl FnOnce(&mut Vec<NamespaceSettings>) -> R,
+    ) -> Result<R, CacheError> {
+        let changed = self.inner.namespaces.change(change);
+        changed.map_err(|problem| CacheError::InvalidNamespace { problem })
+    }
+
+    /// What was said of each namespace.
+    #[cfg(feature = "redis")]
+    pub(crate) fn namespace_settings(&self) -> Vec<NamespaceSettings> {
+        self.inner.namespaces.settings()
     }
 
     /// Looks at a key, in one step: `read` is given what it shows, `None` if nothing, while its shard is locked.
@@ -61,12 +100,14 @@ impl Engine {
             key,
             || self.now_ms(),
             |held, now_ms| {
+                self.inner.show(key, || held.newest());
                 let view = View::of(held, now_ms);
                 self.looked(key, || view.is_some());
                 look(view);
             },
         );
         if seen.is_none() {
+            self.inner.show(key, || self.inner.store.floor(key));
             self.looked(key, || false);
             look(None);
         }
@@ -120,7 +161,7 @@ impl Engine {
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
         let now_ms = self.now_ms();
-        let rules = self.inner.namespaces.key_rules(key);
+        let rules = self.inner.namespaces.now().key_rules(key);
         let changing = self.inner.store.changing(key);
         let change = self.inner.store.modify(key, now_ms, |state, lacks| {
             let mut writer =
@@ -141,6 +182,10 @@ impl Engine {
             self.inner.note_write(key, self.listener);
         }
         let tracker = self.tracker_for(key);
+        tracker
+            .filter(|_| change.is_some() && self.inner.namespaces.now().are_cascading(key))
+            .iter()
+            .for_each(|tracker| tracker.cascade());
         // What changes nothing here may be what others lack: they have to hold it all the same before it counts as done.
         let is_doubted = || tracker.is_some_and(|tracker| tracker.take_doubt(key));
         if let Some(change) = change.or_else(|| is_doubted().then_some(Change::Whole)) {
@@ -229,7 +274,8 @@ impl Engine {
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
         let now_ms = self.now_ms();
-        let expires_at_ms = expires_at_ms.or_else(|| self.inner.namespaces.key_rules(key).ends_at_ms(now_ms));
+        let expires_at_ms =
+            expires_at_ms.or_else(|| self.inner.namespaces.now().key_rules(key).ends_at_ms(now_ms));
         let changing = self.inner.store.changing(key);
         let mint = |above| self.inner.clock.mint_at(now_ms, Some(above));
         if let Some(minted) =

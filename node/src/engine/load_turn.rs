@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::loading::{Asked, Grant};
 use super::{Access, Engine, KEY_BYTES_LIMIT, check_value};
 use crate::error::CacheError;
-use crate::loads::{Keep, Kept, Known, Lifetime, Outcome, RENEWED_EVERY, Turn};
+use crate::loads::{Keep, Kept, Known, Lifetime, Outcome, RENEWED_EVERY, Turn, Watching};
 
 /// What came of wanting to load a key.
 #[derive(Debug)]
@@ -56,6 +56,7 @@ impl Drop for Leave {
 pub(crate) struct LoadTurn {
     engine: Engine,
     key: Bytes,
+    began: Instant,
     /// By when the load must have ended.
     until: Instant,
     /// Among the callers at this node.
@@ -64,6 +65,8 @@ pub(crate) struct LoadTurn {
     leave: Option<Leave>,
     /// Says that the load goes on.
     renewal: Option<JoinHandle<()>>,
+    /// Has this node keep in mind what the load reads here.
+    _watching: Watching,
 }
 
 impl Engine {
@@ -90,14 +93,7 @@ impl Engine {
                 return Ok(Wanted::Ended(self.taken(key, ended.unwrap_or_else(older))));
             }
         };
-        let mut turn = LoadTurn {
-            engine: self.clone(),
-            key: key.clone(),
-            until: Instant::now() + within,
-            number,
-            leave: None,
-            renewal: None,
-        };
+        let mut turn = LoadTurn::new(self, key, within, number);
         turn.renew();
         // Somebody may have loaded it between the look and the turn.
         let kept = self.prepare([&key[..]], Access::Read, self.level(key, Access::Read)).await?;
@@ -136,9 +132,7 @@ impl Engine {
         }
         let within = self.load_within(key).ok()?;
         let Turn::Loads(number) = self.want_to_load(key) else { return None };
-        let until = Instant::now() + within;
-        let (engine, key) = (self.clone(), key.clone());
-        let mut turn = LoadTurn { engine, key, until, number: Some(number), leave: None, renewal: None };
+        let mut turn = LoadTurn::new(self, key, within, Some(number));
         let known = Known { refreshes: true, ..self.asks_knowing(&turn.key, Some(number)) };
         turn.leave = Some(self.ask_leave(&turn.key, known).await.ok()?.ok()??);
         turn.renew();
@@ -169,9 +163,25 @@ impl Engine {
 }
 
 impl LoadTurn {
+    fn new(engine: &Engine, key: &Bytes, within: Duration, number: Option<u64>) -> Self {
+        let (engine, key, began) = (engine.clone(), key.clone(), Instant::now());
+        let _watching = engine.inner.shown.watch();
+        Self { engine, key, began, until: began + within, number, leave: None, renewal: None, _watching }
+    }
+
+    /// When the load began, or a moment before.
+    pub(crate) fn began(&self) -> Instant {
+        self.began
+    }
+
     /// How long the load may still take.
     pub(crate) fn time_left(&self) -> Duration {
         self.until.saturating_duration_since(Instant::now())
+    }
+
+    /// With what the key is loaded.
+    pub(crate) fn engine(&self) -> &Engine {
+        &self.engine
     }
 
     #[cfg(feature = "redis")]

@@ -12,8 +12,9 @@ use tokio::time::Instant;
 use super::{Access, Engine, EngineState, View};
 use crate::consistency::Consistency;
 use crate::error::CacheError;
+use crate::invalidations::Basis;
 use crate::loads::{Begun, Keep, Kept, Known, Lifetime, Outcome, StaleUse, Turn};
-use crate::namespace::Counted;
+use crate::namespace::{Counted, LOAD_LIMIT};
 use crate::outbox::{Change, Priority};
 use crate::stale_values::StaleValue;
 use crate::store::Held;
@@ -62,8 +63,8 @@ impl Engine {
     /// [`CacheError::NotLoading`] if its namespace does not say so.
     pub(crate) fn load_within(&self, key: &[u8]) -> Result<Duration, CacheError> {
         let namespaces = &self.inner.namespaces;
-        let within = namespaces.loading(key).within;
-        within.ok_or_else(|| CacheError::NotLoading { namespace: namespaces.of(key).to_string() })
+        let within = namespaces.now().loading(key).within;
+        within.ok_or_else(|| CacheError::NotLoading { namespace: namespaces.now().of(key).to_string() })
     }
 
     /// One caller at this node asks for all that want to load a key.
@@ -102,7 +103,7 @@ impl Engine {
 
     /// Whether a reader takes an older value: what several owners have to agree on is no such.
     pub(super) fn takes_stale(&self, key: &[u8]) -> bool {
-        self.inner.namespaces.loading(key).stale_for.is_some()
+        self.inner.namespaces.now().loading(key).stale_for.is_some()
             && self.level(key, Access::Read) == Consistency::One
     }
 
@@ -112,12 +113,12 @@ impl Engine {
             return None;
         }
         let value = self.inner.stale_value(key, self.inner.newest(key))?;
-        Some((value, self.inner.namespaces.loading(key).stale_wait))
+        Some((value, self.inner.namespaces.now().loading(key).stale_wait))
     }
 
     /// Whether the value of a key had better be loaded anew, as its time is nearly over.
     pub(crate) fn is_due_for_refresh(&self, key: &[u8]) -> bool {
-        let Some(share) = self.inner.namespaces.loading(key).refresh_from else { return false };
+        let Some(share) = self.inner.namespaces.now().loading(key).refresh_from else { return false };
         let now_ms = self.now_ms();
         let is_due = |entry: &Entry| {
             let (written_ms, ends_at_ms) = (entry.newest().time.millis(), entry.expiry().at_ms?);
@@ -129,21 +130,21 @@ impl Engine {
 
     /// A reader was given an older value.
     pub(crate) fn count_stale(&self, key: &[u8]) {
-        self.inner.namespaces.count(key, Counted::Stale);
+        self.inner.namespaces.now().count(key, Counted::Stale);
     }
 
     /// A load has ended, well or not.
     pub(crate) fn count_load(&self, key: &[u8], is_well: bool) {
-        self.inner.namespaces.count(key, Counted::Load);
+        self.inner.namespaces.now().count(key, Counted::Load);
         if !is_well {
-            self.inner.namespaces.count(key, Counted::LoadError);
+            self.inner.namespaces.now().count(key, Counted::LoadError);
         }
     }
 }
 
 impl EngineState {
     /// The latest write that is known of a key, flushes and invalidations included.
-    fn newest(&self, key: &[u8]) -> Stamp {
+    pub(super) fn newest(&self, key: &[u8]) -> Stamp {
         self.newest_held(key).unwrap_or(Stamp::ZERO).max(self.store.floor(key))
     }
 
@@ -153,7 +154,8 @@ impl EngineState {
 
     /// A value ends, and may stand in for the next one. Called while its shard is locked.
     fn keep_stale(&self, key: &[u8], entry: &Entry, newest: Stamp) {
-        let (Some(stale_for), Body::Value(value)) = (self.namespaces.loading(key).stale_for, entry.body())
+        let (Some(stale_for), Body::Value(value)) =
+            (self.namespaces.now().loading(key).stale_for, entry.body())
         else {
             return;
         };
@@ -164,7 +166,7 @@ impl EngineState {
         let now_ms = self.clock.latest().millis();
         let ended_ms = entry.expiry().at_ms.map_or(now_ms, |at_ms| at_ms.min(now_ms));
         let until_ms = ended_ms.saturating_add(u64::try_from(stale_for.as_millis()).unwrap_or(u64::MAX));
-        let (value, stamp, tags) = (value.clone(), entry.stamp(), entry.tags().to_vec());
+        let (value, stamp, tags) = (value.clone(), entry.stamp(), entry.tags().clone());
         self.stale.keep(key, StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms });
     }
 
@@ -193,26 +195,37 @@ impl EngineState {
         self.stale.sweep(from, |key, stale| !invalidations.hides_hard(key, stale.stamp, &stale.tags))
     }
 
-    /// What becomes of somebody who wants to load a key whose source has failed. `None`: it may ask the source.
-    fn spare_source(&self, key: &[u8], known: Known, now: Instant) -> Option<Outcome> {
+    /// What becomes of somebody who wants to load a key whose source has failed. `None`: it may ask the source for all.
+    fn spare_source(&self, key: &[u8], known: Known, now: Instant) -> Option<Turn> {
         let stale = || {
             let takes = known.stale != StaleUse::Never;
             takes.then(|| self.stale_value(key, known.write)).flatten().map(Outcome::Stale)
         };
         if self.sources.has_failed(key, now) {
             if known.refreshes {
-                return Some(Outcome::Lost);
+                return Some(Turn::Ended(Outcome::Lost));
             }
             if let Some(stale) = stale() {
-                return Some(stale);
+                return Some(Turn::Ended(stale));
             }
         }
-        let left = self.sources.rests(&self.namespaces.of(key), self.namespaces.loading(key).breaker, now)?;
+        let left = self.sources.rests(
+            &self.namespaces.now().of(key),
+            self.namespaces.now().loading(key).breaker,
+            now,
+        )?;
         let left_alone = || {
             let reason = format!("its source has failed again and again; it is tried again in {left:.0?}");
             Outcome::Failed(reason)
         };
-        Some(if known.refreshes { Outcome::Lost } else { stale().unwrap_or_else(left_alone) })
+        if known.refreshes {
+            return Some(Turn::Ended(Outcome::Lost));
+        }
+        Some(match stale() {
+            Some(stale) => Turn::Ended(stale),
+            None if self.namespaces.now().loading(key).while_paused => Turn::Full,
+            None => Turn::Ended(left_alone()),
+        })
     }
 
     /// An incarnation wants to load a key, of which it knows so much.
@@ -250,8 +263,8 @@ impl EngineState {
                     if stamp <= after && early_ms <= EARLY_MS_MAX {
                         return Err(Turn::Later(Duration::from_millis(early_ms)));
                     }
-                    if let Some(outcome) = self.spare_source(key, known, now) {
-                        return Err(Turn::Ended(outcome));
+                    if let Some(turn) = self.spare_source(key, known, now) {
+                        return Err(turn);
                     }
                     // What died since then must be remembered until the value has come.
                     let back = Duration::from_millis(now_ms.saturating_sub(stamp.time.millis()));
@@ -282,8 +295,8 @@ impl EngineState {
             keep_ms.flatten().filter(|_| is_nothing).map(|ms| now + Duration::from_millis(ms));
         let Some(ended) = self.granted.end(number, loader, nothing_until) else { return Kept::No };
         let (has_failed, rules) =
-            (matches!(outcome, Outcome::Failed(_)), self.namespaces.loading(&ended.key));
-        let namespace = self.namespaces.of(&ended.key);
+            (matches!(outcome, Outcome::Failed(_)), self.namespaces.now().loading(&ended.key));
+        let namespace = self.namespaces.now().of(&ended.key);
         if outcome == Outcome::Lost {
             self.sources.not_tried(&namespace, now);
         } else {
@@ -294,8 +307,10 @@ impl EngineState {
             return Kept::Stale(value);
         }
         let began = ended.begun.stamp.unwrap_or(ended.begun.after);
+        let tags = &keep.basis.tags;
         if matches!(outcome, Outcome::Value(_))
-            && self.store.invalidations().hides_incoming(&ended.key, began, &keep.tags).is_some()
+            && (tags.parents().iter().any(|parent| parent.seen > began)
+                || self.store.invalidations().hides_incoming(&ended.key, began, tags).is_some())
         {
             // Also where it would not have been kept.
             ended.tell(Outcome::Lost);
@@ -303,7 +318,7 @@ impl EngineState {
         }
         let kept = match (&outcome, keep_ms, ended.begun.stamp.filter(|_| ended.is_latest)) {
             (Outcome::Value(value), Some(keep_ms), Some(stamp)) => {
-                self.keep_loaded(&ended.key, value, keep_ms, stamp, keep.tags)
+                self.keep_loaded(&ended.key, value, keep_ms, stamp, keep.basis)
             }
             (Outcome::Nothing, _, Some(stamp)) if self.drop_loaded(&ended.key, stamp) => Kept::Yes,
             _ if nothing_until.is_some() && ended.is_latest => Kept::Yes,
@@ -320,7 +335,7 @@ impl EngineState {
         value: &Bytes,
         keep_ms: Option<u64>,
         stamp: Stamp,
-        tags: Vec<u64>,
+        basis: Basis,
     ) -> Kept {
         if !self.phase.is_serving() || self.clock.check().is_err() || !self.store.has_room() {
             return Kept::No;
@@ -328,8 +343,9 @@ impl EngineState {
         let now_ms = self.clock.now_ms();
         let ends_at_ms = match keep_ms {
             Some(ms) => Some(now_ms.saturating_add(ms)),
-            None => self.namespaces.key_rules(key).ends_at_ms(now_ms),
+            None => self.namespaces.now().key_rules(key).ends_at_ms(now_ms),
         };
+        let (ends_at_ms, tags) = (basis.end(ends_at_ms), basis.tags);
         let changing = self.store.changing(key);
         // Who asked had found nothing with any owner: what is left of an earlier value does not matter.
         let is_evicted = self.store.may_have_evicted_after(key, stamp.time);
@@ -351,6 +367,9 @@ impl EngineState {
         if kept == Kept::Yes {
             self.stale.changed(key, stamp);
             self.tracked.changed(key, None);
+            if self.namespaces.now().are_cascading(key) {
+                self.cascade(key, stamp);
+            }
         }
         drop(changing);
         self.store.keep_within_limit();
@@ -376,6 +395,9 @@ impl EngineState {
             }
             self.stale.changed(key, stamp);
             self.tracked.changed(key, None);
+            if self.namespaces.now().are_cascading(key) {
+                self.cascade(key, stamp);
+            }
         }
         drop(changing);
         dropped
@@ -385,9 +407,13 @@ impl EngineState {
     #[inline]
     pub(super) fn note_write(&self, key: &[u8], by: Option<u64>) {
         self.tracked.changed(key, by);
-        if self.namespaces.count_write(key) {
+        let rules = self.namespaces.now().count_write(key);
+        if rules.loads {
             // It may have been evicted since.
             self.note_change(key, self.newest_held(key).unwrap_or(LATEST));
+        }
+        if rules.cascades {
+            self.cascade(key, self.newest_held(key).unwrap_or_else(|| self.clock.mint(None)));
         }
     }
 
@@ -403,6 +429,7 @@ impl EngineState {
         self.granted.drop_silent(now);
         self.wanted.drop_silent(now);
         self.sources.tidy(now);
+        self.shown.tidy(now, LOAD_LIMIT);
         if !self.store.serves_all() {
             // Of keys that others own no change comes here.
             self.tracked.unread_may_have_changed();

@@ -173,13 +173,21 @@ impl EngineState {
             move |key, held| lacked.upgrade().is_some_and(|engine| engine.may_be_lacked(key, held)),
             move || heard.upgrade().map_or(Hlc::default(), |engine| engine.clock.latest()),
             move |key| {
-                namespaces.count(key, Counted::Eviction);
+                namespaces.now().count(key, Counted::Eviction);
                 tracked.changed(key, None);
             },
         );
+        self.advise_of_shares();
         self.store.tell_endings(move |key, before| {
             ended.upgrade().into_iter().for_each(|engine| engine.ended(key, before));
         });
+    }
+
+    /// Says to the store whether it may have to evict although there is room.
+    pub(crate) fn advise_of_shares(&self) {
+        if self.namespaces.now().have_limits() {
+            self.store.share_memory();
+        }
     }
 
     /// Whether some peer may lack what is here of a key.

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rumour_crdt::Entry;
 use rumour_crdt::reconcile::Position;
+use rumour_crdt::{ActorId, Entry, Hlc};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
@@ -21,7 +21,8 @@ use crate::conflicts::ConflictLog;
 use crate::counters::Counters;
 use crate::error::ForgetError;
 use crate::events::EventLog;
-use crate::loads::{Loads, Sources};
+use crate::handed_keys::HandedKeys;
+use crate::loads::{Loads, ShownKeys, Sources};
 use crate::namespace::Namespaces;
 use crate::outbox::Fanout;
 use crate::stale_values::StaleValues;
@@ -60,6 +61,8 @@ pub(crate) struct EngineState {
     pub(crate) granted: Loads<Transfer>,
     /// Keys that callers at this node want to load.
     pub(crate) wanted: Loads<()>,
+    /// What was shown while there are such callers. Nothing is locked while it is.
+    pub(crate) shown: Arc<ShownKeys>,
     /// Values that may stand in for those that take their place. Locked while a shard or `granted` is; lock only the table of invalidations while it is.
     pub(crate) stale: StaleValues,
     /// Who is to hear when keys change. May be locked under anything.
@@ -79,6 +82,8 @@ pub(crate) struct EngineState {
     pub(crate) confirms: AtomicBool,
     /// How long a read or a write waits for other owners.
     pub(crate) consistency_patience: Duration,
+    /// Up to when this node has all that peers held of such keys.
+    pub(crate) handed: HandedKeys,
     /// What sync found to be too large for its messages while this node joins, until replication has brought it.
     pub(crate) awaited: Mutex<BTreeSet<Position>>,
 }
@@ -97,7 +102,10 @@ impl EngineState {
 
     /// The same for an entry that the clock has [followed](NodeClock::observe) already, by one who knows the [time](NodeClock::due_ms).
     pub(crate) fn take_in(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Brought) -> Applied {
-        let newest = self.namespaces.are_loaded(key).then(|| entry.newest());
+        let newest = self.namespaces.now().are_loaded(key).then(|| entry.newest());
+        // A node that is being filled has nothing yet that was made from it.
+        let cascades = self.namespaces.now().are_cascading(key) && self.phase.is_serving();
+        let changed_by = cascades.then(|| entry.newest());
         let is_collected = |incoming: &Entry| self.was_collected(incoming);
         let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
         // A delete may lie below a soft invalidation, and change nothing by that.
@@ -105,6 +113,8 @@ impl EngineState {
         if matches!(&applied, Applied::Merged(merged) if merged.changed) {
             newest.into_iter().for_each(|newest| self.note_change(key, newest));
             self.tracked.changed(key, None);
+            // Its writer may be gone before it tells anybody, and what was told long ago is not told to those who were away.
+            changed_by.into_iter().for_each(|newest| self.cascade(key, newest));
         }
         match &applied {
             Applied::Merged(merged) if merged.conflicts > 0 && !self.is_overwrite(key, merged) => {
@@ -128,7 +138,7 @@ impl EngineState {
     }
 
     /// Follows a peer's clock and its flush watermark; either is refused when too far in the future.
-    pub(crate) fn follow(&self, clock: rumour_crdt::Hlc, flushed: rumour_crdt::Stamp) {
+    pub(crate) fn follow(&self, clock: Hlc, flushed: rumour_crdt::Stamp) {
         if self.clock.observe(clock).is_err() {
             self.counters.refused_future.add(1);
         }
@@ -150,8 +160,11 @@ impl EngineState {
         }
     }
 
-    /// Replication has brought all of a key.
-    pub(crate) fn has_arrived(&self, key: &[u8]) {
+    /// Replication has brought all that a peer held of a key: it is here, and was read when the peer's clock showed `read`, or else it has gone again.
+    pub(crate) fn has_arrived(&self, key: &[u8], peer: ActorId, read: Option<Hlc>) {
+        if let Some(read) = read.filter(|_| self.handed.has_any()) {
+            self.handed.arrived(peer, self.store.position(key), read);
+        }
         if self.phase.state() == MemberState::Joining {
             self.awaited.lock().remove(&self.store.position(key));
         }

@@ -106,7 +106,7 @@ impl StatusSource {
             certificate: None,
             conflicts: counters.conflicts.get(),
             conflicts_by_namespace: engine.conflicts.counts(),
-            namespaces: engine.namespaces.all_stats(),
+            namespaces: engine.namespaces.now().all_stats(),
             configuration: configuration(engine),
             slots: engine.slots_status(),
             refused: BTreeMap::from([

@@ -15,7 +15,7 @@ use crate::config::Tuning;
 use crate::conflicts::ConflictLog;
 use crate::env::WallClock;
 use crate::loads::{Loads, Sources};
-use crate::namespace::Namespaces;
+use crate::namespace::{NamespaceSettings, Namespaces};
 use crate::outbox::Fanout;
 use crate::stale_values::StaleValues;
 use crate::store::{Brought, EvictionPolicy, MemoryLimit, Store};
@@ -32,24 +32,35 @@ impl WallClock for At {
 
 /// A node without a network. `now_ms` is its wall clock.
 pub(crate) fn engine_at(actor: u64, now_ms: u64) -> Arc<EngineState> {
-    engine_of(actor, now_ms, MemoryLimit::default(), Tuning::default().whole_entry_bytes)
+    engine_in(actor, now_ms, &[])
+}
+
+/// The same for one with namespaces.
+pub(crate) fn engine_in(actor: u64, now_ms: u64, namespaces: &[NamespaceSettings]) -> Arc<EngineState> {
+    engine_of(actor, now_ms, namespaces, MemoryLimit::default(), Tuning::default().whole_entry_bytes)
 }
 
 /// The same for one that evicts what does not fit in so many bytes.
 pub(crate) fn engine_within(actor: u64, now_ms: u64, bytes: u64) -> Arc<EngineState> {
     let limit = MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru };
-    engine_of(actor, now_ms, limit, Tuning::default().whole_entry_bytes)
+    engine_of(actor, now_ms, &[], limit, Tuning::default().whole_entry_bytes)
 }
 
 /// The same for one whose messages carry no entry larger than that.
 pub(crate) fn engine_with(actor: u64, now_ms: u64, whole_entry_bytes: usize) -> Arc<EngineState> {
-    engine_of(actor, now_ms, MemoryLimit::default(), whole_entry_bytes)
+    engine_of(actor, now_ms, &[], MemoryLimit::default(), whole_entry_bytes)
 }
 
-fn engine_of(actor: u64, now_ms: u64, limit: MemoryLimit, whole_entry_bytes: usize) -> Arc<EngineState> {
+fn engine_of(
+    actor: u64,
+    now_ms: u64,
+    namespaces: &[NamespaceSettings],
+    limit: MemoryLimit,
+    whole_entry_bytes: usize,
+) -> Arc<EngineState> {
     let name: rumour_transport::NodeId = format!("n{actor}").parse().expect("a name");
     let counters = Arc::default();
-    let namespaces = Arc::new(Namespaces::new(&[]));
+    let namespaces = Arc::new(Namespaces::new(namespaces));
     let conflicts = ConflictLog::new(namespaces.clone(), tokio::sync::broadcast::channel(1).0);
     let me = Share {
         node: name.clone(),
@@ -82,6 +93,7 @@ fn engine_of(actor: u64, now_ms: u64, limit: MemoryLimit, whole_entry_bytes: usi
         watermarks: Arc::new(Mutex::new(Watermarks::new(name, ActorId::new(actor)))),
         granted: Loads::default(),
         wanted: Loads::default(),
+        shown: Arc::default(),
         stale: StaleValues::new(limit.bytes),
         sources: Sources::default(),
         tracked: Arc::default(),
@@ -92,6 +104,7 @@ fn engine_of(actor: u64, now_ms: u64, limit: MemoryLimit, whole_entry_bytes: usi
         progress_changed: tokio::sync::Notify::new(),
         confirms: std::sync::atomic::AtomicBool::new(false),
         consistency_patience: Tuning::default().consistency_patience,
+        handed: crate::handed_keys::HandedKeys::default(),
         awaited: Mutex::default(),
     };
     state.phase.serve();

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 #[cfg(feature = "redis")]
 use bytes::BytesMut;
-use rumour_crdt::{Amount, Contents, Data, Entry, Kind, Lattice, Origin, Stamp};
+use rumour_crdt::{Amount, Contents, Data, Entry, Kind, Lattice, Origin, Stamp, Tags};
 
 use super::elements::{Elements, Projection};
 use super::{PAYLOAD_BYTES_LIMIT, SetExpiry, View};
@@ -111,9 +111,14 @@ impl<'a> Writer<'a> {
         self.replace_by(Entry::value(value, expires_at_ms, stamp, self.state.as_ref()));
     }
 
-    /// Gives the value that was [set](Self::set) just now tags, by their hashes.
-    pub(crate) fn tag(&mut self, tags: Vec<u64>) {
-        *self.state = self.state.take().map(|entry| entry.tagged(tags));
+    /// Gives the value that was [set](Self::set) just now tags.
+    pub(crate) fn tag(&mut self, tags: Tags) {
+        let Some(entry) = self.state.take() else { return };
+        let entry = entry.tagged(tags);
+        // What it was made from may have changed. Asked while the shard is locked: what changes from now on is swept out.
+        let invalidations = self.store.invalidations();
+        let is_hidden = invalidations.hides_incoming(self.key, entry.stamp(), entry.tags()).is_some();
+        *self.state = Some(if is_hidden { entry.invalidated() } else { entry });
     }
 
     /// Replaces the value by what `change` makes of it, nothing if there is none, expiry kept. `adding`: bytes that it grows by at most. A long one is

@@ -7,6 +7,8 @@ use rumour_crdt::{Stamp, Written};
 use rumour_transport::NodeId;
 use serde::{Serialize, Serializer};
 
+use crate::database::{database_of, name_of};
+
 /// Two concurrent writes of one key met on this node and one lost.
 ///
 /// As JSON, keys and values are text with bytes that are not printable ASCII escaped as in `\x00`.
@@ -14,8 +16,8 @@ use serde::{Serialize, Serializer};
 pub struct ConflictReport {
     /// The key's namespace.
     pub namespace: Arc<str>,
-    /// The key.
-    #[serde(serialize_with = "escaped")]
+    /// The key. JSON has it as the clients of its database write it, with the number of that.
+    #[serde(flatten, serialize_with = "placed")]
     pub key: Bytes,
     /// The element of a collection that both wrote; `None` if they wrote the whole key.
     #[serde(serialize_with = "escaped_or_null")]
@@ -39,8 +41,15 @@ pub struct ConflictSide {
     pub written: Written,
 }
 
-fn escaped<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(&bytes.escape_ascii())
+/// A key and where it is.
+#[derive(Serialize)]
+struct Placed {
+    database: u8,
+    key: String,
+}
+
+fn placed<S: Serializer>(key: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+    Placed { database: database_of(key), key: name_of(key).escape_ascii().to_string() }.serialize(serializer)
 }
 
 fn escaped_or_null<S: Serializer>(bytes: &Option<Bytes>, serializer: S) -> Result<S::Ok, S::Error> {

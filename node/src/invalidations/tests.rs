@@ -6,6 +6,10 @@ fn stamp(ms: u64) -> Stamp {
     Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(1), seq: ms }
 }
 
+fn hashes(hashes: impl IntoIterator<Item = u64>) -> Tags {
+    Tags::new(hashes.into_iter().collect(), Vec::new()).expect("there are few")
+}
+
 fn at(ms: u64) -> Hlc {
     Hlc::from_parts(ms, 0)
 }
@@ -30,16 +34,17 @@ fn hides_what_was_written_before_and_nothing_else() {
         all.note([tag("a", 10), prefix("user:", 20), prefix("user:4", 15), pattern("*:feed", 30)], at(1)),
         4
     );
-    let tags = [hash_of(b"b"), hash_of(b"a")];
+    let [none, b, both] =
+        [&[][..], &[hash_of(b"b")], &[hash_of(b"b"), hash_of(b"a")]].map(|tags| hashes(tags.iter().copied()));
     for (key, written, tags, hidden) in [
-        ("x", 9, &tags[..], Some(Hidden::ByTag)),
-        ("x", 10, &tags[..], None),
-        ("x", 9, &tags[..1], None),
-        ("user:42", 19, &[], Some(Hidden::ByKey(stamp(20)))),
-        ("user:42", 20, &[], None),
-        ("user", 1, &[], None),
-        ("a:feed", 29, &[], Some(Hidden::ByKey(stamp(30)))),
-        ("user:1:feed", 25, &tags[..], Some(Hidden::ByKey(stamp(30)))),
+        ("x", 9, &both, Some(Hidden::ByTag)),
+        ("x", 10, &both, None),
+        ("x", 9, &b, None),
+        ("user:42", 19, &none, Some(Hidden::ByKey(stamp(20)))),
+        ("user:42", 20, &none, None),
+        ("user", 1, &none, None),
+        ("a:feed", 29, &none, Some(Hidden::ByKey(stamp(30)))),
+        ("user:1:feed", 25, &both, Some(Hidden::ByKey(stamp(30)))),
     ] {
         assert_eq!(all.hides(key.as_bytes(), stamp(written), tags), hidden, "{key} {written}");
     }
@@ -49,8 +54,8 @@ fn hides_what_was_written_before_and_nothing_else() {
 
 #[test]
 fn a_soft_one_hides_too_and_does_not_undo_a_hard_one() {
-    let (all, tags) = (Invalidations::default(), [hash_of(b"a")]);
-    let soft = |ms| Invalidation::soft(Scope::Tag(tags[0]), stamp(ms));
+    let (all, tags) = (Invalidations::default(), hashes([hash_of(b"a")]));
+    let soft = |ms| Invalidation::soft(Scope::Tag(hash_of(b"a")), stamp(ms));
     all.note([tag("a", 10)], at(1));
     assert_eq!(all.note([soft(20)], at(1)), 1);
     let seen = |written| {
@@ -61,7 +66,7 @@ fn a_soft_one_hides_too_and_does_not_undo_a_hard_one() {
     assert_eq!(all.note([tag("a", 15)], at(1)), 1, "a hard one below it is news");
     assert_eq!([14, 15, 19].map(seen), [(true, true), (true, false), (true, false)]);
     let (told, _) = all.after(0, 9);
-    assert_eq!(told, [Invalidation { scope: Scope::Tag(tags[0]), stamp: stamp(20), hard: stamp(15) }]);
+    assert_eq!(told, [Invalidation { scope: Scope::Tag(hash_of(b"a")), stamp: stamp(20), hard: stamp(15) }]);
 }
 
 #[test]
@@ -89,7 +94,11 @@ fn is_kept_until_it_was_swept_and_all_owners_know() {
     all.note([tag("b", 3)], at(200));
     all.forget(at(150), at(1_000));
     assert_eq!((all.len(), all.is_unswept()), (1, true));
-    assert_eq!((all.hides(b"p", stamp(1), &[]), all.floor(b"p")), (None, stamp(2)), "others may test it yet");
+    assert_eq!(
+        (all.hides(b"p", stamp(1), Tags::none()), all.floor(b"p")),
+        (None, stamp(2)),
+        "others may test it yet"
+    );
     all.swept(all.last(), at(1_000));
     all.forget(at(201), at(1_000));
     assert!(!all.has_any() && all.len() == 0);
@@ -124,16 +133,13 @@ fn old_tags_are_put_together_and_hide_as_much_as_before() {
     let all = Invalidations::default();
     let tags = || (0..TAGS_LIMIT as u64 + 500).map(|number| hash_of(&number.to_le_bytes()));
     all.note(tags().map(|tag| Invalidation::new(Scope::Tag(tag), stamp(7))), at(1));
-    assert!(tags().all(|tag| all.hides(b"k", stamp(6), &[tag]).is_some()));
+    assert!(tags().all(|tag| all.hides(b"k", stamp(6), &hashes([tag])).is_some()));
     all.swept(all.last(), at(2));
-    assert!(tags().all(|tag| all.hides_incoming(b"k", stamp(6), &[tag]).is_some()));
-    let is_held = |tag: &u64| all.hides(b"k", stamp(6), &[*tag]).is_none();
+    assert!(tags().all(|tag| all.hides_incoming(b"k", stamp(6), &hashes([tag])).is_some()));
+    let is_held = |tag: &u64| all.hides(b"k", stamp(6), &hashes([*tag])).is_none();
     assert_eq!(tags().filter(is_held).count(), 500, "what was held was swept, and others may share a bucket");
     assert!(all.len() <= TAGS_LIMIT + 500 && all.after(0, usize::MAX).0.len() == TAGS_LIMIT);
-    assert!(
-        all.hides(b"k", stamp(7), &tags().take(16).collect::<Vec<_>>()).is_none(),
-        "it was written later"
-    );
+    assert!(all.hides(b"k", stamp(7), &hashes(tags().take(16))).is_none(), "it was written later");
     all.forget(at(3), at(3));
     assert!(!all.has_any());
 }

@@ -2,6 +2,7 @@
 //!
 //! Plain state. A node has two of these: one for the members of the cluster that load by its word, and one for its own callers, of whom one asks for all.
 
+mod shown;
 mod sources;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,8 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::invalidations::Basis;
+pub(crate) use shown::{ShownKeys, Watching};
 pub(crate) use sources::{Breaker, Sources};
 
 /// Who loads says so in these intervals.
@@ -44,13 +47,12 @@ pub(crate) enum Outcome {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Keep {
     pub(crate) lifetime: Lifetime,
-    /// The hashes of its tags.
-    pub(crate) tags: Vec<u64>,
+    pub(crate) basis: Basis,
 }
 
 impl From<Lifetime> for Keep {
     fn from(lifetime: Lifetime) -> Self {
-        Self { lifetime, tags: Vec::new() }
+        Self { lifetime, basis: Basis::default() }
     }
 }
 

@@ -68,6 +68,9 @@ pub struct NamespaceSettings {
     pub(crate) stale_wait: Duration,
     pub(crate) refresh_from: Option<f64>,
     pub(crate) breaker: Option<Breaker>,
+    pub(crate) load_while_paused: bool,
+    pub(crate) cascade: bool,
+    pub(crate) max_memory: Option<u64>,
 }
 
 impl NamespaceSettings {
@@ -86,6 +89,9 @@ impl NamespaceSettings {
             stale_wait: Duration::ZERO,
             refresh_from: None,
             breaker: None,
+            load_while_paused: false,
+            cascade: false,
+            max_memory: None,
         }
     }
 
@@ -127,6 +133,27 @@ impl NamespaceSettings {
     /// well again. Each node counts for the keys of which it is the first owner.
     pub fn pause_after(mut self, failures: u32, pause: Duration) -> Self {
         self.breaker = Some(Breaker { failures, pause });
+        self
+    }
+
+    /// Has each node load for its own readers during such a pause where there is no older value, in place of an error. What they get is not
+    /// kept.
+    pub fn load_while_paused(mut self) -> Self {
+        self.load_while_paused = true;
+        self
+    }
+
+    /// Lets values be made from its keys: they [go](crate::SetRequest::made_from) when a key changes. Each change is told to all nodes, which search all
+    /// they hold for such values: right for what changes now and then, and wrong for what changes many times a second. Give every node the same.
+    pub fn cascade(mut self) -> Self {
+        self.cascade = true;
+        self
+    }
+
+    /// Sets how many bytes its keys may take at this node, 0 for no limit of its own, whatever the node [may take](crate::NodeBuilder::max_memory) in all. Those that were used least or
+    /// longest ago go first. It is looked at every second, or less often where a node holds millions of keys: until then they may take more.
+    pub fn max_memory(mut self, bytes: u64) -> Self {
+        self.max_memory = (bytes > 0).then_some(bytes);
         self
     }
 

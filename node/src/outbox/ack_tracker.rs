@@ -30,6 +30,8 @@ struct State {
     replaced: BTreeMap<Bytes, Replaced>,
     /// Whether any of the changes lay below what an incarnation held already.
     overtaken: bool,
+    /// Whether other keys may hang on any of those that changed.
+    cascaded: bool,
 }
 
 /// What a key was set to, whatever it held.
@@ -115,6 +117,16 @@ impl AckTracker {
     /// What that was.
     pub(crate) fn take_replaced(&self) -> BTreeMap<Bytes, Replaced> {
         std::mem::take(&mut self.state.lock().replaced)
+    }
+
+    /// Other keys may hang on one that changed.
+    pub(crate) fn cascade(&self) {
+        self.state.lock().cascaded = true;
+    }
+
+    /// Whether they may.
+    pub(crate) fn has_cascaded(&self) -> bool {
+        self.state.lock().cascaded
     }
 
     /// Whether any of the changes lay below what an incarnation held that took it in.

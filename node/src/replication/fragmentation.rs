@@ -146,7 +146,8 @@ impl Joiner {
             if left == 0 && !piece.is_empty() {
                 return Err(CodecError::Trailing { extra: piece.len() }.into());
             }
-            return Ok(Incoming { number, clock, flushed, entries: Entries::Encoded { left, bytes: piece } });
+            let entries = Entries::Encoded { left, bytes: piece };
+            return Ok(Incoming { number, clock, read: clock, flushed, entries });
         }
         let at = piece.len().checked_sub(2 * size_of::<u64>()).ok_or(JoinError::Incomplete)?;
         let mut trailer = piece.split_off(at);
@@ -157,9 +158,9 @@ impl Joiner {
             return Err(JoinError::Incomplete);
         }
         let batch: Batch = codec::decode_pieces::<_, TRANSFER_BYTES_LIMIT>(pieces)?;
-        let Batch { number, flushed, entries, .. } = batch;
+        let Batch { number, clock: read, flushed, entries } = batch;
         let entries = Entries::Decoded(entries.into_iter());
-        Ok(Incoming { number, clock: Hlc::from_bits(clock), flushed, entries })
+        Ok(Incoming { number, clock: Hlc::from_bits(clock), read, flushed, entries })
     }
 }
 
@@ -167,6 +168,8 @@ impl Joiner {
 pub(super) struct Incoming {
     pub(super) number: u64,
     pub(super) clock: Hlc,
+    /// Its sender's clock before it read the entries.
+    pub(super) read: Hlc,
     pub(super) flushed: Stamp,
     entries: Entries,
 }

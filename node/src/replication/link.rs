@@ -363,7 +363,12 @@ pub(crate) mod testing {
                     }
                     Piece::Last(body) => {
                         bytes += body.len();
-                        let ack = apply(to, joiner.last(body).expect("own bytes")).expect("own bytes");
+                        let ack = apply(
+                            to,
+                            rumour_crdt::ActorId::new(from.incarnation),
+                            joiner.last(body).expect("own bytes"),
+                        )
+                        .expect("own bytes");
                         let ack = codec::encode(&ack).expect("it fits");
                         acknowledge(from, &queue, (link, to.incarnation), kind::ACK, &ack).expect("in order");
                     }

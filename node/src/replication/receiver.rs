@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use rumour_crdt::ActorId;
 use rumour_transport::codec::{self, CodecError};
 use rumour_transport::{FrameReceiver, FrameSender, NodeId};
 
@@ -16,7 +17,7 @@ use crate::store::{Applied, Brought, PREFETCH_LIMIT};
 /// Applies the batches of the peer `from` until it closes the channel.
 pub(crate) async fn receive(
     engine: &EngineState,
-    from: &NodeId,
+    (from, incarnation): (&NodeId, u64),
     mut tx: FrameSender,
     mut rx: FrameReceiver,
 ) -> Result<(), String> {
@@ -31,7 +32,8 @@ pub(crate) async fn receive(
             kind::BATCH => {
                 let batch = joiner.last(frame.body).map_err(|error| refuse(engine, from, &error))?;
                 check_age(engine, &batch)?;
-                let ack = apply(engine, batch).map_err(|error| refuse(engine, from, &error.into()))?;
+                let ack = apply(engine, ActorId::new(incarnation), batch)
+                    .map_err(|error| refuse(engine, from, &error.into()))?;
                 (kind::ACK, codec::encode(&ack).map_err(|error| error.to_string())?)
             }
             other => {
@@ -64,7 +66,7 @@ fn check_age(engine: &EngineState, batch: &Incoming) -> Result<(), String> {
 }
 
 /// Merges the entries of a batch. Fails at the first that is none.
-pub(super) fn apply(engine: &EngineState, mut batch: Incoming) -> Result<Ack, CodecError> {
+pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) -> Result<Ack, CodecError> {
     engine.follow(batch.clock, batch.flushed);
     let caught_up = engine.cluster.lock().progress().caught_up;
     let (mut refused, mut gone, mut complete, mut overtaken) =
@@ -80,16 +82,21 @@ pub(super) fn apply(engine: &EngineState, mut batch: Incoming) -> Result<Ack, Co
             newest.filter(|newest| engine.clock.observe(*newest).is_ok()).map(|_| engine.clock.due_ms());
         for (key, entry) in entries.drain(..) {
             let (newest, whole) = (entry.newest(), !entry.is_delta());
+            // Its sender may have lost a write of its own to this one before it was sent, and this one may be here already.
+            let has_won = entry.contents().is_none()
+                && newest.actor != from
+                && engine.store.newest_at(engine.store.position(&key)).contains(&newest);
             // What was evicted may have been later.
             let may_lack = engine.store.has_evicted_keys() && engine.store.may_be_evicted(&key);
             let applied = match due_ms {
                 Some(due_ms) => Some(engine.take_in(&key, entry, due_ms, brought)),
                 None => engine.apply(&key, entry, brought),
             };
-            let is_above = matches!(&applied, Some(Applied::Merged(merged)) if !merged.overtaken);
+            let is_above = matches!(&applied, Some(Applied::Merged(merged)) if !merged.overtaken && !has_won);
             if may_lack || !is_above {
                 overtaken.insert(slot_of(&key));
             }
+            let is_gone = matches!(applied, Some(Applied::Late | Applied::Evicted));
             match applied {
                 Some(Applied::Merged(_) | Applied::Flushed) => engine.counters.replication_applied.add(1),
                 Some(Applied::Collected(dead)) => gone.extend(engine.gone(key.clone(), &dead)),
@@ -102,7 +109,7 @@ pub(super) fn apply(engine: &EngineState, mut batch: Incoming) -> Result<Ack, Co
                 }
             }
             if whole {
-                engine.has_arrived(&key);
+                engine.has_arrived(&key, from, Some(batch.read).filter(|_| !is_gone));
             }
         }
     }

@@ -143,6 +143,7 @@ impl Runtime {
         };
         if has {
             self.engine.follow_configuration(false);
+            self.engine.handed.clear();
             tracing::info!(epoch = known.map(|(_, epoch)| epoch.number), "caught up with the configuration");
             self.engine.progress_changed.notify_waiters();
             self.tell_standing_to_all();

@@ -120,7 +120,9 @@ impl Handler for Inbox {
         if let Some(runtime) = self.runtime().filter(|runtime| runtime.is_met(&from.node)) {
             let engine = runtime.engine.clone();
             runtime.spawn(async move {
-                if let Err(error) = replication::receive(&engine, &from.node, tx, rx).await {
+                if let Err(error) =
+                    replication::receive(&engine, (&from.node, from.incarnation), tx, rx).await
+                {
                     tracing::debug!(peer = %from.node, error, "replication from a peer ended");
                 }
             });

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
-use crate::store::ExpiryCursor;
+use crate::store::{ExpiryCursor, Shares};
 use crate::worker;
 
 /// Time between two steps of active expiry.
 const EXPIRY_TICK: Duration = Duration::from_millis(100);
 /// Time between two looks for what others own.
 const STRAYS_TICK: Duration = Duration::from_millis(500);
+/// Time between two looks at what namespaces take.
+const SHARES_TICK: Duration = Duration::from_secs(1);
 /// Records looked at in one step: a million in some five seconds.
 const LOOKS_PER_TICK: usize = 20_000;
 /// Records looked at under one lock and without letting other tasks run: some 50 microseconds when all of them expire.
@@ -32,6 +34,34 @@ impl Runtime {
             while self.engine.clear_foreign() {
                 worker::give_way().await;
             }
+        }
+    }
+
+    /// Keeps namespaces within the memory that each may take. It takes a hundredth of one core at most, and a second between two looks at least.
+    pub(super) async fn shares_loop(self: Arc<Self>) {
+        let mut pause = SHARES_TICK;
+        loop {
+            sleep(pause).await;
+            pause = SHARES_TICK;
+            if !self.engine.namespaces.now().have_limits() {
+                continue;
+            }
+            let limit = |key: &[u8]| self.engine.namespaces.now().limit(key);
+            let (mut shares, mut busy) = (Shares::default(), Duration::ZERO);
+            for trims in [false, true] {
+                let mut from = Some(0).filter(|_| !trims || shares.choose());
+                while let Some(slot) = from {
+                    let (began, now_ms) = (Instant::now(), self.engine.clock.now_ms());
+                    let store = &self.engine.store;
+                    from = match trims {
+                        false => store.weigh(slot, &mut shares, now_ms, limit),
+                        true => store.trim(slot, &mut shares, now_ms, limit),
+                    };
+                    busy += began.elapsed();
+                    worker::give_way().await;
+                }
+            }
+            pause = pause.max(busy * 100);
         }
     }
 

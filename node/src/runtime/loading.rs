@@ -71,7 +71,7 @@ impl Runtime {
     async fn ask_to_load(self: &Arc<Self>, key: Bytes, known: Known, asker: Weak<()>) -> Asked {
         // At first it is told at once that another one loads: silence means that nobody is there.
         let mut waits = false;
-        let stale_from = Instant::now() + self.engine.namespaces.loading(&key).stale_wait;
+        let stale_from = Instant::now() + self.engine.namespaces.now().loading(&key).stale_wait;
         while asker.strong_count() > 0 {
             let left = stale_from.saturating_duration_since(Instant::now());
             let is_patient = known.stale == StaleUse::Later && !left.is_zero();

@@ -35,6 +35,7 @@ use crate::engine::{EngineState, Phase};
 use crate::env::Environment;
 use crate::error::{ForgetError, NodeError};
 use crate::events::{EVENTS_LIMIT, Event, EventLog};
+use crate::handed_keys::HandedKeys;
 use crate::loads::{Loads, Sources};
 use crate::namespace::Namespaces;
 use crate::outbox::Fanout;
@@ -137,6 +138,7 @@ impl Runtime {
         runtime.spawn(runtime.clone().configuration_loop());
         runtime.spawn(runtime.clone().expiry_loop());
         runtime.spawn(runtime.clone().collect_loop());
+        runtime.spawn(runtime.clone().shares_loop());
         runtime.spawn(runtime.clone().foreign_loop());
         runtime.spawn(runtime.clone().sweep_loop());
         runtime.spawn(runtime.clone().herald_loop());
@@ -214,6 +216,7 @@ fn engine(
         watermarks: Arc::new(Mutex::new(Watermarks::new(config.name.clone(), ActorId::new(incarnation)))),
         granted: Loads::default(),
         wanted: Loads::default(),
+        shown: Arc::default(),
         stale: StaleValues::new(config.memory.bytes),
         sources: Sources::default(),
         tracked: Arc::default(),
@@ -224,6 +227,7 @@ fn engine(
         progress_changed: Notify::new(),
         confirms: AtomicBool::new(false),
         consistency_patience: config.tuning.consistency_patience,
+        handed: HandedKeys::default(),
         awaited: Mutex::default(),
     });
     engine.advise_store();

@@ -42,6 +42,8 @@ pub(super) struct Memory {
     version_bytes: AtomicUsize,
     /// Whether something that was evicted may be known no more: what is not held then need not be dead.
     forgotten: AtomicBool,
+    /// Whether some keys may take only a part of the memory.
+    pub(super) has_shares: AtomicBool,
     /// Whether any key was ever held of a database other than 0.
     pub(super) has_databases: AtomicBool,
     /// Whether there ever was an evicted version: without one nothing is lacking.
@@ -109,6 +111,7 @@ impl Memory {
             evicted_versions: AtomicUsize::new(0),
             version_bytes: AtomicUsize::new(0),
             forgotten: AtomicBool::new(false),
+            has_shares: AtomicBool::new(false),
             has_databases: AtomicBool::new(false),
             has_evicted_keys: AtomicBool::new(false),
             contributed_until: AtomicU64::new(0),
@@ -255,7 +258,7 @@ impl Store {
     pub(crate) fn keeps_all(&self) -> bool {
         let evicts =
             self.memory.limit.bytes.is_some() && self.memory.limit.policy != EvictionPolicy::NoEviction;
-        !evicts && self.held.is_all()
+        !evicts && !self.memory.has_shares.load(Relaxed) && self.held.is_all()
     }
 
     /// Says that a key is about to change, and the change to be queued for peers, until what is given is dropped. `None` where
@@ -398,7 +401,7 @@ impl Store {
         }
     }
 
-    fn evict(&self, candidate: Candidate, unacknowledged: bool) -> bool {
+    pub(super) fn evict(&self, candidate: Candidate, unacknowledged: bool) -> bool {
         let index = candidate.slot / SLOTS_PER_SHARD;
         let mut shard = self.lock(index);
         let mut slot = shard.slot_mut(&self.digest_key, candidate.slot % SLOTS_PER_SHARD);

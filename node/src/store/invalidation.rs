@@ -1,6 +1,6 @@
 //! What invalidations do to entries. What is hidden becomes a tombstone when it is used, when it comes in, or when its slot is swept.
 
-use rumour_crdt::{Entry, Stamp};
+use rumour_crdt::{Entry, Stamp, Tags};
 
 use super::actors::Actors;
 use super::record::Record;
@@ -39,7 +39,7 @@ impl Store {
         key: &[u8],
         entry: &mut Entry,
         (is_held, held): (bool, Option<&Entry>),
-        hides: impl Fn(&Invalidations, &[u8], Stamp, &[u64]) -> Option<Hidden>,
+        hides: impl Fn(&Invalidations, &[u8], Stamp, &Tags) -> Option<Hidden>,
     ) -> bool {
         if !entry.is_visible() {
             return false;

@@ -24,6 +24,7 @@ mod record;
 mod scan;
 mod set;
 mod shard;
+mod shares;
 mod slot_eviction;
 mod slots;
 mod status;
@@ -67,6 +68,7 @@ use record::Record;
 pub(crate) use record::{Held, Register};
 pub(crate) use scan::{CURSORS_END, Walked, cut, slot_at};
 use shard::Shard;
+pub(crate) use shares::Shares;
 use slots::{Counts, Slot, SlotMut};
 pub use status::{ExpiryStatus, MemoryStatus};
 

@@ -5,7 +5,7 @@ mod compact;
 use std::ops::Range;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Body, Contents, Entry, Hlc, Stamp};
+use rumour_crdt::{ActorId, Body, Contents, Entry, Hlc, Stamp, Tags};
 
 use super::actors::Actors;
 use super::overwrite::Overwrite;
@@ -40,6 +40,16 @@ pub(crate) struct Register<'a> {
     pub(crate) value: &'a [u8],
     pub(crate) stamp: Stamp,
     pub(crate) expires_at_ms: Option<u64>,
+}
+
+impl Held<'_> {
+    /// The latest write that it knows.
+    pub(crate) fn newest(&self) -> Stamp {
+        match self {
+            Self::Register(register) => register.stamp,
+            Self::Entry(entry) => entry.newest(),
+        }
+    }
 }
 
 impl Record {
@@ -217,10 +227,9 @@ impl Record {
         }
     }
 
-    /// The hashes of its tags.
-    pub(super) fn tags(&self) -> &[u64] {
+    pub(super) fn tags(&self) -> &Tags {
         match self {
-            Self::Compact(_) => &[],
+            Self::Compact(_) => Tags::none(),
             Self::Whole(whole) => whole.entry.tags(),
         }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{Entry, Hlc, Stamp};
+use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
@@ -26,6 +26,8 @@ const MERGED_LIMIT: usize = 512;
 /// What is to be exchanged, and what came of it so far.
 pub(super) struct Exchange {
     peer: NodeId,
+    /// Its incarnation.
+    actor: ActorId,
     skip_young: bool,
     /// This node's clock when the session began.
     pub(super) began: Hlc,
@@ -65,9 +67,10 @@ struct Arrived {
 
 impl Exchange {
     /// `skip_young` leaves entries that replication is bringing already to it.
-    pub(super) fn new(peer: NodeId, skip_young: bool) -> Self {
+    pub(super) fn new((peer, actor): (NodeId, ActorId), skip_young: bool) -> Self {
         Self {
             peer,
+            actor,
             skip_young,
             began: Hlc::ZERO,
             want: VecDeque::new(),
@@ -147,7 +150,7 @@ impl Exchange {
             self.mine.evicted();
         }
         if !handed.is_empty() {
-            self.mine.hand_over();
+            self.mine.hand_over(Hlc::ZERO);
             self.report.handed += handed.len() as u64;
         }
         self.want.extend(evicted.iter().map(|evicted| evicted.item.at).chain(handed));
@@ -210,7 +213,11 @@ impl Exchange {
         self.give_again(&again);
         self.want.extend(merged);
         if !handed.is_empty() {
-            self.theirs.hand_over();
+            // Once this node holds all that it should it does not matter.
+            let catches_up = !engine.cluster.lock().has_caught_up();
+            let brought = handed.iter().filter(|_| catches_up);
+            let brought = brought.map(|at| engine.handed.handed(self.actor, *at, clock)).min();
+            self.theirs.hand_over(brought.unwrap_or_default());
             self.report.handed += handed.len() as u64;
             engine.await_arrival(handed);
         }

@@ -27,10 +27,12 @@ impl Side {
         self.held.iter_mut().for_each(|(_, held)| *held = (*held).min(before));
     }
 
-    /// An entry is left to replication. Its oldest part may be of any time, and a watermark is not worth looking for it: that the
-    /// other end has seen anything shows in the next session.
-    pub(super) fn hand_over(&mut self) {
+    /// An entry is left to replication, which has brought all that was held of it up to this time. Its oldest part may be of any time, and a watermark is not
+    /// worth looking for it: that the other end has seen anything shows in the next session.
+    pub(super) fn hand_over(&mut self, brought: Hlc) {
+        let asked = self.asked;
         self.leave_out(Hlc::ZERO);
+        self.asked = asked.min(brought);
     }
 
     /// An entry that the other end knows nothing of was evicted here: it has not seen what this end held, nor what this end had

@@ -490,6 +490,23 @@ fn add(node: &Arc<EngineState>, key: &str, members: std::ops::Range<u32>) {
     added.expect("serves");
 }
 
+/// It differs in every session, and its peers have to come to hold everything all the same.
+#[test]
+fn what_replication_brought_of_a_large_key_counts_while_that_changes_on() {
+    let [a, b] = [1, 2].map(|actor| engine_with(actor, WRITTEN_MS, LARGE));
+    b.watermarks.lock().met(&a.node, actor(&a), b.clock.send_time());
+    let mut asked = Vec::new();
+    for round in 1..=3 {
+        set(&a, "k", &"x".repeat(2 * LARGE + round));
+        assert!(run_to(&b, &a, false).handed > 0);
+        asked.push(b.watermarks.lock().asked_until()[&actor(&a)]);
+        let later = Hlc::from_parts(WRITTEN_MS + 150 * round as u64, 0);
+        a.clock.observe(later).expect("it is soon");
+        carry(&a, &b);
+    }
+    assert!(asked[0] == Hlc::ZERO && asked.is_sorted_by(|one, next| one < next), "{asked:?}");
+}
+
 #[test]
 fn what_is_too_large_for_a_message_comes_by_replication_whoever_began() {
     for begun_by_holder in [true, false] {

@@ -1,5 +1,7 @@
 //! Clients that invalidate many keys at once.
 
+use rumour::NamespaceSettings;
+
 use crate::support::{Door, Reply};
 
 fn line(text: &str) -> Reply {
@@ -50,4 +52,30 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
         assert!(matches!(&reply, Reply::Line(error) if error.starts_with(expected)), "{command}: {reply:?}");
     }
     assert_eq!(client.say("GET k").text(), "v");
+}
+
+#[test]
+fn what_depends_on_a_key_goes_with_it_in_each_database() {
+    let users = NamespaceSettings::new("users", "user:").cascade();
+    let door = Door::open_on(|node| node.namespace(users), |_| {});
+    for database in [0, 3] {
+        let mut client = door.client();
+        client.say(&format!("SELECT {database}"));
+        client.say("SET user:1 ada PX 60000");
+        let set = "RUMOUR.SET page one DEPENDS 2 user:1 user:2 TAGS 2 layout news";
+        assert_eq!(client.say(set), line("+OK"));
+        let ttl = client.say("PTTL page").number().unwrap();
+        assert!((50_000..=60_000).contains(&ttl), "it ends with user:1: {ttl}");
+        let has = client.say("RUMOUR.TAGS page news other layout");
+        assert_eq!(has.items().iter().map(Reply::number).collect::<Vec<_>>(), [Some(1), Some(0), Some(1)]);
+        assert_eq!(client.say("RUMOUR.TAGS page").items().len(), 2);
+        client.say("SET other:1 x");
+        assert_eq!(client.say("GET page").text(), "one");
+        client.say("HSET user:2 name bob");
+        assert_eq!(client.say("GET page"), line("$-1"));
+        assert!(client.say("RUMOUR.TAGS page").items().is_empty());
+        let refused = client.say("RUMOUR.SET page one DEPENDS 1 other:1");
+        let Reply::Line(error) = refused else { panic!("{refused:?}") };
+        assert!(error.starts_with("-ERR nothing can be made from keys of the namespace"), "{error}");
+    }
 }

@@ -16,6 +16,7 @@ mod info;
 mod invalidation;
 mod large_keys;
 mod loading;
+mod namespaces;
 mod sets;
 mod sorted_sets;
 mod support;

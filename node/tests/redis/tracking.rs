@@ -2,7 +2,10 @@
 
 use std::num::NonZeroU16;
 use std::process::Command;
+use std::time::Duration;
 
+use redis_rs::AsyncCommands;
+use redis_rs::caching::CacheConfig;
 use rumour::ClusterKey;
 use rumour::placement::Replicas;
 
@@ -102,6 +105,33 @@ fn options_say_of_what_one_hears() {
     drop(told);
     eventually("the other one is gone", || door.client().say("CLIENT LIST").text().lines().count() < 6);
     assert!(format!("{:?}", reader.say("CLIENT TRACKINGINFO")).contains("broken_redirect"));
+    reader.say("HELLO 3");
+    let broken = reader.reply();
+    assert_eq!((broken.items()[0].text(), broken.items()[1].number()), ("tracking-redir-broken", Some(id)));
+    assert_eq!(reader.say("PING"), line("+PONG"), "once");
+}
+
+#[test]
+fn copies_of_redis_rs_follow_changes() {
+    let door = Door::open();
+    let mut writer = door.client();
+    writer.say("SET user:1 ada");
+    door.runtime.block_on(async {
+        let client = redis_rs::Client::open(format!("redis://{}/?protocol=resp3", door.addr)).unwrap();
+        let config = redis_rs::AsyncConnectionConfig::new().set_cache_config(CacheConfig::new());
+        let mut connection = client.get_multiplexed_async_connection_with_config(&config).await.unwrap();
+        for _ in 0..10 {
+            let value: String = connection.get("user:1").await.unwrap();
+            assert_eq!(value, "ada");
+        }
+        let counted = connection.get_cache_statistics().unwrap();
+        assert_eq!((counted.hit, counted.miss), (9, 1));
+        writer.say("SET user:1 bob");
+        while connection.get::<_, String>("user:1").await.unwrap() != "bob" {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert_eq!(connection.get_cache_statistics().unwrap().invalidate, 1);
+    });
 }
 
 #[test]

@@ -54,8 +54,9 @@ impl fmt::Debug for Shortened<'_> {
     }
 }
 
-/// After a fault is over nodes have found each other again by then.
-const SETTLED_AFTER: Duration = Duration::from_secs(10);
+/// After a fault is over nodes have found each other again by then: an attempt to connect that began before may last, and the next one comes up to twelve
+/// seconds later.
+const SETTLED_AFTER: Duration = Duration::from_secs(20);
 
 /// Watches one incarnation from its start until long after its end.
 pub(crate) struct Watch {

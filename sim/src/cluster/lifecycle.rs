@@ -12,7 +12,7 @@ use rumour::placement::Replicas;
 use rumour::{NamespaceSettings, Node, NodeError};
 use rumour_crdt::Stamp;
 
-use super::{Cluster, LOADED_PREFIX, Running, SEEDS, node_name};
+use super::{Cluster, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, TAGGED_PREFIX, node_name};
 use crate::check::{Replica, Watch};
 use crate::net::node_address;
 
@@ -82,9 +82,13 @@ impl Cluster {
                     .stale_for(STALE_FOR)
                     .refresh_from(0.7),
             )
+            .namespace(NamespaceSettings::new("parents", PARENT_PREFIX).cascade())
             .environment(environment);
         if let Some(zone) = shared.zones.lock()[node] {
             builder = builder.zone(format!("z{zone}"));
+        }
+        if let Some(bytes) = shared.tagged.lock()[node] {
+            builder = builder.namespace(NamespaceSettings::new("tagged", TAGGED_PREFIX).max_memory(bytes));
         }
         let memory = shared.memory.lock()[node];
         builder = builder.max_memory(memory.bytes.unwrap_or(0)).eviction(memory.policy);

@@ -126,7 +126,16 @@ async fn await_members(cluster: &Cluster, nodes: &[usize], test: impl Fn(&Engine
     let counts = |node: &usize| cluster.engine(*node).is_some_and(|engine| test(&engine));
     while !nodes.iter().all(counts) {
         if Instant::now() >= deadline {
-            cluster.world().violation("all members count", format!("not within {READY_BOUND:?}"));
+            let stand = |node: &usize| match cluster.engine(*node) {
+                Some(engine) => {
+                    let (epoch, ready) =
+                        (engine.configuration().map(|known| known.epoch()), engine.check_caught_up());
+                    format!("{} knows {epoch:?}: {ready:?}", node_name(*node))
+                }
+                None => format!("{} does not run", node_name(*node)),
+            };
+            let stand = nodes.iter().map(stand).collect::<Vec<_>>().join(", ");
+            cluster.world().violation("all members count", format!("not within {READY_BOUND:?}: {stand}"));
             return false;
         }
         sleep(Duration::from_millis(100)).await;

@@ -59,8 +59,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     let policy = policies.choose(&mut rng).copied().unwrap_or_default();
     world.parameter("limits", &limits);
     world.parameter("policy", policy);
+    // In some runs a third of the keys may take no more than a small part of that.
+    let mut shares = world.rng("shares");
+    let share = shares.random_ratio(1, 3).then(|| shares.random_range(4..40));
+    world.parameter("tagged_share", share.unwrap_or(0));
     for (node, bytes) in limits.iter().enumerate().skip(nodes - owners) {
         cluster.limit_memory(node + 1, MemoryLimit { bytes: Some(*bytes), policy });
+        share.into_iter().for_each(|share| cluster.limit_tagged(node + 1, bytes / share));
     }
     cluster.start_all().await;
     draw_links(&world);

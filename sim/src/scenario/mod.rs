@@ -7,6 +7,7 @@ mod collections;
 mod common;
 mod crash;
 mod deletes;
+mod dependants;
 mod divergent_views;
 mod eviction;
 mod expiry;
@@ -155,6 +156,7 @@ pub fn all() -> &'static [Scenario] {
         deletes::SCENARIO,
         loading::SCENARIO,
         invalidation::SCENARIO,
+        dependants::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
         unsynced::SCENARIO,

@@ -387,6 +387,11 @@ fn invalidation() {
 }
 
 #[test]
+fn dependants() {
+    assert_passes("dependants");
+}
+
+#[test]
 fn unsynced() {
     assert_passes("unsynced");
 }
@@ -399,6 +404,25 @@ fn late_values() {
 #[test]
 fn slow_transfer() {
     assert_passes("slow-transfer");
+}
+
+/// Collections too large for a message changed so often that they differed in every session.
+#[test]
+fn a_node_comes_to_hold_everything_while_large_keys_change() {
+    assert_excerpt_passes(409_520, 3, &[1], 5_715);
+    assert_excerpt_passes(405_145, 6, &[0, 2], 5_897);
+}
+
+/// It was taken in by owners that had the other write already, and sent as that.
+#[test]
+fn a_write_that_lost_before_it_was_sent_is_not_acknowledged() {
+    assert_excerpt_passes(501_137, 4, &[0], 1_635);
+}
+
+/// One that wrote a value had not found one of its owners again yet, and the other one evicted it.
+#[test]
+fn what_a_node_wrote_that_looks_for_others_may_be_missed() {
+    assert_excerpt_passes(501_107, 3, &[0, 1, 5, 6, 7, 20], 13_672);
 }
 
 #[test]
@@ -439,6 +463,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "last-copy",
         "loading",
         "invalidation",
+        "dependants",
         "late-values",
         "slow-transfer",
         "unsynced",

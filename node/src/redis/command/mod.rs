@@ -4,6 +4,8 @@ pub(crate) mod category;
 pub(crate) mod flag;
 mod table;
 
+use std::ops::Range;
+
 use crate::engine::Access;
 use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
 use crate::redis::session::Session;
@@ -87,6 +89,8 @@ pub(crate) struct Command {
     pub(crate) deletes: bool,
     /// Whether a request is a blind write, which does not depend on what its keys hold. `None`: never.
     blind_write: Option<fn(Args<'_>) -> bool>,
+    /// Where further keys stand in a request. `None`: nowhere.
+    further_keys: Option<fn(Args<'_>) -> Range<usize>>,
     /// How many keys a request reads before it writes. `None`: none.
     reads_before: Option<fn(&Command, Args<'_>) -> usize>,
 }
@@ -113,6 +117,7 @@ impl Command {
             never_queued: false,
             deletes: false,
             blind_write: None,
+            further_keys: None,
             reads_before: None,
         }
     }
@@ -135,6 +140,12 @@ impl Command {
 
     pub(crate) const fn keys(mut self, keys: Keys) -> Self {
         self.keys = keys;
+        self
+    }
+
+    /// It names more keys, where its words say so.
+    pub(crate) const fn further_keys(mut self, places: fn(Args<'_>) -> Range<usize>) -> Self {
+        self.further_keys = Some(places);
         self
     }
 
@@ -269,7 +280,9 @@ impl Command {
             let count = args.get(at).and_then(parse_i64).and_then(|count| usize::try_from(count).ok());
             at + 1..(at + 1).saturating_add(count.unwrap_or(0)).min(len)
         });
-        named.into_iter().flatten().chain(counted.into_iter().flatten()).filter(move |at| *at < len)
+        let further = self.further_keys.map(|places| places(args));
+        let counted = counted.into_iter().chain(further).flatten();
+        named.into_iter().flatten().chain(counted).filter(move |at| *at < len)
     }
 
     /// Whether it may read each element of its keys.

@@ -3,7 +3,7 @@
 use crate::redis::command::category::{KEYSPACE, STRING};
 use crate::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
-use crate::redis::commands::loading;
+use crate::redis::commands::{loading, set_clauses};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("rumour.fetch", -2, READONLY | NO_MULTI, STRING)
@@ -40,5 +40,10 @@ pub(super) static COMMANDS: &[Command] = &[
             "Sets the value of a key that was loaded, unless the key has changed since.",
         )
         .keys(Keys::ONE)
+        .further_keys(set_clauses::parents)
         .run(loading::set),
+    Command::new("rumour.tags", -2, READONLY, STRING)
+        .doc("string", "7.4.0", "O(N) where N is the number of tags", "Returns which tags a value has.")
+        .keys(Keys::ONE)
+        .run(loading::tags),
 ];

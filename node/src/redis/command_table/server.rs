@@ -5,7 +5,7 @@ use crate::redis::command::Command;
 use crate::redis::command::category::{CONNECTION, DANGEROUS, KEYSPACE};
 use crate::redis::command::flag::{ADMIN, FAST, LOADING, READONLY, STALE, WRITE};
 use crate::redis::commands::connection::select;
-use crate::redis::commands::server::{command, config, dbsize, flush, info, slowlog, time};
+use crate::redis::commands::server::{command, config, dbsize, flush, info, namespace, slowlog, time};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("command", -1, LOADING | STALE, CONNECTION)
@@ -37,6 +37,9 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("server", "1.0.0", "O(1)", "Returns facts and statistics about the server.")
         .tips(&[UNSTABLE, ALL_SHARDS, "response_policy:special"])
         .run(info::info),
+    Command::new("rumour.namespace", -2, 0, 0)
+        .doc("server", "7.4.0", "Depends on subcommand.", "A container for commands about namespaces.")
+        .containing(NAMESPACE),
     Command::new("slowlog", -2, 0, 0)
         .doc("server", "2.2.12", "Depends on subcommand.", "A container for slow log commands.")
         .containing(SLOW_LOG),
@@ -85,6 +88,36 @@ const CONFIG: &[Command] = &[
     Command::new("config|resetstat", 2, ADMIN | ANYWHERE, 0)
         .doc("server", "2.0.0", "O(1)", "Has INFO count from now on.")
         .run(config::reset_stat),
+];
+
+const NAMESPACE: &[Command] = &[
+    Command::new("rumour.namespace|del", 3, ADMIN | ANYWHERE, 0)
+        .doc(
+            "server",
+            "7.4.0",
+            "O(N) where N is the number of namespaces",
+            "Has the keys of a namespace follow the rules of all others.",
+        )
+        .tips(&[ALL_NODES, ALL_SUCCEED])
+        .run(namespace::del),
+    help("rumour.namespace|help", 0),
+    Command::new("rumour.namespace|list", 2, ADMIN | ANYWHERE, 0)
+        .doc(
+            "server",
+            "7.4.0",
+            "O(N) where N is the number of namespaces",
+            "Returns the namespaces with their rules.",
+        )
+        .run(namespace::list),
+    Command::new("rumour.namespace|set", -4, ADMIN | ANYWHERE, 0)
+        .doc(
+            "server",
+            "7.4.0",
+            "O(N) where N is the number of namespaces",
+            "Sets the rules of the keys that begin like this.",
+        )
+        .tips(&[ALL_NODES, ALL_SUCCEED])
+        .run(namespace::set),
 ];
 
 const SLOW_LOG: &[Command] = &[

@@ -1,4 +1,4 @@
-//! `RUMOUR.FETCH`, `RUMOUR.SET`, `RUMOUR.RELEASE` and `RUMOUR.INVALIDATE`: loading and invalidating for clients in any language, as [`Cache`](crate::Cache) does it for
+//! `RUMOUR.FETCH`, `RUMOUR.SET`, `RUMOUR.RELEASE`, `RUMOUR.INVALIDATE` and `RUMOUR.TAGS`: loading and invalidating for clients in any language, as [`Cache`](crate::Cache) does it for
 //! services.
 
 use bytes::Bytes;
@@ -8,6 +8,7 @@ use crate::engine::{SetExpiry, SetOptions, beginning, matching, tagged, tags_of}
 use crate::invalidations::Scope;
 use crate::loads::{Keep, Lifetime, Outcome};
 use crate::redis::commands::arguments::{integer, text};
+use crate::redis::commands::set_clauses::SetClauses;
 use crate::redis::commands::strings::set_options::{Options, Verb};
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::{DeferredReply, Session};
@@ -23,41 +24,24 @@ pub(crate) fn fetch(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) ->
     Ok(())
 }
 
-/// `RUMOUR.SET key value [EX seconds | PX milliseconds] [TAGS count tag ...] [TOKEN token]`.
+/// `RUMOUR.SET key value [EX seconds | PX milliseconds] [TAGS count tag ...] [DEPENDS count key ...] [TOKEN token]`.
 pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, value) = (args.at(1), Bytes::copy_from_slice(args.at(2)));
-    let is =
-        |at: usize, word: &str| args.get(at).is_some_and(|found| found.eq_ignore_ascii_case(word.as_bytes()));
-    let mut at = 3;
-    while at < args.len() && !is(at, "tags") && !is(at, "token") {
-        at += 1;
-    }
-    let options = Options::parse(args.until(at), 3, Verb::Get)?;
+    let clauses = SetClauses::parse(args)?;
+    let options = Options::parse(args.until(clauses.start), 3, Verb::Get)?;
     if options.persist {
         return Err(CommandError::Syntax);
     }
-    let mut tags = Vec::new();
-    if is(at, "tags") {
-        let count = integer(args.get(at + 1).ok_or(CommandError::Syntax)?)?;
-        let end = usize::try_from(count).ok().and_then(|count| count.checked_add(at + 2));
-        let end = end.filter(|end| *end <= args.len()).ok_or(CommandError::Syntax)?;
-        let names = args.until(end).from(at + 2);
-        tags = tags_of(names.clone())?;
-        if session.database != 0 {
-            tags = tags_of(names.map(|tag| key_in(session.database, tag)))?;
-        }
-        at = end;
-    }
-    let token = match args.len() - at {
-        0 => None,
-        2 if is(at, "token") => Some(args.at(at + 1)),
-        _ => return Err(CommandError::Syntax),
-    };
+    let tags = hashes_of(session.database, args.until(clauses.tags.end).from(clauses.tags.start))?;
     let now_ms = session.engine.now_ms();
     let expiry = options.expiry(now_ms, "rumour.set")?;
+    let parents = args.until(clauses.parents.end).from(clauses.parents.start);
+    let token = clauses.token.map(|at| args.at(at));
+    let loaded_since = token.and_then(|token| session.server.load_turns.began(token, key));
+    let basis = session.engine.basis(tags, parents, loaded_since)?;
     let Some(token) = token else {
         let options = SetOptions { expiry, ..SetOptions::default() };
-        session.engine.set_tagged(key, value, options, &tags)?;
+        session.engine.set_based(key, value, options, &basis)?;
         reply.ok();
         return Ok(());
     };
@@ -66,8 +50,33 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         SetExpiry::Clear | SetExpiry::Keep => Lifetime::AsUsual,
     };
     let turn = session.server.load_turns.take(token, key).ok_or(CommandError::NoSuchToken)?;
-    let keep = Keep { lifetime, tags };
+    let keep = Keep { lifetime, basis };
     session.deferred = Some(DeferredReply::Loaded { turn, outcome: Outcome::Value(value), keep });
+    Ok(())
+}
+
+/// The hashes of tags that the clients of a database give.
+fn hashes_of<'a>(
+    database: u8,
+    names: impl Iterator<Item = &'a [u8]> + Clone,
+) -> Result<Vec<u64>, CommandError> {
+    // Whether they are too long does not hang on the database.
+    let hashes = tags_of(names.clone())?;
+    if database == 0 { Ok(hashes) } else { Ok(tags_of(names.map(|tag| key_in(database, tag)))?) }
+}
+
+/// `RUMOUR.TAGS key [tag ...]` replies which of these tags the value has. Without any it replies the hashes by which it knows its own.
+pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let own = session.engine.tags(args.at(1));
+    if args.len() == 2 {
+        reply.array(own.len());
+        own.iter().for_each(|hash| reply.bulk(format!("{hash:016x}")));
+        return Ok(());
+    }
+    let asked = args.from(2).map(|tag| hashes_of(session.database, std::iter::once(tag)));
+    let asked = asked.collect::<Result<Vec<_>, _>>()?;
+    reply.array(asked.len());
+    asked.concat().iter().for_each(|hash| reply.integer(own.contains(hash).into()));
     Ok(())
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod help;
 pub(crate) mod loading;
 mod random_elements;
 pub(crate) mod server;
+pub(crate) mod set_clauses;
 pub(crate) mod sets;
 pub(crate) mod sorted_sets;
 pub(crate) mod strings;

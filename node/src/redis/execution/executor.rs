@@ -246,6 +246,7 @@ impl Executor {
 
     /// Replies what an owner has answered that was asked for a key.
     fn pass_on(&self, answer: &[u8], key: Option<&[u8]>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+        key.into_iter().for_each(|key| self.session.engine.show_answer(key));
         // The owner was asked because the key exists and is large.
         if self.stats.lookups().looked(|| true).is_some()
             && let Some(key) = key

@@ -80,6 +80,7 @@ impl Pipeline {
         output: &mut BytesMut,
     ) -> Batch {
         let server = Arc::clone(&self.executor.session.server);
+        self.executor.session.follow_namespaces();
         let mut guard = server.execution_lock.shared();
         let (began, mut ended) = (Instant::now(), None);
         let mut commands = 0;
@@ -351,7 +352,7 @@ impl Pipeline {
 
     /// Writes what the client is to hear of keys that changed. All that was read before it has its reply by then, so that no copy is newer than this.
     pub(crate) fn write_news(&mut self, output: &mut BytesMut) {
-        let session = &self.executor.session;
+        let session = &mut self.executor.session;
         session.write_news(&mut Reply::new(output, session.protocol));
     }
 

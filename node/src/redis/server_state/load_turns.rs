@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use crate::engine::LoadTurn;
 
@@ -26,10 +27,16 @@ impl LoadTurns {
 
     /// Takes the turn back that a token stands for, if it is about this key. Connections of one client may share it.
     pub(crate) fn take(&self, token: &[u8], key: &[u8]) -> Option<Box<LoadTurn>> {
-        let token = u64::from_str_radix(std::str::from_utf8(token).ok()?, 16).ok()?;
+        let token = number(token)?;
         let mut turns = self.0.lock();
         let is_it = turns.get(&token).is_some_and(|(_, turn)| turn.key() == key);
         is_it.then(|| turns.remove(&token)).flatten().map(|(_, turn)| turn)
+    }
+
+    /// When that began.
+    pub(crate) fn began(&self, token: &[u8], key: &[u8]) -> Option<Instant> {
+        let (token, turns) = (number(token)?, self.0.lock());
+        turns.get(&token).filter(|(_, turn)| turn.key() == key).map(|(_, turn)| turn.began())
     }
 
     /// Ends the turns whose time is up.
@@ -44,4 +51,9 @@ impl LoadTurns {
         // Others are told while nothing is locked.
         drop(gone);
     }
+}
+
+/// What a token says.
+fn number(token: &[u8]) -> Option<u64> {
+    u64::from_str_radix(std::str::from_utf8(token).ok()?, 16).ok()
 }

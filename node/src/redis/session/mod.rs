@@ -128,6 +128,13 @@ impl Session {
         self.engine = self.engine.at(levels);
     }
 
+    /// Has other owners take part where namespaces say so since the latest request.
+    pub(crate) fn follow_namespaces(&mut self) {
+        if self.engine.is_outdated() && !self.engine.is_unconfirmed() {
+            self.set_consistency(self.engine.levels());
+        }
+    }
+
     /// Whether `SCAN`, `KEYS` and `RANDOMKEY` have to ask other nodes, because this one does not hold all keys.
     pub(crate) fn spans_cluster(&self) -> Result<bool, CommandError> {
         let spans = !self.server.lists_own_keys && !self.engine.serves_all();

@@ -36,6 +36,8 @@ pub(crate) struct Tracking {
     pub(crate) caching: bool,
     listening: Listening,
     inbox: Arc<Inbox>,
+    /// It was told that the other client is gone.
+    is_told_alone: bool,
 }
 
 impl Session {
@@ -58,8 +60,10 @@ impl Session {
             None => self.engine.listen(Arc::clone(&inbox), skips_own, None, prefixes.clone()),
         };
         self.engine.write_as(Some(&listening));
-        self.tracking =
-            Some(Tracking { mode, redirect, prefixes, skips_own, caching: false, listening, inbox });
+        let (caching, is_told_alone) = (false, false);
+        let tracking =
+            Tracking { mode, redirect, prefixes, skips_own, caching, listening, inbox, is_told_alone };
+        self.tracking = Some(tracking);
     }
 
     pub(crate) fn stop_tracking(&mut self) {
@@ -75,8 +79,22 @@ impl Session {
         }
     }
 
+    /// Says that the client is gone that was told of changes, once and if this one can read that beside replies.
+    fn write_broken_redirection(&mut self, reply: &mut Reply<'_>) {
+        if self.protocol == Protocol::Resp3
+            && let Some(tracking) = self.tracking.as_mut().filter(|tracking| !tracking.is_told_alone)
+            && let Some(id) = tracking.redirect.filter(|id| self.server.clients.get(*id).is_none())
+        {
+            tracking.is_told_alone = true;
+            reply.push(2);
+            reply.bulk("tracking-redir-broken");
+            reply.integer(i64::try_from(id).unwrap_or(i64::MAX));
+        }
+    }
+
     /// Writes what has changed since the last time, if the client can read that beside replies.
-    pub(crate) fn write_news(&self, reply: &mut Reply<'_>) {
+    pub(crate) fn write_news(&mut self, reply: &mut Reply<'_>) {
+        self.write_broken_redirection(reply);
         let Some(changed) = self.client.inbox.take() else { return };
         if self.protocol == Protocol::Resp3 {
             reply.push(2);

@@ -5,6 +5,7 @@ pub(crate) mod config;
 pub(crate) mod dbsize;
 pub(crate) mod flush;
 pub(crate) mod info;
+pub(crate) mod namespace;
 pub(crate) mod processor_time;
 pub(crate) mod slowlog;
 pub(crate) mod time;

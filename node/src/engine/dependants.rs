@@ -1,0 +1,189 @@
+//! Values that are made from other keys, and go when one of those changes.
+
+use std::time::Duration;
+
+#[cfg(feature = "redis")]
+use rumour_crdt::Entry;
+use rumour_crdt::{Parent, Stamp, TAGS_LIMIT, Tags};
+use tokio::time::Instant;
+
+use super::{Engine, EngineState};
+use crate::error::CacheError;
+use crate::invalidations::{Basis, Invalidation, Scope, tag_of_key};
+
+impl Engine {
+    /// What a value hangs on that has tags, given by their [hashes](super::tags_of), and is made from keys that are [here](Self::prepare). If it was loaded since
+    /// some time, what this node has shown of them since counts.
+    ///
+    /// # Errors
+    /// [`CacheError::NotCascading`] and [`CacheError::InvalidTags`].
+    pub(crate) fn basis<'a>(
+        &self,
+        tags: Vec<u64>,
+        parents: impl IntoIterator<Item = &'a [u8]>,
+        loaded_since: Option<Instant>,
+    ) -> Result<Basis, CacheError> {
+        let (state, now_ms) = (&self.inner, self.now_ms());
+        let (mut known, mut ends_by_ms) = (Vec::new(), None);
+        // What had ended by then the value was made without.
+        let loading = loaded_since.map_or(Duration::ZERO, |since| since.elapsed());
+        let made_ms = now_ms.saturating_sub(u64::try_from(loading.as_millis()).unwrap_or(u64::MAX));
+        let too_many =
+            || CacheError::InvalidTags { problem: format!("a value is made from {TAGS_LIMIT} keys at most") };
+        for key in parents {
+            if known.len() >= TAGS_LIMIT {
+                return Err(too_many());
+            }
+            if !state.namespaces.now().are_cascading(key) {
+                return Err(CacheError::NotCascading {
+                    namespace: state.namespaces.now().of(key).to_string(),
+                });
+            }
+            // Read first: what changes afterwards hides the value.
+            let (tag, newest) = (tag_of_key(key), state.newest(key));
+            let shown = loaded_since.and_then(|since| state.shown.earliest(tag, since));
+            known.push(Parent { tag, seen: shown.map_or(newest, |shown| shown.min(newest)) });
+            let end = state.store.peek(key, now_ms, |entry| entry.expiry().at_ms).flatten();
+            let end = end.filter(|at_ms| *at_ms > made_ms);
+            ends_by_ms = ends_by_ms.into_iter().chain(end).min();
+        }
+        Ok(Basis { tags: Tags::new(tags, known).ok_or_else(too_many)?, ends_by_ms })
+    }
+}
+
+#[cfg(feature = "redis")]
+impl Engine {
+    /// A caller was shown what an owner answered of a key: how old that is nobody knows here.
+    pub(crate) fn show_answer(&self, key: &[u8]) {
+        self.inner.show(key, || Stamp::ZERO);
+    }
+
+    /// The hashes of the tags that a value has.
+    pub(crate) fn tags(&self, key: &[u8]) -> Vec<u64> {
+        let shown = |entry: &Entry| {
+            if entry.kind(self.now_ms()).is_some() { entry.tags().hashes().to_vec() } else { Vec::new() }
+        };
+        let tags = self.inner.store.peek(key, self.now_ms(), shown);
+        self.looked(key, || tags.is_some());
+        tags.unwrap_or_default()
+    }
+}
+
+impl EngineState {
+    /// A caller looks at a key after its write `newest`, or at what there is no more.
+    #[inline]
+    pub(super) fn show(&self, key: &[u8], newest: impl FnOnce() -> Stamp) {
+        if self.shown.is_watched() && self.namespaces.now().are_cascading(key) {
+            self.shown.show(tag_of_key(key), newest(), Instant::now());
+        }
+    }
+
+    /// A key has changed by this write: hides what was made from it before.
+    pub(super) fn cascade(&self, key: &[u8], newest: Stamp) {
+        self.note_invalidations(vec![Invalidation::new(Scope::Tag(tag_of_key(key)), newest)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::engine::testing::{engine_at, engine_in};
+    use crate::engine::{SetExpiry, SetOptions, Ttl};
+    use crate::namespace::NamespaceSettings;
+    use crate::replication::testing::carry;
+
+    const NOW_MS: u64 = 1_000_000;
+
+    fn parents() -> [NamespaceSettings; 1] {
+        [NamespaceSettings::new("users", "user:").cascade()]
+    }
+
+    fn set(engine: &Engine, key: &str, value: &'static str) {
+        engine
+            .set(key.as_bytes(), Bytes::from_static(value.as_bytes()), SetOptions::default())
+            .expect("it serves");
+    }
+
+    fn make(engine: &Engine, key: &str, from: &[&str]) {
+        let basis =
+            engine.basis(Vec::new(), from.iter().map(|key| key.as_bytes()), None).expect("they cascade");
+        let made = engine.set_based(key.as_bytes(), "made".into(), SetOptions::default(), &basis);
+        assert_eq!(made, Ok(true));
+    }
+
+    #[test]
+    fn what_was_made_from_a_key_goes_when_that_changes() {
+        let engine = Engine::new(engine_in(1, NOW_MS, &parents()));
+        set(&engine, "user:1", "ada");
+        for change in [
+            |engine: &Engine| set(engine, "user:1", "Ada"),
+            |engine: &Engine| _ = engine.delete(b"user:1").expect("it serves"),
+            |engine: &Engine| set(engine, "user:1", "back"),
+            |engine: &Engine| _ = engine.expire_at(b"user:1", Some(NOW_MS + 50)).expect("it serves"),
+        ] {
+            make(&engine, "page", &["user:1", "user:2"]);
+            assert!(engine.exists(b"page"));
+            set(&engine, "user:3", "another");
+            assert!(engine.exists(b"page"));
+            change(&engine);
+            assert!(!engine.exists(b"page"));
+        }
+        make(&engine, "page", &["user:1", "user:2"]);
+        assert_eq!(engine.expiry(b"page"), Ttl::At(NOW_MS + 50), "it ends with what it was made from");
+        set(&engine, "user:2", "new");
+        assert!(!engine.exists(b"page"), "there was nothing before");
+        engine.expire_at(b"user:2", Some(NOW_MS)).expect("it serves");
+        make(&engine, "page", &["user:2"]);
+        assert!(engine.exists(b"page"), "it is made without what has ended");
+    }
+
+    /// The other node's write is the older one by its clock, and still news to whoever made the value.
+    #[test]
+    fn a_change_counts_that_was_made_before_and_heard_of_afterwards() {
+        let [here, there] =
+            [(1, NOW_MS), (2, NOW_MS - 20)].map(|(actor, now_ms)| engine_in(actor, now_ms, &parents()));
+        let engines = [&here, &there].map(|state| Engine::new(state.clone()));
+        there.fanout.queue(&here.node);
+        set(&engines[1], "user:1", "new");
+        make(&engines[0], "page", &["user:1"]);
+        carry(&there, &here);
+        assert!(!engines[0].exists(b"page"), "also where its writer told nobody");
+        make(&engines[0], "page", &["user:1"]);
+        assert!(engines[0].exists(b"page"));
+    }
+
+    #[test]
+    fn a_value_is_gone_at_once_whose_parent_changed_while_it_was_made() {
+        let engine = Engine::new(engine_in(1, NOW_MS, &parents()));
+        let basis = engine.basis(Vec::new(), [&b"user:1"[..]], None).expect("it cascades");
+        set(&engine, "user:1", "new");
+        let options = SetOptions { expiry: SetExpiry::At(NOW_MS + 9), ..SetOptions::default() };
+        assert_eq!(engine.set_based(b"page", "old".into(), options, &basis), Ok(true));
+        assert!(!engine.exists(b"page"));
+    }
+
+    /// What a load reads may come from an owner that lags behind the one that is asked afterwards.
+    #[test]
+    fn what_a_load_was_shown_counts_and_not_what_came_afterwards() {
+        let engine = Engine::new(engine_in(1, NOW_MS, &parents()));
+        let (_watching, began) = (engine.inner.shown.watch(), Instant::now());
+        for old in ["", "ada"] {
+            assert_eq!(engine.get(b"user:1").unwrap_or_default(), old);
+            set(&engine, "user:1", "ada");
+            let basis = engine.basis(Vec::new(), [&b"user:1"[..]], Some(began)).expect("it cascades");
+            assert!(basis.tags.parents()[0].seen < engine.inner.newest(b"user:1"), "{old:?}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_made_from_keys_that_do_not_cascade_or_from_too_many() {
+        let plain = Engine::new(engine_at(1, NOW_MS));
+        assert!(matches!(plain.basis(Vec::new(), [&b"a"[..]], None), Err(CacheError::NotCascading { .. })));
+        let engine = Engine::new(engine_in(1, NOW_MS, &parents()));
+        let many: Vec<String> = (0..17).map(|number| format!("user:{number}")).collect();
+        let basis = engine.basis(Vec::new(), many.iter().map(String::as_bytes), None);
+        assert!(matches!(basis, Err(CacheError::InvalidTags { .. })));
+    }
+}

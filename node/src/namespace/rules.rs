@@ -1,0 +1,423 @@
+//! The rules of all namespaces of a node as they are at one time, by the beginnings of their keys.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hashbrown::HashTable;
+use rumour_crdt::ExpiryPolicy;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Counted, DEFAULT_NAMESPACE, NamespaceCounts, NamespaceSettings, NamespaceStats};
+use crate::consistency::Consistency;
+use crate::database::name_of;
+use crate::loads::Breaker;
+
+/// So many namespaces are listed with their counts at most; `OTHER` stands for the rest.
+const LISTED: usize = 32;
+const OTHER: &str = "other";
+/// The longest that loading a key may take: tombstones are not collected meanwhile.
+pub(crate) const LOAD_LIMIT: Duration = Duration::from_secs(600);
+
+/// The longest that a failing source is left alone, and that readers wait before they take an older value.
+const PAUSE_LIMIT: Duration = Duration::from_secs(3600);
+const STALE_WAIT_LIMIT: Duration = Duration::from_secs(1);
+
+/// So many prefixes are tried one by one sooner than one is searched for.
+const FEW: usize = 16;
+
+/// What holds for each key.
+#[derive(Debug)]
+pub(crate) struct Rules {
+    /// In the order of their prefixes, so that one that begins others comes right before them.
+    rules: Vec<Rule>,
+    /// Where those rules are whose prefixes begin with the same `start_bytes`, by a hash of these: it takes no longer to find one of many.
+    starts: HashTable<Range<usize>>,
+    /// The length of the shortest prefix.
+    start_bytes: usize,
+    default: Rule,
+    /// Whether more than the node itself takes part anywhere.
+    asks: bool,
+    /// Whether keys are loaded in any of them, and whether changes cascade.
+    loads: bool,
+    cascades: bool,
+}
+
+#[derive(Debug)]
+struct Rule {
+    prefix: Vec<u8>,
+    /// The rule with the longest other prefix that this one's begins with.
+    parent: Option<usize>,
+    /// Its place among those that were configured.
+    place: usize,
+    name: Arc<str>,
+    hash: u64,
+    keys: KeyRules,
+    read: Consistency,
+    write: Consistency,
+    loading: LoadRules,
+    /// How much memory its keys may take here.
+    max_bytes: Option<u64>,
+    counts: Arc<NamespaceCounts>,
+}
+
+/// How keys are loaded.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct LoadRules {
+    /// How long that may take; `None`: they are not.
+    pub(crate) within: Option<Duration>,
+    /// For how long a value may stand in after its end, and how long a reader waits before it takes that.
+    pub(crate) stale_for: Option<Duration>,
+    pub(crate) stale_wait: Duration,
+    /// The share of its time after which a value is loaded anew.
+    pub(crate) refresh_from: Option<f64>,
+    /// When the source is left alone.
+    pub(crate) breaker: Option<Breaker>,
+    /// Whether each node may ask it for itself meanwhile.
+    pub(crate) while_paused: bool,
+}
+
+/// What holds when a key is changed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct KeyRules {
+    /// How concurrent ends of it are settled.
+    pub(crate) expiry: ExpiryPolicy,
+    /// For how many milliseconds it lives if nothing else is said.
+    pub(crate) ttl_ms: Option<u64>,
+    /// Whether it may be loaded while it is changed.
+    pub(crate) loads: bool,
+    /// Whether what is made from it goes when it is changed.
+    pub(crate) cascades: bool,
+}
+
+impl KeyRules {
+    /// When a key ends that is written at `now_ms` (Unix milliseconds) and of which nothing else is said.
+    pub(crate) fn ends_at_ms(self, now_ms: u64) -> Option<u64> {
+        self.ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms))
+    }
+}
+
+impl Rule {
+    fn new(place: usize, settings: &NamespaceSettings, counts: Arc<NamespaceCounts>) -> Self {
+        let ttl_ms = settings.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        Self {
+            prefix: settings.prefix.clone().into_bytes(),
+            parent: None,
+            place,
+            name: settings.name.as_str().into(),
+            hash: xxh3_64(settings.name.as_bytes()),
+            keys: KeyRules {
+                expiry: settings.expiry,
+                ttl_ms,
+                loads: settings.load_within.is_some(),
+                cascades: settings.cascade,
+            },
+            read: settings.read,
+            write: settings.write,
+            loading: LoadRules {
+                within: settings.load_within,
+                stale_for: settings.stale_for,
+                stale_wait: settings.stale_wait,
+                refresh_from: settings.refresh_from,
+                breaker: settings.breaker,
+                while_paused: settings.load_while_paused,
+            },
+            max_bytes: settings.max_memory,
+            counts,
+        }
+    }
+}
+
+impl Rules {
+    /// What was counted `before` goes on.
+    pub(super) fn new(namespaces: &[NamespaceSettings], before: Option<&Self>) -> Self {
+        let counts = |name: &str| {
+            let rules = before.into_iter().flat_map(|before| before.rules.iter().chain([&before.default]));
+            let rule = { rules }.find(|rule| *rule.name == *name);
+            rule.map(|rule| Arc::clone(&rule.counts)).unwrap_or_default()
+        };
+        let (others, named): (Vec<_>, Vec<_>) =
+            namespaces.iter().partition(|settings| settings.prefix.is_empty());
+        let mut rules: Vec<Rule> = { named.into_iter().enumerate() }
+            .map(|(place, settings)| Rule::new(place, settings, counts(&settings.name)))
+            .collect();
+        rules.sort_by(|one, other| one.prefix.cmp(&other.prefix));
+        for at in 1..rules.len() {
+            rules[at].parent = longest(&rules, 0..at, &rules[at].prefix);
+        }
+        let start_bytes = rules.iter().map(|rule| rule.prefix.len()).min().unwrap_or(0);
+        let start = |rule: &Rule| xxh3_64(&rule.prefix[..start_bytes]);
+        let (mut starts, mut first) = (HashTable::new(), 0);
+        for alike in rules.chunk_by(|one, next| one.prefix[..start_bytes] == next.prefix[..start_bytes]) {
+            let range = first..first + alike.len();
+            first = range.end;
+            starts.insert_unique(start(&alike[0]), range, |range: &Range<usize>| start(&rules[range.start]));
+        }
+        let default = NamespaceSettings::new(DEFAULT_NAMESPACE, "");
+        let default = others.first().copied().unwrap_or(&default);
+        let default = Rule::new(rules.len(), default, counts(DEFAULT_NAMESPACE));
+        let all = || rules.iter().chain([&default]);
+        let asks = all().any(|rule| rule.read.max(rule.write) > Consistency::One);
+        let [loads, cascades] = [|keys: KeyRules| keys.loads, |keys: KeyRules| keys.cascades]
+            .map(|does| all().any(|rule| does(rule.keys)));
+        Self { rules, starts, start_bytes, default, asks, loads, cascades }
+    }
+
+    /// Whether any of them may take only so much memory.
+    pub(crate) fn have_limits(&self) -> bool {
+        self.rules.iter().chain([&self.default]).any(|rule| rule.max_bytes.is_some())
+    }
+
+    /// The namespace of a key by a hash of its name, and how much memory it may take, if that is limited.
+    pub(crate) fn limit(&self, key: &[u8]) -> Option<(u64, u64)> {
+        let rule = self.rule(key);
+        rule.max_bytes.map(|max_bytes| (rule.hash, max_bytes))
+    }
+
+    /// Fails if two namespaces share a name or a prefix, or one has none or times that make no sense.
+    pub(super) fn check(namespaces: &[NamespaceSettings]) -> Result<(), String> {
+        let (mut names, mut prefixes) = (BTreeMap::new(), BTreeMap::new());
+        for one in namespaces {
+            if one.name.is_empty() || (one.name == DEFAULT_NAMESPACE) != one.prefix.is_empty() {
+                return Err(format!(
+                    "namespace {:?} with prefix {:?}: give it a name and a prefix, or call it {DEFAULT_NAMESPACE:?} with the prefix \"\" for \
+                     all other keys",
+                    one.name, one.prefix
+                ));
+            }
+            if one.load_within.is_some_and(|limit| limit.is_zero() || limit > LOAD_LIMIT) {
+                return Err(format!(
+                    "namespace {:?}: load_within must be more than nothing and {LOAD_LIMIT:?} at most",
+                    one.name
+                ));
+            }
+            let needs_loading =
+                one.stale_for.is_some() || one.refresh_from.is_some() || one.breaker.is_some();
+            if needs_loading && one.load_within.is_none() {
+                return Err(format!(
+                    "namespace {:?}: stale_for, refresh_from and pause_after are about loading; set load_within as well",
+                    one.name
+                ));
+            }
+            if one.refresh_from.is_some_and(|share| !(0.0..1.0).contains(&share)) {
+                return Err(format!("namespace {:?}: refresh_from is a share such as 0.8", one.name));
+            }
+            let is_pause = |breaker: Breaker| {
+                breaker.failures > 0 && !breaker.pause.is_zero() && breaker.pause <= PAUSE_LIMIT
+            };
+            if !one.breaker.is_none_or(is_pause) {
+                return Err(format!(
+                    "namespace {:?}: a pause comes after one failure or more, and lasts {PAUSE_LIMIT:?} at most",
+                    one.name
+                ));
+            }
+            if one.stale_wait > STALE_WAIT_LIMIT {
+                return Err(format!(
+                    "namespace {:?}: stale_wait must be {STALE_WAIT_LIMIT:?} at most",
+                    one.name
+                ));
+            }
+            if one.ttl.is_some_and(|ttl| ttl < Duration::from_millis(1)) {
+                return Err(format!(
+                    "namespace {:?}: its ttl must be a millisecond or more; leave it out if keys are to stay",
+                    one.name
+                ));
+            }
+            let twice = names.insert(&one.name, one).or(prefixes.insert(&one.prefix, one));
+            if let Some(other) = twice {
+                return Err(format!(
+                    "namespaces {:?} and {:?} share a name or a prefix",
+                    other.name, one.name
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// The name of a key's namespace.
+    pub(crate) fn of(&self, key: &[u8]) -> Arc<str> {
+        self.rule(key).name.clone()
+    }
+
+    /// What holds for changes of a key.
+    pub(crate) fn key_rules(&self, key: &[u8]) -> KeyRules {
+        self.rule(key).keys
+    }
+
+    /// Whether keys like this one are loaded.
+    #[inline]
+    pub(crate) fn are_loaded(&self, key: &[u8]) -> bool {
+        self.loads && self.rule(key).keys.loads
+    }
+
+    /// Whether what is made from keys like this one goes when they change.
+    #[inline]
+    pub(crate) fn are_cascading(&self, key: &[u8]) -> bool {
+        self.cascades && self.rule(key).keys.cascades
+    }
+
+    /// A key was changed here. Gives what holds for that.
+    #[inline]
+    pub(crate) fn count_write(&self, key: &[u8]) -> KeyRules {
+        let rule = self.rule(key);
+        rule.counts.count(Counted::Write);
+        rule.keys
+    }
+
+    /// How a key is loaded.
+    pub(crate) fn loading(&self, key: &[u8]) -> LoadRules {
+        if self.loads { self.rule(key).loading } else { LoadRules::default() }
+    }
+
+    /// Whether there are keys that more than the node itself takes part in, unless somebody says otherwise.
+    pub(crate) fn ask(&self) -> bool {
+        self.asks
+    }
+
+    /// How many owners take part in reads of a key, and in writes.
+    pub(crate) fn consistency(&self, key: &[u8]) -> (Consistency, Consistency) {
+        let rule = self.rule(key);
+        (rule.read, rule.write)
+    }
+
+    /// How many owners take part in writes where that are most.
+    pub(crate) fn strictest_write(&self) -> Consistency {
+        self.rules.iter().map(|rule| rule.write).fold(self.default.write, Consistency::max)
+    }
+
+    /// Something happened to a key.
+    #[inline]
+    pub(crate) fn count(&self, key: &[u8], what: Counted) {
+        self.rule(key).counts.count(what);
+    }
+
+    /// What happened to the keys of the namespace that this one is in.
+    pub(crate) fn stats(&self, key: &[u8]) -> NamespaceStats {
+        self.rule(key).counts.read()
+    }
+
+    /// The counts of the namespaces by name: those that were configured first, and the sum of the others.
+    pub(crate) fn all_stats(&self) -> BTreeMap<String, NamespaceStats> {
+        let mut all: BTreeMap<String, NamespaceStats> = BTreeMap::new();
+        let (default, others) = (&self.default, self.rules.len() >= LISTED);
+        for rule in self.rules.iter().chain([default]) {
+            let is_listed = !others || rule.place < LISTED - 2 || std::ptr::eq(rule, default);
+            let name = if is_listed { &*rule.name } else { OTHER };
+            all.entry(name.to_owned()).or_default().add(rule.counts.read());
+        }
+        all
+    }
+
+    #[inline]
+    fn rule(&self, key: &[u8]) -> &Rule {
+        if self.rules.is_empty() {
+            return &self.default;
+        }
+        self.longest(key).map_or(&self.default, |at| &self.rules[at])
+    }
+
+    /// The rule with the longest prefix that the key begins with.
+    fn longest(&self, key: &[u8]) -> Option<usize> {
+        let key = name_of(key);
+        if self.rules.len() <= FEW {
+            return self.rules.iter().rposition(|rule| key.starts_with(&rule.prefix));
+        }
+        let start = key.get(..self.start_bytes)?;
+        let is_it = |range: &Range<usize>| self.rules[range.start].prefix.starts_with(start);
+        longest(&self.rules, self.starts.find(xxh3_64(start), is_it)?.clone(), key)
+    }
+}
+
+/// Which of some rules, in the order of their prefixes, has the longest one that the key begins with.
+fn longest(rules: &[Rule], among: Range<usize>, key: &[u8]) -> Option<usize> {
+    // What lies between a prefix of the key and the key begins with that prefix, too: so it is the last one up to
+    // the key, or one that this begins with.
+    let upto = rules[among.clone()].partition_point(|rule| *rule.prefix <= *key).checked_sub(1)?;
+    let mut at = among.start + upto;
+    let shared = rules[at].prefix.iter().zip(key).take_while(|(one, other)| one == other).count();
+    while rules[at].prefix.len() > shared {
+        at = rules[at].parent?;
+    }
+    Some(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn namespace(name: &str, prefix: &str) -> NamespaceSettings {
+        NamespaceSettings::new(name, prefix)
+    }
+
+    #[test]
+    fn a_key_falls_into_the_namespace_of_its_longest_prefix() {
+        let sessions = namespace("sessions", "user:session:").ttl(Duration::from_secs(2));
+        let sessions = sessions.expiry(ExpiryPolicy::Longest).write(Consistency::Quorum);
+        let namespaces = [namespace("users", "user:"), sessions];
+        assert_eq!(Rules::check(&namespaces), Ok(()));
+        let namespaces = Rules::new(&namespaces, None);
+        for (key, name) in [("user:1", "users"), ("user:session:1", "sessions"), ("use", "default")] {
+            assert_eq!(&*namespaces.of(key.as_bytes()), name);
+        }
+        let rules = namespaces.key_rules(b"user:session:1");
+        assert_eq!((rules.expiry, rules.ends_at_ms(500)), (ExpiryPolicy::Longest, Some(2_500)));
+        let rules = namespaces.key_rules(b"user:1");
+        assert_eq!((rules.expiry, rules.ends_at_ms(500)), (ExpiryPolicy::LastWriter, None));
+        assert!(namespaces.ask());
+        assert_eq!(namespaces.consistency(b"user:session:1"), (Consistency::One, Consistency::Quorum));
+        assert_eq!(namespaces.consistency(b"user:1"), (Consistency::One, Consistency::One));
+    }
+
+    proptest! {
+        /// Few letters, so that many prefixes begin each other.
+        #[test]
+        fn any_number_of_prefixes_is_told_apart_as_by_trying_each(
+            prefixes in prop::collection::btree_set("[ab\u{e9}]{1,6}", 0..40),
+            keys in prop::collection::vec("[ab\u{e9}]{0,8}", 1..20),
+        ) {
+            let all: Vec<NamespaceSettings> = prefixes.iter().rev().map(|prefix| namespace(prefix, prefix)).collect();
+            prop_assert_eq!(Rules::check(&all), Ok(()));
+            let namespaces = Rules::new(&all, None);
+            for key in keys.iter().chain(&prefixes) {
+                let fit = prefixes.iter().filter(|prefix| key.starts_with(*prefix));
+                let expected = fit.max_by_key(|prefix| prefix.len()).map_or(DEFAULT_NAMESPACE, |prefix| prefix);
+                prop_assert_eq!(&*namespaces.of(key.as_bytes()), expected);
+            }
+        }
+    }
+
+    #[test]
+    fn namespaces_that_cannot_be_told_apart_are_refused() {
+        for wrong in [
+            vec![namespace("", "a")],
+            vec![namespace("a", "")],
+            vec![namespace("default", "a")],
+            vec![namespace("a", "a"), namespace("a", "b")],
+            vec![namespace("a", "x"), namespace("b", "x")],
+            vec![namespace("a", "x").ttl(Duration::from_micros(999))],
+            vec![namespace("a", "x").load_within(Duration::ZERO)],
+            vec![namespace("default", ""), namespace("default", "")],
+        ] {
+            assert!(Rules::check(&wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn counts_are_listed_of_the_first_namespaces_and_of_all_others_together() {
+        let all: Vec<_> = (0..100).map(|at| namespace(&format!("n{at}"), &format!("n{at}:"))).collect();
+        let namespaces = Rules::new(&all, None);
+        for key in ["n0:a", "n0:b", "n50:a", "n99:a", "x"] {
+            namespaces.count(key.as_bytes(), Counted::Hit);
+        }
+        namespaces.count(b"n0:c", Counted::Miss);
+        assert_eq!(namespaces.stats(b"n50:"), NamespaceStats { lookups: 1, hits: 1, ..Default::default() });
+        let namespaces = Rules::new(&all[..90], Some(&namespaces));
+        let listed = namespaces.all_stats();
+        assert_eq!(listed.len(), LISTED);
+        let counts = |name: &str| (listed[name].lookups, listed[name].hits, listed[name].misses);
+        assert_eq!([counts("n0"), counts("other"), counts("default")], [(3, 2, 1), (1, 1, 0), (1, 1, 0)]);
+    }
+}

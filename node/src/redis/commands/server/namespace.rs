@@ -1,0 +1,47 @@
+//! `RUMOUR.NAMESPACE`: the namespaces of this node while it runs.
+
+use crate::config::NamespaceSettings;
+use crate::error::CacheError;
+use crate::redis::commands::arguments::text;
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::session::Session;
+
+/// `RUMOUR.NAMESPACE SET name prefix [rule value ...]`. One that there is gets these rules and no others.
+pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    if !args.len().is_multiple_of(2) {
+        return Err(CommandError::Syntax);
+    }
+    // As text with other bytes in their place it would be another prefix.
+    let [name, prefix] = [2, 3].map(|at| std::str::from_utf8(args.at(at)).map_err(|_| CommandError::Syntax));
+    let mut settings = NamespaceSettings::new(name?, prefix?);
+    for at in (4..args.len()).step_by(2) {
+        let rule = settings.rule(&text(args.at(at)), &text(args.at(at + 1)));
+        settings = rule.map_err(|error| CacheError::InvalidNamespace { problem: error.to_string() })?;
+    }
+    session.engine.set_namespace(settings)?;
+    reply.ok();
+    Ok(())
+}
+
+/// `RUMOUR.NAMESPACE DEL name` replies whether there was one.
+pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let removed = session.engine.remove_namespace(&text(args.at(2)))?;
+    reply.integer(removed.into());
+    Ok(())
+}
+
+/// `RUMOUR.NAMESPACE LIST` replies what was said of each.
+pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let namespaces = session.engine.namespace_settings();
+    reply.array(namespaces.len());
+    for settings in namespaces {
+        let rules = settings.rules();
+        reply.map(rules.len() + 2);
+        let own = [("name", settings.name), ("prefix", settings.prefix)];
+        for (rule, value) in own.into_iter().chain(rules) {
+            reply.bulk(rule);
+            reply.bulk(value);
+        }
+    }
+    Ok(())
+}

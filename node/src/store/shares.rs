@@ -1,0 +1,172 @@
+//! Keeping namespaces within the memory that each may take: all values are weighed now and then, and what is used least of those that take too much goes.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::access::KeyUse;
+use super::record::Record;
+use super::shard::{Candidate, Shard};
+use super::{SLOTS_PER_SHARD, Store};
+use crate::cluster::slot::SLOTS;
+
+/// Ranks that are kept of each namespace to choose by.
+const RANKS_LIMIT: usize = 1024;
+
+/// What some namespaces take, by their numbers.
+#[derive(Debug, Default)]
+pub(crate) struct Shares(BTreeMap<u64, Share>);
+
+#[derive(Debug, Default)]
+struct Share {
+    limit: u64,
+    bytes: u64,
+    /// Of one value in so many the rank was kept.
+    every: usize,
+    seen: usize,
+    ranks: Vec<u64>,
+    /// What ranks below this goes, until so many bytes have gone.
+    below: u64,
+    excess: u64,
+}
+
+impl Share {
+    fn weigh(&mut self, bytes: u64, rank: u64) {
+        self.bytes += bytes;
+        if self.seen.is_multiple_of(self.every.max(1)) {
+            self.ranks.push(rank);
+        }
+        self.seen += 1;
+        if self.ranks.len() > RANKS_LIMIT {
+            let mut at = 0;
+            self.ranks.retain(|_| {
+                at += 1;
+                at % 2 == 1
+            });
+            self.every = self.every.max(1) * 2;
+        }
+    }
+
+    fn choose(&mut self) {
+        self.excess = self.bytes.saturating_sub(self.limit);
+        self.ranks.sort_unstable();
+        let excess = self.excess as f64 / self.bytes.max(1) as f64;
+        let last = (excess * self.ranks.len() as f64).ceil() as usize;
+        self.below = self.ranks.get(last).map_or(u64::MAX, |rank| rank.saturating_add(1));
+    }
+}
+
+impl Store {
+    /// From now on values may be evicted although the store has room.
+    pub(crate) fn share_memory(&self) {
+        self.memory.has_shares.store(true, Relaxed);
+    }
+
+    /// Weighs the values of the next slot that holds any; `limit` gives the number of a key's namespace and what that may take. Gives where to go on; `None` at the
+    /// end.
+    pub(crate) fn weigh(
+        &self,
+        from: usize,
+        shares: &mut Shares,
+        now_ms: u64,
+        limit: impl Fn(&[u8]) -> Option<(u64, u64)>,
+    ) -> Option<usize> {
+        let slot = self.next_occupied(from..SLOTS)?;
+        let shard = self.shard(slot);
+        let records = shard.slot(slot % SLOTS_PER_SHARD).records();
+        for record in records.filter(|record| record.is_live()) {
+            if let Some((number, limit)) = limit(record.key()) {
+                let share = shares.0.entry(number).or_default();
+                share.limit = limit;
+                share.weigh(weight(record), rank(&shard, record, now_ms));
+            }
+        }
+        Some(slot + 1)
+    }
+
+    /// Evicts from the next slot what has to go of those that take too much. Gives where to go on; `None` at the end.
+    pub(crate) fn trim(
+        &self,
+        from: usize,
+        shares: &mut Shares,
+        now_ms: u64,
+        limit: impl Fn(&[u8]) -> Option<(u64, u64)>,
+    ) -> Option<usize> {
+        let slot = self.next_occupied(from..SLOTS)?;
+        let (mut chosen, shard) = (Vec::new(), self.shard(slot));
+        for record in shard.slot(slot % SLOTS_PER_SHARD).records().filter(|record| record.is_live()) {
+            let share = limit(record.key()).and_then(|(number, _)| shares.0.get_mut(&number));
+            let Some(share) = share.filter(|share| share.excess > 0) else { continue };
+            let rank = rank(&shard, record, now_ms);
+            if rank < share.below {
+                share.excess = share.excess.saturating_sub(weight(record));
+                chosen.push(Candidate { rank, slot, hash: self.digest_key.key_hash(record.key()) });
+            }
+        }
+        drop(shard);
+        // What some peer may lack stays for now.
+        chosen.into_iter().for_each(|candidate| _ = self.evict(candidate, false));
+        Some(slot + 1)
+    }
+}
+
+impl Shares {
+    /// Chooses what has to go. Gives whether anything does.
+    pub(crate) fn choose(&mut self) -> bool {
+        self.0.values_mut().for_each(Share::choose);
+        self.0.values().any(|share| share.excess > 0)
+    }
+}
+
+fn weight(record: &Record) -> u64 {
+    (size_of::<Record>() + record.heap_bytes()) as u64
+}
+
+/// The lower, the sooner a value goes, whatever the policy of the store: what was not used for longest, or is used least.
+fn rank(shard: &Shard, record: &Record, now_ms: u64) -> u64 {
+    let changed_ms = record.stamp(shard.actors()).time.millis();
+    match shard.usage().told(record.access(), changed_ms, now_ms) {
+        KeyUse::Idle(idle) => now_ms.saturating_sub(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX)),
+        KeyUse::Frequency(frequency) => frequency.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::engine::testing::engine_in;
+    use crate::engine::{Engine, SetOptions};
+    use crate::namespace::NamespaceSettings;
+    use crate::store::Shares;
+
+    #[test]
+    fn what_takes_too_much_loses_what_was_used_longest_ago_and_others_lose_nothing() {
+        let small = NamespaceSettings::new("small", "small:").max_memory(50_000);
+        let (now_ms, state) = (1_000_000, engine_in(1, 1_000_000, &[small]));
+        let engine = Engine::new(state.clone());
+        let set = |engine: &Engine, key: String| {
+            engine.set(key.as_bytes(), vec![b'v'; 500].into(), SetOptions::default()).expect("it serves");
+        };
+        (0..1000).for_each(|number| set(&engine, format!("small:{number}")));
+        (0..300).for_each(|number| set(&engine, format!("other:{number}")));
+        let trim = |now_ms| {
+            let (mut shares, mut part) = (Shares::default(), Some(0));
+            let limit = |key: &[u8]| state.namespaces.now().limit(key);
+            while let Some(next) = part {
+                part = state.store.weigh(next, &mut shares, now_ms, limit);
+            }
+            let has_excess = shares.choose();
+            part = Some(0).filter(|_| has_excess);
+            while let Some(next) = part {
+                part = state.store.trim(next, &mut shares, now_ms, limit);
+            }
+            has_excess
+        };
+        assert!(trim(now_ms));
+        let left = |beginning: &str, numbers: std::ops::Range<u64>| {
+            numbers.filter(|number| engine.exists(format!("{beginning}:{number}").as_bytes())).count()
+        };
+        assert!((70..=95).contains(&left("small", 0..1000)), "{}", left("small", 0..1000));
+        assert_eq!(left("other", 0..300), 300);
+        assert!(!trim(now_ms));
+        assert_eq!(engine.namespace(b"small:").1.evictions, 1000 - left("small", 0..1000) as u64);
+    }
+}

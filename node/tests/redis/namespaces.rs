@@ -1,0 +1,82 @@
+//! Namespaces that clients change while the node runs.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use crate::support::{Client, Door, Reply};
+
+fn line(text: &str) -> Reply {
+    Reply::Line(text.to_owned())
+}
+
+fn error(client: &mut Client, command: &str) -> String {
+    match client.say(command) {
+        Reply::Line(text) if text.starts_with("-ERR ") => text,
+        other => panic!("{command}: {other:?}"),
+    }
+}
+
+#[test]
+fn rules_hold_from_then_on_and_for_connections_that_are_open() {
+    let door = Door::open();
+    let mut client = door.client();
+    client.say("SET user:1 ada");
+    assert_eq!(client.say("RUMOUR.NAMESPACE SET users user: ttl 5m Load_Within 3s"), line("+OK"));
+    client.say("SET user:2 bob");
+    assert_eq!(client.say("TTL user:1").number(), Some(-1));
+    assert!((290..=300).contains(&client.say("TTL user:2").number().unwrap()));
+    assert_eq!(client.say("RUMOUR.FETCH user:3").items()[1].text(), "load");
+    let listed = client.say("RUMOUR.NAMESPACE LIST");
+    let rules: Vec<&str> = listed.items()[0].items().iter().map(Reply::text).collect();
+    let expected = ["name", "users", "prefix", "user:", "ttl", "5m", "expiry", "last-writer", "read", "one"];
+    assert_eq!(rules[..10], expected, "{rules:?}");
+    // One node cannot have all of three owners.
+    assert_eq!(client.say("RUMOUR.NAMESPACE SET users user: WRITE quorum"), line("+OK"));
+    assert_eq!(client.say("SET user:4 eve"), line("+OK"));
+    assert_eq!(client.say("TTL user:4").number(), Some(-1), "other rules are gone");
+    let writes = |client: &mut Client| client.say("INFO namespaces").text().contains("users:lookups=");
+    assert!(writes(&mut client));
+    assert_eq!(client.say("RUMOUR.NAMESPACE DEL users").number(), Some(1));
+    assert_eq!(client.say("RUMOUR.NAMESPACE DEL users").number(), Some(0));
+    assert!(!writes(&mut client));
+}
+
+#[test]
+fn what_makes_no_sense_changes_nothing() {
+    let door = Door::open();
+    let mut client = door.client();
+    client.say("RUMOUR.NAMESPACE SET users user: ttl 5m");
+    for (command, expected) in [
+        ("RUMOUR.NAMESPACE SET users user: ttl", "syntax error"),
+        ("RUMOUR.NAMESPACE SET users user: ttl soon", "ttl \"soon\" is not understood"),
+        ("RUMOUR.NAMESPACE SET users user: tttl 5m", "there is no rule \"tttl\""),
+        ("RUMOUR.NAMESPACE SET others user: ttl 1s", "share a name or a prefix"),
+        ("RUMOUR.NAMESPACE SET users user: stale_for 1h", "set load_within as well"),
+        ("RUMOUR.NAMESPACE DROP users", "unknown subcommand"),
+    ] {
+        assert!(error(&mut client, command).contains(expected), "{}", error(&mut client, command));
+    }
+    assert_eq!(client.say("RUMOUR.NAMESPACE LIST").items().len(), 1);
+    client.say("SET user:1 ada");
+    assert!(client.say("TTL user:1").number() > Some(0));
+}
+
+#[test]
+fn a_namespace_loses_what_does_not_fit_into_its_memory_and_the_others_nothing() {
+    let door = Door::open();
+    let mut client = door.client();
+    let value = "v".repeat(1000);
+    for number in 0..1000 {
+        client.say(&format!("SET feed:{number} {value}"));
+        client.say(&format!("SET user:{number} {value}"));
+    }
+    assert_eq!(client.say("RUMOUR.NAMESPACE SET feeds feed: max_memory 200kb"), line("+OK"));
+    let began = Instant::now();
+    while client.say("DBSIZE").number() > Some(1200) {
+        assert!(began.elapsed() < Duration::from_secs(30), "it is looked at every second");
+        sleep(Duration::from_millis(100));
+    }
+    let counted = client.say("EXISTS user:0 user:500 user:999").number();
+    assert_eq!(counted, Some(3));
+    assert!(client.say("DBSIZE").number() > Some(1100));
+}

@@ -1,0 +1,185 @@
+//! Clients make values from other keys and change those on both sides of cuts: nobody sees a value that was made from what was replaced since.
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rumour::{Cache, CacheError, Consistency, Loaded};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
+
+use super::common::{cut_for_a_while, draw_links, pass, start_skewed};
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, LOADED_PREFIX, PARENT_PREFIX, node_name};
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "dependants",
+    summary: "clients make values from keys that change on both sides of cuts, by skewed clocks",
+    nodes_default: 7,
+    nodes_min: 3,
+    evidence: &[
+        Evidence { what: "a value that went with its parent", met: |report| report.figures.invalidated > 0 },
+        Evidence { what: "a value that was made", met: |report| report.figures.loads > 0 },
+    ],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
+const PARENTS: usize = 4;
+/// The values that are made, each from the parent of its number and the one after.
+const MADE: usize = 8;
+const CLIENTS: usize = 6;
+/// How long it may take until no node shows a value that was made from what is gone.
+const SPREAD_BOUND: Duration = Duration::from_secs(90);
+
+#[derive(Clone)]
+struct Client {
+    cluster: Cluster,
+    ends: Arc<AtomicBool>,
+    made: Arc<AtomicU64>,
+}
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    // In half of the runs most nodes own neither a value nor what it is made from.
+    let few = rng.random_ratio(1, 2);
+    world.parameter("few_owners", few);
+    let world = if few { world.with_replicas(OWNERS) } else { world };
+    let cluster = start_skewed(&world, nodes, &mut rng).await;
+    // Where a load begins depends on what nodes know of each other's clocks.
+    sleep(Duration::from_secs(2)).await;
+    draw_links(&world);
+    let client = Client { cluster: cluster.clone(), ends: Arc::default(), made: Arc::default() };
+    let clients: Vec<JoinHandle<()>> = (0..CLIENTS)
+        .map(|number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}")), number)))
+        .collect();
+    for _ in 0..rng.random_range(1..=3) {
+        pass(&cluster, Duration::from_millis(rng.random_range(500..20_000))).await;
+        cut_for_a_while(&cluster, &mut rng, Duration::from_secs(30)).await;
+    }
+    pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+    client.ends.store(true, Relaxed);
+    for client in clients {
+        // A panic in a task ends the whole run.
+        let _ = client.await;
+    }
+    cluster.heal();
+    client.check_all().await;
+    let invalidated = cluster.ledger().lock().invalidated() as u64;
+    cluster.end().await;
+    Figures { loads: client.made.load(Relaxed), invalidated, ..Figures::default() }
+}
+
+fn parent(number: usize) -> String {
+    format!("{PARENT_PREFIX}{}", number % PARENTS)
+}
+
+fn made(number: usize) -> String {
+    format!("{LOADED_PREFIX}made {number}")
+}
+
+/// What a parent shows, as it stands in what is made from it.
+fn quoted(value: Option<&Bytes>) -> String {
+    format!("<{}>", value.map_or("nothing".into(), |value| String::from_utf8_lossy(value)))
+}
+
+impl Client {
+    async fn work(self, mut rng: SmallRng, number: usize) {
+        for count in 0.. {
+            sleep(Duration::from_millis(rng.random_range(1..400))).await;
+            if self.ends.load(Relaxed) {
+                return;
+            }
+            let Some(&node) = self.cluster.running().choose(&mut rng) else { continue };
+            let Some(cache) = self.cluster.cache(node) else { continue };
+            let which = rng.random_range(0..MADE);
+            if rng.random_ratio(1, 8) {
+                self.change(node, which, format!("{count} of client {number}").into(), &mut rng).await;
+            } else {
+                // Whatever comes of it: it may show.
+                let _ = cache.get_with(made(which), || self.make(&cache, which)).await;
+            }
+        }
+    }
+
+    async fn make(&self, cache: &Cache, which: usize) -> Result<Loaded, CacheError> {
+        let parents = [parent(which), parent(which + 1)];
+        let mut text = String::new();
+        for parent in &parents {
+            text += &quoted(cache.get(parent.clone()).await?.as_ref());
+        }
+        let value = Bytes::from(format!("{text} {}", self.made.fetch_add(1, Relaxed)));
+        self.cluster.ledger().lock().issue(made(which).as_bytes(), &value);
+        Ok(Loaded::from(value).made_from(parents))
+    }
+
+    /// Changes a parent. Where that was done, nothing shows any more that was made from what it was.
+    async fn change(&self, node: usize, which: usize, value: Bytes, rng: &mut SmallRng) {
+        // What a quorum has confirmed holds at all nodes that ask one.
+        let level = if rng.random_ratio(1, 2) { Consistency::Quorum } else { Consistency::One };
+        let other = self.cluster.running().choose(rng).copied();
+        let other = other.filter(|_| level == Consistency::Quorum).unwrap_or(node);
+        let [Some(cache), Some(reader)] = [node, other].map(|node| self.cluster.cache(node)) else { return };
+        let (cache, reader) = (cache.with(level), reader.with(level));
+        let Ok(Some(before)) = cache.get(parent(which)).await else {
+            self.cluster.ledger().lock().issue(parent(which).as_bytes(), &value);
+            let _ = cache.set(parent(which), value).await;
+            return;
+        };
+        let changed = if rng.random_ratio(1, 4) {
+            cache.delete(parent(which)).await
+        } else {
+            self.cluster.ledger().lock().issue(parent(which).as_bytes(), &value);
+            cache.set(parent(which), value).await
+        };
+        if changed != Ok(true) {
+            return;
+        }
+        let before = quoted(Some(&before));
+        if let Ok(Some(shown)) = reader.get(made(which)).await
+            && String::from_utf8_lossy(&shown).contains(&before)
+        {
+            let detail =
+                format!("{} at {}: {shown:?}, changed at {}", made(which), node_name(other), node_name(node));
+            self.cluster.world().violation("what was made from a key goes with it", detail);
+        }
+    }
+
+    /// Waits until each value is made from what its parents are.
+    async fn check_all(&self) {
+        let until = Instant::now() + SPREAD_BOUND;
+        while let Some(old) = self.outdated().await {
+            if Instant::now() >= until {
+                self.cluster.world().violation("nothing stays that was made from what is gone", old);
+                return;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    async fn outdated(&self) -> Option<String> {
+        for node in self.cluster.running() {
+            let cache = self.cluster.cache(node)?;
+            for which in 0..MADE {
+                let Ok(Some(shown)) = cache.get(made(which)).await else { continue };
+                for parent in [parent(which), parent(which + 1)] {
+                    let Ok(now) = cache.get(parent.clone()).await else { continue };
+                    if !String::from_utf8_lossy(&shown).contains(&quoted(now.as_ref())) {
+                        let place = node_name(node);
+                        return Some(format!(
+                            "{} at {place}: {shown:?}, but {parent} is {now:?}",
+                            made(which)
+                        ));
+                    }
+                }
+            }
+        }
+        None
+    }
+}
