@@ -124,7 +124,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Names what the node may fail together with, such as its rack or data centre, in 64 bytes at most. The owners of a key are in
+    /// Names the node's failure domain, such as its rack or data centre, in 64 bytes at most. The owners of a key are in
     /// different zones as long as there are enough zones. None by default.
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.zone = zone.into();

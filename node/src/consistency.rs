@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// The owners are the nodes that keep the key: three unless [`NodeBuilder::replicas`](crate::NodeBuilder::replicas) says otherwise. Choose
 /// a consistency for a handle with [`Cache::with`](crate::Cache::with), for one write with
-/// [`SetRequest::consistency`](crate::SetRequest::consistency), or for all keys that share a prefix with a [`Namespace`](crate::Namespace).
+/// [`SetRequest::consistency`](crate::cache::SetRequest::consistency), or for all keys that share a prefix with a [`Namespace`](crate::Namespace).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]

@@ -85,7 +85,7 @@ pub type SlotRange = internals::SlotRange;
 #[deprecated(note = "use `rumour::internals::Version`")]
 pub type Version = internals::Version;
 #[doc(hidden)]
-#[deprecated(note = "use `rumour::SetRequest`")]
+#[deprecated(note = "use `rumour::cache::SetRequest`")]
 pub type Set<'a> = cache::SetRequest<'a>;
 #[doc(hidden)]
 #[deprecated(note = "use `rumour::internals::View`")]

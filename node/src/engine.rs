@@ -19,7 +19,7 @@ mod phase;
 mod placement;
 #[cfg(feature = "redis")]
 mod query;
-mod recall;
+mod remote_read;
 mod replicas;
 mod slots;
 mod state;
@@ -53,8 +53,8 @@ pub(crate) use phase::Phase;
 pub(crate) use placement::Departing;
 #[cfg(feature = "redis")]
 pub(crate) use query::Query;
-pub use recall::{Access, PinGuard};
-pub(crate) use recall::{Listed, Recalled, RemoteReader};
+pub use remote_read::{Access, PinGuard};
+pub(crate) use remote_read::{Listed, Recalled, RemoteReader};
 pub use slots::SlotRange;
 pub(crate) use state::EngineState;
 pub use value_copy::ValueCopy;

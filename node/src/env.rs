@@ -50,7 +50,7 @@ pub enum Removal {
     Forced,
     /// A peer that had removed it already said that it is dead.
     Gone,
-    /// It is no business of this node's, and its owners have it.
+    /// This node does not own its slot; the owners have it.
     Released,
 }
 

@@ -168,7 +168,7 @@ pub enum CacheError {
         /// The namespace.
         namespace: String,
     },
-    /// A value was to be [made from](crate::SetRequest::made_from) a key whose namespace does not allow it.
+    /// A value was to be [made from](crate::cache::SetRequest::made_from) a key whose namespace does not allow it.
     #[error(
         "nothing can be made from keys of the namespace {namespace:?}: say `cascade = true` in its settings on every node"
     )]
@@ -182,7 +182,7 @@ pub enum CacheError {
         /// What the load said.
         reason: String,
     },
-    /// A value cannot be written as JSON, which a [`TypedCache`](crate::TypedCache) keeps.
+    /// A value cannot be written as JSON, which a [`TypedCache`](crate::cache::TypedCache) keeps.
     #[error("the value cannot be written as JSON: {problem}")]
     Unencodable {
         /// Why not.

@@ -37,7 +37,7 @@
 #[cfg(feature = "admin")]
 pub mod admin;
 mod builder;
-mod cache;
+pub mod cache;
 mod certificate;
 mod change_detector;
 mod clock;
@@ -76,10 +76,8 @@ mod trials;
 mod worker;
 
 pub use builder::NodeBuilder;
-pub use cache::{
-    Cache, CacheNamespace, Change, Changes, Counter, InvalidateRequest, Loaded, Map, SetManyRequest, SetOf,
-    SetRequest, SortedSet, TypedCache, Values,
-};
+#[doc(inline)]
+pub use cache::{Cache, Counter, Loaded, Map, SetOf, SortedSet, Values};
 #[doc(inline)]
 pub use config::{
     Credentials, EvictionPolicy, ExpiryPolicy, MemoryLimit, Namespace, NamespaceSettings, Tuning,

@@ -31,8 +31,8 @@ pub(crate) mod kind {
     pub(crate) const GOODBYE: u8 = 4;
     /// Request: what does your wall clock show? Empty; answered with a [`super::ClockReading`].
     pub(crate) const CLOCK: u8 = 5;
-    /// Request: give me back what I have evicted: [`super::RecallRequest`], answered with a [`super::RecallReply`].
-    pub(crate) const RECALL: u8 = 6;
+    /// Request: what do you hold of these keys? [`super::ReadRequest`], answered with a [`super::ReadReply`].
+    pub(crate) const READ: u8 = 6;
     /// Request: [`crate::cluster::configuration::Standing`] both ways.
     pub(crate) const STANDING: u8 = 7;
     /// Request: [`crate::cluster::agreement::Request`], answered with a [`crate::cluster::agreement::Reply`].
@@ -147,7 +147,7 @@ pub(crate) struct Ack {
 
 /// Keys that the sender has evicted and needs, or reads with others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RecallRequest {
+pub(crate) struct ReadRequest {
     pub(crate) clock: Hlc,
     pub(crate) keys: Vec<KeyAsked>,
     pub(crate) wanted: Wanted,
@@ -180,9 +180,9 @@ pub(crate) struct KeyHeld {
     pub(crate) whole: bool,
 }
 
-/// Answer to a [`RecallRequest`].
+/// Answer to a [`ReadRequest`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RecallReply {
+pub(crate) struct ReadReply {
     pub(crate) clock: Hlc,
     /// What is held of them.
     pub(crate) entries: Vec<(Bytes, Entry)>,

@@ -111,7 +111,7 @@ pub struct MemberStatus {
     pub clock_off_ms: Option<i64>,
     /// Whether that is too far for it to take writes.
     pub clock_fault: bool,
-    /// What it may fail together with; empty: nothing was said.
+    /// Its failure domain; empty: nothing was said.
     #[serde(default)]
     pub zone: String,
     /// How much it takes beside others; `None` while this node has not met it.

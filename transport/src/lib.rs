@@ -28,6 +28,7 @@ mod identity;
 mod key;
 mod links;
 mod peer;
+mod pending_dials;
 mod refusal;
 mod shared;
 mod socket;

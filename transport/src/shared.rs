@@ -3,12 +3,12 @@
 use crate::config::Limits;
 use crate::connection::serve;
 use crate::datagram::{Addresses, Held};
-use crate::dial::Dialing;
 use crate::error::StreamError;
 use crate::handler::Handler;
 use crate::hello::{HELLO_BYTES_MAX, PeerInfo};
 use crate::links::{Knows, Links, NotTaken};
 use crate::peer::Peer;
+use crate::pending_dials::Dialing;
 use crate::socket::CountingSocket;
 use crate::stats::Counters;
 use crate::stream::{FrameReceiver, FrameSender};

@@ -3,7 +3,7 @@
 use crate::accept::accept;
 use crate::config::{Binding, Limits, TransportConfig};
 use crate::datagram::Addresses;
-use crate::dial::{Dialing, dial};
+use crate::dial::dial;
 use crate::error::{DialError, IdentityError, OpenError};
 use crate::handler::Handler;
 use crate::hello::PeerInfo;
@@ -11,6 +11,7 @@ use crate::id::NodeId;
 use crate::identity::Identity;
 use crate::links::Links;
 use crate::peer::{Peer, close_code};
+use crate::pending_dials::Dialing;
 use crate::shared::Shared;
 use crate::socket::{CountingSocket, open_udp};
 use crate::stats::{Counters, Stats};

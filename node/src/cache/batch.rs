@@ -106,7 +106,7 @@ impl SetManyRequest<'_> {
         self
     }
 
-    /// Gives all of the values these tags; see [`SetRequest::tags`](crate::SetRequest::tags).
+    /// Gives all of the values these tags; see [`SetRequest::tags`](crate::cache::SetRequest::tags).
     pub fn tags<T: AsRef<[u8]>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
         self.tags = tags_of(tags);
         self

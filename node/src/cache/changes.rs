@@ -37,7 +37,7 @@ impl Cache {
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let node = rumour::Node::builder()
     /// #     .name("doc").cluster_key(rumour::ClusterKey::generate()?).listen("127.0.0.1:0").start().await?;
-    /// use rumour::Change;
+    /// use rumour::cache::Change;
     ///
     /// let cache = node.cache();
     /// let mut changes = cache.changes("user:");

@@ -19,7 +19,7 @@ pub struct InvalidateRequest<'a> {
 }
 
 impl Cache {
-    /// Invalidates all values that have a tag: [`SetRequest::tags`](crate::SetRequest::tags) gives them some. It takes as long for ten million values as for ten.
+    /// Invalidates all values that have a tag: [`SetRequest::tags`](crate::cache::SetRequest::tags) gives them some. It takes as long for ten million values as for ten.
     ///
     /// What was written before shows no more, at this node from now on and at others as soon as they hear of it, also at those that are cut off at the
     /// moment. What is written afterwards stays, with the same tag or without. Like a write it waits for as many owners as

@@ -45,14 +45,14 @@ impl Loaded {
         self
     }
 
-    /// Gives the value tags by which it can be [invalidated](Cache::invalidate_tag), as [`SetRequest::tags`](crate::SetRequest::tags) does. If they are not as they
+    /// Gives the value tags by which it can be [invalidated](Cache::invalidate_tag), as [`SetRequest::tags`](crate::cache::SetRequest::tags) does. If they are not as they
     /// may be, the load fails.
     pub fn tags<T: AsRef<[u8]>>(mut self, tags: impl IntoIterator<Item = T>) -> Self {
         self.tags = tags_of(tags);
         self
     }
 
-    /// Says from which keys the value was made; see [`SetRequest::made_from`](crate::SetRequest::made_from). If one of them has changed since the load began, the
+    /// Says from which keys the value was made; see [`SetRequest::made_from`](crate::cache::SetRequest::made_from). If one of them has changed since the load began, the
     /// value goes to its caller and is not kept. So if the load itself fills one of them, only the next one is.
     pub fn made_from<K: Into<Bytes>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
         self.parents = keys.into_iter().map(Into::into).collect();

@@ -1,6 +1,6 @@
-//! The embedding API: what a Rust service calls.
+//! What a Rust service calls: [`Cache`], the handles that it gives, and its requests.
 //!
-//! Plain values are in this file, and each type of collection has a file of its own, which says what concurrent use gives.
+//! Each type of collection says what concurrent use gives.
 
 mod batch;
 mod changes;

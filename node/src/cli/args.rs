@@ -78,7 +78,7 @@ pub(crate) struct RunArgs {
     pub(crate) bootstrap_expect: Option<NonZeroUsize>,
     #[arg(long, env = "RUMOUR_REPLICAS", value_name = "N|all", help = replicas_help())]
     pub(crate) replicas: Option<Replicas>,
-    /// What this node may fail together with, such as a rack or a data centre: the owners of a key are in different zones if there are
+    /// This node's failure domain, such as a rack or a data centre: the owners of a key are in different zones if there are
     /// enough
     #[arg(long, env = "RUMOUR_ZONE")]
     pub(crate) zone: Option<String>,

@@ -110,8 +110,8 @@ impl Engine {
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         // Whoever wrote before that with this node's word has ended, or given up: what a quorum has of it is among what it gives now.
         let settled_ms = self.now_ms().saturating_sub(2 * self.inner.consistency_patience.as_millis() as u64);
-        let consulted = remote_reader.consult(keys.clone(), level).await;
-        let differing = consulted.map_err(|tally| {
+        let answered = remote_reader.read_quorum(keys.clone(), level).await;
+        let differing = answered.map_err(|tally| {
             self.inner.counters.no_quorum.add(1);
             CacheError::NoQuorum { level, tally }
         })?;

@@ -225,7 +225,7 @@ impl Engine {
         self.read(key, |view| view.is_some())
     }
 
-    /// What is known of the use of a key; `None` if this node sees no value under it. Asking is no use. Which of the two it is
+    /// What is known of the use of a key; `None` if this node sees no value under it. This call does not count as an access. Which of the two it is
     /// hangs on the eviction policy.
     #[must_use]
     pub fn key_use(&self, key: &[u8]) -> Option<KeyUse> {

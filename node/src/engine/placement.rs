@@ -18,7 +18,7 @@ use crate::outbox::{Change, Priority};
 use crate::store::Held;
 
 /// Foreign copies looked at in one go at most.
-const STRAYS_AT_ONCE: usize = 1024;
+const FOREIGN_COPIES_AT_ONCE: usize = 1024;
 /// Keys that may wait for an owner while peers are told how far the owners were given what waits.
 const WAITING_LIMIT: usize = 8192;
 
@@ -225,7 +225,7 @@ impl EngineState {
     pub(crate) fn clear_foreign(&self) -> bool {
         let (shown, from, unsent) = {
             let mut departing = self.departing.lock();
-            let unsent = departing.next_unsent(STRAYS_AT_ONCE);
+            let unsent = departing.next_unsent(FOREIGN_COPIES_AT_ONCE);
             (departing.shown.take(), departing.next, unsent)
         };
         let mut had_room = true;
@@ -247,7 +247,7 @@ impl EngineState {
         for slot in shown.iter().flat_map(SlotSet::iter) {
             self.store.release_slot(slot, |key| self.owes(key));
         }
-        let (foreign_copies, next) = self.store.foreign_copies(from, STRAYS_AT_ONCE);
+        let (foreign_copies, next) = self.store.foreign_copies(from, FOREIGN_COPIES_AT_ONCE);
         // Once the owners have it, it goes.
         for key in foreign_copies.iter().filter(|key| !self.fanout.holds(key) && !self.store.is_wanted(key)) {
             had_room &= self.offer(key);
@@ -317,7 +317,7 @@ mod tests {
     fn what_owners_were_not_sent_is_spared_from_eviction_and_forgotten_once_it_is_gone() {
         let engine = engine_at(1, 1_000_000);
         engine.store.hold(&SlotSet::none(), &SlotSet::none());
-        let keys = (0..STRAYS_AT_ONCE + 1).map(|key| Bytes::from(format!("{key}")));
+        let keys = (0..FOREIGN_COPIES_AT_ONCE + 1).map(|key| Bytes::from(format!("{key}")));
         engine.departing.lock().unsent.extend(keys);
         assert!(engine.is_needed(b"0") && !engine.is_needed(b"another"));
         engine.clear_foreign();

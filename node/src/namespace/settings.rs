@@ -143,7 +143,7 @@ impl NamespaceSettings {
         self
     }
 
-    /// Lets values be made from its keys: they [go](crate::SetRequest::made_from) when a key changes. Each change is told to all nodes, which search all
+    /// Lets values be made from its keys: they [go](crate::cache::SetRequest::made_from) when a key changes. Each change is told to all nodes, which search all
     /// they hold for such values: right for what changes now and then, and wrong for what changes many times a second. Give every node the same.
     pub fn cascade(mut self) -> Self {
         self.cascade = true;

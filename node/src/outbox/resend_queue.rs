@@ -344,7 +344,7 @@ impl Outbox {
         self.waiting.len() >= BATCH_KEYS_LIMIT
     }
 
-    /// Whether the link has to hear of the key that was pushed last. Of any other it learns when it looks for the next batch, which it does
+    /// Whether the sender must be woken for the key that was pushed last. Of any other it learns when it looks for the next batch, which it does
     /// after each answer.
     pub(crate) fn wakes(&mut self, pushed: Pushed) -> bool {
         let is_awaited = self.gathering && !self.waiters.is_empty();

@@ -19,7 +19,7 @@ use crate::cluster::configuration::{Candidacy, Standing};
 use crate::cluster::membership::Reported;
 #[cfg(feature = "redis")]
 use crate::message::QueryRequest;
-use crate::message::{ClockReading, Greeting, KeysRequest, RecallRequest, SyncRequest, Wanted, kind};
+use crate::message::{ClockReading, Greeting, KeysRequest, ReadRequest, SyncRequest, Wanted, kind};
 use crate::replication;
 use crate::sync::{Answer, respond};
 use crate::worker;
@@ -98,7 +98,7 @@ impl Handler for Inbox {
         Box::pin(worker::spawned(async move {
             let runtime = runtime.ok_or_else(|| nonsense("this node is not up"))?;
             let answer = match kind {
-                kind::RECALL => runtime.recalled(&from, &body).await,
+                kind::READ => runtime.recalled(&from, &body).await,
                 kind::SYNC => runtime.synced(&from, &body).await,
                 kind::LOAD => runtime.loads(&from, &body).await,
                 kind::INVALIDATED => runtime.hears(&from, &body),
@@ -179,7 +179,7 @@ impl Runtime {
 
     async fn recalled(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
         self.check_met(from)?;
-        let request: RecallRequest = decode(body)?;
+        let request: ReadRequest = decode(body)?;
         if request.wanted != Wanted::Evicted {
             self.tell_first(from).await?;
         }

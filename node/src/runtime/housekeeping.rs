@@ -12,7 +12,7 @@ use crate::worker;
 /// Time between two steps of active expiry.
 const EXPIRY_TICK: Duration = Duration::from_millis(100);
 /// Time between two looks for what others own.
-const STRAYS_TICK: Duration = Duration::from_millis(500);
+const FOREIGN_COPIES_TICK: Duration = Duration::from_millis(500);
 /// Time between two looks at what namespaces take.
 const SHARES_TICK: Duration = Duration::from_secs(1);
 /// Records looked at in one step: a million in some five seconds.
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 impl Runtime {
     /// Sends owners what is here of theirs, and lets go of what they have; forgets who does not load any more.
     pub(super) async fn foreign_loop(self: Arc<Self>) {
-        let mut tick = interval(STRAYS_TICK);
+        let mut tick = interval(FOREIGN_COPIES_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.engine.tidy_loads(tick.tick().await);

@@ -13,7 +13,7 @@ use crate::error::NodeError;
 use crate::events::Event;
 
 /// How long a node with a seed whose name cannot be looked up waits for that: name servers may start late, too.
-const SEED_PATIENCE: Duration = Duration::from_secs(5);
+const SEED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a join looks at where it stands when nothing wakes it.
 const JOIN_TICK: Duration = Duration::from_millis(50);
@@ -111,7 +111,7 @@ impl Runtime {
     /// A fill that began before patience ran out is waited for as long as it goes on bringing something.
     fn may_serve(&self) -> bool {
         let (joining, now) = (self.joining.lock(), Instant::now());
-        let named_in_vain = !self.seeds_resolved() && self.started.elapsed() < SEED_PATIENCE;
+        let named_in_vain = !self.seeds_resolved() && self.started.elapsed() < SEED_TIMEOUT;
         let is_fill = |session: &UnderWay| {
             let in_time = !joining.is_overdue(session.begun);
             session.care == Care::Everything && in_time && now - session.heard < FILL_SILENCE

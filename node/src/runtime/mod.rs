@@ -1,8 +1,6 @@
 //! The running node: the tasks that move bytes and timers around the plain structs that decide.
 //!
-//! `handler` takes what the transport brings, `peers` dials and greets, `members` reads gossip and moves the view on,
-//! `clocks` measures the peers' clocks, `cluster` takes part in agreeing on the configuration, `join` brings a starting node to serving, `loading` asks who may load a key, `invalidations` tells what was invalidated and sweeps it out, `sync` runs anti-entropy,
-//! `tombstone_queue` removes what is dead, `forget` whoever will not come back, `recall` brings back what was evicted, `fetch` brings what others own, `change_detector` tells what has changed, `certificate` renews the node's own and says when it ends, `consult` reads with other owners, `batch` puts questions to one peer together, `query` has owners answer commands about large keys, `listing` walks over the keys of all owners, `stop` ends it all.
+//! `open` starts the tasks and `stop` ends them; `handler` takes what the transport brings. Each other file has the tasks of one job.
 
 mod certificate;
 mod changes;

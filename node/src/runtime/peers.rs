@@ -21,7 +21,7 @@ const DIAL_TICK: Duration = Duration::from_millis(250);
 const CHANNEL_PAUSE: Duration = Duration::from_secs(1);
 const GREET_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a refused newcomer has to stop before it is taken for a twin.
-const TWIN_PATIENCE: Duration = Duration::from_secs(3);
+const TWIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Members named in a greeting at most.
 const GREETING_MEMBERS_LIMIT: usize = 1024;
 
@@ -100,7 +100,7 @@ impl Runtime {
     pub(super) fn expect_twin(self: &Arc<Self>, addr: SocketAddr) {
         let runtime = self.clone();
         self.spawn(async move {
-            sleep(TWIN_PATIENCE).await;
+            sleep(TWIN_TIMEOUT).await;
             runtime.dial(addr);
         });
     }

@@ -20,7 +20,7 @@ const HAND_OVER_STALL: Duration = Duration::from_secs(30);
 /// How long leaving waits for a peer to acknowledge more of what is queued for it.
 const DRAIN_STALL: Duration = Duration::from_secs(5);
 /// How long it waits in all when there is time, however much is acknowledged meanwhile.
-const DRAIN_PATIENCE: Duration = Duration::from_secs(20);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 /// The same in a hurry: whoever stops a process expects it to be gone within ten seconds.
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
@@ -131,7 +131,7 @@ impl Runtime {
     /// Waits until connected peers have acknowledged what is queued for them, as long as that gets less, and brings them by sync
     /// what did not fit their queues; gives how many keys none of them has, at least.
     async fn drain(&self, hurry: Hurry<'_>) -> usize {
-        let (mut deadline, mut hurried) = (Instant::now() + DRAIN_PATIENCE, false);
+        let (mut deadline, mut hurried) = (Instant::now() + DRAIN_TIMEOUT, false);
         let mut stalls = Instant::now() + DRAIN_STALL;
         let mut least = usize::MAX;
         let parts = &self.engine.counters.replication_parts_sent;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use rumour_crdt::Hlc;
 
 /// Keys remembered at most, some 25 bytes each. One more is looked at when there is room again.
-const UNCLAIMED_LIMIT: usize = 1 << 20;
+const KEYS_LIMIT: usize = 1 << 20;
 
 /// Hashes of keys that a peer has evicted and of which nothing is held here, with when that was first heard.
 #[derive(Debug, Default)]
@@ -28,12 +28,12 @@ impl EvictedByPeers {
             Some(_) => return false,
             None => {}
         }
-        if self.first_heard.len() >= UNCLAIMED_LIMIT && self.pruned < asked_all {
+        if self.first_heard.len() >= KEYS_LIMIT && self.pruned < asked_all {
             // Those came meanwhile, or will be heard of again.
             self.first_heard.retain(|_, first| *first >= asked_all);
             self.pruned = asked_all;
         }
-        if self.first_heard.len() < UNCLAIMED_LIMIT {
+        if self.first_heard.len() < KEYS_LIMIT {
             self.first_heard.insert(hash, now);
         }
         false

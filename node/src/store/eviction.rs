@@ -29,7 +29,7 @@ const SAMPLES_LIMIT: usize = 4;
 /// One record of so many may be a newcomer that nobody has used yet.
 const NEWCOMERS_SHARE: usize = 32;
 /// Evicted versions may take one part in this many of the limit; those beyond go first.
-const STUBS_SHARE: usize = 4;
+const VERSIONS_SHARE: usize = 4;
 
 /// The limit and how far it is used up.
 pub(super) struct Memory {
@@ -61,7 +61,7 @@ pub(super) struct Memory {
     /// How many those are.
     pub(super) wanting: AtomicUsize,
     evicted: AtomicU64,
-    stubs_dropped: AtomicU64,
+    versions_dropped: AtomicU64,
     /// The shards that come next: for a sample, for a newcomer, and for versions to be dropped. In step with each other they would always meet the same ones.
     hand: AtomicUsize,
     newcomer_hand: AtomicUsize,
@@ -121,7 +121,7 @@ impl Memory {
             wanted: Mutex::default(),
             wanting: AtomicUsize::new(0),
             evicted: AtomicU64::new(0),
-            stubs_dropped: AtomicU64::new(0),
+            versions_dropped: AtomicU64::new(0),
             hand: AtomicUsize::new(0),
             newcomer_hand: AtomicUsize::new(0),
             version_hand: AtomicUsize::new(0),
@@ -149,7 +149,7 @@ impl Memory {
             self.evicted_versions
                 .fetch_add(after.evicted_versions.wrapping_sub(before.evicted_versions), Relaxed);
         }
-        self.forget(after.stubs_dropped - before.stubs_dropped);
+        self.forget(after.versions_dropped - before.versions_dropped);
         if before.version_bytes != after.version_bytes {
             self.version_bytes.fetch_add(after.version_bytes.wrapping_sub(before.version_bytes), Relaxed);
         }
@@ -173,7 +173,7 @@ impl Memory {
     pub(super) fn forget(&self, keys: usize) {
         if keys > 0 {
             self.forgotten.store(true, Relaxed);
-            self.stubs_dropped.fetch_add(keys as u64, Relaxed);
+            self.versions_dropped.fetch_add(keys as u64, Relaxed);
         }
     }
 
@@ -280,7 +280,7 @@ impl Store {
             policy: self.memory.limit.policy,
             evicted: self.memory.evicted.load(Relaxed),
             stubs: self.memory.evicted_versions.load(Relaxed) as u64,
-            stubs_dropped: self.memory.stubs_dropped.load(Relaxed),
+            stubs_dropped: self.memory.versions_dropped.load(Relaxed),
             // Counted above the store.
             recalled: 0,
             recalls_failed: 0,
@@ -299,7 +299,7 @@ impl Store {
     }
 
     fn make_room(&self) -> bool {
-        let share = self.memory.bytes_limit() / STUBS_SHARE;
+        let share = self.memory.bytes_limit() / VERSIONS_SHARE;
         if self.memory.version_bytes.load(Relaxed) > share && self.drop_versions() {
             return true;
         }

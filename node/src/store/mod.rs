@@ -165,7 +165,7 @@ impl Store {
         self.shard(slot).read(target, now_ms, read).unwrap_or_else(|_| None)
     }
 
-    /// The same for a peer: that is no use of the key, and nothing is evicted for it.
+    /// The same for a peer: that does not count as an access, and nothing is evicted for it.
     pub(crate) fn peek<R>(&self, key: &[u8], now_ms: u64, read: impl FnOnce(&Entry) -> R) -> Option<R> {
         self.peek_at(key, now_ms, |record, actors| record.read(actors, read))
     }
@@ -185,7 +185,7 @@ impl Store {
         shard.slot(index).find(hash, key).map(|record| read(record, shard.actors()))
     }
 
-    /// What is known of the use of a key that has a value. Asking is no use.
+    /// What is known of the use of a key that has a value. This call does not count as an access.
     pub(crate) fn key_use(&self, key: &[u8], now_ms: u64) -> Option<KeyUse> {
         self.hide_held(key, now_ms);
         let (slot, hash) = self.locate(key);

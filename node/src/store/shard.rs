@@ -439,9 +439,9 @@ impl Shard {
 impl Shard {
     /// The counts computed anew; equal to [`Self::counts`] unless there is a bug.
     pub(super) fn rebuilt_counts(&self) -> Counts {
-        let Counts { expired, stubs_dropped, .. } = self.counts;
+        let Counts { expired, versions_dropped, .. } = self.counts;
         let bytes = self.actors.bytes() + self.tombstone_queue.bytes() + self.usage.newcomers().bytes();
-        let mut counts = Counts { bytes, expired, stubs_dropped, ..Counts::default() };
+        let mut counts = Counts { bytes, expired, versions_dropped, ..Counts::default() };
         for (_, slot) in self.occupied() {
             slot.records.iter().for_each(|record| counts.add(record));
             counts.evicted_versions += slot.evicted_versions.len();

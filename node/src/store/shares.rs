@@ -14,10 +14,10 @@ const RANKS_LIMIT: usize = 1024;
 
 /// What some namespaces take, by their numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Shares(BTreeMap<u64, Share>);
+pub(crate) struct Shares(BTreeMap<u64, MemoryShare>);
 
 #[derive(Debug, Default)]
-struct Share {
+struct MemoryShare {
     limit: u64,
     bytes: u64,
     /// Of one value in so many the rank was kept.
@@ -29,7 +29,7 @@ struct Share {
     excess: u64,
 }
 
-impl Share {
+impl MemoryShare {
     fn weigh(&mut self, bytes: u64, rank: u64) {
         self.bytes += bytes;
         if self.seen.is_multiple_of(self.every.max(1)) {
@@ -112,7 +112,7 @@ impl Store {
 impl Shares {
     /// Chooses what has to go. Gives whether anything does.
     pub(crate) fn choose(&mut self) -> bool {
-        self.0.values_mut().for_each(Share::choose);
+        self.0.values_mut().for_each(MemoryShare::choose);
         self.0.values().any(|share| share.excess > 0)
     }
 }

@@ -74,7 +74,7 @@ impl SlotMut<'_> {
 
     /// Drops evicted versions of values that others may have. Sync brings those once more.
     pub(super) fn drop_versions(&mut self, which: impl FnMut(&EvictedVersion) -> bool) {
-        self.counts.stubs_dropped += self.remove_versions(which);
+        self.counts.versions_dropped += self.remove_versions(which);
     }
 
     /// Removes evicted versions of values that nobody has. Returns how many.

@@ -51,7 +51,7 @@ pub(super) struct Counts {
     /// Of that, the tables of evicted versions.
     pub(super) version_bytes: usize,
     /// Evicted versions that were dropped so far.
-    pub(super) stubs_dropped: usize,
+    pub(super) versions_dropped: usize,
 }
 
 /// One slot: its records, what is left of those that were evicted, and the sum of the versions of both. All of it comes into the processor's cache at

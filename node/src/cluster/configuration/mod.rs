@@ -41,7 +41,7 @@ pub(crate) use slot_state::{Common, Routes, SlotState};
 /// How long an attempt waits before it asks again who has not answered.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 /// How long it waits in all.
-const ATTEMPT_PATIENCE: Duration = Duration::from_secs(3);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause after an attempt that failed, doubled with each further one.
 const PAUSE_FIRST: Duration = Duration::from_millis(250);
 /// The longest such pause.
@@ -380,7 +380,7 @@ impl ClusterConfig {
         self.note_away(alive, now);
         self.note_newcomers(now, now_ms);
         if let Some(attempt) = &self.attempt {
-            if now >= attempt.began + ATTEMPT_PATIENCE {
+            if now >= attempt.began + ATTEMPT_TIMEOUT {
                 self.fail(now, rng);
             } else if now >= attempt.asked + ASK_AGAIN {
                 return self.ask(now, now_ms, rng);

@@ -25,7 +25,7 @@ pub struct Share {
     pub incarnation: u64,
     /// How much it takes beside others.
     pub weight: NonZeroU16,
-    /// What it may fail together with. Copies of a slot go to different zones while there are enough.
+    /// Its failure domain. Copies of a slot go to different zones while there are enough.
     pub zone: String,
 }
 

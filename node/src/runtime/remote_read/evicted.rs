@@ -16,7 +16,7 @@ use crate::runtime::Runtime;
 /// How long a recall may take, over all peers.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long one waits for this node to catch up where nobody else answers: that takes moments in a young cluster.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Keys that are being asked for: whoever wants the same of one of them waits for the same answer.
 pub(in crate::runtime) type Recalls = BTreeMap<(Bytes, Wanted), watch::Receiver<Option<Recalled>>>;
 
@@ -67,7 +67,7 @@ impl Runtime {
             self.read_owners(others, wanted, deadline),
             self.read_owners(served, Wanted::Evicted, deadline),
         );
-        self.await_own(&recalled.unsure, deadline.min(Instant::now() + CATCH_UP_PATIENCE)).await;
+        self.await_own(&recalled.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
         recalled.unsure.extend(evicted.unsure);
         recalled.absent.extend(evicted.absent);
         // Nobody may wait for it.

@@ -1,4 +1,4 @@
-//! Reading from other nodes. All of it goes by one request, [`RecallRequest`], which a peer answers in `respond`:
+//! Reading from other nodes. All of it goes by one request, [`ReadRequest`], which a peer answers in `respond`:
 //!
 //! - `evicted`: what this node has evicted, from peers that still have it,
 //! - `owner`: keys that others own, from the first owner that answers; `search` decides whom to ask next,
@@ -34,7 +34,7 @@ use crate::consistency::{Consistency, Tally};
 use crate::engine::Query;
 use crate::engine::{Listed, Recalled, RemoteReader};
 use crate::error::CacheError;
-use crate::message::{KeyAsked, KeyHeld, RecallReply, RecallRequest, Wanted, kind};
+use crate::message::{KeyAsked, KeyHeld, ReadReply, ReadRequest, Wanted, kind};
 use crate::runtime::Runtime;
 use crate::store::Brought;
 
@@ -94,7 +94,7 @@ impl RemoteReader for Recall {
         })
     }
 
-    fn consult(
+    fn read_quorum(
         &self,
         keys: Vec<Bytes>,
         level: Consistency,
@@ -147,11 +147,11 @@ impl Runtime {
                 fits
             };
             let keys: Vec<KeyAsked> = asked.iter().take(KEYS_LIMIT).take_while(fits).cloned().collect();
-            let request = RecallRequest { clock: self.engine.clock.send_time(), keys: keys.clone(), wanted };
+            let request = ReadRequest { clock: self.engine.clock.send_time(), keys: keys.clone(), wanted };
             let body = codec::encode(&request).map_err(|error| error.to_string())?;
             let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-            let body = peer.request(kind::RECALL, body, limit).await.map_err(|error| error.to_string())?;
-            let reply: RecallReply = codec::decode(&body).map_err(|error| error.to_string())?;
+            let body = peer.request(kind::READ, body, limit).await.map_err(|error| error.to_string())?;
+            let reply: ReadReply = codec::decode(&body).map_err(|error| error.to_string())?;
             let answered = reply.held.len();
             if answered == 0 || answered > keys.len() {
                 return Err("answers something else than what was asked".to_owned());

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use super::{ANSWER_TIMEOUT, KEYS_LIMIT};
 use crate::cluster::configuration::ConfigProgress;
 use crate::engine::EngineState;
-use crate::message::{KeyAsked, KeyHeld, RecallReply, RecallRequest, Wanted};
+use crate::message::{KeyAsked, KeyHeld, ReadReply, ReadRequest, Wanted};
 use crate::outbox::AckTracker;
 use crate::store::{Copies, Found};
 
@@ -22,8 +22,8 @@ const SMALL_BYTES: usize = 64 * 1024;
 pub(in crate::runtime) async fn answer(
     engine: &EngineState,
     peer: &PeerInfo,
-    request: &RecallRequest,
-) -> Result<RecallReply, &'static str> {
+    request: &ReadRequest,
+) -> Result<ReadReply, &'static str> {
     let tracker = Arc::<AckTracker>::default();
     let mut reply = give(engine, &peer.node, request, &tracker)?;
     if request.wanted != Wanted::Evicted && tracker.has_changes() {
@@ -46,10 +46,10 @@ pub(in crate::runtime) async fn answer(
 fn give(
     engine: &EngineState,
     peer: &NodeId,
-    request: &RecallRequest,
+    request: &ReadRequest,
     tracker: &Arc<AckTracker>,
-) -> Result<RecallReply, &'static str> {
-    let mut reply = RecallReply {
+) -> Result<ReadReply, &'static str> {
+    let mut reply = ReadReply {
         clock: engine.clock.send_time(),
         entries: Vec::new(),
         coming: Vec::new(),
@@ -121,7 +121,7 @@ mod tests {
         let peer = "peer".parse().expect("a name");
         let ask = |wanted, held| {
             let keys = ["small", "large"].map(|key| KeyAsked { key: key.into(), held }).to_vec();
-            let request = RecallRequest { clock: engine.clock.send_time(), keys, wanted };
+            let request = ReadRequest { clock: engine.clock.send_time(), keys, wanted };
             let reply = give(&engine, &peer, &request, &Arc::default()).expect("it has all of them");
             let given = reply.entries.into_iter().map(|(key, _)| key).collect::<Vec<Bytes>>();
             (given, reply.coming)

@@ -18,26 +18,25 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     let options = Options::parse(args, 3, Verb::Set)?;
     let expiry = options.expiry(engine.now_ms(), "set")?;
-    if sets_blindly(args) {
-        engine.set(args.at(1), owned(args.at(2)), SetOptions { expiry, ..SetOptions::default() })?;
-        reply.ok();
+    if !options.get {
+        match engine.set(
+            args.at(1),
+            owned(args.at(2)),
+            SetOptions { expiry, condition: options.condition },
+        )? {
+            true => reply.ok(),
+            false => reply.null(),
+        }
         return Ok(());
     }
     let write = |key: &mut Writer<'_>| {
-        // Only `GET` requires that the previous value is a string.
-        let previous: Option<Bytes> = if options.get { string(key.view())? } else { None };
-        let written = options.condition.holds(key.kind().is_some());
-        if written {
+        let previous: Option<Bytes> = string(key.view())?;
+        if options.condition.holds(key.kind().is_some()) {
             key.set(owned(args.at(2)), expiry);
         }
-        Ok::<_, CommandError>((written, previous))
+        Ok::<_, CommandError>(previous)
     };
-    let (written, previous) = engine.write(args.at(1), write)??;
-    match (options.get, written) {
-        (true, _) => reply.bulk_or_null(previous),
-        (false, true) => reply.ok(),
-        (false, false) => reply.null(),
-    }
+    reply.bulk_or_null(engine.write(args.at(1), write)??);
     Ok(())
 }
 

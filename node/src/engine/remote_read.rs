@@ -65,7 +65,7 @@ pub(crate) trait RemoteReader: Send + Sync {
 
     /// Brings in what so many owners hold of these keys, or says how many answered. Gives the keys of which one that answered held
     /// something else than this node does then.
-    fn consult(
+    fn read_quorum(
         &self,
         keys: Vec<Bytes>,
         level: Consistency,

@@ -43,7 +43,7 @@ impl RemoteReader for Peer {
         Box::pin(std::future::ready(Recalled { absent, ..Recalled::default() }))
     }
 
-    fn consult(
+    fn read_quorum(
         &self,
         _: Vec<Bytes>,
         _: Consistency,
