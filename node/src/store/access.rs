@@ -9,13 +9,13 @@ use super::newcomers::Newcomers;
 
 /// Under least-frequently-used the lowest bits count up to a few uses: the record with the fewest goes. As it takes little to come up or down there, what is
 /// used now soon counts more than what was used once.
-const USES: u16 = 0b111;
+pub(super) const USES: u16 = 0b111;
 /// The next one is set as long as a record is a [newcomer](Newcomers).
 const NEWCOMER: u16 = 1 << 3;
 /// The others are the frequency that is told, on a scale of its own.
 const FREQUENCY_SHIFT: u32 = 4;
 /// Times that a record is looked at for eviction and stays, on average, before it has one use less.
-const USE_LOOKS: u64 = 8;
+const USE_LOOKS: u64 = 16;
 /// The frequency that a new key begins with, as in Redis.
 const NEW_KEY_FREQUENCY: u16 = 5;
 /// How much use it takes to come further: a frequency of n above the beginning goes up with a chance of 1 in this times n.
@@ -90,22 +90,24 @@ impl Usage {
         Self { policy, ticks, uses_to_tick: 0, newcomers, random: seed | 1 }
     }
 
-    /// What a record remembers that has just been made in a slot, or `came_back` after it was evicted; `records` is how many the shard had. That is a use as well:
+    /// What a record remembers that has just been made in a slot, or came back after it was evicted with so many uses; `records` is how many the shard had. That is a use as well:
     /// else all that came in since the last reading would look equally old.
     pub(super) fn created(
         &mut self,
         (slot, hash): (usize, u64),
-        came_back: bool,
+        evicted_uses: Option<u16>,
         records: usize,
         now_ms: u64,
     ) -> u16 {
         match self.policy {
             EvictionPolicy::AllKeysLru => self.used(0, true, records, now_ms),
-            EvictionPolicy::AllKeysLfu if came_back => NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | 1,
-            EvictionPolicy::AllKeysLfu => {
-                self.newcomers.push(slot, hash);
-                NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | NEWCOMER
-            }
+            EvictionPolicy::AllKeysLfu => match evicted_uses {
+                Some(uses) => NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | USES.min(uses + 1),
+                None => {
+                    self.newcomers.push(slot, hash);
+                    NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | NEWCOMER
+                }
+            },
             EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl => 0,
         }
     }
@@ -225,7 +227,7 @@ mod tests {
         for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileTtl] {
             let mut usage = usage(policy);
             let start_ms = 1_700_000_000_123;
-            let created = usage.created((0, 0), false, 1, start_ms);
+            let created = usage.created((0, 0), None, 1, start_ms);
             for later_ms in [0, 1, 2_999, 86_400_000, 30 * 86_400_000] {
                 assert_eq!(idle_ms(&usage, created, start_ms, start_ms + later_ms), later_ms);
             }
@@ -245,7 +247,7 @@ mod tests {
         let policy = EvictionPolicy::AllKeysLru;
         let mut usage = usage(policy);
         let start_ms = 1_700_000_000_000;
-        let created = usage.created((0, 0), false, 1, start_ms);
+        let created = usage.created((0, 0), None, 1, start_ms);
         assert_eq!(idle_ms(&usage, created, start_ms, start_ms + 60_000), 0, "nothing else was used");
         let mut latest = created;
         for second in 1..=100 {

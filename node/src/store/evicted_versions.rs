@@ -2,6 +2,8 @@
 
 use rumour_crdt::{Entry, Hlc, Stamp};
 
+use super::access::USES;
+
 /// Stands for an epoch that is not known.
 pub(super) const ELSEWHERE: Hlc = Hlc::MAX;
 
@@ -20,8 +22,10 @@ pub(super) struct EvictedVersion {
 const DOUBTED: u64 = 1 << 63;
 /// The bit of keys that a flush leaves alone.
 const UNFLUSHED: u64 = 1 << 62;
+/// The three from here on count how often the key was used.
+const USES_SHIFT: u32 = 59;
 /// Those for the time, all of which are set if there is none.
-const TIME: u64 = UNFLUSHED - 1;
+const TIME: u64 = (1 << USES_SHIFT) - 1;
 
 impl EvictedVersion {
     pub(super) fn new(hash: u64, version: u64, epoch: Hlc, ends_at_ms: u64) -> Self {
@@ -41,6 +45,15 @@ impl EvictedVersion {
     /// Notes that a flush does not concern the key.
     pub(super) fn keep_when_flushed(&mut self) {
         self.ends |= UNFLUSHED;
+    }
+
+    /// Keeps the count of uses that a record had, so that the key goes on from there if it comes back.
+    pub(super) fn keep_uses(&mut self, access: u16) {
+        self.ends |= u64::from(access & USES) << USES_SHIFT;
+    }
+
+    pub(super) fn uses(&self) -> u16 {
+        (self.ends >> USES_SHIFT) as u16 & USES
     }
 
     /// When the value expires, [`u64::MAX`] if it stays.

@@ -24,10 +24,12 @@ use crate::cluster::slot::slot_of;
 
 /// Records looked at to choose one to evict.
 const LOOKS: usize = 16;
+/// Of those a shard of average size gives so many, where what is used least goes.
+const LOOKS_A_SHARD: usize = 6;
 /// Further samples that are taken while all that could go has changes that peers lack.
 const SAMPLES_LIMIT: usize = 4;
 /// One record of so many may be a newcomer that nobody has used yet.
-const NEWCOMERS_SHARE: usize = 32;
+const NEWCOMERS_SHARE: usize = 64;
 /// Evicted versions may take one part in this many of the limit; those beyond go first.
 const VERSIONS_SHARE: usize = 4;
 
@@ -225,6 +227,16 @@ impl Memory {
         self.limit.bytes.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
     }
 
+    /// How many records a sample takes from a shard with so many. Counts age by being looked at, so all have to be looked at equally often.
+    fn looks_into(&self, evictable: usize) -> usize {
+        match self.limit.policy {
+            EvictionPolicy::AllKeysLfu => {
+                (evictable * SHARDS * LOOKS_A_SHARD).div_ceil(self.live.load(Relaxed).max(1))
+            }
+            _ => LOOKS,
+        }
+    }
+
     fn exceeded(&self) -> bool {
         self.used.load(Relaxed) > self.bytes_limit()
     }
@@ -367,10 +379,12 @@ impl Store {
         for _ in 0..SHARDS {
             let index = self.memory.hand.fetch_add(1, Relaxed) % SHARDS;
             let mut shard = self.look_into(index);
-            if shard.counts().evictable(self.memory.limit.policy) == 0 {
+            let evictable = shard.counts().evictable(self.memory.limit.policy);
+            if evictable == 0 {
                 continue;
             }
-            looked += shard.look(&self.digest_key, LOOKS - looked, |candidate, key, held| {
+            let looks = self.memory.looks_into(evictable).min(LOOKS - looked);
+            looked += shard.look(&self.digest_key, looks, |candidate, key, held| {
                 if self.memory.is_wanted(candidate.hash) {
                     return;
                 }

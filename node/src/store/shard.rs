@@ -307,8 +307,11 @@ impl Shard {
                 break;
             }
             if bucket >= self.slots[index].records.num_buckets() {
-                self.hand = Place { slot: (index + 1) % self.slots.len(), bucket: 0 };
-                slots_passed += 1;
+                let next = self.next_occupied(index + 1).unwrap_or(self.slots.len());
+                // Not beyond the slot where the round ends.
+                let step = (next - index).min(self.slots.len() - slots_passed).max(1);
+                self.hand = Place { slot: (index + step) % self.slots.len(), bucket: 0 };
+                slots_passed += step;
             } else {
                 self.hand.bucket += 1;
                 if let Some(record) = self.slots[index].records.get_bucket_mut(bucket)

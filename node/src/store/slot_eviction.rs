@@ -33,6 +33,7 @@ impl SlotMut<'_> {
         let ends_at_ms = record.ends_at_ms().unwrap_or(u64::MAX);
         let (version, epoch) = (record.version(self.actors), record.stamp(self.actors).time);
         let mut evicted_version = EvictedVersion::new(hash, version, epoch, ends_at_ms);
+        evicted_version.keep_uses(record.access());
         if record.is_doubted() || record.doubted_since().is_some() {
             evicted_version.doubt();
         }

@@ -284,7 +284,12 @@ impl Drop for Open<'_> {
         let records = self.counts.live + self.counts.dead;
         let access = match self.before {
             Some((before, _)) => self.usage.used(self.access, before != version, records, self.now_ms),
-            None => self.usage.created((self.slot, self.hash), evicted.is_some(), records, self.now_ms),
+            None => self.usage.created(
+                (self.slot, self.hash),
+                evicted.map(|version| version.uses()),
+                records,
+                self.now_ms,
+            ),
         };
         let mut record = Record::new(self.key, entry, access, self.actors);
         record.doubt(is_doubted);
