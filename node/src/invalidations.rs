@@ -62,6 +62,11 @@ pub(crate) struct Basis {
 }
 
 impl Basis {
+    /// The same for a value that stands in for so long at most.
+    pub(crate) fn stale_for(self, stale_ms: Option<u64>) -> Self {
+        Self { tags: self.tags.stale_for(stale_ms), ..self }
+    }
+
     /// When a value ends that by itself would end at this time.
     pub(crate) fn end(&self, at_ms: Option<u64>) -> Option<u64> {
         at_ms.into_iter().chain(self.ends_by_ms).min()

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour::{Cache, CacheError, ClusterKey, Consistency, Loaded, NamespaceSettings, Node};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -104,7 +105,7 @@ async fn a_load_may_fail_take_too_long_panic_or_find_nothing() {
     assert_eq!(failed, Err(CacheError::LoadFailed { reason: "the database is away".into() }));
     let hangs = cache.get_with("user:1", std::future::pending::<Result<String, Infallible>>).await;
     assert!(matches!(hangs, Err(CacheError::LoadFailed { .. })), "{hangs:?}");
-    let long = cache.get_with("user:1", async || Ok::<_, Infallible>(vec![0; 9 << 20])).await;
+    let long = cache.get_with("user:1", async || Ok::<_, Infallible>(vec![0; 100 << 20])).await;
     assert!(matches!(long, Err(CacheError::LoadFailed { .. })), "{long:?}");
 
     let panics = cache.clone();
@@ -343,5 +344,97 @@ async fn a_source_that_fails_again_and_again_is_left_alone() {
     sleep(Duration::from_millis(550)).await;
     for number in 0..3 {
         assert_eq!(ask(format!("user:{number}"), Some("v")).await, Ok(Some("v".into())));
+    }
+}
+
+/// Does something while "old" is being loaded for `user:1` with the tag `t`. The load ends once that is done and a second reader, who would load "new", has asked.
+/// Gives what that one gets.
+async fn ask_after(cache: &Cache, meanwhile: impl AsyncFnOnce()) -> Option<Bytes> {
+    let (begun, done) = (Notify::new(), Notify::new());
+    let first = cache.get_with("user:1", async || {
+        begun.notify_one();
+        done.notified().await;
+        sleep(Duration::from_millis(50)).await;
+        Ok::<_, Infallible>(Loaded::from("old").tags(["t"]))
+    });
+    let second = async {
+        timeout(Duration::from_secs(10), begun.notified()).await.expect("the first one loads");
+        meanwhile().await;
+        done.notify_one();
+        cache.get_with("user:1", async || Ok::<_, Infallible>("new")).await
+    };
+    tokio::join!(first, second).1.unwrap()
+}
+
+#[tokio::test]
+async fn an_invalidation_during_a_refresh_is_not_lost() {
+    let nodes = cluster_with(1, |users| users.refresh_from(0.001)).await;
+    let cache = nodes[0].cache();
+    cache.set("user:1", "first").tags(["t"]).ttl(Duration::from_secs(60)).await.unwrap();
+    sleep(Duration::from_millis(200)).await;
+    let got = ask_after(&cache, async || cache.invalidate_tag("t").await.unwrap()).await;
+    assert_eq!((got, cache.get("user:1").await), (Some("new".into()), Ok(Some("new".into()))));
+}
+
+#[tokio::test]
+async fn a_paused_source_may_be_asked_directly_and_invalidations_still_count() {
+    let nodes =
+        cluster_with(1, |users| users.pause_after(1, Duration::from_secs(60)).load_while_paused()).await;
+    let cache = nodes[0].cache();
+    assert!(cache.get_with("user:0", || load(None)).await.is_err());
+    assert_eq!(ask_after(&cache, async || ()).await, Some("old".into()), "readers at one node share a load");
+    assert_eq!(cache.get("user:1").await, Ok(None), "nothing is kept");
+    let got = ask_after(&cache, async || cache.invalidate_tag("t").await.unwrap()).await;
+    assert_eq!(got, Some("new".into()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_node_refreshes_for_all() {
+    let nodes = cluster_with(3, |users| users.refresh_from(0.01)).await;
+    let all = nodes[0].cache().with(Consistency::All);
+    all.set("user:1", "old").ttl(Duration::from_secs(100)).await.unwrap();
+    sleep(Duration::from_millis(1_200)).await;
+    let (loads, mut readers) = (Arc::new(AtomicU32::new(0)), JoinSet::new());
+    for reader in 0..30 {
+        let (cache, loads) = (nodes[reader % 3].cache(), Arc::clone(&loads));
+        readers.spawn(async move { cache.get_with("user:1", || slowly(&loads, "new")).await });
+    }
+    assert!(readers.join_all().await.contains(&Ok(Some("new".into()))));
+    assert_eq!(loads.load(SeqCst), 1);
+}
+
+#[tokio::test]
+async fn no_older_value_outlives_its_own_limit_its_tag_or_a_flush() {
+    let nodes = cluster_with(1, |users| users.stale_for(Duration::from_secs(60))).await;
+    let cache = nodes[0].cache();
+    let value = || Loaded::from("old").ttl(Duration::from_millis(50));
+    let brief = value().stale_for(Duration::from_millis(10));
+    for (key, loaded) in
+        [("user:brief", brief), ("user:tagged", value().tags(["t"])), ("user:plain", value())]
+    {
+        cache.get_with(key, async || Ok::<_, Infallible>(loaded)).await.unwrap();
+    }
+    sleep(Duration::from_millis(150)).await;
+    let stands_in = async |key: &'static str| cache.get_with(key, || load(None)).await.is_ok();
+    assert!(!stands_in("user:brief").await && stands_in("user:tagged").await);
+    cache.invalidate_tag("t").await.unwrap();
+    assert!(!stands_in("user:tagged").await && stands_in("user:plain").await);
+    cache.flush().await.unwrap();
+    assert!(!stands_in("user:plain").await);
+}
+
+#[tokio::test]
+async fn typed_loads_may_give_tags_and_those_end_negative_results_too() {
+    let nodes = cluster(1).await;
+    let cache = nodes[0].cache();
+    let users = cache.typed::<u32>("user:");
+    let get = async |value: Option<u32>| {
+        let options = |loaded: Loaded, _: Option<&u32>| loaded.tags(["t"]).ttl(Duration::from_secs(60));
+        users.get_with_options("1", async || Ok::<_, Infallible>(value), options).await.unwrap()
+    };
+    assert_eq!([get(Some(1)).await, get(Some(2)).await], [Some(1); 2]);
+    for value in [None, Some(3)] {
+        cache.invalidate_tag("t").await.unwrap();
+        assert_eq!(get(value).await, value);
     }
 }

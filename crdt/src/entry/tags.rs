@@ -8,11 +8,12 @@ use crate::Stamp;
 /// How many tags an entry has at most, and how many parents.
 pub const TAGS_LIMIT: usize = 16;
 
-/// By what a value is invalidated besides its key.
+/// By what a value is invalidated besides its key, and for how long it may be served stale.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tags {
     pub(super) hashes: Vec<u64>,
     pub(super) parents: Vec<Parent>,
+    pub(super) stale_ms: Option<u64>,
 }
 
 /// A key that a value was made from.
@@ -24,7 +25,7 @@ pub struct Parent {
     pub seen: Stamp,
 }
 
-static NONE: Tags = Tags { hashes: Vec::new(), parents: Vec::new() };
+static NONE: Tags = Tags { hashes: Vec::new(), parents: Vec::new(), stale_ms: None };
 
 impl Tags {
     /// Tags, given by their hashes, and parents. `None` if there are more than [`TAGS_LIMIT`] of either.
@@ -35,7 +36,19 @@ impl Tags {
         parents.sort_unstable();
         // Of one that is named twice the earlier write counts.
         parents.dedup_by_key(|parent| parent.tag);
-        (hashes.len().max(parents.len()) <= TAGS_LIMIT).then_some(Self { hashes, parents })
+        (hashes.len().max(parents.len()) <= TAGS_LIMIT).then_some(Self { hashes, parents, stale_ms: None })
+    }
+
+    /// The same for a value that may be served stale for so many milliseconds at most. `None`: it has no limit of its own.
+    #[must_use]
+    pub fn stale_for(self, stale_ms: Option<u64>) -> Self {
+        Self { stale_ms, ..self }
+    }
+
+    /// That limit.
+    #[must_use]
+    pub fn stale_ms(&self) -> Option<u64> {
+        self.stale_ms
     }
 
     /// None.
@@ -47,7 +60,7 @@ impl Tags {
     /// Whether there are none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.hashes.is_empty() && self.parents.is_empty()
+        self.hashes.is_empty() && self.parents.is_empty() && self.stale_ms.is_none()
     }
 
     /// The hashes of the tags, in order.

@@ -174,7 +174,9 @@ impl TryFrom<WireEntry> for Entry {
             AnyBody::Expired => (None, Body::Expired),
             AnyBody::Tagged(_, Body::Tombstone) => return Err(MalformedEntry::TagsMisplaced),
             AnyBody::Tagged(tags, body) => {
-                let tags = Tags::new(tags.hashes, tags.parents).filter(|tags| !tags.is_empty());
+                let tags = Tags::new(tags.hashes, tags.parents)
+                    .map(|checked| checked.stale_for(tags.stale_ms))
+                    .filter(|tags| !tags.is_empty());
                 (Some(Box::new(tags.ok_or(MalformedEntry::TagsMisplaced)?)), body)
             }
         };

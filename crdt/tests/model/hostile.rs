@@ -137,8 +137,8 @@ fn entries_travel_in_a_known_form() {
     assert_eq!(encode(&Entry::tombstone(over, Some(&moved))), [8, 1, 3, 1, 7, 9, 1, 0, 0, 0]);
     let tagged = Entry::value(Bytes::from_static(b"ab"), None, stamp(9), None);
     let parent = Parent { tag: 6, seen: above };
-    let tagged = tagged.tagged(Tags::new(vec![4, 3], vec![parent]).expect("they are few"));
-    let bytes = [5, 7, 9, 0, 3, 2, 3, 4, 1, 6, 6, 1, 2, 0, 2, b'a', b'b', 0, 0, 0];
+    let tagged = tagged.tagged(Tags::new(vec![4, 3], vec![parent]).expect("they are few").stale_for(Some(8)));
+    let bytes = [5, 7, 9, 0, 3, 2, 3, 4, 1, 6, 6, 1, 2, 1, 8, 0, 2, b'a', b'b', 0, 0, 0];
     assert_eq!(encode(&tagged), bytes);
     assert_eq!(decode::<Entry>(&bytes), Some(tagged));
 }
@@ -148,7 +148,7 @@ fn malformed_tags_are_refused() {
     let tagged = |tags: &[u8], parents: &[[u8; 4]], body: &[u8]| {
         let (tags, parents) =
             ([&[tags.len() as u8], tags].concat(), [&[parents.len() as u8], parents.as_flattened()].concat());
-        [&[5, 7, 9, 0, 3], &tags[..], &parents, body, &[0, 0, 0]].concat()
+        [&[5, 7, 9, 0, 3], &tags[..], &parents, &[0], body, &[0, 0, 0]].concat()
     };
     let is_good = |tags: &[u8], body: &[u8]| decode::<Entry>(&tagged(tags, &[], body)).is_some();
     let most: Vec<u8> = (0..TAGS_LIMIT as u8).collect();
@@ -156,7 +156,7 @@ fn malformed_tags_are_refused() {
     assert!(!is_good(&[&most[..], &[99]].concat(), &[0, 0]), "one too many");
     assert!(!is_good(&[], &[0, 0]), "none");
     assert!(!is_good(&[1], &[1]), "a tombstone");
-    assert!(!is_good(&[1], &[3, 1, 1, 0, 0, 0]), "tags of tags");
+    assert!(!is_good(&[1], &[3, 1, 1, 0, 0, 0, 0]), "tags of tags");
     let parents = |count: u8| (0..count).map(|tag| [tag, 5, 7, 1]).collect::<Vec<_>>();
     let has_parents = |count| decode::<Entry>(&tagged(&[], &parents(count), &[0, 0])).is_some();
     assert_eq!([0, 1, TAGS_LIMIT as u8, TAGS_LIMIT as u8 + 1].map(has_parents), [false, true, true, false]);

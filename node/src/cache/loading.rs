@@ -29,13 +29,21 @@ pub struct Loaded {
     lifetime: Lifetime,
     tags: Result<Vec<u64>, CacheError>,
     parents: Vec<Bytes>,
+    stale_ms: Option<u64>,
 }
 
 impl Loaded {
     /// Sets for how long it is kept, in whole milliseconds. By default a value lives as long as its namespace says, and that there is none is not
-    /// remembered.
+    /// remembered. Nor is that remembered with tags or parents, as these could not end it.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.lifetime = Lifetime::Millis(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        self
+    }
+
+    /// Limits for how long it may stand in after its end, in whole milliseconds. It never does for longer than its
+    /// [namespace](crate::NamespaceSettings::stale_for) allows.
+    pub fn stale_for(mut self, time: Duration) -> Self {
+        self.stale_ms = Some(u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         self
     }
 
@@ -63,7 +71,7 @@ impl Loaded {
 impl<V: Into<Bytes>> From<Option<V>> for Loaded {
     fn from(value: Option<V>) -> Self {
         let (lifetime, tags, parents) = (Lifetime::AsUsual, Ok(Vec::new()), Vec::new());
-        Self { value: value.map(Into::into), lifetime, tags, parents }
+        Self { value: value.map(Into::into), lifetime, tags, parents, stale_ms: None }
     }
 }
 
@@ -159,13 +167,17 @@ where
     let within = turn.time_left();
     let (outcome, keep) = match timeout(within, load()).await {
         Ok(Ok(loaded)) => {
-            let Loaded { value, lifetime, tags, parents } = loaded.into();
+            let Loaded { value, lifetime, tags, parents, stale_ms } = loaded.into();
             let basis = match tags {
                 Ok(tags) => basis(turn.engine(), tags, &parents, Some(turn.began())).await,
                 Err(error) => Err(error),
             };
+            let stale_ms = stale_ms.filter(|_| value.is_some());
+            let outcome = value.map_or(Outcome::Nothing, Outcome::Value);
             match basis {
-                Ok(basis) => (value.map_or(Outcome::Nothing, Outcome::Value), Keep { lifetime, basis }),
+                Ok(basis) => (outcome, Keep { lifetime, basis: basis.stale_for(stale_ms) }),
+                // The source is well, but a parent may have changed: the value is for this caller alone.
+                Err(CacheError::NoQuorum { .. } | CacheError::Unanswered) => return outcome,
                 Err(error) => (Outcome::Failed(error.to_string()), Lifetime::Not.into()),
             }
         }

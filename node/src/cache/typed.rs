@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{Cache, SetManyRequest, SetRequest, change};
+use super::{Cache, Loaded, SetManyRequest, SetRequest, change};
 use crate::engine::{Access, Engine, Levels};
 use crate::error::CacheError;
 
@@ -157,40 +157,54 @@ impl<T: Serialize + DeserializeOwned> TypedCache<T> {
         L: Into<Option<T>>,
         E: Display,
     {
-        let key = self.full(key);
-        if let Some(present) = self.cache.fetch_many(&[&key]).await?.pop().flatten() {
-            if let Some(value) = self.decode(&key, &present) {
-                if !self.cache.engine.is_due_for_refresh(&key) {
-                    self.cache.engine.count_lookup(&key, true);
-                    return Ok(Some(value));
-                }
-                return self.load_with(key, load).await;
-            }
-            // It would be taken for the value. What somebody has loaded meanwhile stays.
-            let remove = |engine: &Engine| {
-                engine.write(&key, |key| {
-                    let is_it = key.view().and_then(|view| view.text()) == Some(present);
-                    is_it && key.delete()
-                })
-            };
-            change(&self.cache.engine, &key, Access::Write, remove).await?;
-        }
-        self.load_with(key, load).await
+        self.get_with_options(key, load, |loaded, _| loaded).await
     }
 
-    async fn load_with<F, L, E>(&self, key: Bytes, load: impl FnOnce() -> F) -> Result<Option<T>, CacheError>
+    /// As [`get_with`](Self::get_with), where `options` says how to keep what was loaded, which it is shown:
+    /// `users.get_with_options("42", || database.user(42), |loaded, _| loaded.tags(["team:7"])).await?`.
+    ///
+    /// # Errors
+    /// The same as for [`Cache::get_with`].
+    pub async fn get_with_options<F, L, E>(
+        &self,
+        key: impl AsRef<[u8]>,
+        load: impl FnOnce() -> F,
+        options: impl FnOnce(Loaded, Option<&T>) -> Loaded,
+    ) -> Result<Option<T>, CacheError>
     where
         F: Future<Output = Result<L, E>>,
         L: Into<Option<T>>,
         E: Display,
     {
+        let key = self.full(key);
+        if let Some(present) = self.cache.fetch_many(&[&key]).await?.pop().flatten() {
+            match self.decode(&key, &present) {
+                Some(_) if self.cache.engine.is_due_for_refresh(&key) => {}
+                Some(value) => {
+                    self.cache.engine.count_lookup(&key, true);
+                    return Ok(Some(value));
+                }
+                None => self.remove_undecodable(&key, present).await?,
+            }
+        }
         let load = async || {
-            let loaded = load().await.map_err(|error| error.to_string())?;
-            let value = loaded.into().as_ref().map(encode).transpose();
-            value.map_err(|error| error.to_string())
+            let value: Option<T> = load().await.map_err(|error| error.to_string())?.into();
+            let encoded = value.as_ref().map(encode).transpose().map_err(|error| error.to_string())?;
+            Ok::<_, String>(options(encoded.into(), value.as_ref()))
         };
         let value = self.cache.get_with(key.clone(), load).await?;
         Ok(value.and_then(|value| self.decode(&key, &value)))
+    }
+
+    /// It would be taken for the value. What somebody has loaded meanwhile stays.
+    async fn remove_undecodable(&self, key: &Bytes, present: Bytes) -> Result<(), CacheError> {
+        let remove = |engine: &Engine| {
+            engine.write(key, |key| {
+                let is_it = key.view().and_then(|view| view.text()) == Some(present);
+                is_it && key.delete()
+            })
+        };
+        change(&self.cache.engine, key, Access::Write, remove).await.map(drop)
     }
 }
 

@@ -186,4 +186,22 @@ mod tests {
         let basis = engine.basis(Vec::new(), many.iter().map(String::as_bytes), None);
         assert!(matches!(basis, Err(CacheError::InvalidTags { .. })));
     }
+
+    #[test]
+    fn deleting_a_parent_that_shows_nothing_counts_as_a_change() {
+        let engine = Engine::new(engine_in(1, NOW_MS, &parents()));
+        make(&engine, "page", &["user:1"]);
+        assert_eq!(engine.delete(b"user:1"), Ok(false));
+        assert!(!engine.exists(b"page"));
+    }
+
+    #[test]
+    fn a_value_cannot_be_made_to_outlive_its_parent() {
+        let engine = Engine::new(engine_in(1, NOW_MS, &parents()));
+        set(&engine, "user:1", "ada");
+        engine.expire_at(b"user:1", Some(NOW_MS + 50)).expect("it serves");
+        make(&engine, "page", &["user:1"]);
+        let changed = [None, Some(NOW_MS + 60), Some(NOW_MS + 40)].map(|end| engine.expire_at(b"page", end));
+        assert_eq!(changed, [Ok(false), Ok(false), Ok(true)]);
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::Kind;
+use rumour_crdt::{Kind, Stamp};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
@@ -57,6 +57,8 @@ pub(crate) struct LoadTurn {
     engine: Engine,
     key: Bytes,
     began: Instant,
+    /// Below whatever any member invalidates after that.
+    stamp: Stamp,
     /// By when the load must have ended.
     until: Instant,
     /// Among the callers at this node.
@@ -166,7 +168,18 @@ impl LoadTurn {
     fn new(engine: &Engine, key: &Bytes, within: Duration, number: Option<u64>) -> Self {
         let (engine, key, began) = (engine.clone(), key.clone(), Instant::now());
         let _watching = engine.inner.shown.watch();
-        Self { engine, key, began, until: began + within, number, leave: None, renewal: None, _watching }
+        let stamp = engine.inner.clock.mint_for_now();
+        Self {
+            engine,
+            key,
+            began,
+            stamp,
+            until: began + within,
+            number,
+            leave: None,
+            renewal: None,
+            _watching,
+        }
     }
 
     /// When the load began, or a moment before.
@@ -199,12 +212,18 @@ impl LoadTurn {
             _ => outcome,
         };
         self.engine.count_load(&self.key, !matches!(outcome, Outcome::Failed(_)));
+        let tags = keep.basis.tags.clone();
         let kept = match self.leave.take() {
             Some(leave) => leave.end(outcome.clone(), keep).await,
             None => Kept::No,
         };
         let is_kept = kept == Kept::Yes;
+        // Nobody may have granted the load, or the one that did may not have heard of it.
+        let invalidations = self.engine.inner.store.invalidations();
+        let is_hidden =
+            !tags.is_empty() && invalidations.hides_incoming(&self.key, self.stamp, &tags).is_some();
         let told = match kept {
+            Kept::Yes | Kept::No if is_hidden => Outcome::Lost,
             Kept::Invalidated => Outcome::Lost,
             Kept::Stale(value) => Outcome::Stale(value),
             Kept::Yes | Kept::No => outcome.clone(),

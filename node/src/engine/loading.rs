@@ -165,7 +165,9 @@ impl EngineState {
         }
         let now_ms = self.clock.latest().millis();
         let ended_ms = entry.expiry().at_ms.map_or(now_ms, |at_ms| at_ms.min(now_ms));
-        let until_ms = ended_ms.saturating_add(u64::try_from(stale_for.as_millis()).unwrap_or(u64::MAX));
+        let stale_ms = u64::try_from(stale_for.as_millis()).unwrap_or(u64::MAX);
+        let until_ms =
+            ended_ms.saturating_add(entry.tags().stale_ms().map_or(stale_ms, |own| own.min(stale_ms)));
         let (value, stamp, tags) = (value.clone(), entry.stamp(), entry.tags().clone());
         self.stale.keep(key, StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms });
     }
@@ -290,7 +292,8 @@ impl EngineState {
             Lifetime::AsUsual => Some(None),
             Lifetime::Millis(ms) => Some(Some(ms)),
         };
-        let is_nothing = outcome == Outcome::Nothing;
+        // No sweep would find it when one of its tags is invalidated.
+        let is_nothing = outcome == Outcome::Nothing && keep.basis.tags.is_empty();
         let nothing_until =
             keep_ms.flatten().filter(|_| is_nothing).map(|ms| now + Duration::from_millis(ms));
         let Some(ended) = self.granted.end(number, loader, nothing_until) else { return Kept::No };
@@ -308,7 +311,7 @@ impl EngineState {
         }
         let began = ended.begun.stamp.unwrap_or(ended.begun.after);
         let tags = &keep.basis.tags;
-        if matches!(outcome, Outcome::Value(_))
+        if matches!(outcome, Outcome::Value(_) | Outcome::Nothing)
             && (tags.parents().iter().any(|parent| parent.seen > began)
                 || self.store.invalidations().hides_incoming(&ended.key, began, tags).is_some())
         {

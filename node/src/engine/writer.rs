@@ -121,7 +121,7 @@ impl<'a> Writer<'a> {
         *self.state = Some(if is_hidden { entry.invalidated() } else { entry });
     }
 
-    /// Replaces the value by what `change` makes of it, nothing if there is none, expiry kept. `adding`: bytes that it grows by at most. A long one is
+    /// Replaces the value by what `change` makes of it, nothing if there is none, expiry and tags kept. `adding`: bytes that it grows by at most. A long one is
     /// copied only now and then as it grows.
     #[cfg(feature = "redis")]
     pub(crate) fn change_value(&mut self, adding: usize, change: impl FnOnce(&mut BytesMut)) {
@@ -140,14 +140,18 @@ impl<'a> Writer<'a> {
             Err(shared) => copy(&shared),
         };
         change(&mut value);
+        let tags = self.state.as_ref().map(Entry::tags).filter(|tags| is_shown && !tags.is_empty()).cloned();
         self.set(value.freeze(), SetExpiry::Keep);
+        if let Some(tags) = tags {
+            self.tag(tags);
+        }
     }
 
     /// Deletes the key. Returns whether there was anything; where there was not, nothing is written, but for what was evicted
-    /// here, as others may show that still, and for what may be loaded at this moment.
+    /// here, as others may show that still, for what may be loaded at this moment, and for what other values may be made from.
     pub fn delete(&mut self) -> bool {
         let there = self.kind().is_some();
-        if there || self.lacks || self.rules.loads {
+        if there || self.lacks || self.rules.loads || self.rules.cascades {
             self.replace();
         }
         there
@@ -177,6 +181,11 @@ impl<'a> Writer<'a> {
         let stamp = self.mint();
         let Some(entry) = self.state else { return false };
         if at_ms.is_none() && entry.expiry().at_ms.is_none() {
+            return false;
+        }
+        // Its end may be that of a key which it was made from.
+        let is_later = at_ms.unwrap_or(u64::MAX) > entry.expiry().at_ms.unwrap_or(u64::MAX);
+        if is_later && !entry.tags().parents().is_empty() {
             return false;
         }
         let contributed = entry.contents().is_some();

@@ -132,11 +132,9 @@ impl Rule {
 impl Rules {
     /// What was counted `before` goes on.
     pub(super) fn new(namespaces: &[NamespaceSettings], before: Option<&Self>) -> Self {
-        let counts = |name: &str| {
-            let rules = before.into_iter().flat_map(|before| before.rules.iter().chain([&before.default]));
-            let rule = { rules }.find(|rule| *rule.name == *name);
-            rule.map(|rule| Arc::clone(&rule.counts)).unwrap_or_default()
-        };
+        let before = before.into_iter().flat_map(|before| before.rules.iter().chain([&before.default]));
+        let before: BTreeMap<&str, _> = before.map(|rule| (&*rule.name, &rule.counts)).collect();
+        let counts = |name: &str| before.get(name).copied().cloned().unwrap_or_default();
         let (others, named): (Vec<_>, Vec<_>) =
             namespaces.iter().partition(|settings| settings.prefix.is_empty());
         let mut rules: Vec<Rule> = { named.into_iter().enumerate() }

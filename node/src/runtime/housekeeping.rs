@@ -37,7 +37,7 @@ impl Runtime {
         }
     }
 
-    /// Keeps namespaces within the memory that each may take. It takes a hundredth of one core at most, and a second between two looks at least.
+    /// Keeps namespaces within the memory that each may take. It looks once a second, or with a hundredth of one core while all are within their limits.
     pub(super) async fn shares_loop(self: Arc<Self>) {
         let mut pause = SHARES_TICK;
         loop {
@@ -61,7 +61,13 @@ impl Runtime {
                     worker::give_way().await;
                 }
             }
-            pause = pause.max(busy * 100);
+            while self.engine.store.trim_versions(&shares) {
+                worker::give_way().await;
+            }
+            // Under steady writes a longer pause would leave more to do each time.
+            if !shares.were_exceeded() {
+                pause = pause.max(busy * 100);
+            }
         }
     }
 

@@ -311,11 +311,12 @@ impl Store {
     }
 
     fn make_room(&self) -> bool {
-        let share = self.memory.bytes_limit() / VERSIONS_SHARE;
-        if self.memory.version_bytes.load(Relaxed) > share && self.drop_versions() {
-            return true;
-        }
-        self.evict_one() || self.drop_versions()
+        self.drop_versions_beyond(self.memory.bytes_limit()) || self.evict_one() || self.drop_versions()
+    }
+
+    /// Drops some evicted versions if they take more than their share of this limit.
+    pub(super) fn drop_versions_beyond(&self, bytes_limit: usize) -> bool {
+        self.memory.version_bytes.load(Relaxed) > bytes_limit / VERSIONS_SHARE && self.drop_versions()
     }
 
     /// Drops the evicted versions of one slot.

@@ -331,6 +331,13 @@ impl Shard {
         seen
     }
 
+    /// Lets the counts of use of some keys in a slot age, as a look for eviction does.
+    pub(super) fn age(&mut self, slot: usize, which: impl Fn(&[u8]) -> bool) {
+        for record in self.slots[slot].records.iter_mut().filter(|record| which(record.key())) {
+            record.set_access(self.usage.looked_at(record.access()));
+        }
+    }
+
     /// The key that came first of the newcomers that were not used since, if so many have come after it. It is none any more, as little as those before it.
     pub(super) fn settle_newcomer(&mut self, digest_key: &DigestKey, later: u32) -> Option<Candidate> {
         let before = self.usage.newcomers().bytes();

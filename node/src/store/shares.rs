@@ -92,7 +92,7 @@ impl Store {
         limit: impl Fn(&[u8]) -> Option<(u64, u64)>,
     ) -> Option<usize> {
         let slot = self.next_occupied(from..SLOTS)?;
-        let (mut chosen, shard) = (Vec::new(), self.shard(slot));
+        let (mut chosen, mut shard) = (Vec::new(), self.shard(slot));
         for record in shard.slot(slot % SLOTS_PER_SHARD).records().filter(|record| record.is_live()) {
             let share = limit(record.key()).and_then(|(number, _)| shares.0.get_mut(&number));
             let Some(share) = share.filter(|share| share.excess > 0) else { continue };
@@ -102,10 +102,24 @@ impl Store {
                 chosen.push(Candidate { rank, slot, hash: self.digest_key.key_hash(record.key()) });
             }
         }
+        // Else what was once used often would stay for ever while the store has room.
+        shard.age(slot % SLOTS_PER_SHARD, |key| {
+            limit(key)
+                .and_then(|(number, _)| shares.0.get(&number))
+                .is_some_and(|share| share.bytes > share.limit)
+        });
         drop(shard);
         // What some peer may lack stays for now.
         chosen.into_iter().for_each(|candidate| _ = self.evict(candidate, false));
         Some(slot + 1)
+    }
+
+    /// Forgets some evicted versions if the store has no limit that would bound them. Gives whether it did.
+    pub(crate) fn trim_versions(&self, shares: &Shares) -> bool {
+        let limits = shares.0.values().map(|share| share.limit).fold(0, u64::saturating_add);
+        shares.were_exceeded()
+            && self.memory.bytes_limit() == usize::MAX
+            && self.drop_versions_beyond(usize::try_from(limits).unwrap_or(usize::MAX))
     }
 }
 
@@ -113,7 +127,12 @@ impl Shares {
     /// Chooses what has to go. Gives whether anything does.
     pub(crate) fn choose(&mut self) -> bool {
         self.0.values_mut().for_each(MemoryShare::choose);
-        self.0.values().any(|share| share.excess > 0)
+        self.were_exceeded()
+    }
+
+    /// Whether any took too much when it was weighed.
+    pub(crate) fn were_exceeded(&self) -> bool {
+        self.0.values().any(|share| share.bytes > share.limit)
     }
 }
 
@@ -158,6 +177,7 @@ mod tests {
             while let Some(next) = part {
                 part = state.store.trim(next, &mut shares, now_ms, limit);
             }
+            while state.store.trim_versions(&shares) {}
             has_excess
         };
         assert!(trim(now_ms));
@@ -166,6 +186,7 @@ mod tests {
         };
         assert!((70..=95).contains(&left("small", 0..1000)), "{}", left("small", 0..1000));
         assert_eq!(left("other", 0..300), 300);
+        assert!(state.store.memory_use().stubs < 400, "evicted versions take a quarter at most");
         assert!(!trim(now_ms));
         assert_eq!(engine.namespace(b"small:").1.evictions, 1000 - left("small", 0..1000) as u64);
     }

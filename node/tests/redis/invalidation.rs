@@ -79,3 +79,15 @@ fn what_depends_on_a_key_goes_with_it_in_each_database() {
         assert!(error.starts_with("-ERR nothing can be made from keys of the namespace"), "{error}");
     }
 }
+
+#[test]
+fn what_is_changed_in_part_keeps_its_tags() {
+    let door = Door::open();
+    let mut client = door.client();
+    for change in ["APPEND k more", "SETRANGE k 1 x"] {
+        assert_eq!(client.say("RUMOUR.SET k value STALE 100 TAGS 1 t"), line("+OK"));
+        assert!(client.say(change).number().is_some());
+        client.say("RUMOUR.INVALIDATE TAG t");
+        assert_eq!(client.say("GET k"), line("$-1"), "{change}");
+    }
+}

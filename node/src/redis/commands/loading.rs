@@ -24,7 +24,7 @@ pub(crate) fn fetch(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) ->
     Ok(())
 }
 
-/// `RUMOUR.SET key value [EX seconds | PX milliseconds] [TAGS count tag ...] [DEPENDS count key ...] [TOKEN token]`.
+/// `RUMOUR.SET key value [EX seconds | PX milliseconds] [STALE milliseconds] [TAGS count tag ...] [DEPENDS count key ...] [TOKEN token]`.
 pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (key, value) = (args.at(1), Bytes::copy_from_slice(args.at(2)));
     let clauses = SetClauses::parse(args)?;
@@ -38,7 +38,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let parents = args.until(clauses.parents.end).from(clauses.parents.start);
     let token = clauses.token.map(|at| args.at(at));
     let loaded_since = token.and_then(|token| session.server.load_turns.began(token, key));
-    let basis = session.engine.basis(tags, parents, loaded_since)?;
+    let basis = session.engine.basis(tags, parents, loaded_since)?.stale_for(clauses.stale_ms);
     let Some(token) = token else {
         let options = SetOptions { expiry, ..SetOptions::default() };
         session.engine.set_based(key, value, options, &basis)?;

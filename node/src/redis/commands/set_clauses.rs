@@ -1,4 +1,4 @@
-//! What `RUMOUR.SET` says of a value after its expiry: `TAGS count tag ...`, `DEPENDS count key ...` and `TOKEN token`, in any order.
+//! What `RUMOUR.SET` says of a value after its expiry: `STALE milliseconds`, `TAGS count tag ...`, `DEPENDS count key ...` and `TOKEN token`, in any order.
 
 use std::ops::Range;
 
@@ -14,13 +14,14 @@ pub(crate) struct SetClauses {
     /// The keys that the value was made from.
     pub(crate) parents: Range<usize>,
     pub(crate) token: Option<usize>,
+    pub(crate) stale_ms: Option<u64>,
 }
 
 impl SetClauses {
     pub(crate) fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let is_clause = |at: usize| {
             let named = |name: &[u8]| args.at(at).eq_ignore_ascii_case(name);
-            [&b"tags"[..], b"depends", b"token"].into_iter().any(named)
+            [&b"tags"[..], b"depends", b"token", b"stale"].into_iter().any(named)
         };
         let start = (3..args.len()).find(|at| is_clause(*at)).unwrap_or(args.len());
         let (mut clauses, mut at) = (Self { start, ..Self::default() }, start);
@@ -42,6 +43,10 @@ impl SetClauses {
                 }
                 b"token" if clauses.token.is_none() => {
                     clauses.token = Some(at + 1);
+                    at + 2
+                }
+                b"stale" if clauses.stale_ms.is_none() => {
+                    clauses.stale_ms = Some(u64::try_from(integer(next)?).map_err(|_| CommandError::Syntax)?);
                     at + 2
                 }
                 _ => return Err(CommandError::Syntax),
@@ -67,12 +72,21 @@ mod tests {
 
     #[test]
     fn clauses_come_in_any_order_and_once_each() {
-        let found = parse("rumour.set tags token TOKEN t Depends 2 a tags tags 1 x");
-        let expected = SetClauses { start: 3, tags: 11..12, parents: 7..9, token: Some(4) };
+        let found = parse("rumour.set tags token TOKEN t Depends 2 a tags tags 1 x stale 9");
+        let expected =
+            SetClauses { start: 3, tags: 11..12, parents: 7..9, token: Some(4), stale_ms: Some(9) };
         assert_eq!(found.ok(), Some(expected));
         assert_eq!(parse("rumour.set k v px 5").ok(), Some(SetClauses { start: 5, ..Default::default() }));
-        for wrong in ["tags", "tags 2 a", "tags -1", "tags x", "token", "token a token b", "depends 1 a more"]
-        {
+        for wrong in [
+            "stale -1",
+            "tags",
+            "tags 2 a",
+            "tags -1",
+            "tags x",
+            "token",
+            "token a token b",
+            "depends 1 a more",
+        ] {
             assert!(parse(&format!("rumour.set k v {wrong}")).is_err(), "{wrong}");
         }
     }
