@@ -116,11 +116,20 @@ impl Engine {
         self.inner.tracked.listen(inbox, skips_own, database, prefixes)
     }
 
-    /// Has one who tracks keys hear when this one changes next, or at once if that might be missed here.
+    /// How many notices of changes have come from peers.
     #[cfg(feature = "redis")]
-    pub(crate) fn track(&self, key: &[u8], listening: &Listening, inbox: &Inbox) {
+    pub(crate) fn notices(&self) -> u64 {
+        self.inner.tracked.notices()
+    }
+
+    /// Has one who tracks keys hear when this one changes next, or at once if that might be missed here. If others own it, it was fetched after so many
+    /// [notices](Self::notices), or not at all.
+    #[cfg(feature = "redis")]
+    pub(crate) fn track(&self, key: &[u8], fetched_after: Option<u64>, listening: &Listening, inbox: &Inbox) {
         listening.track(key);
-        if !self.inner.store.serves(key) || self.inner.store.has_expiring_elements(key) {
+        let is_watched = self.inner.store.serves(key)
+            || fetched_after.is_some_and(|notices| !self.inner.tracked.is_noticed_after(key, notices));
+        if !is_watched || self.inner.store.has_expiring_elements(key) {
             inbox.push(bytes::Bytes::copy_from_slice(key));
         }
     }

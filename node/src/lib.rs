@@ -68,6 +68,7 @@ mod runtime;
 mod stale_values;
 pub mod status;
 mod store;
+mod subscriptions;
 mod sync;
 mod tombstone_watermarks;
 mod tracked_keys;

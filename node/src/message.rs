@@ -16,7 +16,7 @@ use crate::invalidations::Invalidation;
 use crate::loads::{Keep, Kept, Outcome, StaleUse};
 use crate::store::{EvictedItem, VersionItem};
 
-/// The version of the protocol that brought [`kind::KEYS`], [`kind::QUERY`], [`kind::LOAD`], [`kind::INVALIDATED`], tags and [`Wanted::Small`]: no older node is sent these.
+/// The version of the protocol that brought [`kind::KEYS`], [`kind::QUERY`], [`kind::LOAD`], [`kind::INVALIDATED`], [`kind::CHANGES`], tags and [`Wanted::Small`]: no older node is sent these.
 pub(crate) const VERSION_2: u16 = 2;
 
 /// Kinds of requests and frames: the byte in a frame's head.
@@ -49,6 +49,8 @@ pub(crate) mod kind {
     pub(crate) const LOAD: u8 = 13;
     /// Request: [`super::Invalidated`], answered with a [`super::Heard`]. From version 2 of the protocol on.
     pub(crate) const INVALIDATED: u8 = 14;
+    /// Request: [`crate::subscriptions::Poll`], answered with a [`crate::tracked_keys::Changed`]. From version 2 of the protocol on.
+    pub(crate) const CHANGES: u8 = 15;
     /// Frame on a replication channel: [`super::Batch`].
     pub(crate) const BATCH: u8 = 16;
     /// Frame on a replication channel: [`super::Ack`].

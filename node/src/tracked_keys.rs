@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -16,13 +17,14 @@ use crate::database::{database_of, name_of};
 /// Keys are remembered in so many parts, each with a lock of its own.
 const PARTS: usize = 64;
 /// Keys that are remembered in each: a million together. Beyond that one goes for each that comes, and who asked for it drops it.
-#[cfg(feature = "redis")]
 const KEYS_LIMIT: usize = 1_000_000 / PARTS;
 /// Keys that wait for somebody at most.
 const PENDING_LIMIT: usize = 10_000;
+/// When peers last told of a key is kept for so many groups of keys.
+const NOTICE_BUCKETS: usize = 1024;
 
 /// What somebody is to drop.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Changed {
     Keys(Vec<Bytes>),
     Everything,
@@ -48,7 +50,7 @@ impl Inbox {
         self.arrive();
     }
 
-    fn push_everything(&self) {
+    pub(crate) fn push_everything(&self) {
         *self.pending.lock() = Some(Changed::Everything);
         self.arrive();
     }
@@ -96,6 +98,8 @@ struct Listener {
     /// It hears of all keys that begin like one of these, in this database or in any.
     prefixes: Vec<Bytes>,
     database: Option<u8>,
+    /// It listens for its own clients. What other peers tell is not passed on to it, or that would go round for ever.
+    is_peer: bool,
 }
 
 /// What is remembered for all who listen.
@@ -106,6 +110,9 @@ pub(crate) struct TrackedKeys {
     last: AtomicU64,
     /// Whether anybody listens: otherwise nobody looks further.
     has_any: AtomicBool,
+    /// How many notices have come from peers, and the number of the latest for each group of keys.
+    notices: AtomicU64,
+    noticed: Box<[AtomicU64]>,
 }
 
 impl Default for TrackedKeys {
@@ -115,6 +122,8 @@ impl Default for TrackedKeys {
             listeners: RwLock::default(),
             last: AtomicU64::new(0),
             has_any: AtomicBool::new(false),
+            notices: AtomicU64::new(0),
+            noticed: (0..NOTICE_BUCKETS).map(|_| AtomicU64::new(0)).collect(),
         }
     }
 }
@@ -126,7 +135,6 @@ pub(crate) struct Listening {
     keys: Arc<TrackedKeys>,
 }
 
-#[cfg(feature = "redis")]
 impl Listening {
     /// Hears of this key when it changes next.
     pub(crate) fn track(&self, key: &[u8]) {
@@ -146,11 +154,12 @@ impl Listening {
         keys.insert(Bytes::copy_from_slice(key), vec![self.id]);
         drop(keys);
         if let Some((key, ids)) = forgotten {
-            self.keys.tell(&key, &ids, None);
+            self.keys.tell(&key, &ids, |_, _| true);
         }
     }
 
     /// Hears by other rules from now on, and of all that it has tracked.
+    #[cfg(feature = "redis")]
     pub(crate) fn change(
         &self,
         inbox: Arc<Inbox>,
@@ -158,7 +167,7 @@ impl Listening {
         database: Option<u8>,
         prefixes: Vec<Bytes>,
     ) {
-        self.keys.insert(self.id, Listener { inbox, skips_own, prefixes, database });
+        self.keys.insert(self.id, Listener { inbox, skips_own, prefixes, database, is_peer: false });
     }
 }
 
@@ -171,7 +180,13 @@ impl Drop for Listening {
         self.keys.has_any.store(!is_last, SeqCst);
         drop(listeners);
         if is_last {
-            self.keys.parts.iter().for_each(|part| part.lock().clear());
+            for part in &self.keys.parts {
+                let mut part = part.lock();
+                // Another one may have come, and tracked a key.
+                if !self.keys.has_any.load(SeqCst) {
+                    part.clear();
+                }
+            }
         }
     }
 }
@@ -186,9 +201,26 @@ impl TrackedKeys {
         database: Option<u8>,
         prefixes: Vec<Bytes>,
     ) -> Listening {
+        self.add(Listener { inbox, skips_own, prefixes, database, is_peer: false })
+    }
+
+    /// The same for a peer.
+    pub(crate) fn listen_for_peer(self: &Arc<Self>, inbox: Arc<Inbox>, prefixes: Vec<Bytes>) -> Listening {
+        self.add(Listener { inbox, skips_own: false, prefixes, database: None, is_peer: true })
+    }
+
+    fn add(self: &Arc<Self>, listener: Listener) -> Listening {
         let id = self.last.fetch_add(1, SeqCst) + 1;
-        self.insert(id, Listener { inbox, skips_own, prefixes, database });
+        self.insert(id, listener);
         Listening { id, keys: Arc::clone(self) }
+    }
+
+    /// The prefixes that this node's own clients listen to. `None`: none of them listens to anything.
+    pub(crate) fn wanted(&self) -> Option<BTreeSet<Bytes>> {
+        let listeners = self.listeners.read();
+        let broad = listeners.broad.iter().filter_map(|id| listeners.all.get(id));
+        let prefixes = broad.filter(|listener| !listener.is_peer).flat_map(|listener| &listener.prefixes);
+        listeners.all.values().any(|listener| !listener.is_peer).then(|| prefixes.cloned().collect())
     }
 
     fn insert(&self, id: u64, listener: Listener) {
@@ -206,7 +238,7 @@ impl TrackedKeys {
     pub(crate) fn changed(&self, key: &[u8], by: Option<u64>) {
         if self.has_any.load(SeqCst) {
             let ids = self.part(key).lock().remove(key).unwrap_or_default();
-            self.tell(key, &ids, by);
+            self.tell(key, &ids, |id, listener| !(listener.skips_own && by == Some(id)));
         }
     }
 
@@ -218,16 +250,44 @@ impl TrackedKeys {
         }
     }
 
-    /// The same for those who hear of keys that they have not read.
-    pub(crate) fn unread_may_have_changed(&self) {
-        if self.has_any.load(SeqCst) {
-            let listeners = self.listeners.read();
-            let broad = listeners.broad.iter().filter_map(|id| listeners.all.get(id));
-            broad.for_each(|listener| listener.inbox.push_everything());
+    /// A peer tells what has changed there.
+    pub(crate) fn hear(&self, changed: &Changed) {
+        // Noted before anybody is told, as readers track a key before they look at the note.
+        let number = self.notices.fetch_add(1, SeqCst) + 1;
+        match changed {
+            Changed::Keys(keys) => {
+                for key in keys {
+                    self.noticed(key).fetch_max(number, SeqCst);
+                    let ids = self.part(key).lock().remove(key).unwrap_or_default();
+                    self.tell(key, &ids, |id, listener| !listener.is_peer || ids.contains(&id));
+                }
+            }
+            Changed::Everything => {
+                self.noticed.iter().for_each(|noticed| _ = noticed.fetch_max(number, SeqCst));
+                let listeners = self.listeners.read();
+                let clients = listeners.all.values().filter(|listener| !listener.is_peer);
+                clients.for_each(|listener| listener.inbox.push_everything());
+            }
         }
     }
 
-    fn tell(&self, key: &[u8], ids: &[u64], by: Option<u64>) {
+    /// How many notices have come from peers.
+    #[cfg(feature = "redis")]
+    pub(crate) fn notices(&self) -> u64 {
+        self.notices.load(SeqCst)
+    }
+
+    /// Whether one that came after so many may have been about this key.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_noticed_after(&self, key: &[u8], notices: u64) -> bool {
+        self.noticed(key).load(SeqCst) > notices
+    }
+
+    fn noticed(&self, key: &[u8]) -> &AtomicU64 {
+        &self.noticed[xxh3_64(key) as usize % NOTICE_BUCKETS]
+    }
+
+    fn tell(&self, key: &[u8], ids: &[u64], hears: impl Fn(u64, &Listener) -> bool) {
         let listeners = self.listeners.read();
         let is_meant = |listener: &Listener| {
             listener.database.is_none_or(|database| database == database_of(key))
@@ -238,8 +298,8 @@ impl TrackedKeys {
             .iter()
             .filter(|id| ids.binary_search(id).is_err() && listeners.all.get(id).is_some_and(is_meant));
         for id in ids.iter().chain(unread) {
-            let hears = listeners.all.get(id).filter(|listener| !(listener.skips_own && by == Some(*id)));
-            hears.into_iter().for_each(|listener| listener.inbox.push(Bytes::copy_from_slice(key)));
+            let listener = listeners.all.get(id).filter(|listener| hears(*id, listener));
+            listener.into_iter().for_each(|listener| listener.inbox.push(Bytes::copy_from_slice(key)));
         }
     }
 
@@ -248,7 +308,7 @@ impl TrackedKeys {
     }
 }
 
-#[cfg(all(test, feature = "redis"))]
+#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -306,5 +366,30 @@ mod tests {
         (0..1_100_000u64).for_each(|n| tracker.track(&n.to_le_bytes()));
         assert!(all.parts.iter().all(|part| part.lock().len() <= KEYS_LIMIT));
         assert_eq!(inbox.take(), Some(Changed::Everything));
+    }
+
+    #[test]
+    fn what_a_peer_tells_goes_to_clients_and_not_round_among_peers() {
+        let (all, for_peer) = (Arc::new(TrackedKeys::default()), Arc::<Inbox>::default());
+        let _peer = all.listen_for_peer(Arc::clone(&for_peer), vec![Bytes::new()]);
+        assert_eq!(all.wanted(), None);
+        let (_client, inbox) = listen(&all, false, &["a"]);
+        assert_eq!(all.wanted(), Some(["a".into()].into()));
+        for changed in [Changed::Keys(vec!["a".into()]), Changed::Everything] {
+            all.hear(&changed);
+            assert_eq!((inbox.take(), for_peer.take()), (Some(changed), None));
+        }
+    }
+
+    #[cfg(feature = "redis")]
+    #[test]
+    fn a_notice_that_overtakes_a_fetch_is_not_missed() {
+        let all = TrackedKeys::default();
+        let before = all.notices();
+        all.hear(&Changed::Keys(vec!["a".into()]));
+        assert!(all.is_noticed_after(b"a", before) && !all.is_noticed_after(b"b", before));
+        assert!(!all.is_noticed_after(b"a", all.notices()));
+        all.hear(&Changed::Everything);
+        assert!(all.is_noticed_after(b"b", before));
     }
 }

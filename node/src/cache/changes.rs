@@ -30,7 +30,8 @@ impl Cache {
     /// Returns what happens to the keys that begin with `prefix` from now on, as this node hears of it: so a service can keep copies in a form of its own and
     /// drop them in time.
     ///
-    /// Where members own only a [part](crate::NodeBuilder::replicas) of the keys, no node hears of all: then [`Change::Everything`] comes twice a second.
+    /// Where members own only a [part](crate::NodeBuilder::replicas) of the keys, this node subscribes at the others. Then a change may come once
+    /// from each owner, and [`Change::Everything`] comes when a subscription begins or a peer was silent for 3 s.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -433,10 +433,6 @@ impl EngineState {
         self.wanted.drop_silent(now);
         self.sources.tidy(now);
         self.shown.tidy(now, LOAD_LIMIT);
-        if !self.store.serves_all() {
-            // Of keys that others own no change comes here.
-            self.tracked.unread_may_have_changed();
-        }
         self.stale.drop_late(self.clock.now_ms());
     }
 

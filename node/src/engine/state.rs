@@ -106,15 +106,19 @@ impl EngineState {
         // A node that is being filled has nothing yet that was made from it.
         let cascades = self.namespaces.now().are_cascading(key) && self.phase.is_serving();
         let changed_by = cascades.then(|| entry.newest());
+        // A fetched copy of what others own is no change: its owners tell of those.
+        let is_fetched = matches!(brought, Brought::AsHeld) && self.store.is_foreign(key);
         let is_collected = |incoming: &Entry| self.was_collected(incoming);
         let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
         // A delete may lie below a soft invalidation, and change nothing by that.
         newest.into_iter().for_each(|newest| self.stale.changed(key, newest));
         if matches!(&applied, Applied::Merged(merged) if merged.changed) {
             newest.into_iter().for_each(|newest| self.note_change(key, newest));
-            self.tracked.changed(key, None);
-            // Its writer may be gone before it tells anybody, and what was told long ago is not told to those who were away.
-            changed_by.into_iter().for_each(|newest| self.cascade(key, newest));
+            if !is_fetched {
+                self.tracked.changed(key, None);
+                // Its writer may be gone before it tells anybody, and what was told long ago is not told to those who were away.
+                changed_by.into_iter().for_each(|newest| self.cascade(key, newest));
+            }
         }
         match &applied {
             Applied::Merged(merged) if merged.conflicts > 0 && !self.is_overwrite(key, merged) => {

@@ -75,6 +75,7 @@ impl Handler for Inbox {
             runtime.paces.lock().forget(&peer.node);
             runtime.engine.cluster.lock().lost(&peer.node, peer.incarnation);
             runtime.engine.loader_gone(peer.incarnation);
+            runtime.notices_missed();
             runtime.engine.follow_configuration(false);
             let events = runtime.view.lock().disconnected(&peer, Instant::now());
             runtime.view_changed(events);
@@ -101,6 +102,7 @@ impl Handler for Inbox {
                 kind::READ => runtime.recalled(&from, &body).await,
                 kind::SYNC => runtime.synced(&from, &body).await,
                 kind::LOAD => runtime.loads(&from, &body).await,
+                kind::CHANGES => runtime.polled(&from, &body).await,
                 kind::INVALIDATED => runtime.hears(&from, &body),
                 #[cfg(feature = "redis")]
                 kind::QUERY => runtime.queried(&from, &body).await,
@@ -182,8 +184,16 @@ impl Runtime {
         let request: ReadRequest = decode(body)?;
         if request.wanted != Wanted::Evicted {
             self.tell_first(from).await?;
+            self.subscriptions
+                .lock()
+                .track(from.incarnation, request.keys.iter().map(|asked| &asked.key[..]));
         }
         encode(&respond::answer(&self.engine, from, &request).await.map_err(not_now)?)
+    }
+
+    async fn polled(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
+        self.check_met(from)?;
+        encode(&self.answer_poll(from.incarnation, &decode(body)?).await)
     }
 
     fn hears(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {

@@ -25,12 +25,13 @@ const LOOKS_TO_PAUSE: usize = 2_000;
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl Runtime {
-    /// Sends owners what is here of theirs, and lets go of what they have; forgets who does not load any more.
+    /// Sends owners what is here of theirs, and lets go of what they have; forgets who does not load any more, and subscribes to their changes.
     pub(super) async fn foreign_loop(self: Arc<Self>) {
         let mut tick = interval(FOREIGN_COPIES_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.engine.tidy_loads(tick.tick().await);
+            self.tend_subscriptions();
             while self.engine.clear_foreign() {
                 worker::give_way().await;
             }

@@ -13,6 +13,7 @@ mod invalidations;
 mod join;
 mod loading;
 mod members;
+mod notices;
 mod open;
 mod peers;
 mod remote_read;
@@ -48,6 +49,7 @@ use crate::error::NodeError;
 use crate::events::{Event, Events};
 use crate::large::Large;
 use crate::runtime::remote_read::search::Paces;
+use crate::subscriptions::Subscriptions;
 use crate::worker;
 
 /// Everything the tasks of one node share.
@@ -92,6 +94,9 @@ pub(crate) struct Runtime {
     told_changed: Notify,
     /// Those that are being told.
     being_told: Mutex<BTreeSet<u64>>,
+    /// Peers that poll this node for changes, and those that it polls.
+    subscriptions: Mutex<Subscriptions>,
+    polling: Mutex<notices::Polling>,
     /// Bytes that sync sessions may carry.
     sync_pace: RateLimiter,
     /// Which seeds were met since the start.

@@ -108,6 +108,8 @@ impl Runtime {
             told: Mutex::default(),
             told_changed: Notify::new(),
             being_told: Mutex::default(),
+            subscriptions: Mutex::default(),
+            polling: Mutex::default(),
             sync_pace: sync::pace(config.tuning.sync_rate),
             rng: Mutex::new(rng),
             events,

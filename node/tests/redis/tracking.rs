@@ -146,9 +146,8 @@ fn copies_of_redis_py_follow_what_is_changed_at_another_node() {
     assert_eq!(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()), "seen\n");
 }
 
-/// Changes of such keys do not come here.
 #[test]
-fn of_what_others_own_no_copy_is_kept() {
+fn owners_tell_of_their_keys_and_everything_is_dropped_when_one_dies() {
     let (key, replicas) = (ClusterKey::generate().unwrap(), Replicas::Count(NonZeroU16::MIN));
     let one = Door::open_on(|node| node.name("one").cluster_key(key.clone()).replicas(replicas), |_| {});
     let seed = one.node.addr().to_string();
@@ -160,19 +159,16 @@ fn of_what_others_own_no_copy_is_kept() {
         (4_000..16_000).contains(&served) && is_settled(&one) && is_settled(&other)
     });
     let (mut reader, mut writer) = (listening(&one, ""), other.client());
-    let mut kept = 0;
-    for n in 0..20 {
-        writer.say(&format!("SET k{n} v"));
-        eventually("its owner has it", || one.client().say(&format!("EXISTS k{n}")).number() == Some(1));
-        assert_eq!(reader.say(&format!("GET k{n}")).text(), "v");
-        reader.send(b"PING\r\n");
-        match reader.reply() {
-            Reply::Many('>', _) => assert_eq!(reader.reply(), line("+PONG")),
-            pong => {
-                assert_eq!(pong, line("+PONG"));
-                kept += 1;
-            }
-        }
+    let mut bystander = one.client();
+    assert!(dropped(&mut reader).is_empty(), "the subscription begins");
+    for key in (0..20).map(|n| format!("k{n}")) {
+        assert_eq!(reader.say(&format!("GET {key}")), line("_"));
+        writer.say(&format!("SET {key} v"));
+        assert_eq!(dropped(&mut reader), [key.as_str()]);
+        assert_eq!(reader.say(&format!("GET {key}")).text(), "v");
+        assert_eq!(bystander.say(&format!("GET {key}")).text(), "v");
+        assert_eq!(reader.say("PING"), line("+PONG"), "the copy stays, whoever else reads it");
     }
-    assert!((1..20).contains(&kept), "{kept}");
+    drop((writer, other));
+    assert!(dropped(&mut reader).is_empty());
 }

@@ -22,6 +22,7 @@ mod loading;
 mod minority;
 mod moving;
 mod network;
+mod notices;
 mod partition;
 mod placement;
 mod quorum;
@@ -157,6 +158,7 @@ pub fn all() -> &'static [Scenario] {
         loading::SCENARIO,
         invalidation::SCENARIO,
         dependants::SCENARIO,
+        notices::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
         unsynced::SCENARIO,

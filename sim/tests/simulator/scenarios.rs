@@ -392,6 +392,11 @@ fn dependants() {
 }
 
 #[test]
+fn notices() {
+    assert_passes("notices");
+}
+
+#[test]
 fn unsynced() {
     assert_passes("unsynced");
 }
@@ -464,6 +469,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "loading",
         "invalidation",
         "dependants",
+        "notices",
         "late-values",
         "slow-transfer",
         "unsynced",

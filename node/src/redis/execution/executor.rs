@@ -185,7 +185,7 @@ impl Executor {
         let takes_long = answer.is_none() && self.takes_long(command, args);
         if command.has(flag::READONLY) {
             // Before it is read, so that no change is missed.
-            self.session.track(command.key_args(args));
+            self.session.track(command.key_args(args), answer.is_some());
         }
         self.stats.begin(command, args);
         let result = match answer {

@@ -251,7 +251,8 @@ impl Pipeline {
     /// Fetches the keys that the next request needs from their owners.
     pub(crate) async fn fetch(&mut self) {
         if let Some(pending) = &mut self.pending {
-            let session = &self.executor.session;
+            let session = &mut self.executor.session;
+            session.begin_fetch();
             pending.fetch(&session.engine, session.protocol).await;
         }
     }

@@ -38,6 +38,8 @@ pub(crate) struct Tracking {
     inbox: Arc<Inbox>,
     /// It was told that the other client is gone.
     is_told_alone: bool,
+    /// How many notices had come from peers when keys were last fetched for it.
+    fetched_after: Option<u64>,
 }
 
 impl Session {
@@ -61,8 +63,17 @@ impl Session {
         };
         self.engine.write_as(Some(&listening));
         let (caching, is_told_alone) = (false, false);
-        let tracking =
-            Tracking { mode, redirect, prefixes, skips_own, caching, listening, inbox, is_told_alone };
+        let tracking = Tracking {
+            mode,
+            redirect,
+            prefixes,
+            skips_own,
+            caching,
+            listening,
+            inbox,
+            is_told_alone,
+            fetched_after: None,
+        };
         self.tracking = Some(tracking);
     }
 
@@ -71,11 +82,19 @@ impl Session {
         self.tracking = None;
     }
 
-    /// The client is about to read keys, and keeps copies if it said so.
+    /// Keys are about to be fetched from their owners, whose notices may overtake them.
+    pub(crate) fn begin_fetch(&mut self) {
+        if let Some(tracking) = &mut self.tracking {
+            tracking.fetched_after = Some(self.engine.notices());
+        }
+    }
+
+    /// The client is about to read keys, and keeps copies if it said so. An owner that answers a whole command does not track its key.
     #[inline]
-    pub(crate) fn track<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+    pub(crate) fn track<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, is_answered_by_owner: bool) {
         if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.keeps_copies()) {
-            keys.for_each(|key| self.engine.track(key, &tracking.listening, &tracking.inbox));
+            let fetched_after = tracking.fetched_after.filter(|_| !is_answered_by_owner);
+            keys.for_each(|key| self.engine.track(key, fetched_after, &tracking.listening, &tracking.inbox));
         }
     }
 

@@ -1,0 +1,113 @@
+//! Hearing from peers when keys change that they own and this node does not, as long as clients here keep copies.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rumour_transport::{Peer, Transport, codec};
+use tokio::time::{Instant, timeout};
+
+use super::Runtime;
+use crate::message::{VERSION_2, Wanted, kind};
+use crate::subscriptions::{Poll, widened};
+use crate::tracked_keys::Changed;
+
+/// A poll is answered after so long although nothing has changed.
+const HEARTBEAT: Duration = Duration::from_secs(1);
+/// Clients drop everything when a peer has not answered for so long.
+const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+/// Bytes of keys in one reply; beyond that everything has changed.
+const REPLY_BYTES_LIMIT: usize = 1024 * 1024;
+
+/// The incarnations that this node polls, and the number of its latest poll.
+#[derive(Debug, Default)]
+pub(super) struct Polling {
+    peers: BTreeSet<u64>,
+    number: u64,
+}
+
+impl Runtime {
+    /// Begins to poll the peers that should be and are not, and ends the subscriptions of those that have stopped.
+    pub(super) fn tend_subscriptions(self: &Arc<Self>) {
+        self.subscriptions.lock().drop_idle(Instant::now());
+        if self.wanted_notices().is_none() {
+            return;
+        }
+        for peer in self.transport().map(Transport::peers).unwrap_or_default() {
+            if self.is_met(peer.node()) && self.polling.lock().peers.insert(peer.info().incarnation) {
+                let runtime = self.clone();
+                self.spawn(async move {
+                    if let Err(error) = runtime.poll_changes(&peer).await {
+                        tracing::debug!(peer = %peer.node(), error, "a peer does not tell what changes");
+                        runtime.notices_missed();
+                    }
+                    runtime.polling.lock().peers.remove(&peer.info().incarnation);
+                });
+            }
+        }
+    }
+
+    fn wanted_notices(&self) -> Option<BTreeSet<Bytes>> {
+        if self.engine.store.serves_all() { None } else { self.engine.tracked.wanted() }
+    }
+
+    async fn poll_changes(&self, peer: &Peer) -> Result<(), String> {
+        if peer.protocol_version() < VERSION_2 {
+            return Err("it runs an older release".to_owned());
+        }
+        let mut follows = None;
+        while let Some(prefixes) = self.wanted_notices() {
+            let number = {
+                let mut polling = self.polling.lock();
+                polling.number += 1;
+                polling.number
+            };
+            let poll = Poll { number, follows, prefixes: widened(&prefixes) };
+            let body = codec::encode(&poll).map_err(|error| error.to_string())?;
+            let reply =
+                peer.request(kind::CHANGES, body, SILENCE_LIMIT).await.map_err(|error| error.to_string())?;
+            self.hear_changes(codec::decode(&reply).map_err(|error| error.to_string())?);
+            follows = Some(number);
+        }
+        Ok(())
+    }
+
+    /// A peer can tell nothing any more of the keys that were read there.
+    pub(super) fn notices_missed(&self) {
+        if self.wanted_notices().is_some() {
+            self.hear_changes(Changed::Everything);
+        }
+    }
+
+    fn hear_changes(&self, mut changed: Changed) {
+        // Whoever reads after the notice must not share an answer that was asked for before it.
+        let mut recalls = self.recalls.lock();
+        match &mut changed {
+            Changed::Everything => recalls.clear(),
+            Changed::Keys(keys) => {
+                // Changes of this node's own keys are told when they arrive.
+                keys.retain(|key| !self.engine.store.serves(key));
+                for key in keys {
+                    recalls.remove(&(key.clone(), Wanted::Latest));
+                    recalls.remove(&(key.clone(), Wanted::Small));
+                }
+            }
+        }
+        drop(recalls);
+        self.engine.tracked.hear(&changed);
+    }
+
+    /// Answers a peer's poll once something has changed.
+    pub(super) async fn answer_poll(&self, peer: u64, poll: &Poll) -> Changed {
+        let inbox = self.subscriptions.lock().poll(&self.engine.tracked, peer, poll, Instant::now());
+        // If the time runs out, the reply says that nothing has changed.
+        let _ = timeout(HEARTBEAT, inbox.news()).await;
+        match inbox.take() {
+            Some(Changed::Keys(keys)) if keys.iter().map(Bytes::len).sum::<usize>() > REPLY_BYTES_LIMIT => {
+                Changed::Everything
+            }
+            changed => changed.unwrap_or(Changed::Keys(Vec::new())),
+        }
+    }
+}
