@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rumour::internals::Removal;
 use rumour_crdt::{Body, Dot, Entry, Stamp};
+use tokio::time::Instant;
 
 use super::contributions::Contributions;
 use super::{Broken, Checked, Face, is_collection, require, show};
@@ -21,8 +22,13 @@ pub(crate) struct Ledger {
     flushed: Stamp,
     /// What became of keys that were invalidated, by their stamps.
     invalidated: BTreeMap<(Bytes, Stamp), Entry>,
-    /// Keys that some node evicted while a peer may have lacked the latest change.
-    lost: BTreeSet<Bytes>,
+    /// Keys that some node evicted while a peer may have lacked the latest change, and when that last happened.
+    lost: BTreeMap<Bytes, Instant>,
+    /// Keys that any node evicted.
+    evicted: BTreeSet<Bytes>,
+    /// Of each key the highest state that a node held when it lost its memory, and the highest flush that such a node knew.
+    crashed: BTreeMap<Bytes, (Stamp, Stamp)>,
+    crashed_flush: Stamp,
     /// Of each key the highest dead state that was removed because every member knew of it.
     collected: BTreeMap<Bytes, (Stamp, Stamp)>,
     /// Keys that were removed although not every member knew of them.
@@ -62,7 +68,10 @@ impl Ledger {
             contributions,
             flushed: Stamp::ZERO,
             invalidated: BTreeMap::new(),
-            lost: BTreeSet::new(),
+            lost: BTreeMap::new(),
+            evicted: BTreeSet::new(),
+            crashed: BTreeMap::new(),
+            crashed_flush: Stamp::ZERO,
             collected: BTreeMap::new(),
             forced: BTreeSet::new(),
             forgotten: BTreeMap::new(),
@@ -116,14 +125,52 @@ impl Ledger {
         require(asked_for, "a value was written by a client", || format!("{} = {body:?}", show(key)))
     }
 
-    /// A node evicted what a peer may have lacked.
-    pub(crate) fn lose(&mut self, key: &[u8]) {
-        self.lost.insert(Bytes::copy_from_slice(key));
+    /// A node evicted a key; if `unacknowledged`, although a peer may have lacked it.
+    pub(crate) fn evict(&mut self, key: &[u8], unacknowledged: bool, now: Instant) {
+        let key = Bytes::copy_from_slice(key);
+        if unacknowledged {
+            self.lost.insert(key.clone(), now);
+        }
+        self.evicted.insert(key);
+    }
+
+    pub(crate) fn was_evicted(&self, key: &[u8]) -> bool {
+        self.evicted.contains(key)
     }
 
     /// Whether writes of the key may have been lost because memory was needed more.
     pub(crate) fn is_lost(&self, key: &[u8]) -> bool {
-        self.lost.contains(key)
+        self.lost.contains_key(key)
+    }
+
+    /// When that last happened: it excuses no write that began later.
+    pub(crate) fn lost_at(&self, key: &[u8]) -> Option<Instant> {
+        self.lost.get(key).copied()
+    }
+
+    /// A node lost its memory while it held these entries and knew of this flush.
+    pub(crate) fn crash(&mut self, entries: &BTreeMap<Bytes, Entry>, flushed: Stamp) {
+        for (key, entry) in entries {
+            let rank = Face::of(entry).rank();
+            let highest = self.crashed.entry(key.clone()).or_insert(rank);
+            *highest = rank.max(*highest);
+        }
+        self.crashed_flush = self.crashed_flush.max(flushed);
+    }
+
+    /// The rank of the highest state of a key that may have been lost in a crash.
+    pub(crate) fn crashed_with(&self, key: &[u8]) -> Option<(Stamp, Stamp)> {
+        self.crashed.get(key).copied()
+    }
+
+    /// Whether the highest flush may have been.
+    pub(crate) fn crashed_with_flush(&self) -> bool {
+        self.crashed_flush == self.flushed
+    }
+
+    /// Whether a tombstone of the key was removed although not every member knew of it.
+    pub(crate) fn was_forced_out(&self, key: &[u8]) -> bool {
+        self.forced.contains(key)
     }
 
     /// A node made a tombstone of what was invalidated. All make the same of it.

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use rumour::NodeId;
 use rumour::internals::{Access, Engine, Observer, Removal};
 use rumour_crdt::{Body, Entry, Stamp};
+use tokio::time::Instant;
 
 use super::{Broken, Checked, Ledger, Replica, Shown, Then, require, shown_of};
 use crate::clock::SimClock;
@@ -164,7 +165,9 @@ impl Watch {
         let visible = |(key, entry): (&Bytes, &Entry)| entry.kind(now_ms).map(|_| key.clone());
         let expected: BTreeSet<_> = seen.replica.entries().iter().filter_map(visible).collect();
         let evicted = |key: &Bytes| {
-            keys.contains(key) && self.engine.get().is_some_and(|engine| engine.lacks(key, Access::Read))
+            keys.contains(key)
+                && self.ledger.lock().was_evicted(key)
+                && self.engine.get().is_some_and(|engine| engine.lacks(key, Access::Read))
         };
         let differing = keys.symmetric_difference(&expected).filter(|key| !evicted(key));
         let differing: Vec<_> = differing.map(|key| super::show(key)).collect();
@@ -268,9 +271,7 @@ impl Observer for Watch {
 
     fn evicted(&self, node: &NodeId, key: &[u8], entry: &Entry, unacknowledged: bool) {
         self.world.trace().merge_into(node.as_str(), "eviction", key, entry.version(), &State(entry));
-        if unacknowledged {
-            self.ledger.lock().lose(key);
-        }
+        self.ledger.lock().evict(key, unacknowledged, Instant::now());
         let then = self.then(&self.ledger.lock(), key);
         self.change("an eviction", |replica, now_ms| replica.evict(key, entry, then, now_ms));
     }

@@ -7,14 +7,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use rumour::config::HANDED_KEYS_LIMIT;
 use rumour::internals::Access;
-use rumour::placement::SLOTS;
+use rumour::placement::{SLOTS, slot_of};
 use rumour_crdt::{Body, Entry, Stamp};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Cluster, Running, node_name};
-use crate::check::{Face, show};
+use crate::check::{Face, Ledger, show};
 
 /// How long clients use a key at most before they let go of it.
 const USE_BOUND: Duration = Duration::from_secs(7);
@@ -38,6 +38,17 @@ pub(crate) struct Held {
     keys: BTreeMap<Bytes, (Stamp, Stamp)>,
     /// The incarnations that ran.
     holders: Vec<String>,
+}
+
+impl Running {
+    /// Tells which keys the node says that it lacks, and with reason: it does not hold their slots, or somebody evicted them.
+    pub(super) fn may_lack<'a>(&self, ledger: &'a Ledger) -> impl Fn(&[u8]) -> bool + use<'a> {
+        let (engine, slots) = (self.node.engine(), self.node.slot_digests());
+        move |key| {
+            engine.lacks(key, Access::Read)
+                && (slots[usize::from(slot_of(key))].is_none() || ledger.was_evicted(key))
+        }
+    }
 }
 
 impl Cluster {
@@ -190,20 +201,17 @@ impl Cluster {
     /// Checks that the nodes, being equal, hold what they must: of each key the highest write that was not
     /// flushed; the same at the doors as in the store.
     ///
-    /// A write that died with its only holder cannot be demanded: after a crash it is enough that every node
-    /// holds what the books of the running incarnations say, which never go back.
+    /// Each excuse needs an event in the ledger: the crash of a node that held the write, an eviction of the key, a tombstone of it that was forced out.
     pub fn check_outcome(&self) {
-        let crashed = self.lost_entries() > 0;
         let clocks_were_wrong = self.shared.clocks_were_wrong.load(Ordering::Relaxed);
         let ledger = self.ledger().lock();
         let expected = ledger.expected();
-        let forced = ledger.removals().forced > 0;
         let let_go = if clocks_were_wrong { self.let_go() } else { BTreeSet::new() };
         self.with_running(|name, running| {
             let now_ms = running.node.engine().now_ms();
             let held: BTreeMap<_, _> = running.node.export().into_iter().collect();
             let flushed = running.watch.replica(crate::check::Replica::flushed);
-            if flushed != ledger.flushed() && !crashed {
+            if flushed != ledger.flushed() && !ledger.crashed_with_flush() {
                 let detail = format!("{name}: {flushed} and not {}", ledger.flushed());
                 self.world().violation("a flush reaches every node", detail);
             }
@@ -212,22 +220,24 @@ impl Cluster {
                     self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
                 }
             }
-            let wanted = expected.iter().filter(|(key, _)| !crashed || held.contains_key(**key));
+            let may_lack = running.may_lack(&ledger);
             let face = |key: &Bytes| held.get(key).map(|entry| Face::at(entry, now_ms));
             let excused = |key: &Bytes, wanted: &Entry| {
+                let rank = Some(Face::of(wanted).rank());
                 let lost_with_its_holder =
-                    crashed && face(key).map(|face| face.rank()) < Some(Face::of(wanted).rank());
+                    ledger.crashed_with(key) >= rank && face(key).map(|face| face.rank()) < rank;
                 // A node whose clock was ahead let the value go; the others keep it until their time comes, or never had it.
                 let expired_early = let_go.contains(&(key.clone(), Face::of(wanted).rank()))
                     && face(key).is_none_or(|face| face == Face { body: &Body::Expired, ..Face::of(wanted) });
-                let evicted = running.node.engine().lacks(key, Access::Read) || ledger.is_lost(key);
+                let evicted = may_lack(key) || ledger.is_lost(key);
                 // What is dead may have been removed.
                 let collected = face(key).is_none() && Face::at(wanted, now_ms).visible().is_none();
                 // Where a tombstone was forced out, what was written beside it and not seen is kept.
-                let unburied = forced && Face::at(wanted, now_ms).visible().is_none();
+                let unburied = ledger.was_forced_out(key) && Face::at(wanted, now_ms).visible().is_none();
                 lost_with_its_holder || expired_early || collected || unburied || evicted
             };
-            let wrong = wanted
+            let wrong = expected
+                .iter()
                 .filter(|(key, wanted)| face(key) != Some(Face::at(wanted, now_ms)) && !excused(key, wanted))
                 .map(|(key, wanted)| format!("{} is {:?}, expected {wanted:?}", show(key), face(key)));
             let wrong: Vec<_> = wrong.collect();

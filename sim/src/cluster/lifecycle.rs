@@ -149,7 +149,14 @@ impl Cluster {
         self.world().trace().note(format_args!("crash {}", running.watch.label()));
         self.world().network().kill(self.address(node));
         running.watch.end();
-        *self.shared.lost_entries.lock() += running.watch.replica(|replica| replica.entries().len()) as u64;
+        self.lose_memory(&running.watch);
+    }
+
+    fn lose_memory(&self, watch: &Watch) {
+        watch.replica(|replica| {
+            *self.shared.lost_entries.lock() += replica.entries().len() as u64;
+            self.ledger().lock().crash(replica.entries(), replica.flushed());
+        });
     }
 
     /// Has a node leave for good.
@@ -180,7 +187,7 @@ impl Cluster {
         let left = part(node).await;
         watch.end();
         if left.is_err() {
-            *self.shared.lost_entries.lock() += watch.replica(|replica| replica.entries().len()) as u64;
+            self.lose_memory(&watch);
         }
         left
     }

@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use rumour::internals::Access;
 use rumour_crdt::{ActorId, Entry, Stamp};
 
 use super::Cluster;
@@ -19,11 +18,10 @@ impl Cluster {
         expired
     }
 
-    /// Checks that the nodes, being equal, show what was contributed: exactly that when no memory was lost; otherwise
+    /// Checks that the nodes, being equal, show what was contributed: exactly that when no node crashed with the key; otherwise
     /// at least what the running incarnations contributed and nothing that nobody did. What was evicted before peers had it
     /// need not be there.
     pub(super) fn check_contributions(&self) {
-        let crashed = self.lost_entries() > 0;
         let clocks_were_wrong = self.shared.clocks_were_wrong.load(Ordering::Relaxed);
         let (mut survivors, mut latest_ms) = (BTreeSet::new(), 0);
         self.with_running(|_, running| {
@@ -35,16 +33,18 @@ impl Cluster {
         self.with_running(|name, running| {
             let now_ms = running.node.engine().now_ms();
             let held: std::collections::BTreeMap<Bytes, Entry> = running.node.export().into_iter().collect();
+            let may_lack = running.may_lack(&ledger);
+            let is_flush_lost = running.watch.replica(Replica::flushed) < flushed;
             // What is contributed after a key was forgotten begins anew, which the books of its epochs do not tell.
             for key in contributions.keys().filter(|key| !ledger.is_forgotten(key)) {
-                if running.node.engine().lacks(key, Access::Read) {
+                if may_lack(key) {
                     continue;
                 }
                 let entry = held.get(key);
                 let shown = entry.map(|entry| shown_of(entry, now_ms)).unwrap_or_default();
                 let wrong = if ledger.is_lost(key) {
                     possible(contributions, key, entry, &shown, &BTreeSet::new(), flushed, now_ms)
-                } else if crashed {
+                } else if is_flush_lost || ledger.crashed_with(key).is_some() {
                     possible(contributions, key, entry, &shown, &survivors, flushed, now_ms)
                 } else {
                     exact(contributions, key, &shown, flushed, now_ms..=latest_ms, clocks_were_wrong)

@@ -10,12 +10,12 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rumour::{Cache, CacheError, Consistency};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
 use super::common::{all_count, cut_for_a_while, draw_links, pass, start, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
+use crate::cluster::{Cluster, Cut, node_name};
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -99,6 +99,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = start_skewed(&world, nodes, &mut rng).await;
     draw_links(&world);
     let client = Client { cluster: cluster.clone(), book: Arc::default() };
+    client.return_and_read(&mut world.rng("return")).await;
     let clients: Vec<JoinHandle<()>> = (0..CLIENTS)
         .map(|number| tokio::spawn(client.clone().work(world.rng(&format!("client {number}")), number)))
         .collect();
@@ -229,6 +230,26 @@ impl Client {
             let detail = format!("{key} at {node}: {value:?}, hidden by {what:?} at {by}");
             self.cluster.world().violation(rule, detail);
         }
+    }
+
+    /// A node that is cut off writes what nobody else has, the others invalidate, and it reads with a quorum the moment that it is back.
+    async fn return_and_read(&self, rng: &mut SmallRng) {
+        let [Some(away), Some(other)] = [0, 1].map(|node| self.cluster.cache(node)) else { return };
+        self.cluster.cut(Cut::BothWays, &[0], &self.cluster.running()[1..]);
+        for count in 0..2 * KEYS {
+            self.write(&away, rng, format!("write {count} behind a cut")).await;
+        }
+        sleep(CERTAIN_AFTER + Duration::from_millis(10)).await;
+        self.invalidate(&other.with(Consistency::Quorum), 1, true, rng).await;
+        sleep(Duration::from_millis(rng.random_range(0..3_000))).await;
+        self.cluster.join_sides();
+        let mut reads = JoinSet::new();
+        for number in 0..KEYS {
+            let (client, cache) = (self.clone(), away.with(Consistency::Quorum));
+            let mut rng = self.cluster.world().rng(&format!("read {number}"));
+            reads.spawn(async move { client.read(&cache, 0, true, &mut rng).await });
+        }
+        reads.join_all().await;
     }
 
     async fn crash_one(&self, rng: &mut SmallRng) {

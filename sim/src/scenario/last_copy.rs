@@ -1,4 +1,4 @@
-//! Of three owners one never got a write, one loses its memory, and the third one is out of reach, while slots move: it holds the only copy.
+//! Of three owners one never got a write, one loses its memory or evicts it, and the third one is out of reach: it holds the only copy.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use bytes::Bytes;
 use rand::Rng;
 use rand::seq::SliceRandom;
 use rumour::placement::RingEpoch;
-use rumour::{Consistency, Tuning};
+use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, draw_cluster_tuned, start};
+use super::common::{all_count, draw_cluster, draw_cluster_tuned, start};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::net::LinkFaults;
@@ -29,6 +29,18 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence { what: "slots that moved", met: |report| report.figures.configurations > 2 },
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+pub(super) const EVICTED: Scenario = Scenario {
+    name: "evicted-copy",
+    summary: "all owners but one have evicted what a quorum acknowledged, and that one is cut off: nobody takes it for missing",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: &[
+        Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
+        Evidence { what: "a read without a quorum", met: |report| report.figures.quorum.refused > 0 },
+    ],
+    script: |world, nodes| -> Script { Box::pin(evicted_script(world, nodes)) },
 };
 
 /// So many and so long that handing them over takes longer than agreeing on members.
@@ -88,6 +100,33 @@ async fn script(world: World, nodes: usize) -> Figures {
     let configurations = latest(&cluster).map_or(0, |latest| latest.number);
     cluster.end().await;
     Figures { quorum: tally, configurations, ..Figures::default() }
+}
+
+async fn evicted_script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let cluster = draw_cluster(&world, nodes);
+    let mut all: Vec<usize> = (0..nodes).collect();
+    all.shuffle(&mut rng);
+    let (ignorant, holders) = all.split_at((nodes - 1) / 2);
+    for small in &holders[1..] {
+        let bytes = Some((VALUE_BYTES * rng.random_range(KEYS / 4..KEYS)) as u64);
+        cluster.limit_memory(*small, MemoryLimit { bytes, policy: EvictionPolicy::AllKeysLru });
+    }
+    cluster.start_all().await;
+    all_count(&cluster, &all).await;
+    let mut quorum = QuorumTally::default();
+    cluster.cut(Cut::BothWays, ignorant, holders);
+    let written = write(&cluster, holders[0], &mut quorum).await;
+    cluster.join_sides();
+    cut_off(&cluster, holders[0], nodes);
+    sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
+    check(&cluster, &written, &mut quorum).await;
+    cluster.join_sides();
+    sleep(Duration::from_millis(rng.random_range(0..5_000))).await;
+    check(&cluster, &written, &mut quorum).await;
+    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    cluster.end().await;
+    Figures { quorum, evicted, ..Figures::default() }
 }
 
 fn cut_off(cluster: &Cluster, holder: usize, nodes: usize) {

@@ -11,7 +11,7 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::{Cache, CacheError, Loaded};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::common::{cut_for_a_while, draw_links, pass, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
@@ -31,12 +31,16 @@ pub(super) const SCENARIO: Scenario = Scenario {
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
-const KEYS: usize = 4;
+const KEYS: usize = 5;
+/// This one only expires: no change excuses a second load of it.
+const STEADY_KEY: usize = 0;
 const CLIENTS: usize = 8;
 /// After a fault nodes have found each other again by then, and ask the same one who may load.
 const SETTLED_AFTER: Duration = Duration::from_secs(15);
 /// A change has reached the node by then that decides who loads, also where it has to be sent again.
 const HEARD_AFTER: Duration = Duration::from_secs(3);
+/// How long a reader may wait, also where nodes differ on who decides.
+const ANSWER_BOUND: Duration = Duration::from_secs(30);
 /// How long it may take until all nodes show the same.
 const SPREAD_BOUND: Duration = Duration::from_secs(60);
 
@@ -129,7 +133,11 @@ impl Client {
             let key = rng.random_range(0..KEYS);
             let Some(&node) = self.cluster.running().choose(&mut rng) else { continue };
             let Some(cache) = self.cluster.cache(node) else { continue };
-            let least = if rng.random_ratio(1, 5) { self.change(&cache, key).await } else { None };
+            let least = if key != STEADY_KEY && rng.random_ratio(1, 4) {
+                self.change(&cache, key).await
+            } else {
+                None
+            };
             let got = self.get(&cache, key, &mut rng).await;
             if let (Some(least), Some(value)) = (least, got)
                 && version(&value) < least
@@ -176,7 +184,12 @@ impl Client {
             source.overtaken += u64::from(source.versions.get(&key).is_some_and(|now| *now > version));
             if fails { Err("the source is down") } else { Ok(Loaded::from(value).ttl(ttl)) }
         };
-        cache.get_with(name(key), load).await.ok().flatten()
+        let got = timeout(ANSWER_BOUND, cache.get_with(name(key), load)).await;
+        if got.is_err() {
+            let detail = format!("{} at {}: not within {ANSWER_BOUND:?}", name(key), cache.engine().node());
+            self.cluster.world().violation("who asks for a key is answered", detail);
+        }
+        got.ok()?.ok()?
     }
 
     /// A load begins: no other one of the key may be under way, unless the key was changed shortly before that began or since, or not all nodes were well.

@@ -180,6 +180,7 @@ pub fn all() -> &'static [Scenario] {
         placement::REBALANCE,
         moving::SCENARIO,
         last_copy::SCENARIO,
+        last_copy::EVICTED,
         silent::SCENARIO,
         founder::SCENARIO,
         restless::SCENARIO,

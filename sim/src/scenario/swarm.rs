@@ -149,7 +149,10 @@ async fn script(world: World, nodes: usize) -> Figures {
         false => vec![None; plan.nodes],
     };
     cluster.place_in_zones(&zones);
-    let (keys, policy) = (rng.random_range(20..300), EvictionPolicy::AllKeysLru);
+    let keys = rng.random_range(20..300);
+    let policy =
+        if world.rng("policy").random() { EvictionPolicy::AllKeysLru } else { EvictionPolicy::AllKeysLfu };
+    world.parameter("policy", policy);
     let small: BTreeSet<usize> = (plan.nodes - plan.small..plan.nodes).collect();
     for node in &small {
         let bytes = eviction::limit_bytes(&mut rng, keys * cluster.owners() / plan.nodes) + HISTORY_BYTES;

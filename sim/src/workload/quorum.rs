@@ -136,8 +136,9 @@ impl QuorumClients {
             let _ = client.await;
         }
         let state = self.state.lock();
-        let is_lost = |key: usize| self.cluster.ledger().lock().is_lost(name(REGISTER, key).as_bytes());
-        for (key, writes) in state.registers.iter().filter(|(key, _)| !is_lost(**key)) {
+        for (key, writes) in &state.registers {
+            let lost_at = self.cluster.ledger().lock().lost_at(name(REGISTER, *key).as_bytes());
+            let writes = &writes[writes.partition_point(|write| Some(write.began) <= lost_at)..];
             if let Err(detail) = check_order(writes, state.shown.get(key).map_or(&[], Vec::as_slice)) {
                 self.cluster.world().violation(
                     "a quorum shows values in one order",
@@ -217,9 +218,16 @@ impl Client {
         outcome.ok()
     }
 
-    fn missed(&self, what: &str, key: usize, cache: &Cache, detail: &str) {
+    /// A read missed a write that began at this time, or at any.
+    fn missed(&self, what: &str, key: usize, cache: &Cache, began: Option<Instant>, detail: &str) {
         // Memory was needed more than what only some owners had.
-        if self.cluster.ledger().lock().is_lost(name(what, key).as_bytes()) {
+        if self
+            .cluster
+            .ledger()
+            .lock()
+            .lost_at(name(what, key).as_bytes())
+            .is_some_and(|at| Some(at) >= began)
+        {
             return;
         }
         let node = cache.engine().node();
@@ -268,15 +276,16 @@ impl Client {
         // Of several deletes it may have been any.
         let shown_writes: Vec<_> = writes.iter().filter(|write| write.value == shown).collect();
         // What was acknowledged before the read began and began after the shown one was acknowledged.
-        let missed = writes.iter().find(|write| {
+        let missed = writes.iter().rfind(|write| {
             write.value != shown
                 && write.was_acknowledged_before(began)
                 && shown_writes.iter().all(|shown| shown.was_acknowledged_before(write.began))
         });
-        let missed = missed.map(|missed| format!("shown {shown:?} and not {:?}", missed.value));
+        let missed =
+            missed.map(|missed| (missed.began, format!("shown {shown:?} and not {:?}", missed.value)));
         drop(state);
-        if let Some(missed) = missed {
-            self.missed(REGISTER, key, cache, &missed);
+        if let Some((began, missed)) = missed {
+            self.missed(REGISTER, key, cache, Some(began), &missed);
         }
     }
 
@@ -298,14 +307,14 @@ impl Client {
         let shown: BTreeSet<Bytes> = shown.into_iter().collect();
         let state = self.state.lock();
         let added = state.added.get(&key).map(Vec::as_slice).unwrap_or_default();
-        let missed = added.iter().find(|add| {
+        let missed = added.iter().rfind(|add| {
             add.was_acknowledged_before(began)
                 && add.value.as_ref().is_some_and(|value| !shown.contains(value))
         });
-        let missed = missed.map(|missed| format!("not shown {:?}", missed.value));
+        let missed = missed.map(|missed| (missed.began, format!("not shown {:?}", missed.value)));
         drop(state);
-        if let Some(missed) = missed {
-            self.missed(SET, key, cache, &missed);
+        if let Some((began, missed)) = missed {
+            self.missed(SET, key, cache, Some(began), &missed);
         }
     }
 
@@ -327,7 +336,7 @@ impl Client {
         drop(state);
         if !(acknowledged..=tried).contains(&shown) {
             let detail = format!("{shown} is not between {acknowledged} and {tried}");
-            self.missed(COUNTER, key, cache, &detail);
+            self.missed(COUNTER, key, cache, None, &detail);
         }
     }
 }

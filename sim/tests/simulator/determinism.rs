@@ -46,6 +46,11 @@ fn the_same_holds_with_real_nodes() {
 }
 
 #[test]
+fn the_same_holds_for_the_swarm() {
+    assert_repeats("swarm", 600_012);
+}
+
+#[test]
 fn different_seeds_give_different_traces() {
     let mut hashes: Vec<_> = (0..8).map(|seed| hash_in_this_process("network", seed)).collect();
     hashes.sort();

@@ -132,6 +132,13 @@ fn swarm() {
     assert_seed_passes("swarm", 1006);
 }
 
+#[test]
+#[ignore = "`sim/planted/mutants` runs it on changed code"]
+fn swarm_judges_a_mutant() {
+    let seeds = std::env::var("RUMOUR_MUTANT_SEEDS").expect("the script says how many").parse().unwrap();
+    (0..seeds).for_each(|seed| assert_seed_passes("swarm", seed));
+}
+
 /// Where a link is cut one way, a session hangs until the connection is lost: a starting node waited for that.
 #[test]
 fn a_starting_node_does_not_wait_for_a_session_that_brings_nothing() {
@@ -377,6 +384,11 @@ fn last_copy() {
 }
 
 #[test]
+fn evicted_copy() {
+    assert_passes("evicted-copy");
+}
+
+#[test]
 fn loading() {
     assert_passes("loading");
 }
@@ -466,6 +478,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "restless-newcomers",
         "cut-while-moving",
         "last-copy",
+        "evicted-copy",
         "loading",
         "invalidation",
         "dependants",
