@@ -1,6 +1,6 @@
 //! Peers that poll this node for changes, because their clients keep copies of keys that they do not own.
 //!
-//! Plain state. A subscriber hears of the keys that it has read here, and of all with its prefixes. Where it may have missed anything it is told to drop everything.
+//! Plain state. A subscriber hears of the keys that it has read here, and of all with its prefixes. After a gap it is told to drop everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -60,8 +60,11 @@ impl Subscriptions {
         let prefixes = widened(&poll.prefixes);
         if let Some(known) = self.0.get_mut(&peer)
             && poll.follows == Some(known.number)
-            && prefixes == known.prefixes
         {
+            if prefixes != known.prefixes {
+                known.listening.change_for_peer(Arc::clone(&known.inbox), prefixes.iter().cloned().collect());
+                known.prefixes = prefixes;
+            }
             (known.number, known.polled) = (poll.number, now);
             return Arc::clone(&known.inbox);
         }
@@ -104,9 +107,11 @@ mod tests {
         assert_eq!(poll(&mut all, 2, Some(1), "a"), Some(Changed::Keys(vec!["read".into(), "a1".into()])));
         assert_eq!(poll(&mut all, 3, Some(2), "a"), None);
         assert_eq!(poll(&mut all, 4, Some(2), "a"), Some(Changed::Everything), "a reply was lost");
-        assert_eq!(poll(&mut all, 5, Some(4), "b"), Some(Changed::Everything), "nobody listened to that");
+        assert_eq!(poll(&mut all, 5, Some(4), "b"), None);
+        ["a", "b"].iter().for_each(|key| tracked.changed(key.as_bytes(), None));
+        assert_eq!(poll(&mut all, 6, Some(5), "b"), Some(Changed::Keys(vec!["b".into()])));
         all.drop_idle(now + IDLE_LIMIT);
-        assert_eq!(poll(&mut all, 6, Some(5), "b"), Some(Changed::Everything));
+        assert_eq!(poll(&mut all, 7, Some(6), "b"), Some(Changed::Everything));
     }
 
     #[test]

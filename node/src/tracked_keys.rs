@@ -18,6 +18,8 @@ use crate::database::{database_of, name_of};
 const PARTS: usize = 64;
 /// Keys that are remembered in each: a million together. Beyond that one goes for each that comes, and who asked for it drops it.
 const KEYS_LIMIT: usize = 1_000_000 / PARTS;
+/// The same for their bytes: 64 MiB together.
+const KEY_BYTES_LIMIT: usize = (64 << 20) / PARTS;
 /// Keys that wait for somebody at most.
 const PENDING_LIMIT: usize = 10_000;
 /// When peers last told of a key is kept for so many groups of keys.
@@ -79,7 +81,35 @@ impl Inbox {
 }
 
 /// Keys, each with the numbers of those who are to hear of its next change.
-type Part = Mutex<BTreeMap<Bytes, Vec<u64>>>;
+#[derive(Debug, Default)]
+struct Part {
+    keys: BTreeMap<Bytes, Vec<u64>>,
+    key_bytes: usize,
+}
+
+impl Part {
+    /// Adds a key that is not there. Gives those that had to go for it.
+    fn insert(&mut self, key: &[u8], id: u64) -> Vec<(Bytes, Vec<u64>)> {
+        let mut forgotten = Vec::new();
+        self.key_bytes += key.len();
+        while (self.keys.len() >= KEYS_LIMIT || self.key_bytes > KEY_BYTES_LIMIT)
+            && let Some(first) = self.keys.pop_first()
+        {
+            self.key_bytes -= first.0.len();
+            forgotten.push(first);
+        }
+        self.keys.insert(Bytes::copy_from_slice(key), vec![id]);
+        forgotten
+    }
+
+    fn remove(&mut self, key: &[u8]) -> Vec<u64> {
+        self.keys.remove(key).inspect(|_| self.key_bytes -= key.len()).unwrap_or_default()
+    }
+
+    fn clear(&mut self) {
+        *self = Self::default();
+    }
+}
 
 /// All who listen, by their numbers.
 #[derive(Debug, Default)]
@@ -102,10 +132,16 @@ struct Listener {
     is_peer: bool,
 }
 
+impl Listener {
+    fn peer(inbox: Arc<Inbox>, prefixes: Vec<Bytes>) -> Self {
+        Self { inbox, skips_own: false, prefixes, database: None, is_peer: true }
+    }
+}
+
 /// What is remembered for all who listen.
 #[derive(Debug)]
 pub(crate) struct TrackedKeys {
-    parts: Box<[Part]>,
+    parts: Box<[Mutex<Part>]>,
     listeners: RwLock<Listeners>,
     last: AtomicU64,
     /// Whether anybody listens: otherwise nobody looks further.
@@ -138,8 +174,8 @@ pub(crate) struct Listening {
 impl Listening {
     /// Hears of this key when it changes next.
     pub(crate) fn track(&self, key: &[u8]) {
-        let mut keys = self.keys.part(key).lock();
-        if let Some(ids) = keys.get_mut(key) {
+        let mut part = self.keys.part(key).lock();
+        if let Some(ids) = part.keys.get_mut(key) {
             if let Err(place) = ids.binary_search(&self.id) {
                 ids.insert(place, self.id);
                 if ids.len().is_power_of_two() {
@@ -150,12 +186,16 @@ impl Listening {
             }
             return;
         }
-        let forgotten = if keys.len() >= KEYS_LIMIT { keys.pop_first() } else { None };
-        keys.insert(Bytes::copy_from_slice(key), vec![self.id]);
-        drop(keys);
-        if let Some((key, ids)) = forgotten {
-            self.keys.tell(&key, &ids, |_, _| true);
+        let forgotten = part.insert(key, self.id);
+        drop(part);
+        for (key, ids) in forgotten {
+            self.keys.tell(&key, &ids, |id, _| ids.contains(&id));
         }
+    }
+
+    /// A peer hears of other prefixes from now on, and of all that it has tracked.
+    pub(crate) fn change_for_peer(&self, inbox: Arc<Inbox>, prefixes: Vec<Bytes>) {
+        self.keys.insert(self.id, Listener::peer(inbox, prefixes));
     }
 
     /// Hears by other rules from now on, and of all that it has tracked.
@@ -206,7 +246,7 @@ impl TrackedKeys {
 
     /// The same for a peer.
     pub(crate) fn listen_for_peer(self: &Arc<Self>, inbox: Arc<Inbox>, prefixes: Vec<Bytes>) -> Listening {
-        self.add(Listener { inbox, skips_own: false, prefixes, database: None, is_peer: true })
+        self.add(Listener::peer(inbox, prefixes))
     }
 
     fn add(self: &Arc<Self>, listener: Listener) -> Listening {
@@ -237,7 +277,7 @@ impl TrackedKeys {
     #[inline]
     pub(crate) fn changed(&self, key: &[u8], by: Option<u64>) {
         if self.has_any.load(SeqCst) {
-            let ids = self.part(key).lock().remove(key).unwrap_or_default();
+            let ids = self.part(key).lock().remove(key);
             self.tell(key, &ids, |id, listener| !(listener.skips_own && by == Some(id)));
         }
     }
@@ -258,7 +298,7 @@ impl TrackedKeys {
             Changed::Keys(keys) => {
                 for key in keys {
                     self.noticed(key).fetch_max(number, SeqCst);
-                    let ids = self.part(key).lock().remove(key).unwrap_or_default();
+                    let ids = self.part(key).lock().remove(key);
                     self.tell(key, &ids, |id, listener| !listener.is_peer || ids.contains(&id));
                 }
             }
@@ -269,6 +309,17 @@ impl TrackedKeys {
                 clients.for_each(|listener| listener.inbox.push_everything());
             }
         }
+    }
+
+    /// A peer has told of these prefixes alone until now: clients with others may have missed something.
+    pub(crate) fn missed_beyond(&self, told: &BTreeSet<Bytes>) {
+        let is_told = |prefix: &Bytes| told.iter().any(|told| prefix.starts_with(told));
+        let listeners = self.listeners.read();
+        let missed = listeners
+            .all
+            .values()
+            .filter(|listener| !listener.is_peer && !listener.prefixes.iter().all(is_told));
+        missed.for_each(|listener| listener.inbox.push_everything());
     }
 
     /// How many notices have come from peers.
@@ -303,93 +354,10 @@ impl TrackedKeys {
         }
     }
 
-    fn part(&self, key: &[u8]) -> &Part {
+    fn part(&self, key: &[u8]) -> &Mutex<Part> {
         &self.parts[xxh3_64(key) as usize % PARTS]
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn listen(
-        keys: &Arc<TrackedKeys>,
-        skips_own: bool,
-        prefixes: &[&'static str],
-    ) -> (Listening, Arc<Inbox>) {
-        let inbox = Arc::new(Inbox::default());
-        let prefixes = prefixes.iter().map(|prefix| Bytes::from(*prefix)).collect();
-        (keys.listen(Arc::clone(&inbox), skips_own, Some(0), prefixes), inbox)
-    }
-
-    fn keys(names: &[&'static str]) -> Option<Changed> {
-        Some(Changed::Keys(names.iter().map(|name| Bytes::from(*name)).collect()))
-    }
-
-    #[test]
-    fn one_hears_once_of_what_was_read_and_always_of_prefixes() {
-        let all = Arc::new(TrackedKeys::default());
-        let (reader, read) = listen(&all, false, &[]);
-        let (broad, heard) = listen(&all, true, &["user:", "b"]);
-        reader.track(b"a");
-        reader.track(b"a");
-        for key in ["a", "a", "user:1", "user"] {
-            all.changed(key.as_bytes(), None);
-        }
-        all.changed(b"b", Some(broad.id));
-        all.changed(b"b", Some(reader.id));
-        all.changed(b"\xffdb\xff\x01b", None);
-        assert_eq!((read.take(), heard.take()), (keys(&["a"]), keys(&["user:1", "b"])));
-        assert_eq!((read.take(), heard.take()), (None, None));
-        reader.track(b"a");
-        drop(reader);
-        all.changed(b"a", None);
-        assert_eq!(read.take(), None);
-        all.all_changed();
-        assert_eq!(heard.take(), Some(Changed::Everything));
-        drop(broad);
-        assert!(!all.has_any.load(SeqCst));
-    }
-
-    #[test]
-    fn who_does_not_listen_for_long_is_told_to_drop_everything() {
-        let all = Arc::new(TrackedKeys::default());
-        let (_tracker, inbox) = listen(&all, false, &[""]);
-        (0..=PENDING_LIMIT).for_each(|n| all.changed(&n.to_le_bytes(), None));
-        assert_eq!(inbox.take(), Some(Changed::Everything));
-    }
-
-    #[test]
-    fn of_too_many_keys_some_are_dropped_at_once() {
-        let all = Arc::new(TrackedKeys::default());
-        let (tracker, inbox) = listen(&all, false, &[]);
-        (0..1_100_000u64).for_each(|n| tracker.track(&n.to_le_bytes()));
-        assert!(all.parts.iter().all(|part| part.lock().len() <= KEYS_LIMIT));
-        assert_eq!(inbox.take(), Some(Changed::Everything));
-    }
-
-    #[test]
-    fn what_a_peer_tells_goes_to_clients_and_not_round_among_peers() {
-        let (all, for_peer) = (Arc::new(TrackedKeys::default()), Arc::<Inbox>::default());
-        let _peer = all.listen_for_peer(Arc::clone(&for_peer), vec![Bytes::new()]);
-        assert_eq!(all.wanted(), None);
-        let (_client, inbox) = listen(&all, false, &["a"]);
-        assert_eq!(all.wanted(), Some(["a".into()].into()));
-        for changed in [Changed::Keys(vec!["a".into()]), Changed::Everything] {
-            all.hear(&changed);
-            assert_eq!((inbox.take(), for_peer.take()), (Some(changed), None));
-        }
-    }
-
-    #[cfg(feature = "redis")]
-    #[test]
-    fn a_notice_that_overtakes_a_fetch_is_not_missed() {
-        let all = TrackedKeys::default();
-        let before = all.notices();
-        all.hear(&Changed::Keys(vec!["a".into()]));
-        assert!(all.is_noticed_after(b"a", before) && !all.is_noticed_after(b"b", before));
-        assert!(!all.is_noticed_after(b"a", all.notices()));
-        all.hear(&Changed::Everything);
-        assert!(all.is_noticed_after(b"b", before));
-    }
-}
+mod tests;

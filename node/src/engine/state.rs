@@ -106,8 +106,9 @@ impl EngineState {
         // A node that is being filled has nothing yet that was made from it.
         let cascades = self.namespaces.now().are_cascading(key) && self.phase.is_serving();
         let changed_by = cascades.then(|| entry.newest());
-        // A fetched copy of what others own is no change: its owners tell of those.
-        let is_fetched = matches!(brought, Brought::AsHeld) && self.store.is_foreign(key);
+        // A fetched copy of what others own is no change: its owners tell of those. A large one comes by replication.
+        let is_fetched =
+            self.store.is_foreign(key) && (matches!(brought, Brought::AsHeld) || self.store.is_wanted(key));
         let is_collected = |incoming: &Entry| self.was_collected(incoming);
         let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
         // A delete may lie below a soft invalidation, and change nothing by that.

@@ -1,17 +1,18 @@
 //! A copy of all that a key shows, to be put under another key.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, FieldName, Kind, Score};
+use rumour_crdt::{Field, FieldName, Kind, Score, Tags};
 
 use super::writer::check_payload;
 use super::{Engine, SetExpiry, Ttl, View, Writer, element_bytes};
 use crate::error::CacheError;
 
-/// What a key showed at one moment, with its expiry. It knows of no writes: put under a key it is a new value.
+/// What a key showed at one moment, with its expiry and tags. It knows of no writes: put under a key it is a new value.
 #[derive(Clone, Debug)]
 pub struct ValueCopy {
     shown: Shown,
     expiry: SetExpiry,
+    tags: Tags,
 }
 
 #[derive(Clone, Debug)]
@@ -76,12 +77,13 @@ impl ValueCopy {
             Ttl::At(at_ms) => SetExpiry::At(at_ms),
             Ttl::Missing | Ttl::Persistent => SetExpiry::Clear,
         };
-        Self { shown, expiry }
+        Self { shown, expiry, tags: view.tags().clone() }
     }
 
     pub(crate) fn put(&self, key: &mut Writer<'_>) -> Result<(), CacheError> {
         if let Shown::Text(text) = &self.shown {
             key.set(text.clone(), self.expiry);
+            key.tag(self.tags.clone());
             return Ok(());
         }
         check_payload(self.shown.bytes())?;

@@ -1,7 +1,7 @@
 //! What a key shows at one moment.
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Fields, Kind, Score};
+use rumour_crdt::{Entry, Fields, Kind, Score, Tags};
 
 use super::Ttl;
 use crate::store::{Held, Register};
@@ -14,6 +14,13 @@ pub struct View<'a> {
 }
 
 impl<'a> View<'a> {
+    pub(super) fn tags(&self) -> &'a Tags {
+        match self.held {
+            Held::Register(_) => Tags::none(),
+            Held::Entry(entry) => entry.tags(),
+        }
+    }
+
     /// `None` if there is nothing to see.
     #[inline]
     pub(crate) fn of(held: Held<'a>, now_ms: u64) -> Option<Self> {

@@ -113,7 +113,7 @@ impl<'a> Writer<'a> {
 
     /// Gives the value that was [set](Self::set) just now tags.
     pub(crate) fn tag(&mut self, tags: Tags) {
-        let Some(entry) = self.state.take() else { return };
+        let Some(entry) = self.state.take_if(|_| !tags.is_empty()) else { return };
         let entry = entry.tagged(tags);
         // What it was made from may have changed. Asked while the shard is locked: what changes from now on is swept out.
         let invalidations = self.store.invalidations();
@@ -140,11 +140,9 @@ impl<'a> Writer<'a> {
             Err(shared) => copy(&shared),
         };
         change(&mut value);
-        let tags = self.state.as_ref().map(Entry::tags).filter(|tags| is_shown && !tags.is_empty()).cloned();
+        let tags = self.state.as_ref().map(Entry::tags).filter(|_| is_shown).cloned();
         self.set(value.freeze(), SetExpiry::Keep);
-        if let Some(tags) = tags {
-            self.tag(tags);
-        }
+        self.tag(tags.unwrap_or_default());
     }
 
     /// Deletes the key. Returns whether there was anything; where there was not, nothing is written, but for what was evicted

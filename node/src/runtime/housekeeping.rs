@@ -38,7 +38,7 @@ impl Runtime {
         }
     }
 
-    /// Keeps namespaces within the memory that each may take. It looks once a second, or with a hundredth of one core while all are within their limits.
+    /// Keeps namespaces within the memory that each may take. It looks once a second at most. Weighing takes a hundredth of one core at most, or a tenth while a limit is exceeded.
     pub(super) async fn shares_loop(self: Arc<Self>) {
         let mut pause = SHARES_TICK;
         loop {
@@ -48,7 +48,7 @@ impl Runtime {
                 continue;
             }
             let limit = |key: &[u8]| self.engine.namespaces.now().limit(key);
-            let (mut shares, mut busy) = (Shares::default(), Duration::ZERO);
+            let (mut shares, mut weighing) = (Shares::default(), Duration::ZERO);
             for trims in [false, true] {
                 let mut from = Some(0).filter(|_| !trims || shares.choose());
                 while let Some(slot) = from {
@@ -58,7 +58,9 @@ impl Runtime {
                         false => store.weigh(slot, &mut shares, now_ms, limit),
                         true => store.trim(slot, &mut shares, now_ms, limit),
                     };
-                    busy += began.elapsed();
+                    if !trims {
+                        weighing += began.elapsed();
+                    }
                     worker::give_way().await;
                 }
             }
@@ -66,9 +68,7 @@ impl Runtime {
                 worker::give_way().await;
             }
             // Under steady writes a longer pause would leave more to do each time.
-            if !shares.were_exceeded() {
-                pause = pause.max(busy * 100);
-            }
+            pause = pause.max(weighing * if shares.were_exceeded() { 10 } else { 100 });
         }
     }
 

@@ -56,19 +56,23 @@ impl Runtime {
         if peer.protocol_version() < VERSION_2 {
             return Err("it runs an older release".to_owned());
         }
-        let mut follows = None;
+        let mut before: Option<Poll> = None;
         while let Some(prefixes) = self.wanted_notices() {
             let number = {
                 let mut polling = self.polling.lock();
                 polling.number += 1;
                 polling.number
             };
+            let follows = before.as_ref().map(|before| before.number);
             let poll = Poll { number, follows, prefixes: widened(&prefixes) };
             let body = codec::encode(&poll).map_err(|error| error.to_string())?;
             let reply =
                 peer.request(kind::CHANGES, body, SILENCE_LIMIT).await.map_err(|error| error.to_string())?;
             self.hear_changes(codec::decode(&reply).map_err(|error| error.to_string())?);
-            follows = Some(number);
+            if let Some(before) = before.filter(|before| before.prefixes != poll.prefixes) {
+                self.engine.tracked.missed_beyond(&before.prefixes);
+            }
+            before = Some(poll);
         }
         Ok(())
     }

@@ -81,13 +81,13 @@ fn what_depends_on_a_key_goes_with_it_in_each_database() {
 }
 
 #[test]
-fn what_is_changed_in_part_keeps_its_tags() {
+fn what_is_changed_in_part_or_copied_keeps_its_tags() {
     let door = Door::open();
     let mut client = door.client();
-    for change in ["APPEND k more", "SETRANGE k 1 x"] {
+    for change in ["APPEND k more", "SETRANGE k 1 x", "COPY k other", "RENAMENX k other"] {
         assert_eq!(client.say("RUMOUR.SET k value STALE 100 TAGS 1 t"), line("+OK"));
         assert!(client.say(change).number().is_some());
         client.say("RUMOUR.INVALIDATE TAG t");
-        assert_eq!(client.say("GET k"), line("$-1"), "{change}");
+        assert_eq!(client.say("EXISTS k other").number(), Some(0), "{change}");
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use redis_rs::AsyncCommands;
 use redis_rs::caching::CacheConfig;
-use rumour::ClusterKey;
 use rumour::placement::Replicas;
+use rumour::{ClusterKey, NamespaceSettings};
 
 use crate::support::{Client, Door, Reply, eventually};
 
@@ -171,4 +171,13 @@ fn owners_tell_of_their_keys_and_everything_is_dropped_when_one_dies() {
     }
     drop((writer, other));
     assert!(dropped(&mut reader).is_empty());
+}
+
+#[test]
+fn no_copy_is_kept_of_a_reply_that_is_not_stored() {
+    let users = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(5));
+    let door = Door::open_on(|node| node.namespace(users), |_| {});
+    let mut reader = listening(&door, "");
+    assert_eq!(reader.say("RUMOUR.FETCH user:1").items()[1].text(), "load");
+    assert_eq!(dropped(&mut reader), ["user:1"]);
 }

@@ -98,6 +98,13 @@ impl Session {
         }
     }
 
+    /// The client was given something that is not stored, so that nothing would tell of its end.
+    pub(crate) fn drop_copy(&self, key: &Bytes) {
+        if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.prefixes.is_empty()) {
+            tracking.inbox.push(key.clone());
+        }
+    }
+
     /// Says that the client is gone that was told of changes, once and if this one can read that beside replies.
     fn write_broken_redirection(&mut self, reply: &mut Reply<'_>) {
         if self.protocol == Protocol::Resp3

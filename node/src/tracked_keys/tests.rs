@@ -1,0 +1,94 @@
+
+use super::*;
+
+fn listen(keys: &Arc<TrackedKeys>, skips_own: bool, prefixes: &[&'static str]) -> (Listening, Arc<Inbox>) {
+    let inbox = Arc::new(Inbox::default());
+    let prefixes = prefixes.iter().map(|prefix| Bytes::from(*prefix)).collect();
+    (keys.listen(Arc::clone(&inbox), skips_own, Some(0), prefixes), inbox)
+}
+
+fn keys(names: &[&'static str]) -> Option<Changed> {
+    Some(Changed::Keys(names.iter().map(|name| Bytes::from(*name)).collect()))
+}
+
+#[test]
+fn one_hears_once_of_what_was_read_and_always_of_prefixes() {
+    let all = Arc::new(TrackedKeys::default());
+    let (reader, read) = listen(&all, false, &[]);
+    let (broad, heard) = listen(&all, true, &["user:", "b"]);
+    reader.track(b"a");
+    reader.track(b"a");
+    for key in ["a", "a", "user:1", "user"] {
+        all.changed(key.as_bytes(), None);
+    }
+    all.changed(b"b", Some(broad.id));
+    all.changed(b"b", Some(reader.id));
+    all.changed(b"\xffdb\xff\x01b", None);
+    assert_eq!((read.take(), heard.take()), (keys(&["a"]), keys(&["user:1", "b"])));
+    assert_eq!((read.take(), heard.take()), (None, None));
+    reader.track(b"a");
+    drop(reader);
+    all.changed(b"a", None);
+    assert_eq!(read.take(), None);
+    all.all_changed();
+    assert_eq!(heard.take(), Some(Changed::Everything));
+    drop(broad);
+    assert!(!all.has_any.load(SeqCst));
+}
+
+#[test]
+fn who_does_not_listen_for_long_is_told_to_drop_everything() {
+    let all = Arc::new(TrackedKeys::default());
+    let (_tracker, inbox) = listen(&all, false, &[""]);
+    (0..=PENDING_LIMIT).for_each(|n| all.changed(&n.to_le_bytes(), None));
+    assert_eq!(inbox.take(), Some(Changed::Everything));
+}
+
+#[test]
+fn of_too_many_keys_some_are_dropped_at_once() {
+    let all = Arc::new(TrackedKeys::default());
+    let (tracker, inbox) = listen(&all, false, &[]);
+    (0..1_100_000u64).for_each(|n| tracker.track(&n.to_le_bytes()));
+    assert!(all.parts.iter().all(|part| part.lock().keys.len() <= KEYS_LIMIT));
+    assert_eq!(inbox.take(), Some(Changed::Everything));
+}
+
+#[test]
+fn what_a_peer_tells_goes_to_clients_and_not_round_among_peers() {
+    let (all, for_peer) = (Arc::new(TrackedKeys::default()), Arc::<Inbox>::default());
+    let _peer = all.listen_for_peer(Arc::clone(&for_peer), vec![Bytes::new()]);
+    assert_eq!(all.wanted(), None);
+    let (_client, inbox) = listen(&all, false, &["a"]);
+    assert_eq!(all.wanted(), Some(["a".into()].into()));
+    for changed in [Changed::Keys(vec!["a".into()]), Changed::Everything] {
+        all.hear(&changed);
+        assert_eq!((inbox.take(), for_peer.take()), (Some(changed), None));
+    }
+}
+
+#[cfg(feature = "redis")]
+#[test]
+fn a_notice_that_overtakes_a_fetch_is_not_missed() {
+    let all = TrackedKeys::default();
+    let before = all.notices();
+    all.hear(&Changed::Keys(vec!["a".into()]));
+    assert!(all.is_noticed_after(b"a", before) && !all.is_noticed_after(b"b", before));
+    assert!(!all.is_noticed_after(b"a", all.notices()));
+    all.hear(&Changed::Everything);
+    assert!(all.is_noticed_after(b"b", before));
+}
+
+#[test]
+fn long_keys_are_bounded_by_their_bytes() {
+    let mut part = Part::default();
+    let forgotten: usize = (0..10).map(|n| part.insert(&vec![n; KEY_BYTES_LIMIT / 4], 1).len()).sum();
+    assert_eq!((forgotten, part.key_bytes), (6, KEY_BYTES_LIMIT));
+}
+
+#[test]
+fn a_new_prefix_costs_only_its_listener_its_copies() {
+    let all = Arc::new(TrackedKeys::default());
+    let listeners = [&[][..], &["ab"], &["b"]].map(|prefixes| listen(&all, false, prefixes));
+    all.missed_beyond(&["a".into()].into());
+    assert_eq!(listeners.map(|(_, inbox)| inbox.take()), [None, None, Some(Changed::Everything)]);
+}
