@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use bytes::Bytes;
 use clap::Parser;
-use rumour::{Cache, ClusterKey, NamespaceSettings, Node};
+use rumour::{Cache, ClusterKey, NamespaceSettings, Node, NodeBuilder};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -38,7 +38,7 @@ struct Args {
 }
 
 /// What is measured, and the row that it is compared with.
-const ROWS: [(&str, Option<usize>); 8] = [
+const ROWS: [(&str, Option<usize>); 10] = [
     ("get", None),
     ("get_with, a hit", Some(0)),
     ("moka: get", None),
@@ -47,10 +47,14 @@ const ROWS: [(&str, Option<usize>); 8] = [
     ("set with a tag", Some(4)),
     ("invalidate_tag", None),
     ("get_with, a load", None),
+    ("set and get, 1 namespace", None),
+    ("set and get, 1,000 namespaces", Some(8)),
 ];
 
 struct Caches {
     rumour: Cache,
+    /// Two more with the same keys, which fall into one namespace and into a thousand.
+    by_namespaces: [Cache; 2],
     moka: moka::sync::Cache<Bytes, Bytes>,
     keys: Vec<Bytes>,
     value: Bytes,
@@ -72,6 +76,11 @@ impl Caches {
                 4 => _ = cache.set(key.clone(), self.value.clone()).await?,
                 5 => _ = cache.set(key.clone(), self.value.clone()).tags(["tag"]).await?,
                 6 => cache.invalidate_tag(self.used.to_le_bytes()).await?,
+                8 | 9 => {
+                    let cache = &self.by_namespaces[row - 8];
+                    cache.set(key.clone(), self.value.clone()).await?;
+                    anyhow::ensure!(cache.get(key).await?.is_some());
+                }
                 _ => {
                     let key = format!("user:new:{}", self.used);
                     anyhow::ensure!(cache.get_with(key, load).await?.is_some());
@@ -82,8 +91,10 @@ impl Caches {
         Ok(began.elapsed().as_nanos() as f64 / self.keys.len() as f64)
     }
 
-    /// How many loads a thousand readers of one missing key cause.
+    /// How many loads a thousand readers of one expired key cause.
     async fn readers_of_one_key(&self) -> Result<u64> {
+        self.rumour.set("user:one", self.value.clone()).ttl(Duration::from_millis(1)).await?;
+        tokio::time::sleep(Duration::from_millis(10)).await;
         let (loads, mut readers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
         for _ in 0..1_000 {
             let (cache, loads, value) = (self.rumour.clone(), Arc::clone(&loads), self.value.clone());
@@ -103,18 +114,33 @@ impl Caches {
     }
 }
 
+async fn start(namespaces: impl IntoIterator<Item = NamespaceSettings>) -> Result<Node> {
+    let node = Node::builder().name("bench").cluster_key(ClusterKey::generate()?).listen("127.0.0.1:0");
+    Ok(namespaces.into_iter().fold(node, NodeBuilder::namespace).start().await?)
+}
+
 async fn run(args: Args) -> Result<()> {
     let users = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(10));
-    let node = Node::builder().name("bench").cluster_key(ClusterKey::generate()?).listen("127.0.0.1:0");
-    let node = node.namespace(users).start().await?;
+    let node = start([users]).await?;
+    let one = start([NamespaceSettings::new("all", "user:")]).await?;
+    let many =
+        start((0..1_000).map(|n| NamespaceSettings::new(format!("n{n}"), format!("user:{n:03}:")))).await?;
     let moka = moka::sync::Cache::new(2 * args.keys as u64);
-    let keys: Vec<Bytes> = (0..args.keys).map(|number| format!("user:{number}").into()).collect();
+    let keys: Vec<Bytes> =
+        (0..args.keys).map(|number| format!("user:{:03}:{number}", number % 1_000).into()).collect();
     let value = Bytes::from(vec![b'v'; args.value_bytes]);
     for key in &keys {
         node.cache().set(key.clone(), value.clone()).await?;
         moka.insert(key.clone(), value.clone());
     }
-    let mut caches = Caches { rumour: node.cache(), moka, keys, value, used: 0 };
+    let mut caches = Caches {
+        rumour: node.cache(),
+        by_namespaces: [one.cache(), many.cache()],
+        moka,
+        keys,
+        value,
+        used: 0,
+    };
     let mut rounds: Vec<[f64; ROWS.len()]> = Vec::new();
     for _ in 0..args.rounds.max(1) {
         let mut round = [0.0; ROWS.len()];
@@ -144,7 +170,7 @@ async fn run(args: Args) -> Result<()> {
         let ratio = ratio.map_or(String::new(), |ratio| format!("× {ratio:.2}"));
         println!("| {name} | {ns:.0} | {:.0} | {ratio} |", 1e9 / ns);
     }
-    println!("\n1,000 readers of one missing key: {loads} load");
+    println!("\n1,000 readers of one expired key: {loads} load");
     Ok(())
 }
 

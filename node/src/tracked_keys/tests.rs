@@ -1,4 +1,3 @@
-
 use super::*;
 
 fn listen(keys: &Arc<TrackedKeys>, skips_own: bool, prefixes: &[&'static str]) -> (Listening, Arc<Inbox>) {
