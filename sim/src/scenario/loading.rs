@@ -32,7 +32,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 const KEYS: usize = 5;
-/// This one only expires: no change excuses a second load of it.
+/// This one only expires, and soon, and its source never fails: nothing excuses a second load of it.
 const STEADY_KEY: usize = 0;
 const CLIENTS: usize = 8;
 /// After a fault nodes have found each other again by then, and ask the same one who may load.
@@ -172,6 +172,7 @@ impl Client {
     async fn get(&self, cache: &Cache, key: usize, rng: &mut SmallRng) -> Option<Bytes> {
         let pauses = [0, 1].map(|_| Duration::from_millis(rng.random_range(0..300)));
         let (fails, ttl) = (rng.random_ratio(1, 5), Duration::from_millis(rng.random_range(200..5_000)));
+        let (fails, ttl) = if key == STEADY_KEY { (false, ttl / 10) } else { (fails, ttl) };
         let load = async || {
             let number = self.begin(key);
             sleep(pauses[0]).await;
