@@ -46,10 +46,11 @@ impl Engine {
 
     /// Whether other owners may take part in anything that is done with this handle.
     #[must_use]
+    #[inline]
     pub fn asks_others(&self) -> bool {
-        [self.levels.read, self.levels.write]
-            .into_iter()
-            .any(|level| level.map_or(self.inner.namespaces.now().ask(), |level| level != Consistency::One))
+        let by_namespace = self.inner.namespaces.now().ask();
+        let asks = |level: Option<Consistency>| level.map_or(by_namespace, |level| level != Consistency::One);
+        asks(self.levels.read) || asks(self.levels.write)
     }
 
     /// How many owners take part in a read or a write of a key with this handle.

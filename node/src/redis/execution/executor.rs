@@ -183,7 +183,7 @@ impl Executor {
         self.session.last_command = command.name;
         let answer = self.answer.take();
         let takes_long = answer.is_none() && self.takes_long(command, args);
-        if command.has(flag::READONLY) {
+        if self.session.tracking.is_some() && command.has(flag::READONLY) {
             // Before it is read, so that no change is missed.
             self.session.track(command.key_args(args), answer.is_some());
         }
