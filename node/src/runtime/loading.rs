@@ -73,6 +73,10 @@ impl Runtime {
         let mut waits = false;
         let stale_from = Instant::now() + self.engine.namespaces.now().loading(&key).stale_wait;
         while asker.strong_count() > 0 {
+            // A node that has stopped hears from nobody, and would take itself for the one that decides.
+            if self.stop.is_cancelled() {
+                return Asked::Load(None);
+            }
             let left = stale_from.saturating_duration_since(Instant::now());
             let is_patient = known.stale == StaleUse::Later && !left.is_zero();
             let known = match known.stale {
@@ -112,12 +116,20 @@ impl Runtime {
                 Some(LoadReply::Ended(outcome)) => return Asked::Ended(outcome),
                 Some(LoadReply::Full) => return Asked::Load(None),
                 Some(LoadReply::Noted(_) | LoadReply::Kept(_)) | None => {
-                    self.silent_granters.lock().insert(by, Instant::now());
+                    self.pass_over(by);
                     waits = false;
                 }
             }
         }
         Asked::Ended(Outcome::Lost)
+    }
+
+    /// A member did not say in time who may load: the next one decides for a while.
+    fn pass_over(&self, granter: u64) {
+        if !self.stop.is_cancelled() {
+            self.timer("granter-silent");
+            self.silent_granters.lock().insert(granter, Instant::now());
+        }
     }
 
     /// The peer to ask; `None`: this node decides itself.

@@ -36,6 +36,8 @@ pub(crate) struct Ledger {
     /// How often nodes removed a key that was dead.
     forgotten: BTreeMap<Bytes, u64>,
     removals: Removals,
+    /// When a node last passed over the member that grants loads, as that did not answer in time.
+    pub(crate) granter_silent: Option<Instant>,
 }
 
 /// How many dead records all nodes removed together, by reason.
@@ -76,6 +78,7 @@ impl Ledger {
             forced: BTreeSet::new(),
             forgotten: BTreeMap::new(),
             removals: Removals::default(),
+            granter_silent: None,
         }
     }
 

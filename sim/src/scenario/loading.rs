@@ -199,6 +199,8 @@ impl Client {
         source.loads += 1;
         let number = source.loads;
         let calm_since = self.cluster.world().network().calm_since();
+        // Lost packets alone may make a node ask another member.
+        let calm_since = calm_since.and(calm_since.max(self.cluster.ledger().lock().granter_silent));
         let was_calm = |since: Instant| {
             !source.lost && calm_since.is_some_and(|calm_since| calm_since + SETTLED_AFTER < since)
         };

@@ -177,6 +177,18 @@ fn who_changes_a_value_gets_nothing_older_with_clocks_that_differ() {
     assert_seed_passes("loading", 333);
 }
 
+/// Its question to the granting member failed as it stopped, and it went on to decide by itself.
+#[test]
+fn a_node_that_has_stopped_grants_no_load() {
+    assert_seed_passes("loading", 1007);
+}
+
+/// One packet in ten was lost, and two members granted loads of one key.
+#[test]
+fn a_second_load_may_run_where_the_granting_member_was_passed_over() {
+    assert_seed_passes("loading", 1311);
+}
+
 /// The other owner of a set, which had all of it, was down: the evicted part is not waited for, and comes back with that owner.
 #[test]
 fn an_owner_that_is_down_may_have_more_of_what_was_evicted() {
