@@ -49,6 +49,10 @@ const VALUE_BYTES: usize = 60_000;
 /// How long the cluster may take to agree on members.
 const CHANGE_BOUND: Duration = Duration::from_secs(20);
 
+/// A set that is evicted with its first member, and then added to.
+const SET: &str = "+copied-set";
+const FIRST: &str = "first";
+
 type Written = BTreeMap<String, Bytes>;
 
 async fn script(world: World, nodes: usize) -> Figures {
@@ -115,8 +119,12 @@ async fn evicted_script(world: World, nodes: usize) -> Figures {
     cluster.start_all().await;
     all_count(&cluster, &all).await;
     let mut quorum = QuorumTally::default();
+    let all_had_first = add(&cluster, holders[0], FIRST, Consistency::All).await;
     cluster.cut(Cut::BothWays, ignorant, holders);
     let written = write(&cluster, holders[0], &mut quorum).await;
+    if all_had_first {
+        check_delta(&cluster, holders).await;
+    }
     cluster.join_sides();
     cut_off(&cluster, holders[0], nodes);
     sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
@@ -127,6 +135,27 @@ async fn evicted_script(world: World, nodes: usize) -> Figures {
     let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
     cluster.end().await;
     Figures { quorum, evicted, ..Figures::default() }
+}
+
+/// Adds to the set at a node; gives whether so many owners have that.
+async fn add(cluster: &Cluster, node: usize, member: &str, level: Consistency) -> bool {
+    let Some(cache) = cluster.cache(node) else { return false };
+    cache.with(level).set_of(SET).insert(member).await.is_ok()
+}
+
+/// The first of these nodes adds to the set: those that have evicted it must not take that delta for all of it.
+async fn check_delta(cluster: &Cluster, holders: &[usize]) {
+    sleep(Duration::from_millis(100)).await;
+    add(cluster, holders[0], "second", Consistency::One).await;
+    sleep(Duration::from_millis(100)).await;
+    for cache in holders.iter().filter_map(|node| cluster.cache(*node)) {
+        if let Ok(members) = cache.set_of(SET).members().await
+            && !members.iter().any(|member| member == FIRST)
+        {
+            let detail = format!("{SET} at {}: {members:?}", cache.engine().node());
+            cluster.world().violation("what comes back after eviction is whole", detail);
+        }
+    }
 }
 
 fn cut_off(cluster: &Cluster, holder: usize, nodes: usize) {
