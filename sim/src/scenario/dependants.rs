@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::common::{cut_for_a_while, draw_links, pass, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, LOADED_PREFIX, PARENT_PREFIX, node_name};
+use crate::cluster::{Cluster, Cut, LOADED_PREFIX, PARENT_PREFIX, node_name};
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -70,6 +70,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         let _ = client.await;
     }
     cluster.heal();
+    client.check_all().await;
+    client.check_kept().await;
+    client.make_behind_a_cut(&mut rng).await;
     client.check_all().await;
     let invalidated = cluster.ledger().lock().invalidated() as u64;
     cluster.end().await;
@@ -149,6 +152,41 @@ impl Client {
                 format!("{} at {}: {shown:?}, changed at {}", made(which), node_name(other), node_name(node));
             self.cluster.world().violation("what was made from a key goes with it", detail);
         }
+    }
+
+    /// While no parent changes, a value is made once: a cache that keeps nothing would pass every other check.
+    async fn check_kept(&self) {
+        let Some(cache) = self.cluster.cache(0) else { return };
+        let until = Instant::now() + SPREAD_BOUND;
+        while Instant::now() < until {
+            let made_before = self.made.load(Relaxed);
+            let read = cache.get_with(made(0), || self.make(&cache, 0)).await;
+            if read.is_ok() && self.made.load(Relaxed) == made_before {
+                return;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        let detail = format!("{} is made for each read at {}", made(0), node_name(0));
+        self.cluster.world().violation("a value is kept while its parents stay", detail);
+    }
+
+    /// A node that is cut off makes a value from a parent that others have changed before: no later change hides that value.
+    async fn make_behind_a_cut(&self, rng: &mut SmallRng) {
+        let mut others = self.cluster.running();
+        let maker = others.swap_remove(rng.random_range(0..others.len()));
+        let which = rng.random_range(0..MADE);
+        self.cluster.cut(Cut::BothWays, &[maker], &others);
+        self.change(others[0], which, "beyond the cut".into(), rng).await;
+        // Later by every clock.
+        sleep(Duration::from_secs(1)).await;
+        if let Some(cache) = self.cluster.cache(maker) {
+            // Where it owns none of the keys, it makes nothing.
+            let _ = cache.delete(made(which)).await;
+            let _ = cache.get_with(made(which), || self.make(&cache, which)).await;
+        }
+        self.cluster.join_sides();
+        // Until the change has come: before that, value and parent agree at the maker.
+        pass(&self.cluster, Duration::from_secs(5)).await;
     }
 
     /// Waits until each value is made from what its parents are.
