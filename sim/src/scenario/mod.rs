@@ -11,6 +11,7 @@ mod dependants;
 mod divergent_views;
 mod eviction;
 mod expiry;
+mod former_owners;
 mod founder;
 mod invalidation;
 mod join;
@@ -179,6 +180,7 @@ pub fn all() -> &'static [Scenario] {
         placement::PLACEMENT,
         placement::REBALANCE,
         moving::SCENARIO,
+        former_owners::SCENARIO,
         last_copy::SCENARIO,
         last_copy::EVICTED,
         silent::SCENARIO,

@@ -391,6 +391,11 @@ fn two_changes_behind_a_cut_leave_no_second_quorum() {
 }
 
 #[test]
+fn former_owners() {
+    assert_passes("former-owners");
+}
+
+#[test]
 fn last_copy() {
     assert_passes("last-copy");
 }
@@ -489,6 +494,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "returning-founder",
         "restless-newcomers",
         "cut-while-moving",
+        "former-owners",
         "last-copy",
         "evicted-copy",
         "loading",

@@ -1,0 +1,85 @@
+//! Two of a slot's three owners are cut off before they learn that it has moved: as long as they may answer a read together, the others must not
+//! acknowledge a write without them.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rand::seq::SliceRandom;
+use rumour::Tuning;
+use tokio::time::{sleep, timeout};
+
+use super::common::{all_count, draw_cluster_tuned, pass, start};
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Cut};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::workload::{QuorumClients, QuorumSettings};
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "former-owners",
+    summary: "a majority of a slot's former owners stays behind a cut: what it reads with a quorum is the latest",
+    nodes_default: 5,
+    nodes_min: 5,
+    evidence: &[
+        Evidence { what: "a quorum's write", met: |report| report.figures.quorum.acknowledged > 0 },
+        Evidence { what: "an operation without a quorum", met: |report| report.figures.quorum.refused > 0 },
+    ],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
+const CLIENTS: QuorumSettings = QuorumSettings { clients: 8, deletes: false, value_bytes_max: 0 };
+/// So many of each kind that some of them move away from the two.
+const KEYS: usize = 6;
+/// How long a newcomer may take to catch up.
+const JOIN_BOUND: Duration = Duration::from_secs(20);
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let tuning = Tuning {
+        rebalance_after: Duration::from_secs(5),
+        consistency_patience: Duration::from_millis(500),
+        ..Tuning::default()
+    };
+    let cluster = draw_cluster_tuned(&world.clone().with_replicas(OWNERS), nodes, &tuning);
+    let newcomer = nodes - 1;
+    let mut order: Vec<usize> = (0..newcomer).collect();
+    for founder in &order {
+        start(&cluster, *founder).await;
+    }
+    all_count(&cluster, &order).await;
+    world.network().set_faults(LinkFaults { latency_ms: rng.random_range(5..=40), ..LinkFaults::NONE });
+    pass(&cluster, Duration::from_secs(2)).await;
+    order.shuffle(&mut rng);
+    order.push(newcomer);
+    let (behind, ahead) = order.split_at(2);
+
+    // One of the two misses all of the move; the other one gives its slots, and misses the end.
+    cluster.cut(Cut::BothWays, &order[..1], &order[1..]);
+    start(&cluster, newcomer).await;
+    // A cut in the middle of the move has to be borne as well.
+    let _ = timeout(JOIN_BOUND, caught_up_with_all(&cluster, ahead)).await;
+    cluster.join_sides();
+    cluster.cut(Cut::BothWays, behind, ahead);
+    let clients = QuorumClients::start_over(&cluster, CLIENTS, KEYS);
+    pass(&cluster, Duration::from_secs(rng.random_range(20..40))).await;
+
+    cluster.join_sides();
+    all_count(&cluster, &order).await;
+    pass(&cluster, Duration::from_secs(3)).await;
+    let quorum = clients.stop().await;
+    cluster.end().await;
+    Figures { quorum, ..Figures::default() }
+}
+
+/// Ends as soon as these nodes have caught up with a configuration that names every node, before others can hear of it.
+async fn caught_up_with_all(cluster: &Cluster, nodes: &[usize]) {
+    let has_caught_up = |node: &usize| {
+        let known = cluster.engine(*node).and_then(|engine| engine.status().configuration);
+        known.is_some_and(|known| known.caught_up && known.members.len() == cluster.len())
+    };
+    while !nodes.iter().all(has_caught_up) {
+        sleep(Duration::from_millis(4)).await;
+    }
+}
