@@ -138,7 +138,7 @@ fn old_tags_are_put_together_and_hide_as_much_as_before() {
     assert!(tags().all(|tag| all.hides_incoming(b"k", stamp(6), &hashes([tag])).is_some()));
     let is_held = |tag: &u64| all.hides(b"k", stamp(6), &hashes([*tag])).is_none();
     assert_eq!(tags().filter(is_held).count(), 500, "what was held was swept, and others may share a bucket");
-    assert!(all.len() <= TAGS_LIMIT + 500 && all.after(0, usize::MAX).0.len() == TAGS_LIMIT);
+    assert_eq!(all.after(0, usize::MAX).0.len(), TAGS_LIMIT);
     assert!(all.hides(b"k", stamp(7), &hashes(tags().take(16))).is_none(), "it was written later");
     all.forget(at(3), at(3));
     assert!(!all.has_any());

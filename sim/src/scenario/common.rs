@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -159,6 +160,30 @@ pub(super) async fn pass(cluster: &Cluster, time: Duration) {
         cluster.inspect();
         left -= step;
     }
+}
+
+/// Looks twice a second until nothing is `amiss` any more. What still is after `bound` breaks the rule.
+pub(super) async fn eventually<F: Future<Output = Option<String>>>(
+    cluster: &Cluster,
+    rule: &'static str,
+    bound: Duration,
+    mut amiss: impl FnMut() -> F,
+) {
+    let until = Instant::now() + bound;
+    while let Some(detail) = amiss().await {
+        if Instant::now() >= until {
+            cluster.world().violation(rule, detail);
+            return;
+        }
+        sleep(Duration::from_millis(500)).await;
+    }
+}
+
+/// A value that a script is about to write, entered in the books.
+pub(super) fn issue(cluster: &Cluster, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Bytes {
+    let value = value.into();
+    cluster.ledger().lock().issue(key.as_ref(), &value);
+    value
 }
 
 /// Kills a node now and then, with its memory, and starts it again under the same name, at once or after a while.

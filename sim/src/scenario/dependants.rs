@@ -11,9 +11,9 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rumour::{Cache, CacheError, Consistency, Loaded};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use super::common::{cut_for_a_while, draw_links, pass, start_skewed};
+use super::common::{cut_for_a_while, draw_links, eventually, pass, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, PARENT_PREFIX, node_name};
 use crate::runner::World;
@@ -71,8 +71,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     cluster.heal();
     client.check_all().await;
-    client.check_kept().await;
+    eventually(&cluster, "a value is kept while its parents stay", SPREAD_BOUND, || client.made_again())
+        .await;
     client.make_behind_a_cut(&mut rng).await;
+    // Until the change has come, value and parent agree at the maker.
+    cluster.converge(SPREAD_BOUND).await;
     client.check_all().await;
     let invalidated = cluster.ledger().lock().invalidated() as u64;
     cluster.end().await;
@@ -154,20 +157,13 @@ impl Client {
         }
     }
 
-    /// While no parent changes, a value is made once: a cache that keeps nothing would pass every other check.
-    async fn check_kept(&self) {
-        let Some(cache) = self.cluster.cache(0) else { return };
-        let until = Instant::now() + SPREAD_BOUND;
-        while Instant::now() < until {
-            let made_before = self.made.load(Relaxed);
-            let read = cache.get_with(made(0), || self.make(&cache, 0)).await;
-            if read.is_ok() && self.made.load(Relaxed) == made_before {
-                return;
-            }
-            sleep(Duration::from_secs(1)).await;
-        }
-        let detail = format!("{} is made for each read at {}", made(0), node_name(0));
-        self.cluster.world().violation("a value is kept while its parents stay", detail);
+    /// Says so if a value was not kept: a cache that keeps nothing would pass every other check.
+    async fn made_again(&self) -> Option<String> {
+        let cache = self.cluster.cache(0)?;
+        let made_before = self.made.load(Relaxed);
+        let read = cache.get_with(made(0), || self.make(&cache, 0)).await;
+        let was_kept = matches!(read, Ok(Some(_))) && self.made.load(Relaxed) == made_before;
+        (!was_kept).then(|| format!("{} is made for each read: {read:?}", made(0)))
     }
 
     /// A node that is cut off makes a value from a parent that others have changed before: no later change hides that value.
@@ -185,20 +181,12 @@ impl Client {
             let _ = cache.get_with(made(which), || self.make(&cache, which)).await;
         }
         self.cluster.join_sides();
-        // Until the change has come: before that, value and parent agree at the maker.
-        pass(&self.cluster, Duration::from_secs(5)).await;
     }
 
     /// Waits until each value is made from what its parents are.
     async fn check_all(&self) {
-        let until = Instant::now() + SPREAD_BOUND;
-        while let Some(old) = self.outdated().await {
-            if Instant::now() >= until {
-                self.cluster.world().violation("nothing stays that was made from what is gone", old);
-                return;
-            }
-            sleep(Duration::from_secs(1)).await;
-        }
+        let rule = "nothing stays that was made from what is gone";
+        eventually(&self.cluster, rule, SPREAD_BOUND, || self.outdated()).await;
     }
 
     async fn outdated(&self) -> Option<String> {
@@ -206,9 +194,12 @@ impl Client {
             let cache = self.cluster.cache(node)?;
             for which in 0..MADE {
                 let Ok(Some(shown)) = cache.get(made(which)).await else { continue };
-                for parent in [parent(which), parent(which + 1)] {
+                let text = String::from_utf8_lossy(&shown);
+                for (parent, then) in
+                    [parent(which), parent(which + 1)].into_iter().zip(text.split_inclusive('>'))
+                {
                     let Ok(now) = cache.get(parent.clone()).await else { continue };
-                    if !String::from_utf8_lossy(&shown).contains(&quoted(now.as_ref())) {
+                    if then != quoted(now.as_ref()) {
                         let place = node_name(node);
                         return Some(format!(
                             "{} at {place}: {shown:?}, but {parent} is {now:?}",

@@ -9,7 +9,7 @@ use rand::seq::SliceRandom;
 use rumour::Tuning;
 use tokio::time::{sleep, timeout};
 
-use super::common::{all_count, draw_cluster_tuned, pass, start};
+use super::common::{all_count, all_settled, draw_cluster_tuned, pass, start};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut};
 use crate::net::LinkFaults;
@@ -66,7 +66,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     pass(&cluster, Duration::from_secs(rng.random_range(20..40))).await;
 
     cluster.join_sides();
-    all_count(&cluster, &order).await;
+    all_settled(&cluster, &order).await;
     pass(&cluster, Duration::from_secs(3)).await;
     let quorum = clients.stop().await;
     cluster.end().await;

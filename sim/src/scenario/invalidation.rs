@@ -13,7 +13,7 @@ use rumour::{Cache, CacheError, Consistency};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, cut_for_a_while, draw_links, pass, start, start_skewed};
+use super::common::{all_count, cut_for_a_while, draw_links, eventually, issue, pass, start, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::runner::World;
@@ -120,6 +120,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.heal();
     let converged = cluster.converge(SPREAD_BOUND).await;
     client.check_all().await;
+    let rule = "an invalidation hides what it names and no more";
+    eventually(&cluster, rule, SPREAD_BOUND, || async {
+        match client.invalidate_one_of_two().await {
+            Ok(shown) if matches!(shown[..], [Some(_), None]) => None,
+            shown => Some(format!("{shown:?}")),
+        }
+    })
+    .await;
     let invalidated = cluster.ledger().lock().invalidated() as u64;
     let reads = client.book.lock().reads;
     cluster.end().await;
@@ -180,7 +188,9 @@ impl Client {
             }
             _ => {
                 let tag = rng.random_range(0..TAGS.len());
-                (What::Tag(tag), cache.invalidate_tag(TAGS[tag]).await)
+                let request = cache.invalidate_tag(TAGS[tag]);
+                // To those who do not load, a soft one is like any other.
+                (What::Tag(tag), if tag == 0 { request.soft().await } else { request.await })
             }
         };
         match outcome {
@@ -261,6 +271,18 @@ impl Client {
         self.cluster.wait_until_serving(node).await;
         self.book.lock().lost.insert(node, Instant::now());
         all_count(&self.cluster, &self.cluster.running()).await;
+    }
+
+    /// What shows of two values when the second one was invalidated: a cache that hides everything would pass every other check.
+    async fn invalidate_one_of_two(&self) -> Result<Vec<Option<Bytes>>, CacheError> {
+        let cache = self.cluster.cache(0).ok_or(CacheError::Closed)?.with(Consistency::Quorum);
+        let keys = ["kept", "gone"];
+        for key in keys {
+            cache.set(key, issue(&self.cluster, key, key)).tags([key]).await?;
+        }
+        cache.invalidate_tag("gone").await?;
+        cache.invalidate_prefix(GROUPS[0]).await?;
+        cache.get_many(keys).await
     }
 
     /// In the end no node shows what was hidden, unless the only one that knew of that was lost.

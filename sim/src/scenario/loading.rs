@@ -10,10 +10,10 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::{Cache, CacheError, Loaded};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::common::{cut_for_a_while, draw_links, pass, start_skewed};
+use super::common::{cut_for_a_while, draw_links, eventually, issue, pass, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, node_name};
 use crate::runner::World;
@@ -43,6 +43,8 @@ const HEARD_AFTER: Duration = Duration::from_secs(3);
 const ANSWER_BOUND: Duration = Duration::from_secs(30);
 /// How long it may take until all nodes show the same.
 const SPREAD_BOUND: Duration = Duration::from_secs(60);
+/// What lives so long does not expire during a run.
+const LASTING: Duration = Duration::from_secs(3_600);
 
 /// Where values come from.
 #[derive(Default)]
@@ -54,6 +56,8 @@ struct Source {
     changed: BTreeMap<usize, Instant>,
     /// Whether a node was lost: who decides then changes more than once.
     lost: bool,
+    /// Whether what is loaded now outlasts the run, so that an old value cannot go by expiring.
+    lasts: bool,
     /// Whether clients are to stop.
     ends: bool,
     loads: u64,
@@ -94,6 +98,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         shuffled.shuffle(&mut rng);
         let (left, right) = shuffled.split_at(nodes / 2);
         cluster.cut(Cut::BothWays, left, right);
+        client.source.lock().lasts = true;
         pass(&cluster, Duration::from_millis(rng.random_range(1_000..8_000))).await;
     }
     client.source.lock().ends = true;
@@ -103,8 +108,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     cluster.heal();
     if !crashes {
-        client.check_fresh().await;
+        let rule = "what was loaded before a delete does not stay";
+        eventually(&cluster, rule, SPREAD_BOUND, || client.old_value()).await;
     }
+    eventually(&cluster, "what was loaded is kept", SPREAD_BOUND, || client.not_kept()).await;
+    client.ask_while_views_differ().await;
     let (loads, loads_overtaken) = {
         let source = client.source.lock();
         (source.loads, source.overtaken)
@@ -173,6 +181,7 @@ impl Client {
         let pauses = [0, 1].map(|_| Duration::from_millis(rng.random_range(0..300)));
         let (fails, ttl) = (rng.random_ratio(1, 5), Duration::from_millis(rng.random_range(200..5_000)));
         let (fails, ttl) = if key == STEADY_KEY { (false, ttl / 10) } else { (fails, ttl) };
+        let ttl = if self.source.lock().lasts { LASTING } else { ttl };
         let load = async || {
             let number = self.begin(key);
             sleep(pauses[0]).await;
@@ -227,22 +236,43 @@ impl Client {
         self.cluster.wait_until_serving(node).await;
     }
 
-    /// Waits until no node shows a value that is older than its source.
-    async fn check_fresh(&self) {
-        let until = Instant::now() + SPREAD_BOUND;
-        loop {
-            let old = self.old_values().await;
-            let Some(old) = old.first() else { return };
-            if Instant::now() >= until {
-                self.cluster.world().violation("what was loaded before a delete does not stay", old.clone());
-                return;
-            }
-            sleep(Duration::from_secs(1)).await;
-        }
+    /// Reads one of the keys that nobody changes, from a source that is well.
+    async fn get_lasting(&self, cache: &Cache, key: usize) -> Result<Option<Bytes>, CacheError> {
+        let value = issue(&self.cluster, name(key), format!("{} for good", name(key)));
+        cache.get_with(name(key), async || Ok::<_, &str>(Loaded::from(value.clone()).ttl(LASTING))).await
     }
 
-    async fn old_values(&self) -> Vec<String> {
-        let mut old = Vec::new();
+    /// Says so if a node does not show what another one has loaded: a cache that keeps nothing would pass every other check.
+    async fn not_kept(&self) -> Option<String> {
+        let (loader, reader) = (self.cluster.cache(0)?, self.cluster.cache(1)?);
+        let (loaded, shown) = (self.get_lasting(&loader, KEYS).await, reader.get(name(KEYS)).await);
+        let is_kept = matches!(loaded, Ok(Some(_))) && shown == loaded;
+        (!is_kept).then(|| format!("{}: {loaded:?} was loaded, and {shown:?} shows", name(KEYS)))
+    }
+
+    /// Two nodes lose sight of each other and of nobody else, so that nodes differ on who grants loads: every reader gets its value all the same.
+    async fn ask_while_views_differ(&self) {
+        self.cluster.cut(Cut::BothWays, &[0], &[1]);
+        let mut reads = JoinSet::new();
+        for key in KEYS + 1..=3 * KEYS {
+            for cache in self.cluster.running().into_iter().filter_map(|node| self.cluster.cache(node)) {
+                let client = self.clone();
+                reads.spawn(async move {
+                    let got = timeout(ANSWER_BOUND, client.get_lasting(&cache, key)).await;
+                    if !matches!(got, Ok(Ok(Some(_)))) {
+                        let detail = format!("{} at {}: {got:?}", name(key), cache.engine().node());
+                        client.cluster.world().violation("who asks for a key is answered", detail);
+                    }
+                });
+            }
+            sleep(Duration::from_millis(700)).await;
+        }
+        reads.join_all().await;
+        self.cluster.join_sides();
+    }
+
+    /// A value that a node shows though it is older than its source.
+    async fn old_value(&self) -> Option<String> {
         for node in self.cluster.running() {
             for key in 0..KEYS {
                 let Some(cache) = self.cluster.cache(node) else { continue };
@@ -250,7 +280,7 @@ impl Client {
                 if let Ok(Some(value)) = cache.get(name(key)).await
                     && version(&value) < latest
                 {
-                    old.push(format!(
+                    return Some(format!(
                         "{} at {}: {value:?}, not version {latest}",
                         name(key),
                         node_name(node)
@@ -258,6 +288,6 @@ impl Client {
                 }
             }
         }
-        old
+        None
     }
 }

@@ -12,11 +12,11 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rumour::Cache;
 use rumour::cache::Change;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::common::{all_count, cut_for_a_while, draw_links, start, start_skewed};
+use super::common::{all_count, cut_for_a_while, draw_links, eventually, issue, start, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
+use crate::cluster::Cluster;
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -52,21 +52,13 @@ async fn script(world: World, nodes: usize) -> Figures {
         tokio::join!(write(&cluster, round), disturb(&cluster, &mut rng));
         cluster.heal();
         cluster.converge(SPREAD_BOUND).await;
-        for (node, (cache, copies)) in services.iter().enumerate() {
-            let until = Instant::now() + NOTICE_BOUND;
-            while let Some(old) = old_copy(cache, copies).await {
-                if Instant::now() >= until {
-                    world.violation(
-                        "who keeps a copy is told of its change",
-                        format!("{}: {old}", node_name(node)),
-                    );
-                    break;
-                }
-                sleep(Duration::from_millis(500)).await;
-            }
-            reads += copies.lock().len() as u64;
+        for (cache, copies) in &services {
+            let rule = "who keeps a copy is told of its change";
+            eventually(&cluster, rule, NOTICE_BOUND, || old_copy(cache, copies)).await;
+            reads += copies.lock().values().flatten().count() as u64;
         }
     }
+    eventually(&cluster, "a notice names the key that changed", SPREAD_BOUND, || not_named(&cluster)).await;
     tasks.iter().for_each(tokio::task::JoinHandle::abort);
     cluster.end().await;
     Figures { reads, ..Figures::default() }
@@ -136,7 +128,25 @@ async fn old_copy(cache: &Cache, copies: &Copies) -> Option<String> {
     for (key, copy) in copies {
         let shown = cache.get(&key).await;
         if shown.as_ref() != Ok(&copy) {
-            return Some(format!("{} is kept as {copy:?} and shows {shown:?}", key.escape_ascii()));
+            let node = cache.engine().node();
+            return Some(format!("{} is kept at {node} as {copy:?} and shows {shown:?}", key.escape_ascii()));
+        }
+    }
+    None
+}
+
+/// Says so if a change is not told by its key: a node that has all copies dropped all the time would pass every other check.
+async fn not_named(cluster: &Cluster) -> Option<String> {
+    let (service, writer) = (cluster.cache(0)?, cluster.cache(SERVICES)?);
+    let mut changes = service.changes(PREFIX);
+    for key in (0..KEYS).map(name) {
+        // What was told before, also once more by another owner.
+        sleep(Duration::from_millis(100)).await;
+        while timeout(Duration::ZERO, changes.next()).await.is_ok() {}
+        let written = writer.set(key.clone(), issue(cluster, &key, [&key[..], b" at last"].concat())).await;
+        let told = timeout(NOTICE_BOUND, changes.next()).await;
+        if told != Ok(Change::Key(key.clone())) {
+            return Some(format!("{}: {told:?} after {written:?}", key.escape_ascii()));
         }
     }
     None
