@@ -20,10 +20,12 @@ mod last_copy;
 mod late;
 mod leave;
 mod loading;
+mod lone_writer;
 mod minority;
 mod moving;
 mod network;
 mod notices;
+mod overtaken_copy;
 mod partition;
 mod placement;
 mod quorum;
@@ -183,6 +185,9 @@ pub fn all() -> &'static [Scenario] {
         former_owners::SCENARIO,
         last_copy::SCENARIO,
         last_copy::EVICTED,
+        overtaken_copy::SCENARIO,
+        lone_writer::REPLACED,
+        lone_writer::EARLY,
         silent::SCENARIO,
         founder::SCENARIO,
         restless::SCENARIO,

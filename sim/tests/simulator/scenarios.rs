@@ -406,6 +406,21 @@ fn evicted_copy() {
 }
 
 #[test]
+fn overtaken_copy() {
+    assert_passes("overtaken-copy");
+}
+
+#[test]
+fn replaced_writer() {
+    assert_passes("replaced-writer");
+}
+
+#[test]
+fn early_writer() {
+    assert_passes("early-writer");
+}
+
+#[test]
 fn loading() {
     assert_passes("loading");
 }
@@ -497,6 +512,9 @@ fn every_scenario_with_nodes_is_guarded() {
         "former-owners",
         "last-copy",
         "evicted-copy",
+        "overtaken-copy",
+        "replaced-writer",
+        "early-writer",
         "loading",
         "invalidation",
         "dependants",

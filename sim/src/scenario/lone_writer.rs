@@ -1,0 +1,108 @@
+//! A node that is cut off takes writes that nobody else has, and is to let go of them as soon as it is back: they must not be lost without a word.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::Tuning;
+
+use super::common::{all_count, all_settled, eventually, issue, pass};
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Cut, Writers};
+use crate::net::LinkFaults;
+use crate::runner::World;
+
+pub(super) const REPLACED: Scenario = Scenario {
+    name: "replaced-writer",
+    summary: "a node writes more than its queues hold while others take over its slots: they get all of it",
+    nodes_default: 4,
+    nodes_min: 4,
+    evidence: EVIDENCE,
+    script: |world, nodes| -> Script { Box::pin(replaced(world, nodes)) },
+};
+
+pub(super) const EARLY: Scenario = Scenario {
+    name: "early-writer",
+    summary: "a node writes alone with its clock ahead, returns and stops: it says so if peers lack something",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVIDENCE,
+    script: |world, nodes| -> Script { Box::pin(early(world, nodes)) },
+};
+
+const EVIDENCE: &[Evidence] = &[Evidence { what: "a write", met: |report| report.figures.acked_writes > 0 }];
+const WRITER: usize = 0;
+const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
+const KEYS: usize = 40;
+/// A node that has heard nobody for so long believes its own clock.
+const ALONE_AFTER: Duration = Duration::from_secs(310);
+/// How long it may take until the others show what was written.
+const SPREAD_BOUND: Duration = Duration::from_secs(90);
+
+async fn replaced(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let tuning = Tuning {
+        outbox_keys_limit: rng.random_range(1..=5),
+        rebalance_after: Duration::from_secs(2),
+        ..Tuning::default()
+    };
+    let cluster = Cluster::new(world.clone().with_replicas(OWNERS), nodes, tuning, Writers::Workload);
+    let others = start_and_cut(&cluster).await;
+    let written = write(&cluster).await;
+    all_settled(&cluster, &others).await;
+    pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
+    world.network().set_faults(LinkFaults { latency_ms: rng.random_range(1..=300), ..LinkFaults::NONE });
+    cluster.join_sides();
+    let rule = "after a cut both sides hold the union";
+    eventually(&cluster, rule, SPREAD_BOUND, || missing(&cluster, &written)).await;
+    cluster.end().await;
+    Figures { acked_writes: written.len() as u64, ..Figures::default() }
+}
+
+async fn early(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let cluster = Cluster::new(world.clone(), nodes, Tuning::default(), Writers::Workload);
+    start_and_cut(&cluster).await;
+    cluster.jump_clock(WRITER, rng.random_range(5_000..60_000));
+    pass(&cluster, ALONE_AFTER).await;
+    let written = write(&cluster).await;
+    cluster.heal();
+    pass(&cluster, Duration::from_millis(rng.random_range(0..30_000))).await;
+    if cluster.stop(WRITER).await.is_ok() {
+        let rule = "a node that stops without an error has handed everything over";
+        eventually(&cluster, rule, SPREAD_BOUND, || missing(&cluster, &written)).await;
+    }
+    cluster.end().await;
+    Figures { acked_writes: written.len() as u64, ..Figures::default() }
+}
+
+/// Gives the nodes on the other side.
+async fn start_and_cut(cluster: &Cluster) -> Vec<usize> {
+    cluster.start_all().await;
+    let mut others = cluster.running();
+    all_count(cluster, &others).await;
+    others.retain(|node| *node != WRITER);
+    cluster.cut(Cut::BothWays, &[WRITER], &others);
+    others
+}
+
+/// Gives the keys whose writes were acknowledged.
+async fn write(cluster: &Cluster) -> Vec<String> {
+    let mut written = Vec::new();
+    for key in (0..KEYS).map(|number| format!("alone-{number}")) {
+        if let Some(cache) = cluster.cache(WRITER)
+            && cache.set(key.clone(), issue(cluster, &key, key.clone())).await.is_ok()
+        {
+            written.push(key);
+        }
+    }
+    written
+}
+
+/// One of the keys that another node does not show.
+async fn missing(cluster: &Cluster, keys: &[String]) -> Option<String> {
+    match cluster.cache(WRITER + 1)?.get_many(keys).await {
+        Ok(shown) => shown.iter().position(Option::is_none).map(|key| format!("{} is missing", keys[key])),
+        Err(error) => Some(error.to_string()),
+    }
+}

@@ -1,0 +1,76 @@
+//! A value is still on a slow link when its receiver takes in the next one and evicts that: the older one must not take its place.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::common::{all_count, issue};
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Writers, node_name};
+use crate::net::LinkFaults;
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "overtaken-copy",
+    summary: "values arrive, by replication or sync, after later ones came and were evicted: reads show the later ones",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: &[
+        Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
+        Evidence { what: "a read", met: |report| report.figures.reads > 0 },
+    ],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+/// The node that evicts, the one whose link to it is slow, and one whose link is not.
+const SMALL: usize = 0;
+const SLOW: usize = 1;
+const QUICK: usize = 2;
+const LATENCY_MS: u64 = 800;
+const KEYS: usize = 300;
+/// Values come so often and are so long that each is evicted in less time than the slow link takes.
+const PACE: Duration = Duration::from_millis(40);
+const VALUE_BYTES: usize = 10_000;
+const MEMORY: MemoryLimit = MemoryLimit { bytes: Some(160_000), policy: EvictionPolicy::AllKeysLru };
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let by_sync = rng.random();
+    world.parameter("by_sync", by_sync);
+    // A short queue leaves older values to sync, which takes some round trips to find them.
+    let (outbox_keys_limit, apart_ms) = if by_sync { (2, 2_000..5_000) } else { (KEYS, 20..300) };
+    let apart = Duration::from_millis(rng.random_range(apart_ms));
+    let tuning = Tuning { outbox_keys_limit, ..Tuning::default() };
+    let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Workload);
+    cluster.limit_memory(SMALL, MEMORY);
+    cluster.start_all().await;
+    all_count(&cluster, &cluster.running()).await;
+    cluster.slow_down(SLOW, SMALL, Some(LinkFaults { latency_ms: LATENCY_MS, ..LinkFaults::NONE }));
+    let mut keys = JoinSet::new();
+    for number in 0..KEYS {
+        keys.spawn(overtake(cluster.clone(), format!("overtaken-{number}"), apart));
+        sleep(PACE).await;
+    }
+    let reads = keys.join_all().await.into_iter().flatten().count() as u64;
+    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    cluster.end().await;
+    Figures { reads, evicted, ..Figures::default() }
+}
+
+/// Writes a key twice and reads it when the first value may have arrived. `None`: some step was refused.
+async fn overtake(cluster: Cluster, key: String, apart: Duration) -> Option<()> {
+    cluster.cache(SLOW)?.set(key.clone(), issue(&cluster, &key, key.clone())).await.ok()?;
+    sleep(apart).await;
+    let later = issue(&cluster, &key, format!("{key:.<VALUE_BYTES$}"));
+    cluster.cache(QUICK)?.with(Consistency::All).set(key.clone(), later.clone()).await.ok()?;
+    sleep(Duration::from_millis(LATENCY_MS) + PACE).await;
+    let shown = cluster.cache(SMALL)?.get(&key).await.ok()?;
+    if shown != Some(later) {
+        let detail = format!("{key} at {}: {shown:?}", node_name(SMALL));
+        cluster.world().violation("what all owners acknowledged each of them shows", detail);
+    }
+    Some(())
+}
