@@ -311,7 +311,10 @@ impl Store {
     }
 
     fn make_room(&self) -> bool {
-        self.drop_versions_beyond(self.memory.bytes_limit()) || self.evict_one() || self.drop_versions()
+        self.drop_versions_beyond(self.memory.bytes_limit())
+            || self.evict_one()
+            || self.shrink_tombstone_queues()
+            || self.drop_versions()
     }
 
     /// Drops some evicted versions if they take more than their share of this limit.

@@ -374,6 +374,15 @@ impl Shard {
         }
     }
 
+    /// Gives back memory of the tombstone queue if it has [spare](TombstoneQueue::spare) room for more than so many; gives whether it had.
+    pub(super) fn shrink_tombstone_queue(&mut self, digest_key: &DigestKey, spare_max: usize) -> bool {
+        let is_roomy = self.tombstone_queue.spare(self.counts.dead) > spare_max;
+        if is_roomy {
+            self.prune_tombstones(digest_key);
+        }
+        is_roomy
+    }
+
     fn prune_tombstones(&mut self, digest_key: &DigestKey) {
         let before = self.tombstone_queue.bytes();
         let (slots, actors) = (&self.slots, &self.actors);

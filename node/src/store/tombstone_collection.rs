@@ -5,7 +5,7 @@
 use rumour_crdt::{Body, Entry, Hlc};
 
 use super::shard::Shard;
-use super::tombstone_queue::QueuedTombstone;
+use super::tombstone_queue::{PRUNE_FROM, QueuedTombstone};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::env::Removal;
 
@@ -35,11 +35,18 @@ impl Store {
                 }
                 left -= popped;
                 if popped < TOMBSTONES_PER_LOCK {
+                    shard.shrink_tombstone_queue(&self.digest_key, PRUNE_FROM);
                     break;
                 }
             }
         }
         removed
+    }
+
+    /// Has all tombstone queues give back the memory that they can do without, the short ones too; gives whether there was any.
+    pub(super) fn shrink_tombstone_queues(&self) -> bool {
+        (0..SHARDS)
+            .fold(false, |any, index| self.lock(index).shrink_tombstone_queue(&self.digest_key, 0) || any)
     }
 
     /// How many tombstones and expired entries there may be: what they take is bounded to a share of the memory, where that is limited.

@@ -49,6 +49,11 @@ impl TombstoneQueue {
         self.queue.len() > self.prune_at.max(PRUNE_FROM)
     }
 
+    /// For how many tombstones it has room beyond four times what it needs, in a shard with so many dead records. None right after [pruning](Self::prune).
+    pub(super) fn spare(&self, dead: usize) -> usize {
+        self.queue.capacity().saturating_sub(2 * self.prune_at.max(2 * dead))
+    }
+
     /// Bytes of heap.
     pub(super) fn bytes(&self) -> usize {
         self.queue.capacity() * size_of::<QueuedTombstone>()
@@ -74,6 +79,8 @@ impl TombstoneQueue {
     /// The oldest, if it lies before `floor`: not at it, as a clock may stand still and show one time before and after a death.
     pub(super) fn pop_covered(&mut self, floor: Hlc) -> Option<QueuedTombstone> {
         let covered = self.queue.front().is_some_and(|queued| queued.at < floor);
-        covered.then(|| self.queue.pop_front()).flatten()
+        let oldest = covered.then(|| self.queue.pop_front())?;
+        self.prune_at = self.prune_at.min(self.queue.len() * 2);
+        oldest
     }
 }

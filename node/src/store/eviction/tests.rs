@@ -297,3 +297,14 @@ fn a_key_that_was_absent_and_came_is_lacking_when_it_goes_again() {
     evict_all(&store, &mut minter);
     assert!(store.is_evicted(b"k") && store.may_be_evicted(b"k"));
 }
+
+#[test]
+fn past_deletes_do_not_use_up_the_memory() {
+    for policy in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru] {
+        let (store, mut minter) = (small_store(policy, 100_000), Minter::new(ActorId::new(1)));
+        for key in (0..40).cycle().take(8_000) {
+            write(&store, &mut minter, format!("k{key}").as_bytes(), None, 1000);
+            assert!(store.has_room(), "{policy}: {:?}", store.memory_use());
+        }
+    }
+}

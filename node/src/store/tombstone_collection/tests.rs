@@ -147,3 +147,14 @@ fn a_record_is_removed_on_a_peers_word_only_as_the_peer_knows_it() {
     assert!(!store.remove_gone(b"k", new));
     assert_eq!(store.len(), 0);
 }
+
+#[test]
+fn collecting_gives_back_the_memory_of_long_queues() {
+    let (store, mut minter) = new();
+    for number in 0..5_000 {
+        write(&store, &mut minter, format!("{{one slot}}{number}").as_bytes(), None);
+    }
+    store.collect(Hlc::ZERO, 10_000, || at(500));
+    assert_eq!(store.collect(at(501), 10_000, || at(900)), 5_000);
+    assert!(store.memory_use().used_bytes < 1_000, "{:?}", store.memory_use());
+}
