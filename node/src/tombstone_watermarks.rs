@@ -63,6 +63,8 @@ pub(crate) struct Watermarks {
     told: Option<Instant>,
     /// Nodes hold different things: what one has seen of a third says nothing of another one.
     pairs: bool,
+    /// Whether peers may take this node's word for what others held.
+    vouches: bool,
     own: Ripening,
     agreed: Hlc,
     collected: Hlc,
@@ -120,6 +122,7 @@ impl Watermarks {
             alone: true,
             told: None,
             pairs: false,
+            vouches: true,
             own: Ripening::default(),
             agreed: Hlc::ZERO,
             collected: Hlc::ZERO,
@@ -214,8 +217,13 @@ impl Watermarks {
 
     /// Up to which time of its clock this node has seen all that an incarnation held, for those that take this node's word for it.
     pub(crate) fn held(&self) -> Vec<(ActorId, Hlc)> {
-        let held = self.held.iter().filter(|_| !self.pairs);
+        let held = self.held.iter().filter(|_| self.vouches && !self.pairs);
         held.map(|(actor, held)| (*actor, *held)).collect()
+    }
+
+    /// This node cannot show peers all that it has seen any more: they must not take its word for what others held.
+    pub(crate) fn stop_vouching(&mut self) {
+        self.vouches = false;
     }
 
     /// Takes in what a peer told; gives those of its owners that have ended, which the peer should learn.

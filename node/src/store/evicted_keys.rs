@@ -102,6 +102,11 @@ impl Store {
         }
     }
 
+    /// Whether there ever were more evicted versions than had room.
+    pub(crate) fn have_versions_overflowed(&self) -> bool {
+        self.memory.versions_overflowed.load(Relaxed)
+    }
+
     /// A peer lists this and cannot give it, because it was evicted there. Once every peer was asked in vain its version is taken over,
     /// so that all agree that none has it. Does nothing where something is held of the key. Returns whether something is known of it
     /// now.

@@ -44,6 +44,8 @@ pub(super) struct Memory {
     version_bytes: AtomicUsize,
     /// Whether something that was evicted may be known no more: what is not held then need not be dead.
     forgotten: AtomicBool,
+    /// Whether that is so because there was no room for all evicted versions.
+    pub(super) versions_overflowed: AtomicBool,
     /// Whether some keys may take only a part of the memory.
     pub(super) has_shares: AtomicBool,
     /// Whether any key was ever held of a database other than 0.
@@ -113,6 +115,7 @@ impl Memory {
             evicted_versions: AtomicUsize::new(0),
             version_bytes: AtomicUsize::new(0),
             forgotten: AtomicBool::new(false),
+            versions_overflowed: AtomicBool::new(false),
             has_shares: AtomicBool::new(false),
             has_databases: AtomicBool::new(false),
             has_evicted_keys: AtomicBool::new(false),
@@ -332,6 +335,7 @@ impl Store {
             }
             let Some(slot) = shard.next_slot_with_versions() else { continue };
             shard.slot_mut(&self.digest_key, slot).drop_versions(|_| true);
+            self.memory.versions_overflowed.store(true, Relaxed);
             return true;
         }
         false

@@ -25,6 +25,7 @@ mod minority;
 mod moving;
 mod network;
 mod notices;
+mod overfull;
 mod overtaken_copy;
 mod partition;
 mod placement;
@@ -170,6 +171,7 @@ pub fn all() -> &'static [Scenario] {
         rewind::SCENARIO,
         skew::SCENARIO,
         eviction::SCENARIO,
+        overfull::SCENARIO,
         collections::COUNTERS,
         collections::SETS,
         collections::MAPS,

@@ -421,6 +421,11 @@ fn early_writer() {
 }
 
 #[test]
+fn overfull() {
+    assert_passes("overfull");
+}
+
+#[test]
 fn loading() {
     assert_passes("loading");
 }
@@ -515,6 +520,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "overtaken-copy",
         "replaced-writer",
         "early-writer",
+        "overfull",
         "loading",
         "invalidation",
         "dependants",

@@ -1,0 +1,87 @@
+//! Far more keys than nodes can even remember having evicted: what is dead has to be forgotten all the same, and to stay dead.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
+use tokio::time::sleep;
+
+use super::common::{all_count, eventually, issue, pass};
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Cut, Writers, node_name};
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "overfull",
+    summary: "nodes forget what they have evicted: tombstones and invalidations still go, and nothing dead comes back",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: &[Evidence {
+        what: "an evicted version that was forgotten",
+        met: |report| report.figures.evicted > report.figures.stubs,
+    }],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const FILLERS: usize = 1_500;
+/// The first one is invalidated, the others are deleted.
+const DOOMED: [&str; 4] = ["hidden", "deleted-1", "deleted-2", "deleted-3"];
+/// How long nodes may take to forget what is dead.
+const FORGET_BOUND: Duration = Duration::from_secs(300);
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let cluster = Cluster::new(world.clone(), nodes, Tuning::default(), Writers::Workload);
+    let policies = [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu];
+    let policy = policies.choose(&mut rng).copied().unwrap_or_default();
+    // In half of the runs the node that misses the deletes has room for everything.
+    for node in rng.random_range(0..=1)..nodes {
+        cluster.limit_memory(node, MemoryLimit { bytes: Some(rng.random_range(80_000..120_000)), policy });
+    }
+    cluster.start_all().await;
+    all_count(&cluster, &cluster.running()).await;
+    let cut = Duration::from_secs(rng.random_range(1..60));
+    if let Some(cache) = cluster.cache(1)
+        && let Err(error) = fill_and_delete(&cluster, &cache, cut).await
+    {
+        world.violation("a node that evicts takes writes", error.to_string());
+    }
+    eventually(&cluster, "what is dead is forgotten", FORGET_BOUND, || async { remembered(&cluster) }).await;
+    pass(&cluster, cluster.tuning().sync_interval * 2).await;
+    for cache in cluster.running().into_iter().filter_map(|node| cluster.cache(node)) {
+        let shown = cache.get_many(DOOMED).await;
+        if shown != Ok(vec![None; DOOMED.len()]) {
+            world.violation("what is dead stays dead", format!("{}: {shown:?}", cache.engine().node()));
+        }
+    }
+    let memory = cluster.memory();
+    let evicted = memory.iter().map(|memory| memory.evicted).sum();
+    let stubs = memory.iter().map(|memory| memory.stubs).sum();
+    cluster.end().await;
+    Figures { evicted, stubs, ..Figures::default() }
+}
+
+/// Writes all keys, and removes the doomed ones while the first node is cut off.
+async fn fill_and_delete(cluster: &Cluster, cache: &Cache, cut: Duration) -> Result<(), CacheError> {
+    for key in (0..FILLERS).map(|number| format!("filler-{number}")).chain(DOOMED.map(String::from)) {
+        cache.set(key.clone(), issue(cluster, &key, key.clone())).await?;
+        sleep(Duration::from_millis(1)).await;
+    }
+    sleep(Duration::from_millis(100)).await;
+    cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);
+    cache.invalidate_prefix(DOOMED[0]).await?;
+    cache.remove_many(&DOOMED[1..]).await?;
+    pass(cluster, cut).await;
+    cluster.join_sides();
+    Ok(())
+}
+
+/// What some node still remembers of what is dead.
+fn remembered(cluster: &Cluster) -> Option<String> {
+    cluster.running().into_iter().find_map(|node| {
+        let status = cluster.engine(node)?.status();
+        (status.tombstones > 0 || status.collection.invalidations > 0)
+            .then(|| format!("{} has {} dead: {:?}", node_name(node), status.tombstones, status.collection))
+    })
+}
