@@ -45,8 +45,7 @@ impl Store {
 
     /// Has all tombstone queues give back the memory that they can do without, the short ones too; gives whether there was any.
     pub(super) fn shrink_tombstone_queues(&self) -> bool {
-        (0..SHARDS)
-            .fold(false, |any, index| self.lock(index).shrink_tombstone_queue(&self.digest_key, 0) || any)
+        (0..SHARDS).filter(|index| self.lock(*index).shrink_tombstone_queue(&self.digest_key, 0)).count() > 0
     }
 
     /// How many tombstones and expired entries there may be: what they take is bounded to a share of the memory, where that is limited.

@@ -27,6 +27,10 @@ impl EngineState {
         let clock = self.clock.send_time();
         let floor = {
             let mut watermarks = self.watermarks.lock();
+            // Here, because both ends of a session collect before they tell what they have seen.
+            if self.store.have_versions_overflowed() {
+                watermarks.stop_vouching();
+            }
             let floor = watermarks.advance(now, clock);
             watermarks.releasing(floor);
             floor

@@ -224,9 +224,6 @@ impl Exchange {
         let asked_all = engine.watermarks.lock().asked_all();
         // Such a node never knows all that its peers have evicted. Nor need it: it takes no value for removed because it lacks the key.
         let is_forgetful = engine.store.have_versions_overflowed();
-        if is_forgetful {
-            engine.watermarks.lock().stop_vouching();
-        }
         for evicted in &evicted {
             let is_known = engine.store.evicted_elsewhere(evicted, self.began, asked_all) || is_forgetful;
             // What came of it before was not taken.

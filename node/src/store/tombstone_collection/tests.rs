@@ -97,10 +97,7 @@ fn a_key_that_is_deleted_over_and_over_takes_no_more_memory() {
         write(&store, &mut minter, b"k", None);
     }
     let queued: usize = store.shards.iter().map(|shard| shard.lock().tombstone_queue.len()).sum();
-    assert!(
-        queued <= crate::store::tombstone_queue::PRUNE_FROM + 1,
-        "{queued} tombstones queued for one key"
-    );
+    assert!(queued <= PRUNE_FROM + 1, "{queued} tombstones queued for one key");
     store.collect(Hlc::ZERO, 1_000, || at(500));
     assert_eq!(store.collect(at(501), 1_000, || at(900)), 1);
 }
