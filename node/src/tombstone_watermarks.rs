@@ -366,6 +366,12 @@ impl Watermarks {
         self.agreed
     }
 
+    /// Whether anything may be an [orphan](Self::is_orphan): an owner is out of sight, or has ended since all agreed.
+    pub(crate) fn may_have_orphans(&self) -> bool {
+        self.owners.keys().any(|owner| !self.is_within_sight(*owner))
+            || self.ended.values().any(|at| *at > self.agreed)
+    }
+
     /// Whether one of the writers is gone, so that it tells nobody any more, and not all owners are known to have seen what was written last.
     pub(crate) fn is_orphan(&self, newest: Hlc, writers: impl IntoIterator<Item = ActorId>) -> bool {
         // What was written by one that was never met came from another owner.

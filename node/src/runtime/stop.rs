@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared};
+use futures_util::future::{BoxFuture, Shared, join, join_all};
 use rumour_transport::{NodeId, Transport, codec};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -115,7 +115,7 @@ impl Runtime {
         self.engine.phase.close();
         self.engine.cluster.lock().close();
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
-        let stranded = self.drain(hurry).await;
+        let (stranded, ()) = join(self.drain(hurry), self.pass_on_orphans()).await;
         self.say_goodbye(for_good).await;
         self.stop.cancel();
         if let Some(transport) = self.transport() {
@@ -140,8 +140,7 @@ impl Runtime {
             if !hurried && hurry.clone().now_or_never().is_some() {
                 (deadline, hurried) = (deadline.min(Instant::now() + DRAIN_LIMIT), true);
             }
-            let peers = self.transport().map(Transport::peers).unwrap_or_default();
-            let peers: Vec<NodeId> = peers.iter().map(|peer| peer.node().clone()).collect();
+            let peers = self.connected_peers();
             let fanout = &self.engine.fanout;
             // A connection that broke just now may come back.
             let most = fanout.most_lacking(&peers);
@@ -165,6 +164,21 @@ impl Runtime {
             }
             sleep(DRAIN_TICK).await;
         }
+    }
+
+    /// Syncs with each peer if this node may be the only one to have what a lost member wrote: that is in no queue here.
+    async fn pass_on_orphans(&self) {
+        if !self.engine.watermarks.lock().may_have_orphans() {
+            return;
+        }
+        let sessions = self.connected_peers().into_iter().map(|peer| async move {
+            while self.syncing.lock().under_way.contains_key(&peer) {
+                sleep(DRAIN_TICK).await;
+            }
+            self.sync_with(&peer, Care::Everything).await;
+        });
+        // What a session brought until it was cut stays brought.
+        let _ = timeout(DRAIN_STALL, join_all(sessions)).await;
     }
 
     async fn say_goodbye(&self, for_good: bool) {

@@ -135,7 +135,7 @@ impl Runtime {
         }
     }
 
-    fn connected_peers(&self) -> Vec<NodeId> {
+    pub(super) fn connected_peers(&self) -> Vec<NodeId> {
         let peers = self.transport().map(Transport::peers).unwrap_or_default();
         peers.iter().map(|peer| peer.info().node.clone()).collect()
     }

@@ -1,4 +1,4 @@
-//! A node that is cut off takes writes that nobody else has, and is to let go of them as soon as it is back: they must not be lost without a word.
+//! A node that is cut off takes writes, and the only node that has them is to let go of them: they must not be lost without a word.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -28,6 +28,15 @@ pub(super) const EARLY: Scenario = Scenario {
     nodes_min: 3,
     evidence: EVIDENCE,
     script: |world, nodes| -> Script { Box::pin(early(world, nodes)) },
+};
+
+pub(super) const LOST: Scenario = Scenario {
+    name: "lost-writer",
+    summary: "a node dies whose writes have reached one other, and that one is stopped: it passes them on",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVIDENCE,
+    script: |world, nodes| -> Script { Box::pin(lost(world, nodes)) },
 };
 
 const EVIDENCE: &[Evidence] = &[Evidence { what: "a write", met: |report| report.figures.acked_writes > 0 }];
@@ -72,6 +81,29 @@ async fn early(world: World, nodes: usize) -> Figures {
         let rule = "a node that stops without an error has handed everything over";
         eventually(&cluster, rule, SPREAD_BOUND, || missing(&cluster, &written)).await;
     }
+    cluster.end().await;
+    Figures { acked_writes: written.len() as u64, ..Figures::default() }
+}
+
+async fn lost(world: World, nodes: usize) -> Figures {
+    // No regular session comes in between.
+    let tuning = Tuning { sync_interval: Duration::from_secs(3_600), ..Tuning::default() };
+    let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Workload);
+    let heir = nodes - 1;
+    cluster.start_all().await;
+    all_count(&cluster, &cluster.running()).await;
+    // Nor one of those that follow the start.
+    pass(&cluster, Duration::from_secs(5)).await;
+    cluster.cut(Cut::BothWays, &[WRITER], &cluster.running()[WRITER + 1..heir]);
+    let written = write(&cluster).await;
+    pass(&cluster, Duration::from_secs(1)).await;
+    cluster.crash(WRITER);
+    // Until it is missed, and not yet taken out.
+    pass(&cluster, Duration::from_millis(world.rng("events").random_range(15_000..25_000))).await;
+    // It has written nothing itself.
+    let _ = cluster.stop(heir).await;
+    let rule = "a node that stops passes on what a lost one gave it";
+    eventually(&cluster, rule, SPREAD_BOUND, || missing(&cluster, &written)).await;
     cluster.end().await;
     Figures { acked_writes: written.len() as u64, ..Figures::default() }
 }

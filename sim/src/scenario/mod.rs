@@ -190,6 +190,7 @@ pub fn all() -> &'static [Scenario] {
         overtaken_copy::SCENARIO,
         lone_writer::REPLACED,
         lone_writer::EARLY,
+        lone_writer::LOST,
         silent::SCENARIO,
         founder::SCENARIO,
         restless::SCENARIO,

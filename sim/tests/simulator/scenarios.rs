@@ -426,6 +426,11 @@ fn overfull() {
 }
 
 #[test]
+fn lost_writer() {
+    assert_passes("lost-writer");
+}
+
+#[test]
 fn loading() {
     assert_passes("loading");
 }
@@ -521,6 +526,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "replaced-writer",
         "early-writer",
         "overfull",
+        "lost-writer",
         "loading",
         "invalidation",
         "dependants",
