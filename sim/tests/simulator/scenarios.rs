@@ -26,7 +26,8 @@ fn settings(name: &str) -> SweepSettings<'static> {
         ownership: Ownership::default(),
         seeds: new_seed(),
         jobs: 1,
-        wall_budget: Duration::from_secs(300),
+        // A heavy seed takes minutes where it is not optimised and shares its core.
+        wall_budget: Duration::from_secs(900),
     }
 }
 
