@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rumour::placement::RingEpoch;
 
-use super::Cluster;
+use super::{Cluster, node_name};
 
 /// How long agreeing on a few changes may take once all nodes reach each other and it is clear what to change.
 const AGREEMENT_BOUND: Duration = Duration::from_secs(30);
@@ -35,6 +35,13 @@ impl Cluster {
         let (knowing, others): (Vec<_>, Vec<_>) = known.into_iter().partition(|(epoch, _)| *epoch == latest);
         let nodes = |known: Vec<(_, usize)>| known.into_iter().map(|(_, node)| node).collect();
         (nodes(knowing), nodes(others))
+    }
+
+    /// Whether the configuration of any running node names this one.
+    pub(crate) fn is_listed(&self, node: usize) -> bool {
+        let listed = node_name(node);
+        let mut known = self.running().into_iter().filter_map(|other| self.engine(other)?.configuration());
+        known.any(|known| known.members().iter().any(|member| member.node.as_str() == listed))
     }
 
     /// Number and generation of the latest configuration that was seen.

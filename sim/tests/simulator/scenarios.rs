@@ -485,6 +485,12 @@ fn what_a_node_wrote_that_looks_for_others_may_be_missed() {
     assert_excerpt_passes(501_107, 3, &[0, 1, 5, 6, 7, 20], 13_672);
 }
 
+/// One of three owners left behind a cut, and the swarm crashed a second one: more than a quorum is promised to survive.
+#[test]
+fn a_node_that_left_behind_a_cut_counts_as_a_lost_owner() {
+    assert_excerpt_passes(717_205, 4, &[3, 5, 7, 26], 9_164);
+}
+
 #[test]
 fn every_scenario_with_nodes_is_guarded() {
     let guarded = [

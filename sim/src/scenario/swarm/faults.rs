@@ -201,7 +201,11 @@ impl<'a> Faults<'a> {
         let counts = |node: &&usize| {
             self.cluster.engine(**node).is_some_and(|engine: Engine| engine.check_caught_up().is_ok())
         };
-        let missing = self.members.len() - self.members.iter().filter(counts).count();
+        // A node that left without a majority in reach is still an owner, as if it had crashed.
+        let unreplaced = (0..self.cluster.len())
+            .filter(|node| !self.members.contains(node) && self.cluster.is_listed(*node))
+            .count();
+        let missing = unreplaced + self.members.len() - self.members.iter().filter(counts).count();
         let owners = self.cluster.owners().min(self.members.len());
         let losable = owners.saturating_sub(1) / 2;
         // What was written a moment ago is not with the one yet that has room for everything, if that is out of reach.
