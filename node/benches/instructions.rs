@@ -45,28 +45,34 @@ fn keys() -> Vec<Bytes> {
     (0..KEYS).map(|number| format!("key:{number:012}").into()).collect()
 }
 
-/// A node that holds all keys, on one thread.
+fn runtime() -> Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
+}
+
+/// A node that holds all keys. Its tasks stand still: how often their timers fire would depend on how busy the machine is.
 struct Served {
-    runtime: Runtime,
+    _runtime: Runtime,
     engine: Engine,
     keys: Vec<Bytes>,
     _node: Node,
 }
 
 fn served() -> Served {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = runtime();
     let builder = Node::builder().name("bench").cluster_key(ClusterKey::from_bytes([7; 32]));
     let node = runtime.block_on(builder.listen("127.0.0.1:0").start()).expect("it starts");
     let (engine, keys) = (node.engine(), keys());
     for key in &keys {
         engine.set(key, Bytes::from_static(&VALUE), SetOptions::default()).expect("it serves");
     }
-    Served { runtime, engine, keys, _node: node }
+    Served { _runtime: runtime, engine, keys, _node: node }
 }
 
 /// A client of that node, with its pipelines and the bytes of all replies.
 struct Client {
-    served: Served,
+    /// Runs the Redis door and the client alone.
+    runtime: Runtime,
+    _served: Served,
     stream: TcpStream,
     pipelines: Vec<Vec<u8>>,
     reply_bytes: usize,
@@ -90,7 +96,8 @@ fn client(command: &str) -> Client {
         served.keys.chunks(PIPELINE).map(|keys| keys.iter().flat_map(request).collect()).collect();
     let reply_bytes = if command == "SET" { "+OK\r\n".len() } else { "$100\r\n\r\n".len() + VALUE.len() };
     let engine = served.engine.clone();
-    let stream = served.runtime.block_on(async {
+    let runtime = runtime();
+    let stream = runtime.block_on(async {
         let config =
             RedisConfig { addr: "127.0.0.1:0".parse().expect("an address"), ..RedisConfig::default() };
         let door = RedisDoor::bind(config).await.expect("a port is free");
@@ -98,7 +105,7 @@ fn client(command: &str) -> Client {
         tokio::spawn(door.run(engine, CancellationToken::new(), Arc::<RedisStats>::default()));
         TcpStream::connect(addr).await.expect("it listens")
     });
-    Client { served, stream, pipelines, reply_bytes: reply_bytes * PIPELINE }
+    Client { runtime, _served: served, stream, pipelines, reply_bytes: reply_bytes * PIPELINE }
 }
 
 #[library_benchmark]
@@ -106,7 +113,7 @@ fn client(command: &str) -> Client {
 #[bench::set(args = ("SET"), setup = client, config = at_most(3820))]
 fn redis(mut client: Client) -> Client {
     let mut replies = vec![0; client.reply_bytes];
-    client.served.runtime.block_on(async {
+    client.runtime.block_on(async {
         for pipeline in &client.pipelines {
             client.stream.write_all(pipeline).await.expect("it listens");
             client.stream.read_exact(&mut replies).await.expect("it answers");
