@@ -1,5 +1,5 @@
 //! How many instructions the hot paths take. That is the same on busy and on quiet machines, so that a change which makes one of them dearer
-//! shows at once: each has a limit, an eighth above what it took when that was set. One that takes much less deserves a lower limit.
+//! shows at once: each has a limit, up to an eighth above what it took when that was set. One that takes much less deserves a lower limit.
 //!
 //! Needs valgrind, and `gungraun-runner` of the version that `Cargo.lock` has of gungraun.
 
@@ -110,7 +110,7 @@ fn client(command: &str) -> Client {
 
 #[library_benchmark]
 #[bench::get(args = ("GET"), setup = client, config = at_most(2660))]
-#[bench::set(args = ("SET"), setup = client, config = at_most(3820))]
+#[bench::set(args = ("SET"), setup = client, config = at_most(3640))]
 fn redis(mut client: Client) -> Client {
     let mut replies = vec![0; client.reply_bytes];
     client.runtime.block_on(async {
