@@ -7,7 +7,7 @@ use rumour::admin::LeaveProgress;
 
 use super::Failure;
 use super::args::AskArgs;
-use super::output::say;
+use super::output::{complain, say};
 use super::status::{agent, failed_call};
 
 /// How long the process may take to end after the node has left.
@@ -34,10 +34,17 @@ pub(super) fn leave(args: &AskArgs) -> Result<(), Failure> {
         }
         last = Some(progress);
     }
-    let Some(LeaveProgress { node, over: true, error, .. }) = last else {
+    let Some(LeaveProgress { node, slots, over: true, error, .. }) = last else {
         return Err(Failure::failed("the node went away before it had left: its log says why"));
     };
     wait_for_end(admin);
+    // No failure: the node is gone as it was asked to be, and scripts go by that.
+    if slots > 0 {
+        complain(&format!(
+            "{node} left with {slots} slots that nobody took over, so their keys have one copy less. \
+             Stop no other node before `rumour slots` at each lists neither {node} nor \"a part\""
+        ));
+    }
     match error {
         Some(error) => Err(Failure::failed(format!("{node} is gone: {error}"))),
         None => {

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use crate::slots::wait_settled;
@@ -37,7 +38,7 @@ fn a_node_that_is_told_to_leave_hands_over_its_slots_and_no_key_is_lost() {
     let url = format!("http://{}", local(leaver.spec.admin()));
     let output = run(dir.path(), &["leave", "--admin", &url]);
     let text = String::from_utf8(output.stdout.clone()).expect("text");
-    assert!(output.status.success(), "{output:?}");
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     assert!(text.contains("slots to go") && text.trim_end().ends_with("d has left"), "{text}");
     assert_eq!(leaver.wait_end(Duration::from_secs(1)).code(), Some(0));
     wait_settled(&nodes);
@@ -93,7 +94,7 @@ fn a_signal_hurries_a_leaving_node_up_and_no_web_page_can_have_it_leave() {
     nodes[0].signal("STOP");
     let url = format!("http://{}", local(nodes[1].spec.admin()));
     let mut leave = rumour(dir.path(), &["leave", "--json", "--admin", &url]);
-    let mut leave = leave.stdout(std::process::Stdio::piped()).spawn().expect("it starts");
+    let leave = leave.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
     wait_for("it leaves", PATIENCE, || {
         let log = nodes[1].log();
         if log.contains("handing over") { Ok(()) } else { Err(log) }
@@ -102,8 +103,9 @@ fn a_signal_hurries_a_leaving_node_up_and_no_web_page_can_have_it_leave() {
     assert!(nodes[1].is_running());
     nodes[1].signal("TERM");
     assert_eq!(nodes[1].wait_end(STOP_LIMIT).code(), Some(0), "it had no keys");
-    assert!(leave.wait().expect("it ends").success());
-    let mut text = String::new();
-    leave.stdout.take().expect("it is read").read_to_string(&mut text).expect("text");
+    let output = leave.wait_with_output().expect("it ends");
+    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("slots that nobody took over"), "{output:?}");
+    let text = String::from_utf8(output.stdout).expect("text");
     assert!(text.lines().last().is_some_and(|last| last.contains("\"over\":true")), "{text}");
 }
