@@ -11,6 +11,7 @@ use crate::env::Environment;
 use crate::error::NodeError;
 use crate::namespace::{NamespaceSettings, Namespaces};
 use crate::node::Node;
+use crate::snapshot::SnapshotSettings;
 use crate::store::{EvictionPolicy, MemoryLimit};
 
 /// The settings of a node. [`Node::builder`] makes one, and [`start`](Self::start) starts the node.
@@ -53,6 +54,7 @@ pub struct NodeBuilder {
     max_memory: Option<u64>,
     eviction: Option<EvictionPolicy>,
     namespaces: Vec<NamespaceSettings>,
+    snapshots: Option<SnapshotSettings>,
     environment: Environment,
 }
 
@@ -157,6 +159,14 @@ impl NodeBuilder {
         self
     }
 
+    /// Has the cluster take snapshots, and fill itself from the latest when all of its members start with nothing. Give it to every node.
+    ///
+    /// A node that finds a snapshot and no living cluster waits for most of that snapshot's members, however long that takes.
+    pub fn snapshots(mut self, settings: SnapshotSettings) -> Self {
+        self.snapshots = Some(settings);
+        self
+    }
+
     /// Replaces the clock, the network and the random numbers, for the simulator. No part of the public API.
     #[doc(hidden)]
     pub fn environment(mut self, environment: Environment) -> Self {
@@ -179,7 +189,7 @@ impl NodeBuilder {
     /// answer it takes as long as [`join_patience`](crate::Tuning::join_patience) says, 30 s by default.
     ///
     /// # Errors
-    /// The same as for [`launch`](Self::launch), and [`NodeError::NameTaken`] if another living node has the name. Nothing runs then.
+    /// The same as for [`launch`](Self::launch), [`NodeError::NameTaken`] if another living node has the name, and [`NodeError::Snapshot`]. Nothing runs then.
     pub async fn start(self) -> Result<Node, NodeError> {
         let node = self.launch().await?;
         node.ready().await?;
@@ -247,6 +257,7 @@ impl NodeBuilder {
             tuning: self.tuning,
             memory,
             namespaces: self.namespaces,
+            snapshots: self.snapshots,
         };
         Ok((config, self.environment))
     }

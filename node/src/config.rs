@@ -12,6 +12,7 @@ use crate::cluster::placement::Replicas;
 #[cfg(feature = "redis")]
 pub use crate::namespace::InvalidRule;
 pub use crate::namespace::{DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
+use crate::snapshot::SnapshotSettings;
 pub use crate::store::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 
 /// How a node proves that it belongs to the cluster. [`NodeBuilder::credentials`](crate::NodeBuilder::credentials) takes them.
@@ -116,4 +117,5 @@ pub(crate) struct Config {
     pub(crate) tuning: Tuning,
     pub(crate) memory: MemoryLimit,
     pub(crate) namespaces: Vec<NamespaceSettings>,
+    pub(crate) snapshots: Option<SnapshotSettings>,
 }

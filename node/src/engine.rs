@@ -22,6 +22,7 @@ mod query;
 mod remote_read;
 mod replicas;
 mod slots;
+mod snapshots;
 mod state;
 pub(crate) mod status;
 #[cfg(test)]
@@ -56,6 +57,7 @@ pub(crate) use query::Query;
 pub use remote_read::{Access, PinGuard};
 pub(crate) use remote_read::{Listed, Recalled, RemoteReader};
 pub use slots::SlotRange;
+pub(crate) use snapshots::Snapshotter;
 pub(crate) use state::EngineState;
 pub use value_copy::ValueCopy;
 pub use view::View;

@@ -7,6 +7,7 @@ use rumour_transport::NodeId;
 
 use crate::cluster::membership::MemberState;
 use crate::consistency::{Consistency, Tally};
+use crate::snapshot::SnapshotError;
 
 /// Why other nodes and clients should not rely on a node yet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -229,6 +230,15 @@ pub enum CacheError {
         /// How far it may, in milliseconds.
         limit_ms: u64,
     },
+    /// The cluster was founded from a snapshot that lies in the future of this node's clock. Reads work.
+    #[error(
+        "this node's clock is {behind_ms} ms behind the time of the snapshot that it has loaded: set it right (NTP), writes are taken \
+         once it has passed that time"
+    )]
+    BehindSnapshot {
+        /// How far, in milliseconds.
+        behind_ms: u64,
+    },
     /// Fewer owners answered in time than the [consistency](crate::Consistency) asks for. Nothing was written.
     #[error("{level} was not reached: {tally}; nothing was written")]
     NoQuorum {
@@ -308,6 +318,9 @@ pub enum NodeError {
         /// Keys that the peer which has most of them lacks: queued, or refused by it for lying in its future.
         keys: usize,
     },
+    /// The node could not load its snapshot, or has stopped without taking one. No snapshot was changed.
+    #[error(transparent)]
+    Snapshot(SnapshotError),
     /// The node was stopped while somebody waited for it.
     #[error("the node has stopped")]
     Stopped,

@@ -136,6 +136,25 @@ pub enum Event {
         /// How many were dropped.
         missed: u64,
     },
+    /// This node took part in a snapshot, which is complete.
+    SnapshotTaken {
+        /// Its number.
+        number: u64,
+        /// How many keys it has.
+        keys: u64,
+    },
+    /// This node wanted a snapshot, and none was taken.
+    SnapshotFailed {
+        /// Why not.
+        reason: String,
+    },
+    /// The cluster was founded from a snapshot.
+    SnapshotLoaded {
+        /// Its number.
+        number: u64,
+        /// How many keys it has.
+        keys: u64,
+    },
 }
 
 /// An event and when it happened.

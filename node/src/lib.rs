@@ -60,11 +60,14 @@ mod loads;
 mod message;
 mod namespace;
 mod node;
+#[cfg(feature = "objects")]
+mod object_location;
 mod outbox;
 #[cfg(feature = "redis")]
 pub mod redis;
 mod replication;
 mod runtime;
+pub mod snapshot;
 mod stale_values;
 pub mod status;
 mod store;

@@ -59,6 +59,8 @@ pub(crate) mod kind {
     pub(crate) const PART: u8 = 18;
     /// Frame on a replication channel: a [`PART`] has arrived. Empty.
     pub(crate) const GOT: u8 = 19;
+    /// Request: [`crate::snapshot::protocol::Request`]. From version 2 of the protocol on.
+    pub(crate) const SNAPSHOT: u8 = 20;
 }
 
 /// First thing two nodes exchange: their clocks, and whom else the sender knows to be alive.

@@ -17,6 +17,7 @@ use crate::env::Environment;
 use crate::error::NodeError;
 use crate::events::Events;
 use crate::runtime::Runtime;
+use crate::snapshot::{RestoreOptions, Restored, SnapshotError, SnapshotInfo};
 use crate::status::Status;
 
 /// A running node: one member of the cluster, in this process.
@@ -174,6 +175,23 @@ impl Node {
         self.runtime.renew(credentials)
     }
 
+    /// Takes a snapshot of the whole cluster, with all that was written before at the nodes within reach. Clients go on meanwhile.
+    ///
+    /// # Errors
+    /// See [`SnapshotError`]. It needs half of the owners of every key, and [settings](NodeBuilder::snapshots) at every node.
+    pub async fn snapshot(&self) -> Result<SnapshotInfo, SnapshotError> {
+        self.engine().take_cluster_snapshot().await
+    }
+
+    /// Writes keys of a snapshot anew into the cluster. At a node that was [launched](NodeBuilder::launch) and waits for other members
+    /// of its snapshot, founds the cluster without them.
+    ///
+    /// # Errors
+    /// See [`SnapshotError`]. Keys that were written until then stay.
+    pub async fn restore(&self, options: RestoreOptions) -> Result<Restored, SnapshotError> {
+        self.engine().snapshotter()?.restore(options).await
+    }
+
     /// Takes the node out of the cluster for good, and stops it.
     ///
     /// First the node sends the keys that it owns to the nodes that own them next, and serves until they have them. It gives up when
@@ -217,10 +235,20 @@ impl Node {
     /// through. The keys that it owns are not given to other nodes before it has been away for
     /// [`rebalance_after`](crate::Tuning::rebalance_after). The node starts again without data and fetches it from its peers.
     ///
+    /// With [snapshots](NodeBuilder::snapshots) it takes one first, however long that takes, unless their settings say otherwise.
+    ///
     /// # Errors
-    /// [`NodeError::Unacknowledged`] if no peer has confirmed some of the latest writes. The node has stopped all the same.
+    /// [`NodeError::Unacknowledged`] if no peer has confirmed some of the latest writes, and [`NodeError::Snapshot`]. The node has stopped all the same.
     pub async fn stop(self) -> Result<(), NodeError> {
-        self.runtime.stop().await
+        self.runtime.stop(None).await
+    }
+
+    /// Stops like [`stop`](Self::stop), with a snapshot or without, whatever the settings of its snapshots say.
+    ///
+    /// # Errors
+    /// The same as for [`stop`](Self::stop).
+    pub async fn stop_saving(self, takes_snapshot: bool) -> Result<(), NodeError> {
+        self.runtime.stop(Some(takes_snapshot)).await
     }
 }
 

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::membership::MemberState;
 pub use crate::namespace::NamespaceStats;
+use crate::snapshot::SnapshotStatus;
 pub use crate::store::{ExpiryStatus, MemoryStatus};
 
 /// Returns the memory that this process uses, in bytes. Works on Linux only.
@@ -72,6 +73,9 @@ pub struct Status {
     /// What became of the keys of each namespace here. Of more than 31 namespaces beside `default` the first 30 are listed, and the sum of the others as `other`.
     #[serde(default)]
     pub namespaces: BTreeMap<String, NamespaceStats>,
+    /// Snapshots, if the node has a place for them.
+    #[serde(default)]
+    pub snapshots: Option<SnapshotStatus>,
     /// What was turned away, by reason.
     pub refused: BTreeMap<String, u64>,
 }

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 /// From the bottom up, a layer a line: its modules may import those of the lines above, and none beside them. What is inside a module goes with it.
 const LAYERS: &[&str] = &[
-    "certificate consistency counters database env glob handed_keys large worker",
+    "certificate consistency counters database env glob handed_keys large object_location worker",
     "cluster::slot",
     "cluster::slot_set invalidations stale_values tracked_keys",
     "loads subscriptions",
     "namespace",
     "cluster::placement",
     "cluster::agreement cluster::membership",
-    "cluster::configuration",
+    "cluster::configuration snapshot",
     "cluster error store",
     "clock config events message status",
     "conflicts outbox tombstone_watermarks",

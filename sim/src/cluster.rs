@@ -25,7 +25,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rumour::internals::{Engine, WallClock};
 use rumour::placement::{Configuration, Lineage, RingEpoch};
-use rumour::{Cache, ClusterKey, MemoryLimit, Node, Tuning};
+use rumour::{Cache, ClusterKey, MemoryLimit, Node, NodeBuilder, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::check::{Ledger, Watch};
@@ -78,9 +78,12 @@ struct Shared {
     /// The zone of each node, if it has one.
     zones: Mutex<Vec<Option<u8>>>,
     early_ms_max: Arc<OnceLock<u64>>,
+    stores: OnceLock<AddStores>,
     /// Every configuration that any node was seen to know.
     configurations: Mutex<BTreeMap<(Lineage, RingEpoch), Configuration>>,
 }
+
+type AddStores = Box<dyn Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync>;
 
 /// One name, with the incarnation that bears it now.
 struct Member {
@@ -129,6 +132,7 @@ impl Cluster {
             over_limit: Mutex::default(),
             zones: Mutex::new(vec![None; nodes]),
             early_ms_max: Arc::default(),
+            stores: OnceLock::new(),
             configurations: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
@@ -175,6 +179,13 @@ impl Cluster {
     /// Limits what a node holds of keys with a tag, from its next start on.
     pub fn limit_tagged(&self, node: usize, bytes: u64) {
         self.shared.tagged.lock()[node] = Some(bytes);
+    }
+
+    /// Gives each node snapshots, a disk or a source whenever it starts. Such nodes are not watched: the books know nothing of entries
+    /// that come from there, so the scenario has to check what clients see.
+    pub(crate) fn add_stores(&self, add: impl Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync + 'static) {
+        // Set once, before any node starts.
+        let _ = self.shared.stores.set(Box::new(add));
     }
 
     /// Puts nodes into zones, from their next start on.

@@ -44,6 +44,7 @@ const _: () = {
 mod check;
 pub mod clock;
 pub mod cluster;
+mod disk;
 pub mod entropy;
 pub mod excerpt;
 pub mod explain;

@@ -149,6 +149,10 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
         collection.collected_again,
     );
     counter("removed_gone", "Entries removed because a peer said that they are dead", collection.gone);
+    if let Some(snapshots) = &status.snapshots {
+        counter("snapshots_taken", "Snapshots that the node took part in", snapshots.taken);
+        counter("snapshots_failed", "Snapshots that the node wanted and that failed", snapshots.failed);
+    }
 
     let mut gauge = |name: &str, help: &str, value: u64| {
         let metric: Gauge<u64, AtomicU64> = Gauge::default();
@@ -190,6 +194,14 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
         u64::from(status.clock.fault.is_some()),
     );
 
+    if let Some(snapshots) = &status.snapshots {
+        let began_ms = snapshots.latest.as_ref().map_or(0, |latest| latest.began_ms);
+        gauge(
+            "snapshot_began_ms",
+            "When the latest snapshot began, Unix milliseconds; 0 without any",
+            began_ms,
+        );
+    }
     if let Some(certificate) = &status.certificate {
         let help = "When the node's certificate expires, Unix milliseconds";
         gauge("certificate_expires_ms", help, certificate.expires_ms);

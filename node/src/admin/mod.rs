@@ -1,6 +1,6 @@
 //! The admin door: health, metrics and status over HTTP, for operators and their tools.
 //!
-//! It changes no data, only who belongs to the cluster, and shows none but what conflicting writes held. Keep it on loopback or on
+//! It changes who belongs to the cluster and restores snapshots, and shows no data but what conflicting writes held. Keep it on loopback or on
 //! a network of your own: it is not encrypted.
 
 mod events;
@@ -8,6 +8,7 @@ mod leave;
 mod listener;
 mod metrics;
 mod pages;
+mod snapshots;
 
 use std::future::IntoFuture;
 use std::net::SocketAddr;
@@ -126,6 +127,8 @@ fn routes(engine: Engine, leaving: Option<LeaveDesk>) -> Router {
         .route("/api/v1/status", get(status))
         .route("/api/v1/members", get(members))
         .route("/api/v1/members/{name}", delete(forget))
+        .route("/api/v1/snapshots", put(snapshots::create))
+        .route("/api/v1/snapshots/restore", put(snapshots::restore))
         .route("/api/v1/slots", get(slots))
         .route("/api/v1/config-history", get(config_history))
         .route("/api/v1/conflicts", get(events::conflicts))

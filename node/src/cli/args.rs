@@ -43,6 +43,9 @@ pub(crate) enum Command {
     Events(EventsArgs),
     /// Ask a running node which concurrent writes lost
     Conflicts(ConflictsArgs),
+    /// Take, list, check or restore snapshots of the whole cluster
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
 }
 
 #[derive(Debug, Args)]
@@ -126,6 +129,21 @@ pub(crate) struct RunArgs {
     /// The most that sync and filling this node may take in a second, such as 20mb [default: 256mb]
     #[arg(long, env = "RUMOUR_SYNC_RATE", value_name = "SIZE", value_parser = size)]
     pub(crate) sync_rate: Option<ByteSize>,
+    /// Where snapshots go, from which the cluster starts after all nodes were down: a folder, or s3://bucket/prefix [default: none]
+    #[arg(long, env = "RUMOUR_SNAPSHOTS", value_name = "PLACE")]
+    pub(crate) snapshots: Option<String>,
+    /// Time between two snapshots, such as 15m; 0s: only when asked for [default: 1h]
+    #[arg(long, env = "RUMOUR_SNAPSHOT_EVERY", value_name = "TIME")]
+    pub(crate) snapshot_every: Option<humantime::Duration>,
+    /// How many snapshots are kept [default: 3]
+    #[arg(long, env = "RUMOUR_SNAPSHOT_KEEP", value_name = "N")]
+    pub(crate) snapshot_keep: Option<NonZeroUsize>,
+    /// File with a key, as `rumour keygen` makes it, to encrypt snapshots with
+    #[arg(long, env = "RUMOUR_SNAPSHOT_KEY_FILE", value_name = "FILE")]
+    pub(crate) snapshot_key_file: Option<PathBuf>,
+    /// Whether a snapshot is taken before this node stops [default: true]
+    #[arg(long, env = "RUMOUR_SNAPSHOT_AT_STOP", value_name = "true|false", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    pub(crate) snapshot_at_stop: Option<bool>,
     /// Write log lines as JSON
     #[arg(long, env = "RUMOUR_LOG_JSON", value_parser = BoolishValueParser::new())]
     pub(crate) log_json: bool,
@@ -194,6 +212,53 @@ pub(crate) struct ConflictsArgs {
     /// Print each conflict as it happens, with both values, until interrupted
     #[arg(long)]
     pub(crate) follow: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Have a running cluster take a snapshot
+    Create(AskArgs),
+    /// List the snapshots in a folder or a bucket; needs no node
+    List(ArchiveArgs),
+    /// Read all of a snapshot to see that it is whole; needs no node
+    Check {
+        /// Its number [default: the latest]
+        number: Option<u64>,
+        #[command(flatten)]
+        archive: ArchiveArgs,
+    },
+    /// Write keys of a snapshot anew into a running cluster, or have nodes that wait for other members found the cluster without them
+    Restore(RestoreArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ArchiveArgs {
+    /// Where they lie: a folder, or s3://bucket/prefix [default: as in the configuration file]
+    #[arg(long, env = "RUMOUR_SNAPSHOTS", value_name = "PLACE")]
+    pub(crate) snapshots: Option<String>,
+    /// File with the key that they were encrypted with
+    #[arg(long, env = "RUMOUR_SNAPSHOT_KEY_FILE", value_name = "FILE")]
+    pub(crate) snapshot_key_file: Option<PathBuf>,
+    /// Configuration file of a node [default: ./rumour.toml if there is one]
+    #[arg(long, env = "RUMOUR_CONFIG", value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Print JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArgs {
+    /// The snapshot's number [default: the latest]
+    pub(crate) number: Option<u64>,
+    /// Only keys that begin like this
+    #[arg(long)]
+    pub(crate) prefix: Option<String>,
+    /// Replace keys that are there
+    #[arg(long)]
+    pub(crate) overwrite: bool,
+    #[command(flatten)]
+    pub(crate) ask: AskArgs,
 }
 
 fn size(text: &str) -> Result<ByteSize, String> {

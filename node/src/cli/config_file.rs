@@ -48,6 +48,12 @@ struct ConfigFile {
     rebalance_after: Option<humantime::Duration>,
     #[serde(default, deserialize_with = "said")]
     sync_rate: Option<ByteSize>,
+    snapshots: Option<String>,
+    #[serde(default, deserialize_with = "said")]
+    snapshot_every: Option<humantime::Duration>,
+    snapshot_keep: Option<NonZeroUsize>,
+    snapshot_key_file: Option<PathBuf>,
+    snapshot_at_stop: Option<bool>,
     log_json: Option<bool>,
     namespaces: Option<Vec<NamespaceTable>>,
 }
@@ -173,6 +179,11 @@ fn merge(args: RunArgs, text: &str, path: &Path) -> Result<RunArgs, Failure> {
         eviction: args.eviction.or(file.eviction),
         rebalance_after: args.rebalance_after.or(file.rebalance_after),
         sync_rate: args.sync_rate.or(file.sync_rate),
+        snapshots: args.snapshots.or(file.snapshots),
+        snapshot_every: args.snapshot_every.or(file.snapshot_every),
+        snapshot_keep: args.snapshot_keep.or(file.snapshot_keep),
+        snapshot_key_file: args.snapshot_key_file.or(file.snapshot_key_file),
+        snapshot_at_stop: args.snapshot_at_stop.or(file.snapshot_at_stop),
         namespaces: file.namespaces.into_iter().flatten().map(|table| table.0).collect(),
         log_json: args.log_json || file.log_json.unwrap_or(false),
     })

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use rumour::redis::RedisConfig;
+use rumour::redis::{RedisConfig, Shutdown};
 use rumour::{ClusterKey, MemberState, Node};
 use tokio::time::{Instant, sleep};
 
@@ -57,7 +57,7 @@ pub(super) fn demo(args: &DemoArgs) -> Result<(), Failure> {
         }
         // One after the other, so that each hands on what it has.
         for server in servers {
-            if let Err(error) = server.stop().await {
+            if let Err(error) = server.stop(Shutdown::AsConfigured).await {
                 tracing::warn!(%error, "a node did not leave well");
             }
         }
@@ -78,7 +78,7 @@ async fn bring_up(ports: &[Ports], servers: &mut Vec<Server>) -> Result<(), Fail
             node = node.seed(ports[0].peers.to_string());
         }
         let redis = RedisConfig { addr: port.redis, ..RedisConfig::default() };
-        servers.push(Server::launch(node, Some((redis, RedisKeys::Cluster)), Some(port.admin)).await?);
+        servers.push(Server::launch(node, Some((redis, RedisKeys::Cluster)), Some(port.admin), None).await?);
     }
     while !servers.iter().all(|server| sees_all_healthy(&server.node, ports.len())) {
         if started.elapsed() > PATIENCE {

@@ -15,6 +15,7 @@ mod members;
 mod output;
 mod run;
 mod server;
+mod snapshot;
 mod status;
 mod text_file;
 
@@ -94,6 +95,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Forget(args) => configuration::forget(&args),
         Command::Events(args) => events::events(&args),
         Command::Conflicts(args) => conflicts::conflicts(&args),
+        Command::Snapshot(command) => snapshot::snapshot(command),
         Command::Run(args) => run::run(*args),
         Command::Demo(args) => demo::demo(&args),
     };

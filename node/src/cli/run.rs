@@ -4,13 +4,13 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use rumour::redis::{Password, RedisConfig};
-use rumour::{ClusterKey, Credentials, Node, NodeBuilder, NodeError, Tuning};
+use rumour::redis::{Password, RedisConfig, Shutdown};
+use rumour::{Credentials, Node, NodeBuilder, NodeError, Tuning};
 
 use super::args::{RedisKeys, RunArgs};
 use super::certificates::CertificateFiles;
 use super::server::{Server, told_to_stop};
-use super::{Failure, config_file, files, run_nodes, start_logging, text_file};
+use super::{Failure, config_file, files, run_nodes, snapshot, start_logging, text_file};
 
 const DEFAULT_REDIS: &str = "127.0.0.1:6379";
 const DEFAULT_ADMIN: &str = "127.0.0.1:7480";
@@ -36,12 +36,17 @@ pub(super) fn run(args: RunArgs) -> Result<(), Failure> {
     let node = node.credentials(credentials.clone());
     start_logging("info", args.log_json)?;
     run_nodes(async {
-        let mut server = Server::launch(node, redis, admin).await?;
+        let (shutdown, mut shutdowns) = tokio::sync::mpsc::channel(1);
+        let mut server = Server::launch(node, redis, admin, Some(shutdown)).await?;
         warn_of(&args, max_clients);
         args.replicas.into_iter().for_each(|replicas| server.compare_replicas(replicas));
-        let mut failed = None;
+        let (mut failed, mut how) = (None, Shutdown::AsConfigured);
         let leaves = tokio::select! {
             told = told_to_stop() => told.map(|()| false)?,
+            Some(said) = shutdowns.recv() => {
+                how = said;
+                false
+            }
             () = server.leave.asked() => true,
             never = follow_certificate(&args, &server.node, credentials) => match never {},
             error = server.node.failed() => {
@@ -62,7 +67,7 @@ pub(super) fn run(args: RunArgs) -> Result<(), Failure> {
                 if failed.is_none() {
                     tracing::info!("stopping; a second signal stops at once");
                 }
-                in_time(server.stop(), told_to_stop()).await?
+                in_time(server.stop(how), told_to_stop()).await?
             }
         };
         match (failed, left) {
@@ -117,6 +122,9 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
     if let Some(policy) = args.eviction {
         node = node.eviction(policy);
     }
+    if let Some(settings) = snapshot::settings(args)? {
+        node = node.snapshots(settings);
+    }
     let defaults = Tuning::default();
     node = node.tuning(Tuning {
         rebalance_after: args.rebalance_after.map_or(defaults.rebalance_after, Into::into),
@@ -131,10 +139,7 @@ fn credentials(args: &RunArgs) -> Result<Credentials, Failure> {
     let some_file = args.cert_file.is_some() || args.cert_key_file.is_some() || args.ca_file.is_some();
     match (&args.key_file, certificate_files(args)) {
         (Some(path), None) if !some_file => {
-            let key = text_file::read(path, "the cluster key")?;
-            let key = text_file::word(&key).parse::<ClusterKey>();
-            key.map(Credentials::ClusterKey)
-                .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
+            text_file::read_key(path, "the cluster key").map(Credentials::ClusterKey)
         }
         (None, Some(files)) => files.read(),
         (None, None) if !some_file => Err(Failure::usage(
@@ -173,6 +178,7 @@ fn warn_of(args: &RunArgs, max_clients: usize) {
     let secrets = [
         (&args.key_file, "the cluster key"),
         (&args.cert_key_file, "the certificate's key"),
+        (&args.snapshot_key_file, "the key of the snapshots"),
         (&args.redis_password_file, "the Redis password"),
     ];
     for (path, what) in secrets {

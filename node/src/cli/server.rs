@@ -8,8 +8,9 @@ use std::time::Duration;
 use rumour::admin::{AdminDoor, LeaveDesk};
 use rumour::internals::Engine;
 use rumour::placement::Replicas;
-use rumour::redis::{RedisConfig, RedisDoor, RedisStats};
+use rumour::redis::{RedisConfig, RedisDoor, RedisStats, Shutdown};
 use rumour::{Node, NodeBuilder, NodeError};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -34,10 +35,12 @@ impl Server {
         node: NodeBuilder,
         redis: Option<(RedisConfig, RedisKeys)>,
         admin: Option<SocketAddr>,
+        shutdown: Option<mpsc::Sender<Shutdown>>,
     ) -> Result<Self, Failure> {
         let redis = match redis {
             Some((config, keys)) => {
                 let door = RedisDoor::bind(config).await.map_err(Failure::failed)?;
+                let door = shutdown.into_iter().fold(door, RedisDoor::stopping);
                 Some(if keys == RedisKeys::Node { door.telling_own_keys() } else { door })
             }
             None => None,
@@ -90,8 +93,11 @@ impl Server {
     }
 
     /// Stops the node in good order, to be started again, and closes the doors.
-    pub(super) async fn stop(self) -> Result<(), NodeError> {
-        let left = self.node.stop().await;
+    pub(super) async fn stop(self, how: Shutdown) -> Result<(), NodeError> {
+        let left = match how {
+            Shutdown::AsConfigured => self.node.stop().await,
+            said => self.node.stop_saving(said == Shutdown::WithSnapshot).await,
+        };
         close(self.doors, &self.stop).await;
         left
     }

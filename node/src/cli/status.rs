@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use bytesize::ByteSize;
 use rumour::Status;
+use rumour::snapshot::SnapshotInfo;
 use rumour::status::MemberStatus;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -53,6 +55,12 @@ pub(super) fn failed_call(admin: &str, url: &str, error: &ureq::Error) -> Failur
             "no answer from {url}: {error}; is the node running, and is this its admin address?"
         )),
     }
+}
+
+pub(super) fn describe_snapshot(snapshot: &SnapshotInfo) -> String {
+    let SnapshotInfo { number, keys, took_ms, .. } = snapshot;
+    let (at, size) = (time_text(snapshot.began_ms), ByteSize(snapshot.bytes).display().si());
+    format!("snapshot {number} of {at}: {keys} keys, {size}, taken in {took_ms} ms")
 }
 
 fn print(status: &Status) -> Result<(), Failure> {
@@ -145,6 +153,17 @@ fn print(status: &Status) -> Result<(), Failure> {
             say!("clock: {off_ms:+} ms off the median of {} peers", status.clock.peers)?;
         }
         (None, None) => say!("clock: not compared with any peer's")?,
+    }
+    if let Some(snapshots) = &status.snapshots {
+        say!(
+            "snapshots in {}: {}",
+            snapshots.location,
+            snapshots.latest.as_ref().map_or_else(|| "none known".to_owned(), describe_snapshot)
+        )?;
+        let progress = snapshots.progress.map(|progress| progress.to_string());
+        for news in [&progress, &snapshots.waiting, &snapshots.error].into_iter().flatten() {
+            say!("  {news}")?;
+        }
     }
     if let Some(certificate) = &status.certificate {
         say!("certificate: expires at {}", time_text(certificate.expires_ms))?;

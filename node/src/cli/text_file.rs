@@ -13,6 +13,11 @@ pub(super) fn read(path: &Path, what: &str) -> Result<String, Failure> {
     decode(&bytes).ok_or_else(|| failed(&"it is no text in UTF-8 or UTF-16: save it as UTF-8"))
 }
 
+/// A key as `rumour keygen` makes it.
+pub(super) fn read_key(path: &Path, what: &str) -> Result<rumour::ClusterKey, Failure> {
+    word(&read(path, what)?).parse().map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
+}
+
 pub(super) fn decode(bytes: &[u8]) -> Option<String> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, rest) = bytes.as_chunks::<2>();

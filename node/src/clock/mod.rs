@@ -37,6 +37,8 @@ pub(crate) struct NodeClock {
     offset_ms: AtomicI64,
     /// The same for the peers' median, if that is later.
     latest_offset_ms: AtomicI64,
+    /// The time of the snapshot that the node has loaded.
+    snapshot_ms: AtomicU64,
     standing: AtomicU8,
     fault: Mutex<Option<CacheError>>,
 }
@@ -82,6 +84,7 @@ impl NodeClock {
             skew: Mutex::new(Skew::new(max_skew_ms, offset_ms)),
             offset_ms: AtomicI64::new(offset_ms),
             latest_offset_ms: AtomicI64::new(offset_ms),
+            snapshot_ms: AtomicU64::new(0),
             standing: AtomicU8::new(UNSETTLED),
             fault: Mutex::new(None),
         }
@@ -149,6 +152,13 @@ impl NodeClock {
         self.minter.lock().clock_mut().observe(remote, latest_ms, self.max_skew_ms)
     }
 
+    /// Moves this clock past the time of a snapshot, however far ahead that lies. Writes are refused while it lies too far ahead.
+    pub(crate) fn resume_after(&self, time: Hlc) {
+        self.snapshot_ms.store(time.millis(), Ordering::Release);
+        // No time lies ahead of itself.
+        let _ = self.minter.lock().clock_mut().observe(time, time.millis(), 0);
+    }
+
     /// Moves this clock past both stamps of an entry; an entry with a stamp too far ahead is refused.
     pub(crate) fn observe_entry(&self, entry: &rumour_crdt::Entry) -> Result<(), FutureTime> {
         self.observe(entry.newest().time)
@@ -206,7 +216,7 @@ impl NodeClock {
             let fault = match fault {
                 Some(off) => Some(CacheError::ClockFault { off_ms: off.off_ms, peers: off.peers, limit_ms }),
                 // A node by itself writes into nobody's future.
-                None => median_ms.and_then(|_| self.stamps_ahead()),
+                None => self.behind_snapshot().or_else(|| median_ms.and_then(|_| self.stamps_ahead())),
             };
             let standing = if fault.is_some() { FAULTY } else { RIGHT };
             *self.fault.lock() = fault;
@@ -230,6 +240,11 @@ impl NodeClock {
         let (wall_offset_ms, now_ms) = self.wall_offset();
         let offs = skew.offs(wall_offset_ms, now_ms);
         offs.into_iter().map(|(node, off_ms, faulty)| ClockOff { node, off_ms, faulty }).collect()
+    }
+
+    fn behind_snapshot(&self) -> Option<CacheError> {
+        let behind_ms = self.snapshot_ms.load(Ordering::Acquire).saturating_sub(self.now_ms());
+        (behind_ms > self.max_skew_ms).then_some(CacheError::BehindSnapshot { behind_ms })
     }
 
     /// Whether the next stamp would lie so far ahead that peers refuse it.

@@ -13,7 +13,7 @@ use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
 use super::status::StatusSource;
-use super::{Departing, Herald, Loader, Phase, RemoteReader};
+use super::{Departing, Herald, Loader, Phase, RemoteReader, Snapshotter};
 use crate::clock::NodeClock;
 use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
@@ -51,6 +51,8 @@ pub(crate) struct EngineState {
     pub(crate) loader: OnceLock<Box<dyn Loader>>,
     /// Set when the node is put together.
     pub(crate) herald: OnceLock<Box<dyn Herald>>,
+    /// Set when the node is put together, if it has snapshots.
+    pub(crate) snapshotter: OnceLock<Box<dyn Snapshotter>>,
     /// Told when something was invalidated.
     pub(crate) invalidated: Notify,
     /// Holds tombstones back while the store has yet to be swept of what was.

@@ -104,6 +104,7 @@ impl StatusSource {
                 fault: engine.clock.check().err().map(|error| error.to_string()),
             },
             certificate: None,
+            snapshots: None,
             conflicts: counters.conflicts.get(),
             conflicts_by_namespace: engine.conflicts.counts(),
             namespaces: engine.namespaces.now().all_stats(),

@@ -49,7 +49,7 @@ impl Shown {
 }
 
 impl ValueCopy {
-    fn of(view: View<'_>) -> Self {
+    pub(super) fn of(view: View<'_>) -> Self {
         let now_ms = view.now_ms();
         let shown = match view.kind() {
             Kind::String => Shown::Text(view.text().unwrap_or_default()),

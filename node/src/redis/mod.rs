@@ -24,4 +24,4 @@ mod session;
 pub use config::{Password, RedisConfig};
 pub(crate) use execution::Answerer;
 pub use server::{RedisDoor, RedisError, serve};
-pub use server_state::RedisStats;
+pub use server_state::{RedisStats, Shutdown};

@@ -32,6 +32,7 @@ const FOREIGN: &str = "it belongs to a cluster that was founded apart from this 
 
 impl Runtime {
     pub(super) async fn configuration_loop(self: Arc<Self>) {
+        self.start_decided().await;
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut change_detector, mut queues) = (ChangeDetector::default(), LaggingPeers::default());
@@ -86,6 +87,10 @@ impl Runtime {
         if !peer.is_open() {
             return Err("the connection is closed".to_owned());
         }
+        let standing = match self.awaits_snapshot() {
+            true => Standing { configuration: None, caught_up: None, moved_on: None, ..standing },
+            false => standing,
+        };
         let heard = self.engine.cluster.lock().met(standing, self.engine.clock.wall_ms());
         match heard {
             Heard::Forgotten => self.fail(&NodeError::Forgotten { by: info.node.clone() }),
@@ -141,6 +146,7 @@ impl Runtime {
             let mut cluster = self.engine.cluster.lock();
             (cluster.catch_up(given), cluster.progress().known)
         };
+        self.check_followed(has);
         if has {
             self.engine.follow_configuration(false);
             self.engine.handed.clear();
@@ -241,7 +247,7 @@ impl Runtime {
         }
     }
 
-    fn incarnation(&self, incarnation: u64) -> Option<Peer> {
+    pub(super) fn incarnation(&self, incarnation: u64) -> Option<Peer> {
         self.transport()?.peers().into_iter().find(|peer| peer.info().incarnation == incarnation)
     }
 

@@ -99,6 +99,12 @@ impl Handler for Inbox {
         Box::pin(worker::spawned(async move {
             let runtime = runtime.ok_or_else(|| nonsense("this node is not up"))?;
             let answer = match kind {
+                kind::READ | kind::SYNC | kind::KEYS | kind::QUERY | kind::AGREE | kind::FOUND
+                    if runtime.awaits_snapshot() =>
+                {
+                    Err(not_now("this node does not know yet whether it starts from a snapshot"))
+                }
+                kind::SNAPSHOT => runtime.snapshot_asked(&from, &body).await,
                 kind::READ => runtime.recalled(&from, &body).await,
                 kind::SYNC => runtime.synced(&from, &body).await,
                 kind::LOAD => runtime.loads(&from, &body).await,
@@ -189,6 +195,11 @@ impl Runtime {
                 .track(from.incarnation, request.keys.iter().map(|asked| &asked.key[..]));
         }
         encode(&respond::answer(&self.engine, from, &request).await.map_err(not_now)?)
+    }
+
+    async fn snapshot_asked(self: &Arc<Self>, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
+        self.check_met(from)?;
+        encode(&self.answer_snapshot(from.incarnation, decode(body)?).await)
     }
 
     async fn polled(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {

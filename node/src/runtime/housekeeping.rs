@@ -27,6 +27,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 impl Runtime {
     /// Sends owners what is here of theirs, and lets go of what they have; forgets who does not load any more, and subscribes to their changes.
     pub(super) async fn foreign_loop(self: Arc<Self>) {
+        self.start_decided().await;
         let mut tick = interval(FOREIGN_COPIES_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

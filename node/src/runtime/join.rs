@@ -15,6 +15,9 @@ use crate::events::Event;
 /// How long a node with a seed whose name cannot be looked up waits for that: name servers may start late, too.
 const SEED_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long nodes that have loaded a snapshot wait for each other before they serve.
+const FOUNDERS_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How often a join looks at where it stands when nothing wakes it.
 const JOIN_TICK: Duration = Duration::from_millis(50);
 
@@ -23,6 +26,7 @@ const FILL_SILENCE: Duration = Duration::from_secs(3);
 
 impl Runtime {
     pub(super) async fn join_task(self: Arc<Self>) {
+        self.start_decided().await;
         loop {
             if self.may_serve() {
                 break;
@@ -65,6 +69,10 @@ impl Runtime {
             );
         }
         self.settle_clock();
+        let joined = Instant::now();
+        while self.awaits_founders() && joined.elapsed() < FOUNDERS_TIMEOUT {
+            sleep(JOIN_TICK).await;
+        }
         self.engine.phase.serve();
         self.report(Reported::Ready).await;
         self.outcome.send_if_modified(|outcome| {
@@ -111,13 +119,23 @@ impl Runtime {
     /// A fill that began before patience ran out is waited for as long as it goes on bringing something.
     fn may_serve(&self) -> bool {
         let (joining, now) = (self.joining.lock(), Instant::now());
-        let named_in_vain = !self.seeds_resolved() && self.started.elapsed() < SEED_TIMEOUT;
         let is_fill = |session: &UnderWay| {
             let in_time = !joining.is_overdue(session.begun);
             session.care == Care::Everything && in_time && now - session.heard < FILL_SILENCE
         };
         let filling = joining.is_overdue(now) && self.syncing.lock().under_way.values().any(is_fill);
-        joining.is_done(now) && !named_in_vain && !filling
+        joining.is_done(now) && !self.awaits_names() && !filling
+    }
+
+    /// Whether a seed has no address yet, and may still get one.
+    fn awaits_names(&self) -> bool {
+        !self.seeds_resolved() && self.started.elapsed() < SEED_TIMEOUT
+    }
+
+    /// Whether all seeds, and the members that they named, have answered or are out of reach.
+    pub(super) fn has_tried_seeds(&self) -> bool {
+        let joining = self.joining.lock();
+        (joining.clocks_heard() || joining.is_overdue(Instant::now())) && !self.awaits_names()
     }
 
     /// Ends when this node is to serve without having been filled.

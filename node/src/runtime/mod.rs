@@ -19,6 +19,7 @@ mod peers;
 mod remote_read;
 mod report;
 mod seeds;
+mod snapshots;
 mod stop;
 mod sync;
 mod tombstones;
@@ -101,6 +102,7 @@ pub(crate) struct Runtime {
     sync_pace: RateLimiter,
     /// Which seeds were met since the start.
     seeds_met: Mutex<Vec<bool>>,
+    snapshots: Option<snapshots::Snapshots>,
     rng: Mutex<SmallRng>,
     events: broadcast::Sender<Event>,
     outcome: watch::Sender<Outcome>,

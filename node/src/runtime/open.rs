@@ -19,6 +19,7 @@ use super::handler::Inbox;
 use super::invalidations::Telling;
 use super::loading::{Loading, WAITING_LIMIT};
 use super::remote_read::Recall;
+use super::snapshots::Snapshots;
 use super::sync::{self, SESSIONS_LIMIT};
 use super::{Outcome, Runtime, Seed, certificate};
 use crate::clock::NodeClock;
@@ -111,6 +112,7 @@ impl Runtime {
             subscriptions: Mutex::default(),
             polling: Mutex::default(),
             sync_pace: sync::pace(config.tuning.sync_rate),
+            snapshots: config.snapshots.map(|settings| Snapshots::new(settings, config.cluster.to_string())),
             rng: Mutex::new(rng),
             events,
             outcome: watch::channel(Outcome::Joining).0,
@@ -145,6 +147,7 @@ impl Runtime {
         runtime.spawn(runtime.clone().sweep_loop());
         runtime.spawn(runtime.clone().herald_loop());
         runtime.spawn(runtime.clone().join_task());
+        runtime.open_snapshots();
         if runtime.certificate.lock().is_some() {
             runtime.spawn(runtime.clone().certificate_loop());
         }
@@ -213,6 +216,7 @@ fn engine(
         remote_reader: OnceLock::new(),
         loader: OnceLock::new(),
         herald: OnceLock::new(),
+        snapshotter: OnceLock::new(),
         invalidated: Notify::new(),
         unswept: Mutex::default(),
         watermarks: Arc::new(Mutex::new(Watermarks::new(config.name.clone(), ActorId::new(incarnation)))),

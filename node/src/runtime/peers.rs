@@ -47,6 +47,7 @@ impl Runtime {
         let mut addrs: Vec<SocketAddr> =
             self.seeds.iter().flat_map(|seed| seed.addrs.lock().clone()).collect();
         addrs.extend(self.view.lock().unconnected());
+        addrs.extend(self.former_members());
         addrs.retain(|addr| transport.peer_at(*addr).is_none());
         // A join waits for greetings, so it dials where a connection stands already but no greeting came.
         addrs.extend(self.joining.lock().pending());

@@ -27,6 +27,7 @@ impl Runtime {
         status.certificate =
             certificate.as_ref().map(|expiry| CertificateStatus { expires_ms: expiry.expires_ms });
         drop(certificate);
+        status.snapshots = self.snapshots.as_ref().map(super::snapshots::Snapshots::status);
         status.sync.last_s = self.syncing.lock().last.map(|last| last.elapsed().as_secs_f64());
         let mut clocks = BTreeMap::new();
         for clock in self.engine.clock.offs() {

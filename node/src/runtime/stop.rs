@@ -82,9 +82,14 @@ impl Runtime {
     }
 
     /// Stops in good order, to be started again soon: where nodes own different slots, its place is kept for a while.
-    pub(crate) fn stop(self: &Arc<Self>) -> BoxFuture<'_, Result<(), NodeError>> {
-        let for_good = !self.engine.cluster.lock().is_partial();
-        Box::pin(self.end(for_good, ready(()).boxed().shared()))
+    /// `snapshot`: whether to take one first, unless the settings are to say.
+    pub(crate) fn stop(self: &Arc<Self>, snapshot: Option<bool>) -> BoxFuture<'_, Result<(), NodeError>> {
+        Box::pin(async move {
+            let saved = self.snapshot_at_stop(snapshot).await;
+            let for_good = !self.engine.cluster.lock().is_partial();
+            let ended = self.end(for_good, ready(()).boxed().shared()).await;
+            ended.and(saved.map_err(NodeError::Snapshot))
+        })
     }
 
     /// Waits until others hold all that this node owns, as long as that goes on.

@@ -156,7 +156,7 @@ impl Runtime {
     /// Runs one session with a peer when its turn comes; gives whether it ended well. Only one runs with a peer at a time.
     /// May be dropped midway.
     pub(super) async fn sync_with(&self, peer: &NodeId, care: Care) -> bool {
-        if !self.is_met(peer) {
+        if !self.is_met(peer) || self.awaits_snapshot() {
             return false;
         }
         let Some(_syncing) = Syncing::begin(self, peer, care) else { return false };

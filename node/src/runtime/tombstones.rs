@@ -17,6 +17,7 @@ const COLLECT_TICK: Duration = Duration::from_millis(500);
 
 impl Runtime {
     pub(super) async fn collect_loop(self: Arc<Self>) {
+        self.start_decided().await;
         let mut tick = interval(COLLECT_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -20,6 +20,7 @@ mod output;
 mod replication;
 mod seeds;
 mod slots;
+mod snapshots;
 mod stop;
 mod strangers;
 mod support;

@@ -65,7 +65,7 @@ impl Cluster {
         let watch = Arc::new(watch.above(floor).expiring(shared.early_ms_max.clone()));
         let environment = Environment {
             wall: Arc::new(clock),
-            observer: Some(watch.clone()),
+            observer: shared.stores.get().is_none().then(|| watch.clone() as _),
             seed: Some(shared.rng.lock().random()),
             binding: Some(socket.into_binding()),
         };
@@ -97,6 +97,9 @@ impl Cluster {
             for seed in 0..seeds.min(self.len()) {
                 builder = builder.seed(node_address(seed).to_string());
             }
+        }
+        if let Some(add_stores) = shared.stores.get() {
+            builder = add_stores(node, builder);
         }
         let node_started = builder.launch().await?;
         watch.attach(node_started.engine());
@@ -199,7 +202,7 @@ impl Cluster {
     }
 
     /// Why a node stopped that nobody stopped.
-    pub(super) fn stopped_by_itself(&self, node: usize) -> Option<String> {
+    pub(crate) fn stopped_by_itself(&self, node: usize) -> Option<String> {
         let members = self.shared.members.lock();
         let running = members[node].running.as_ref()?;
         let failed = pin!(running.node.failed());

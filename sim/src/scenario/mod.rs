@@ -13,6 +13,7 @@ mod eviction;
 mod expiry;
 mod former_owners;
 mod founder;
+mod history;
 mod invalidation;
 mod join;
 mod large;
@@ -34,6 +35,7 @@ mod restless;
 mod rewind;
 mod silent;
 mod skew;
+mod snapshots;
 mod swarm;
 mod transfer;
 mod unsynced;
@@ -163,6 +165,7 @@ pub fn all() -> &'static [Scenario] {
         invalidation::SCENARIO,
         dependants::SCENARIO,
         notices::SCENARIO,
+        snapshots::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
         unsynced::SCENARIO,

@@ -452,6 +452,11 @@ fn notices() {
 }
 
 #[test]
+fn snapshots() {
+    assert_passes("snapshots");
+}
+
+#[test]
 fn unsynced() {
     assert_passes("unsynced");
 }
@@ -538,6 +543,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "invalidation",
         "dependants",
         "notices",
+        "snapshots",
         "late-values",
         "slow-transfer",
         "unsynced",

@@ -187,6 +187,17 @@ impl ClusterConfig {
         is_past_self || self.ended.contains(member.incarnation)
     }
 
+    /// The members that are.
+    pub(crate) fn dead_members(&self) -> std::collections::BTreeSet<u64> {
+        let members = self.configuration().map(Configuration::members).unwrap_or_default();
+        members.iter().filter(|member| self.is_dead(member)).map(|member| member.incarnation).collect()
+    }
+
+    /// Whether a peer is, be it a member or not.
+    pub(crate) fn has_ended(&self, incarnation: u64) -> bool {
+        self.ended.contains(incarnation)
+    }
+
     /// Whether an incarnation gave all that it held at a time when it knew the latest configuration.
     fn has_given(&self, incarnation: u64, given: impl Fn(u64) -> Hlc) -> bool {
         let epoch = self.configuration().map(Configuration::epoch);

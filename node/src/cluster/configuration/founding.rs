@@ -12,7 +12,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{ClusterConfig, Heard};
-use crate::cluster::placement::{Configuration, Lineage, RingEpoch, Share};
+use crate::cluster::placement::{Configuration, InvalidConfiguration, Lineage, RingEpoch, Share};
 
 /// Who may found a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,16 +150,32 @@ impl ClusterConfig {
         let alone = self.settings.founding == Founding::Alone;
         let lineage = Lineage { founded_ms: now_ms, founder: self.me.incarnation, alone };
         match Configuration::new(lineage, RingEpoch::FIRST, self.settings.replicas, members) {
-            Ok(first) => {
-                let heard = self.learn(&first, now_ms);
-                // Alone there is nobody to catch up from, and clients are served already.
-                self.catch_up(|_| Hlc::default());
-                heard
-            }
+            Ok(first) => self.found_as(&first, now_ms),
             Err(error) => {
                 tracing::error!(%error, "the cluster cannot be founded");
                 Heard::Nothing
             }
         }
+    }
+
+    /// The configuration with which this node would found a cluster of these incarnations, as far as it has met them.
+    pub(crate) fn plan_founding<'a>(
+        &self,
+        members: impl Iterator<Item = (&'a NodeId, u64)>,
+        now_ms: u64,
+    ) -> Result<Configuration, InvalidConfiguration> {
+        let shares = members.filter_map(|(node, incarnation)| {
+            self.share(node).filter(|share| share.incarnation == incarnation)
+        });
+        let lineage = Lineage { founded_ms: now_ms, founder: self.me.incarnation, alone: false };
+        Configuration::new(lineage, RingEpoch::FIRST, self.settings.replicas, shares.cloned().collect())
+    }
+
+    /// The cluster begins with this configuration.
+    pub(crate) fn found_as(&mut self, first: &Configuration, now_ms: u64) -> Heard {
+        let heard = self.learn(first, now_ms);
+        // Alone there is nobody to catch up from, and clients are served already.
+        self.catch_up(|_| Hlc::default());
+        heard
     }
 }

@@ -68,6 +68,12 @@ impl Joining {
         }
     }
 
+    /// The node has waited for something else. These peers are there by now, and its patience lasts until `deadline`.
+    pub(crate) fn resume(&mut self, peers: impl IntoIterator<Item = SocketAddr>, deadline: Instant) {
+        peers.into_iter().for_each(|addr| self.came(addr));
+        self.deadline = deadline;
+    }
+
     /// The clock of the peer at this address was heard.
     pub(crate) fn heard(&mut self, addr: SocketAddr) {
         self.peers.insert(addr, Contact::Heard);

@@ -8,3 +8,4 @@ pub(crate) const SET: u16 = 1 << 4;
 pub(crate) const SORTED_SET: u16 = 1 << 5;
 pub(crate) const HASH: u16 = 1 << 6;
 pub(crate) const TRANSACTION: u16 = 1 << 7;
+pub(crate) const ADMINISTRATION: u16 = 1 << 8;

@@ -20,9 +20,11 @@ pub(crate) const ALLOW_BUSY: u32 = 1 << 12;
 pub(crate) const PUBSUB: u32 = 1 << 14;
 /// Which arguments are keys depends on another argument, the number of keys.
 pub(crate) const MOVABLE_KEYS: u32 = 1 << 13;
+/// Only told, as Redis does.
+pub(crate) const NO_ASYNC_LOADING: u32 = 1 << 15;
 
 /// Their names in the order in which Redis lists them.
-pub(crate) const NAMES: [(u32, &str); 15] = [
+pub(crate) const NAMES: [(u32, &str); 16] = [
     (WRITE, "write"),
     (READONLY, "readonly"),
     (DENYOOM, "denyoom"),
@@ -35,6 +37,7 @@ pub(crate) const NAMES: [(u32, &str); 15] = [
     (SKIP_SLOWLOG, "skip_slowlog"),
     (FAST, "fast"),
     (NO_AUTH, "no_auth"),
+    (NO_ASYNC_LOADING, "no_async_loading"),
     (NO_MULTI, "no_multi"),
     (ALLOW_BUSY, "allow_busy"),
     (MOVABLE_KEYS, "movablekeys"),

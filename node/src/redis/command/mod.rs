@@ -317,7 +317,7 @@ impl Command {
             (listed(category::HASH), "@hash"),
             (listed(category::STRING), "@string"),
             (self.has(flag::PUBSUB), "@pubsub"),
-            (self.has(flag::ADMIN), "@admin"),
+            (self.has(flag::ADMIN) || listed(category::ADMINISTRATION), "@admin"),
             (self.has(flag::FAST), "@fast"),
             (!self.has(flag::FAST), "@slow"),
             (self.has(flag::BLOCKING), "@blocking"),

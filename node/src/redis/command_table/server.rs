@@ -2,12 +2,17 @@
 
 use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, SUM, UNORDERED, UNSTABLE, help};
 use crate::redis::command::Command;
-use crate::redis::command::category::{CONNECTION, DANGEROUS, KEYSPACE};
-use crate::redis::command::flag::{ADMIN, FAST, LOADING, READONLY, STALE, WRITE};
+use crate::redis::command::category::{ADMINISTRATION, CONNECTION, DANGEROUS, KEYSPACE};
+use crate::redis::command::flag::{
+    ADMIN, ALLOW_BUSY, FAST, LOADING, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, READONLY, STALE, WRITE,
+};
 use crate::redis::commands::connection::select;
-use crate::redis::commands::server::{command, config, dbsize, flush, info, namespace, slowlog, time};
+use crate::redis::commands::server::{command, config, dbsize, flush, info, namespace, save, slowlog, time};
 
 pub(super) static COMMANDS: &[Command] = &[
+    Command::new("bgsave", -1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING, 0)
+        .doc("server", "1.0.0", "O(1)", "Begins a snapshot of the whole cluster.")
+        .run(save::save_in_background),
     Command::new("command", -1, LOADING | STALE, CONNECTION)
         .doc("server", "2.8.13", "O(N) where N is the number of commands.", "Describes all commands.")
         .tips(&[UNORDERED])
@@ -37,9 +42,24 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("server", "1.0.0", "O(1)", "Returns facts and statistics about the server.")
         .tips(&[UNSTABLE, ALL_SHARDS, "response_policy:special"])
         .run(info::info),
+    Command::new("lastsave", 1, LOADING | STALE | FAST, ADMINISTRATION | DANGEROUS)
+        .doc("server", "1.0.0", "O(1)", "Returns the Unix time at which the latest snapshot was complete.")
+        .tips(&[UNSTABLE])
+        .run(save::last_save),
     Command::new("rumour.namespace", -2, 0, 0)
         .doc("server", "7.4.0", "Depends on subcommand.", "A container for commands about namespaces.")
         .containing(NAMESPACE),
+    Command::new("save", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0)
+        .doc(
+            "server",
+            "1.0.0",
+            "O(N) where N is the number of keys.",
+            "Takes a snapshot of the whole cluster.",
+        )
+        .run(save::save),
+    Command::new("shutdown", -1, ADMIN | ANYWHERE | NO_MULTI | ALLOW_BUSY, 0)
+        .doc("server", "1.0.0", "O(N) with a snapshot, where N is the number of keys.", "Stops this node.")
+        .run(save::shutdown),
     Command::new("slowlog", -2, 0, 0)
         .doc("server", "2.2.12", "Depends on subcommand.", "A container for slow log commands.")
         .containing(SLOW_LOG),

@@ -313,13 +313,11 @@ impl Pipeline {
             }
             Some(DeferredReply::Invalidate { scope, soft }) => {
                 let invalidated = session.engine.invalidate(scope, soft).await;
-                let reply = Reply::new(output, session.protocol);
-                let error = reply.complete(|reply| {
-                    invalidated?;
-                    reply.ok();
-                    Ok(())
-                });
-                stats.error(error.as_deref());
+                stats.error(reply_ok(invalidated, Reply::new(output, session.protocol)).as_deref());
+            }
+            Some(DeferredReply::Save) => {
+                let saved = session.engine.take_cluster_snapshot().await.map(drop);
+                stats.error(reply_ok(saved, Reply::new(output, session.protocol)).as_deref());
             }
             Some(DeferredReply::Loaded { turn, outcome, keep }) => {
                 let has_failed = matches!(outcome, Outcome::Failed(_));
@@ -371,4 +369,9 @@ impl Pipeline {
     pub(crate) fn set_backlog(&mut self, bytes: usize) -> bool {
         self.executor.set_backlog(bytes)
     }
+}
+
+/// Replies `OK`, or the error, which it gives.
+fn reply_ok(done: Result<(), impl Into<CommandError>>, reply: Reply<'_>) -> Option<String> {
+    reply.complete(|reply| done.map(|()| reply.ok()).map_err(Into::into))
 }

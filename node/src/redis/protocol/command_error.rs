@@ -1,6 +1,7 @@
 //! The errors of commands, in the words of Redis 7.
 
 use crate::error::CacheError;
+use crate::snapshot::SnapshotError;
 
 /// Why a command was refused. Nothing was changed then, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -207,6 +208,12 @@ pub(crate) enum CommandError {
         "OOM the replies that clients have not taken yet fill the memory for them, so that this one was dropped; try again"
     )]
     NoRoomForReply,
+    #[error("ERR Background save already in progress")]
+    SaveInProgress,
+    #[error("ERR this node is a part of another program, which alone can stop it")]
+    NoShutdown,
+    #[error("ERR {0}")]
+    Snapshot(#[from] SnapshotError),
     /// A command that writes several keys has written those before the one that failed.
     #[error("{}", write_error(.0))]
     Write(#[from] CacheError),
@@ -231,7 +238,9 @@ fn write_error(error: &CacheError) -> String {
         CacheError::NotANumber => "ERR value is not a valid float".to_owned(),
         CacheError::Overflow => "ERR increment or decrement would overflow".to_owned(),
         CacheError::NotFinite => "ERR increment would produce NaN or Infinity".to_owned(),
-        CacheError::ClockFault { .. } | CacheError::StampsAhead { .. } => format!("CLOCKSKEW {error}"),
+        CacheError::ClockFault { .. }
+        | CacheError::StampsAhead { .. }
+        | CacheError::BehindSnapshot { .. } => format!("CLOCKSKEW {error}"),
         other => format!("ERR {other}"),
     }
 }

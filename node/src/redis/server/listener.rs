@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -15,7 +16,7 @@ use super::connection::{self, Admitted};
 use crate::engine::Engine;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::config::RedisConfig;
-use crate::redis::server_state::{RedisStats, SAMPLE_EVERY, ServerState};
+use crate::redis::server_state::{RedisStats, SAMPLE_EVERY, ServerState, Shutdown};
 use crate::worker;
 
 /// Pause after a failed accept: usually file descriptors have run out, and some become free soon.
@@ -45,6 +46,7 @@ pub struct RedisDoor {
     local_addr: SocketAddr,
     config: RedisConfig,
     lists_own_keys: bool,
+    shutdown: Option<mpsc::Sender<Shutdown>>,
 }
 
 impl RedisDoor {
@@ -56,13 +58,19 @@ impl RedisDoor {
         let failed = |source| RedisError::Listen { addr: config.addr, source };
         let listener = TcpListener::bind(config.addr).await.map_err(failed)?;
         let local_addr = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, local_addr, config, lists_own_keys: false })
+        Ok(Self { listener, local_addr, config, lists_own_keys: false, shutdown: None })
     }
 
     /// Has `SCAN`, `KEYS` and `RANDOMKEY` return only keys that this node holds, for clients that ask every node.
     #[must_use]
     pub fn telling_own_keys(self) -> Self {
         Self { lists_own_keys: true, ..self }
+    }
+
+    /// Lets clients say `SHUTDOWN`: who runs the node hears of it on this channel. Without one the command is refused.
+    #[must_use]
+    pub fn stopping(self, shutdown: mpsc::Sender<Shutdown>) -> Self {
+        Self { shutdown: Some(shutdown), ..self }
     }
 
     /// The address at which it listens, with the port that was taken.
@@ -83,7 +91,7 @@ impl RedisDoor {
     }
 
     async fn serve(self, engine: Engine, stop: CancellationToken, stats: Arc<RedisStats>) {
-        let Self { listener, local_addr, config, lists_own_keys } = self;
+        let Self { listener, local_addr, config, lists_own_keys, shutdown } = self;
         if !local_addr.ip().is_loopback() && config.password.is_none() {
             tracing::warn!(addr = %local_addr, "Redis clients from other machines are served without a password");
         }
@@ -93,6 +101,7 @@ impl RedisDoor {
         server.password = config.password;
         server.max_clients = config.max_clients;
         server.lists_own_keys = lists_own_keys;
+        server.shutdown = shutdown;
         let server = Arc::new(server);
         let mut connections = JoinSet::new();
         let mut tick = interval(SAMPLE_EVERY);

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 pub(crate) use clients::{Client, Clients};
@@ -37,6 +38,17 @@ pub(crate) const REDIS_VERSION: &str = "7.4.0";
 /// After so much silence, the kernel checks whether a client is still there.
 pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(300);
 
+/// How a client wants the node to stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Shutdown {
+    /// `SHUTDOWN`: with a snapshot if the settings say so.
+    AsConfigured,
+    /// `SHUTDOWN SAVE`.
+    WithSnapshot,
+    /// `SHUTDOWN NOSAVE`.
+    WithoutSnapshot,
+}
+
 /// The state of one server.
 pub(crate) struct ServerState {
     pub(crate) engine: Engine,
@@ -44,6 +56,8 @@ pub(crate) struct ServerState {
     pub(crate) max_clients: usize,
     /// `SCAN`, `KEYS` and `RANDOMKEY` return the keys that this node holds, and no others.
     pub(crate) lists_own_keys: bool,
+    /// Who stops the node when a client says so.
+    pub(crate) shutdown: Option<mpsc::Sender<Shutdown>>,
     pub(crate) local_addr: SocketAddr,
     pub(crate) started: Instant,
     pub(crate) stats: Arc<RedisStats>,
@@ -73,6 +87,7 @@ impl ServerState {
             password: None,
             max_clients: 0,
             lists_own_keys: false,
+            shutdown: None,
             local_addr,
             started: Instant::now(),
             stats,

@@ -36,6 +36,8 @@ pub(crate) enum DeferredReply {
     Keys(KeySearch),
     /// The further steps of a long change.
     LongChange(Box<dyn LongChange>),
+    /// `SAVE` waits for a snapshot.
+    Save,
     /// `RUMOUR.FETCH` asks who may load the key.
     Fetch { key: Bytes, refreshes: bool },
     /// `RUMOUR.INVALIDATE` waits for other owners.

@@ -97,6 +97,15 @@ pub(crate) fn run_by(command: &mut Command, program: &Path, first_args: &[&OsStr
     *command = other;
 }
 
+/// Has files of more than 50 kB fail as on a full disk, and permissions count for root as well.
+pub(crate) fn with_small_files(command: &mut Command) {
+    const SCRIPT: &str = r#"trap '' XFSZ; ulimit -f 100
+        [ "$(id -u)" = 0 ] && exec setpriv --bounding-set -dac_override,-dac_read_search "$0" "$@"
+        exec "$0" "$@""#;
+    let program = command.get_program().to_owned();
+    run_by(command, Path::new("/bin/sh"), &["-c".as_ref(), SCRIPT.as_ref(), &program]);
+}
+
 /// Runs the command to its end, which must come soon.
 pub(crate) fn run(dir: &Path, args: &[&str]) -> Output {
     finish(rumour(dir, args), &args.join(" "))

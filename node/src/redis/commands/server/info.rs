@@ -6,6 +6,7 @@ use crate::redis::commands::server::processor_time::{ProcessorTime, processor_ti
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::server_state::{Calls, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
+use crate::snapshot::Activity;
 use crate::status::{NamespaceStats, Status, resident_bytes};
 
 /// The text of the reply: sections of `field:value` lines.
@@ -110,8 +111,21 @@ fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("maxmemory_policy", status.memory.policy);
 }
 
-fn persistence(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
+fn persistence(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("loading", u8::from(!session.engine.is_serving()));
+    if let Some(snapshots) = &status.snapshots {
+        let percent =
+            |activity| Some(snapshots.progress.filter(|progress| progress.activity == activity)?.percent);
+        percent(Activity::Reading).into_iter().for_each(|percent| text.field("loading_loaded_perc", percent));
+        text.field("rdb_bgsave_in_progress", u8::from(percent(Activity::Writing).is_some()));
+        text.field("current_fork_perc", percent(Activity::Writing).unwrap_or(0));
+        text.field("rdb_last_bgsave_status", if snapshots.error.is_some() { "err" } else { "ok" });
+        text.field("rdb_saves", snapshots.taken);
+        if let Some(latest) = &snapshots.latest {
+            text.field("rdb_last_save_time", (latest.began_ms + latest.took_ms) / 1000);
+            text.field("rdb_last_bgsave_time_sec", latest.took_ms / 1000);
+        }
+    }
     text.field("aof_enabled", 0);
 }
 

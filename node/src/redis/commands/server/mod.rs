@@ -7,5 +7,6 @@ pub(crate) mod flush;
 pub(crate) mod info;
 pub(crate) mod namespace;
 pub(crate) mod processor_time;
+pub(crate) mod save;
 pub(crate) mod slowlog;
 pub(crate) mod time;

@@ -1,0 +1,269 @@
+//! Opens a folder or a bucket, for snapshots and sources alike. It knows nothing of what they keep there.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{env, fmt, fs, io, iter};
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::{BackoffConfig, Error, ObjectStore, RetryConfig};
+use url::Url;
+
+const FORMS: &str = "give a folder, file:///folder or s3://bucket/prefix";
+
+/// S3's limit for a name with its prefix.
+const NAME_BYTES_MAX: usize = 1024;
+
+/// File systems take 255, and a staging file's name is a little longer.
+const FILE_NAME_BYTES_MAX: usize = 240;
+
+/// Enough for a hiccup. An outage is the caller's to wait for, and to tell of.
+const RETRIES: RetryConfig = RetryConfig {
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_millis(100),
+        max_backoff: Duration::from_secs(1),
+        base: 3.0,
+    },
+    max_retries: 3,
+    retry_timeout: Duration::from_secs(10),
+};
+
+/// A store and a place in it. It displays without secrets.
+#[derive(Clone)]
+pub(crate) struct ObjectLocation {
+    pub(crate) store: Arc<dyn ObjectStore>,
+    pub(crate) prefix: Path,
+    /// The root of a local store.
+    pub(crate) folder: Option<PathBuf>,
+    shown: String,
+}
+
+impl ObjectLocation {
+    /// Makes a folder that is missing. A bucket is not asked anything yet.
+    pub(crate) fn open(location: &str) -> Result<Self, String> {
+        // A location that is not understood may hold a secret, so it is not repeated.
+        match location.split_once("://") {
+            None if location.is_empty() => Err(format!("the location is empty: {FORMS}")),
+            None => Self::in_folder(location.as_ref()),
+            Some(("file", rest)) => {
+                let url =
+                    Url::parse(location).ok().filter(|_| !rest.is_empty() && !rest.contains(['?', '#']));
+                let folder = url.and_then(|url| url.to_file_path().ok());
+                Self::in_folder(&folder.ok_or_else(|| format!("the URL names no local folder: {FORMS}"))?)
+            }
+            Some(("s3", rest)) => Self::in_bucket(rest, AmazonS3Builder::from_env()),
+            Some(_) => Err(format!("this kind of location is unknown: {FORMS}")),
+        }
+    }
+
+    fn in_folder(folder: &std::path::Path) -> Result<Self, String> {
+        let shown = folder.display().to_string();
+        let unusable = |error| format!("cannot use {shown}: {error}; name a folder that this user may use");
+        let folder = make_folder(folder).map_err(unusable)?;
+        let store = LocalFileSystem::new_with_prefix(&folder).map_err(|error| unusable(error.into()))?;
+        Ok(Self {
+            store: Arc::new(store.with_fsync(true)),
+            prefix: Path::default(),
+            folder: Some(folder),
+            shown,
+        })
+    }
+
+    fn in_bucket(place: &str, mut settings: AmazonS3Builder) -> Result<Self, String> {
+        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+        if !is_plain_name(bucket) || prefix.contains('?') {
+            return Err("write s3://bucket/prefix and no more; credentials belong in AWS_ACCESS_KEY_ID and \
+                        AWS_SECRET_ACCESS_KEY, another server in AWS_ENDPOINT"
+                .into());
+        }
+        let shown = format!("s3://{place}");
+        let prefix =
+            Path::parse(prefix).map_err(|_| format!("{shown}: give a prefix without `//`, `.` or `..`"))?;
+        check_header_values(&settings)?;
+        // As with AWS's own tools, who writes http:// means it.
+        if endpoint(&settings)?.is_some_and(|url| url.scheme() == "http")
+            && env::var_os("AWS_ALLOW_HTTP").is_none()
+        {
+            settings = settings.with_allow_http(true);
+        }
+        // reqwest panics without a default. One that an embedding service has installed stays.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let store = settings
+            .with_bucket_name(bucket)
+            .with_retry(RETRIES)
+            // Every server that speaks S3 knows the plain DELETE.
+            .with_disable_bulk_delete(true)
+            .build()
+            .map_err(|error| {
+                format!("cannot use {shown}: {}; check the AWS_* variables", with_cause(&error))
+            })?;
+        Ok(Self { store: Arc::new(store), prefix, folder: None, shown })
+    }
+
+    #[cfg(test)]
+    pub(crate) fn in_store(store: impl ObjectStore) -> Self {
+        Self { store: Arc::new(store), prefix: "some/prefix".into(), folder: None, shown: "memory".into() }
+    }
+
+    /// The object of exactly this name below the prefix, if there can be one. Nothing is escaped or tidied, so no two names meet.
+    pub(crate) fn path(&self, name: &str) -> Option<Path> {
+        let below = Path::parse(name).ok().filter(|path| !name.is_empty() && path.as_ref() == name)?;
+        let path: Path = self.prefix.parts().chain(below.parts()).collect();
+        let fits = path.as_ref().len() <= NAME_BYTES_MAX && (self.folder.is_none() || can_be_file(name));
+        fits.then_some(path)
+    }
+
+    /// Where it went wrong, what to do, and the store's own words.
+    pub(crate) fn explain(&self, error: &Error) -> String {
+        let advice = match error {
+            _ if self.folder.is_some() => "check the folder's permissions and free space",
+            _ if lacks_bucket(error) => "create the bucket, or correct its name",
+            Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
+                "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and what the bucket allows them"
+            }
+            _ => "check the bucket's name, AWS_ENDPOINT, AWS_REGION and the credentials",
+        };
+        format!("{self}: {}; {advice}", without_echo(&with_cause(error)))
+    }
+}
+
+impl fmt::Display for ObjectLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown)
+    }
+}
+
+/// Whether the object is missing, and not all of its bucket: both come as 404.
+pub(crate) fn lacks_object(error: &Error) -> bool {
+    matches!(error, Error::NotFound { .. }) && !lacks_bucket(error)
+}
+
+fn lacks_bucket(error: &Error) -> bool {
+    causes(error).skip(1).any(|cause| cause.to_string().contains("<Code>NoSuchBucket<"))
+}
+
+/// What the operating system said, if it was asked.
+pub(crate) fn io_kind(error: &Error) -> Option<io::ErrorKind> {
+    causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind))
+}
+
+/// A local file is written as `name#1` and gets its name when it is whole.
+pub(crate) fn is_staging(name: &str) -> bool {
+    name.rsplit_once('#').is_some_and(|(_, end)| !end.is_empty() && end.bytes().all(|b| b.is_ascii_digit()))
+}
+
+fn can_be_file(name: &str) -> bool {
+    // Paths pass through a URL, which takes an end like `c:` for a drive and adds a slash.
+    let ends_as_drive = matches!(name.as_bytes(), [.., letter, b':' | b'|'] if letter.is_ascii_alphabetic());
+    !ends_as_drive && !is_staging(name) && name.split('/').all(|part| part.len() <= FILE_NAME_BYTES_MAX)
+}
+
+fn make_folder(folder: &std::path::Path) -> io::Result<PathBuf> {
+    let folder = std::path::absolute(folder)?;
+    let missing = folder.ancestors().take_while(|path| !path.exists()).count();
+    fs::create_dir_all(&folder)?;
+    // A synced file is lost all the same if the way to it is.
+    for parent in folder.ancestors().skip(1).take(missing) {
+        fs::File::open(parent)?.sync_all()?;
+    }
+    folder.canonicalize()
+}
+
+fn is_plain_name(name: &str) -> bool {
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
+}
+
+/// object_store would panic on a malformed one, at the first request.
+fn endpoint(settings: &AmazonS3Builder) -> Result<Option<Url>, String> {
+    let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
+    let Some(text) = keys.iter().find_map(|key| settings.get_config_value(key)) else { return Ok(None) };
+    let is_plain = ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme))
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._~:/[]%".contains(c));
+    match Url::parse(&text) {
+        Ok(url) if is_plain => Ok(Some(url)),
+        _ => Err("write AWS_ENDPOINT (or AWS_ENDPOINT_URL) as https://host:port, without credentials".into()),
+    }
+}
+
+/// It would panic on these too, and a line break easily comes along with a mounted secret.
+fn check_header_values(settings: &AmazonS3Builder) -> Result<(), String> {
+    for key in [AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::Token, AmazonS3ConfigKey::Region] {
+        if settings.get_config_value(&key).is_some_and(|value| !value.bytes().all(|b| b.is_ascii_graphic())) {
+            return Err(format!("take blanks and line breaks out of {}", key.as_ref().to_uppercase()));
+        }
+    }
+    Ok(())
+}
+
+fn causes(error: &Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    iter::successors(Some(error as &dyn std::error::Error), |error| error.source())
+}
+
+/// "Connection refused" is only at the end of the chain.
+fn with_cause(error: &Error) -> String {
+    let text = error.to_string();
+    match causes(error).last().map(ToString::to_string) {
+        Some(cause) if !text.contains(&cause) => format!("{text}: {cause}"),
+        _ => text,
+    }
+}
+
+/// Cuts S3's answer down to its code and message: the rest may repeat the request with its session token.
+fn without_echo(text: &str) -> String {
+    let Some(start) = text.find("<?xml").or_else(|| text.find("<Error>")) else { return text.into() };
+    let (head, answer) = text.split_at(start);
+    let field = |tag| answer.split_once(tag).and_then(|(_, rest)| rest.split('<').next()).unwrap_or_default();
+    format!("{head}{} ({})", field("<Code>"), field("<Message>"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings() -> AmazonS3Builder {
+        AmazonS3Builder::new()
+            .with_endpoint("http://127.0.0.1")
+            .with_access_key_id("a")
+            .with_secret_access_key("b")
+    }
+
+    #[test]
+    fn a_folder_is_made_from_a_path_or_a_url() {
+        let root = tempfile::tempdir().unwrap();
+        ObjectLocation::open(&format!("{}/a/b%20c", root.path().display())).unwrap();
+        ObjectLocation::open(&format!("file://{}/d/e%20f", root.path().display())).unwrap();
+        assert!(root.path().join("a/b%20c").is_dir() && root.path().join("d/e f").is_dir());
+    }
+
+    #[test]
+    fn a_bucket_opens_without_a_runtime() {
+        for (place, path) in [("bucket", "x"), ("bucket/", "x"), ("bucket/a b/c/", "a b/c/x")] {
+            assert_eq!(
+                ObjectLocation::in_bucket(place, settings()).unwrap().path("x").unwrap().as_ref(),
+                path
+            );
+        }
+    }
+
+    #[test]
+    fn mistakes_are_refused_and_secrets_not_repeated() {
+        let locations =
+            ["", "file://", "file://relative/folder", "ftp://me:hush@host"].map(ObjectLocation::open);
+        let places = ["", "me:hush@bucket", "bucket/a?key=hush", "bucket/../a"]
+            .map(|place| ObjectLocation::in_bucket(place, settings()));
+        let variables = [
+            settings().with_endpoint("localhost:9000"),
+            settings().with_endpoint("http://me:hush@localhost"),
+            settings().with_token("hush\n"),
+        ]
+        .map(|settings| ObjectLocation::in_bucket("bucket", settings));
+        for result in locations.into_iter().chain(places).chain(variables) {
+            assert!(!result.err().unwrap().contains("hush"));
+        }
+        let answer = "400: <Error><Code>ExpiredToken</Code><Message>Old</Message><Token-0>hush</Token-0>";
+        assert_eq!(without_echo(answer), "400: ExpiredToken (Old)");
+    }
+}

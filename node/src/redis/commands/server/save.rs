@@ -1,0 +1,58 @@
+//! `SAVE`, `BGSAVE`, `LASTSAVE` and `SHUTDOWN`.
+
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::server_state::Shutdown;
+use crate::redis::session::{DeferredReply, Session};
+
+/// Only this connection waits.
+pub(crate) fn save(session: &mut Session, _: Args<'_>, _: &mut Reply<'_>) -> Result<(), CommandError> {
+    session.deferred = Some(DeferredReply::Save);
+    Ok(())
+}
+
+pub(crate) fn save_in_background(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    if args.len() > 2 || args.from(1).any(|word| !word.eq_ignore_ascii_case(b"schedule")) {
+        return Err(CommandError::Syntax);
+    }
+    let snapshotter = session.engine.snapshotter()?;
+    if session.engine.status().snapshots.is_some_and(|snapshots| snapshots.progress.is_some()) {
+        return Err(CommandError::SaveInProgress);
+    }
+    drop(snapshotter.take());
+    reply.simple("Background saving started");
+    Ok(())
+}
+
+pub(crate) fn last_save(
+    session: &mut Session,
+    _: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let latest = session.engine.status().snapshots.and_then(|snapshots| snapshots.latest);
+    reply.integer(latest.map_or(0, |latest| (latest.began_ms + latest.took_ms) / 1000) as i64);
+    Ok(())
+}
+
+/// There is no reply: the connection is closed.
+pub(crate) fn shutdown(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> Result<(), CommandError> {
+    let mut how = Shutdown::AsConfigured;
+    for word in args.from(1) {
+        how = match (&word.to_ascii_lowercase()[..], how) {
+            (b"nosave", Shutdown::AsConfigured) => Shutdown::WithoutSnapshot,
+            (b"save", Shutdown::AsConfigured) => {
+                session.engine.snapshotter().map(|_| Shutdown::WithSnapshot)?
+            }
+            (b"now" | b"force", _) => how,
+            _ => return Err(CommandError::Syntax),
+        };
+    }
+    // If there is no room, another client has said so already.
+    let _ = session.server.shutdown.as_ref().ok_or(CommandError::NoShutdown)?.try_send(how);
+    tracing::warn!(client = %session.client.peer, "a Redis client has the node stop");
+    session.closing = true;
+    Ok(())
+}

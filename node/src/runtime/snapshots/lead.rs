@@ -1,0 +1,202 @@
+//! Taking all nodes through a round: when somebody asks, by the schedule, and before a node stops.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use rand::RngExt;
+use rumour_transport::NodeId;
+use tokio::time::{Instant, sleep};
+
+use super::{Outcome, Party};
+use crate::cluster::placement::Configuration;
+use crate::error::NotReady;
+use crate::events::Event;
+use crate::runtime::Runtime;
+use crate::snapshot::protocol::{Reply, Request, Step};
+use crate::snapshot::{Manifest, Portion, SnapshotError, SnapshotId, SnapshotInfo, plan};
+
+/// For how long rounds are tried that fail because members come and go.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// How long one waits for the rounds of others.
+const BUSY_LIMIT: Duration = Duration::from_secs(6 * 3600);
+const TICK: Duration = Duration::from_millis(250);
+/// A scheduled snapshot that failed is tried again after this, unless the schedule is shorter.
+const RETRY: Duration = Duration::from_secs(60);
+
+impl Runtime {
+    pub(super) async fn schedule_loop(self: Arc<Self>) {
+        let (Ok(snapshots), Ok(())) = (self.snapshots(), self.ready().await) else { return };
+        let Some(every) = snapshots.archive.settings().every else { return };
+        let mut pause = every;
+        loop {
+            let since = Instant::now();
+            sleep(pause).await;
+            // A round that another node has led meanwhile is as good.
+            pause = match self.snapshot_after(since).await {
+                Ok(_) => snapshots
+                    .latest_round
+                    .lock()
+                    .map_or(every, |(_, ended)| every.saturating_sub(ended.elapsed())),
+                Err(_) => every.min(RETRY),
+            };
+        }
+    }
+
+    /// If it is `wanted`, or else the settings say so: closes the node for writes and takes a snapshot with all of them.
+    pub(in crate::runtime) async fn snapshot_at_stop(self: &Arc<Self>, wanted: Option<bool>) -> Outcome<()> {
+        let is_wanted =
+            self.snapshots().is_ok_and(|snapshots| wanted.unwrap_or(snapshots.archive.settings().at_stop));
+        if !is_wanted || !self.engine.phase.is_serving() {
+            return Ok(());
+        }
+        self.engine.phase.close();
+        let (runtime, closed) = (self.clone(), Instant::now());
+        tracing::info!("taking a snapshot before the node stops");
+        // Nodes that are stopped together need one round.
+        sleep(TICK).await;
+        self.detached(async move { runtime.snapshot_after(closed).await }).await.map(drop)
+    }
+
+    /// Gives a snapshot that began after `since`, whoever has led its round.
+    pub(super) async fn snapshot_after(self: &Arc<Self>, since: Instant) -> Outcome<SnapshotInfo> {
+        let snapshots = self.snapshots()?;
+        let _leading = snapshots.leading.lock().await;
+        let (asked, mut failing_since) = (Instant::now(), None);
+        let error = loop {
+            let is_there = snapshots.latest_round.lock().is_some_and(|(joined, _)| joined > since);
+            if let Some(latest) = snapshots.status.lock().latest.clone().filter(|_| is_there) {
+                return Ok(latest);
+            }
+            match self.lead_round().await {
+                Ok(snapshot) => return Ok(snapshot),
+                Err(SnapshotError::Busy) if asked.elapsed() < BUSY_LIMIT => {}
+                Err(SnapshotError::Unavailable(_))
+                    if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {}
+                Err(error) => break error,
+            }
+            let pause = TICK.mul_f64(self.rng.lock().random_range(0.5..1.5));
+            sleep(pause).await;
+        };
+        tracing::error!(%error, "no snapshot was taken");
+        self.emit(Event::SnapshotFailed { reason: error.to_string() });
+        let mut status = snapshots.status.lock();
+        status.failed += 1;
+        status.error = Some(error.to_string());
+        Err(error)
+    }
+
+    async fn lead_round(self: &Arc<Self>) -> Outcome<SnapshotInfo> {
+        if self.snapshots()?.round.lock().is_some() {
+            return Err(SnapshotError::Busy);
+        }
+        let round = self.rng.lock().random();
+        let leader = Leader { runtime: self, round, parties: self.parties() };
+        let (error, removes) = match leader.write().await {
+            Ok(manifest) => match leader.commit(&manifest).await {
+                Ok(()) => return Ok(manifest.info()),
+                // A manifest that seems to have failed may be there all the same.
+                Err(error) => (error, false),
+            },
+            Err(error) => (error, true),
+        };
+        join_all(leader.parties.iter().map(|party| leader.ask(party, Step::Abort { removes }))).await;
+        Err(error)
+    }
+}
+
+struct Leader<'a> {
+    runtime: &'a Arc<Runtime>,
+    round: u64,
+    parties: Vec<Party>,
+}
+
+impl Leader<'_> {
+    async fn ask(&self, party: &Party, step: Step) -> Outcome<Reply> {
+        self.runtime.ask_party(party, Request::Round(self.round, step)).await
+    }
+
+    /// Has all parts written, and gives their manifest.
+    async fn write(&self) -> Outcome<Manifest> {
+        let (snapshots, engine) = (self.runtime.snapshots()?, &self.runtime.engine);
+        let (began, began_ms) = (Instant::now(), engine.clock.now_ms());
+        let owners = engine.cluster.lock().owners().cloned();
+        let owners = owners.ok_or_else(|| SnapshotError::unavailable(NotReady::NoCluster))?;
+        let dead = engine.cluster.lock().dead_members();
+        let id = self.join().await?;
+        snapshots.archive.mark(id).await?;
+        let prepared =
+            try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Prepare(id.number)))).await?;
+        let is_shared = prepared.iter().all(|reply| *reply == Reply::Prepared { shares_place: true });
+
+        let (mut offers, mut clocks) = (BTreeMap::new(), Vec::new());
+        let offered = try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Offer))).await?;
+        for (party, reply) in self.parties.iter().zip(offered) {
+            let Reply::Offered { slots, clock } = reply else { return Err(party.out_of_turn()) };
+            offers.insert(party.incarnation, slots);
+            clocks.push((party.incarnation, clock));
+        }
+        let assigned = plan::assign(&owners, &offers, &dead, is_shared)?;
+        let step = |party: &Party| Step::Write {
+            slots: assigned[&party.incarnation].clone(),
+            clocks: clocks.clone(),
+        };
+        let portions = self.portions(step).await?;
+        if !snapshots.archive.is_marked(id).await? {
+            return Err(SnapshotError::unavailable("its folder was removed while it was written"));
+        }
+        Ok(Manifest {
+            id,
+            cluster: snapshots.cluster.clone(),
+            founder: owners.configuration().lineage().founder,
+            began_ms,
+            took_ms: began.elapsed().as_millis() as u64,
+            members: self.addresses(owners.configuration()),
+            is_shared,
+            portions,
+        })
+    }
+
+    async fn join(&self) -> Outcome<SnapshotId> {
+        let mut highest = 0;
+        // In the order of their names, so that of two leaders one gets all of them.
+        for party in &self.parties {
+            let Reply::Joined { highest_number } = self.ask(party, Step::Join).await? else {
+                return Err(party.out_of_turn());
+            };
+            highest = highest_number.max(highest);
+        }
+        Ok(SnapshotId { number: highest.saturating_add(1), round: self.round })
+    }
+
+    /// Asks all until the last one is done: who is not asked takes the round for given up.
+    async fn portions(&self, step: impl Fn(&Party) -> Step) -> Outcome<Vec<Portion>> {
+        loop {
+            let replies = try_join_all(self.parties.iter().map(|party| self.ask(party, step(party)))).await?;
+            if !replies.contains(&Reply::Working) {
+                let portion = |(party, reply): (&Party, Reply)| match reply {
+                    Reply::Written(portion) => Ok(portion),
+                    _ => Err(party.out_of_turn()),
+                };
+                return self.parties.iter().zip(replies).map(portion).collect();
+            }
+        }
+    }
+
+    fn addresses(&self, configuration: &Configuration) -> Vec<(NodeId, Option<SocketAddr>)> {
+        let known = self.runtime.members();
+        let addr = |node: &NodeId| known.iter().find(|member| member.node == *node).map(|member| member.addr);
+        configuration.members().iter().map(|member| (member.node.clone(), addr(&member.node))).collect()
+    }
+
+    async fn commit(&self, manifest: &Manifest) -> Outcome<()> {
+        if manifest.is_shared {
+            self.runtime.store_manifest(manifest).await?;
+        }
+        let told = self.parties.iter().map(|party| self.ask(party, Step::Commit(Box::new(manifest.clone()))));
+        // In folders of their own all need it: any majority of them has to find it.
+        join_all(told).await.into_iter().filter(|_| !manifest.is_shared).try_for_each(|reply| reply.map(drop))
+    }
+}

@@ -1,0 +1,256 @@
+//! Snapshots in a running node:
+//!
+//! - `lead` takes all nodes through a round, `round` is each node's part in it, and `write` makes its files,
+//! - `start` finds out whether the cluster lives, and if not has the nodes `load` the latest snapshot,
+//! - `rewrite` writes keys of a snapshot anew into a cluster that lives.
+
+mod lead;
+mod load;
+mod rewrite;
+mod round;
+mod start;
+mod write;
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rumour_transport::{NodeId, Peer, PeerInfo, Transport, codec};
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::Runtime;
+use crate::engine::Snapshotter;
+use crate::error::CacheError;
+use crate::message::{VERSION_2, kind};
+use crate::snapshot::protocol::{Reply, Request};
+use crate::snapshot::{
+    Activity, Archive, Progress, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotSettings,
+    SnapshotStatus,
+};
+
+/// How long a node may take for an answer: longer than its storage may.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(70);
+/// After so long a node answers that it is still working.
+const POLL: Duration = Duration::from_secs(1);
+
+type Outcome<T> = Result<T, SnapshotError>;
+
+/// What a node with snapshots knows of them. Nothing is locked under its mutexes but the watermarks.
+pub(super) struct Snapshots {
+    archive: Archive,
+    cluster: String,
+    status: Mutex<SnapshotStatus>,
+    /// When this node joined the latest round that ended well, and when that ended.
+    latest_round: Mutex<Option<(Instant, Instant)>>,
+    round: Mutex<Option<round::Round>>,
+    /// Held while this node leads a round. Each caller that waits for one has a clone.
+    leading: Arc<tokio::sync::Mutex<()>>,
+    /// Held while an operator has a snapshot restored.
+    restoring: tokio::sync::Mutex<()>,
+    start: Mutex<start::Start>,
+    /// Cancelled once it is known where the node's data comes from.
+    decided: CancellationToken,
+}
+
+impl Snapshots {
+    pub(super) fn new(settings: SnapshotSettings, cluster: String) -> Self {
+        Self {
+            status: Mutex::new(SnapshotStatus {
+                location: settings.storage.to_string(),
+                ..SnapshotStatus::default()
+            }),
+            archive: Archive::new(settings),
+            cluster,
+            latest_round: Mutex::default(),
+            round: Mutex::default(),
+            leading: Arc::default(),
+            restoring: tokio::sync::Mutex::default(),
+            start: Mutex::default(),
+            decided: CancellationToken::new(),
+        }
+    }
+
+    pub(super) fn status(&self) -> SnapshotStatus {
+        // First: who sees no progress any more sees what came of it.
+        let is_taken = Arc::strong_count(&self.leading) > 1 || self.round.lock().is_some();
+        let mut status = self.status.lock().clone();
+        if is_taken {
+            status.progress.get_or_insert(Progress::new(Activity::Writing, 0, 1));
+        }
+        status
+    }
+
+    fn show(&self, activity: Activity, done: usize, total: usize) {
+        self.status.lock().progress = Some(Progress::new(activity, done, total));
+    }
+}
+
+/// The engine's way to it. Holds the node weakly: the node owns the engine.
+struct Desk(Weak<Runtime>);
+
+impl Snapshotter for Desk {
+    fn take(&self) -> BoxFuture<'static, Outcome<SnapshotInfo>> {
+        self.run(|runtime| {
+            let asked = Instant::now();
+            let waiting = runtime.snapshots().map(|snapshots| snapshots.leading.clone());
+            async move {
+                let _waiting = waiting;
+                runtime.snapshot_after(asked).await
+            }
+        })
+    }
+
+    fn restore(&self, options: RestoreOptions) -> BoxFuture<'static, Outcome<Restored>> {
+        self.run(|runtime| async move {
+            let snapshots = runtime.snapshots()?;
+            let _restoring = snapshots.restoring.try_lock().map_err(|_| SnapshotError::Busy)?;
+            let restored = match runtime.awaits_snapshot() {
+                true => runtime.found_from(&options).await,
+                false => runtime.rewrite(&options).await,
+            };
+            snapshots.status.lock().progress = None;
+            restored
+        })
+    }
+}
+
+impl Desk {
+    fn run<T: Send + 'static, F>(
+        &self,
+        work: impl FnOnce(Arc<Runtime>) -> F,
+    ) -> BoxFuture<'static, Outcome<T>>
+    where
+        F: Future<Output = Outcome<T>> + Send + 'static,
+    {
+        match self.0.upgrade() {
+            Some(runtime) => runtime.detached(work(runtime.clone())),
+            None => Box::pin(std::future::ready(Err(closed()))),
+        }
+    }
+}
+
+/// Long work for a leader, which asks again and again how it goes. Ends when this is dropped.
+struct Job {
+    outcome: watch::Receiver<Option<Outcome<Reply>>>,
+}
+
+impl Job {
+    fn begin(runtime: &Arc<Runtime>, work: impl Future<Output = Outcome<Reply>> + Send + 'static) -> Self {
+        let (done, outcome) = watch::channel(None);
+        runtime.spawn(async move {
+            tokio::select! {
+                biased;
+                () = done.closed() => {}
+                outcome = work => drop(done.send_replace(Some(outcome))),
+            }
+        });
+        Self { outcome }
+    }
+
+    fn poll(&self) -> impl Future<Output = Outcome<Reply>> + use<> {
+        let mut outcome = self.outcome.clone();
+        async move {
+            match timeout(POLL, outcome.wait_for(Option::is_some)).await {
+                Ok(ended) => ended.ok().and_then(|ended| ended.clone()).unwrap_or_else(|| Err(closed())),
+                Err(_) => Ok(Reply::Working),
+            }
+        }
+    }
+}
+
+/// A node that is asked: a peer, or this one.
+#[derive(Clone)]
+struct Party {
+    node: NodeId,
+    incarnation: u64,
+    peer: Option<Peer>,
+}
+
+impl Party {
+    fn out_of_turn(&self) -> SnapshotError {
+        SnapshotError::Unavailable(format!("{} answers something else than what was asked", self.node))
+    }
+}
+
+impl Runtime {
+    /// Starts the tasks, if this node has snapshots.
+    pub(super) fn open_snapshots(self: &Arc<Self>) {
+        if self.snapshots.is_some() {
+            // Set once, here.
+            let _ = self.engine.snapshotter.set(Box::new(Desk(Arc::downgrade(self))));
+            self.spawn(self.clone().start_task());
+            self.spawn(self.clone().schedule_loop());
+        }
+    }
+
+    fn snapshots(&self) -> Outcome<&Snapshots> {
+        self.snapshots.as_ref().ok_or_else(|| SnapshotError::NotConfigured { node: self.me.node.to_string() })
+    }
+
+    /// Does work in a task of its own, from now on.
+    fn detached<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl Future<Output = Outcome<T>> + Send + 'static,
+    ) -> BoxFuture<'static, Outcome<T>> {
+        let (done, outcome) = oneshot::channel();
+        self.spawn(async move { _ = done.send(work.await) });
+        Box::pin(async move { outcome.await.unwrap_or_else(|_| Err(closed())) })
+    }
+
+    /// This node and all peers of its cluster that are connected, by their names.
+    fn parties(&self) -> Vec<Party> {
+        let party =
+            |info: &PeerInfo, peer| Party { node: info.node.clone(), incarnation: info.incarnation, peer };
+        let peers = self.transport().map(Transport::peers).unwrap_or_default();
+        let peers = peers.iter().filter(|peer| self.is_met(peer.node()));
+        let mut parties: Vec<Party> = peers.map(|peer| party(peer.info(), Some(peer.clone()))).collect();
+        parties.push(party(&self.me, None));
+        parties.sort_by(|one, other| one.node.cmp(&other.node));
+        parties
+    }
+
+    async fn ask_party(self: &Arc<Self>, party: &Party, request: Request) -> Outcome<Reply> {
+        match &party.peer {
+            Some(peer) => ask(peer, &request).await,
+            None => self.answer_snapshot(self.me.incarnation, request).await,
+        }
+    }
+
+    /// Answers the incarnation `from`.
+    pub(super) async fn answer_snapshot(self: &Arc<Self>, from: u64, request: Request) -> Outcome<Reply> {
+        match request {
+            Request::Round(round, step) => self.take_step(from, round, step).await,
+            Request::State => Ok(Reply::State(self.start_state())),
+            Request::Writers(id) => self.snapshots()?.archive.writers(id).await.map(Reply::Writers),
+            Request::Read { id, writer, number, offset } => {
+                let range = offset..offset.saturating_add(load::PIECE_BYTES);
+                self.snapshots()?.archive.read_part(id, &writer, number, Some(range)).await.map(Reply::Read)
+            }
+            Request::Load(located, configuration) => self.load_for(*located, configuration)?.await,
+        }
+    }
+}
+
+async fn ask(peer: &Peer, request: &Request) -> Outcome<Reply> {
+    let node = peer.node();
+    if peer.protocol_version() < VERSION_2 {
+        return Err(SnapshotError::unavailable(CacheError::Outdated { node: node.clone() }));
+    }
+    let body = codec::encode(request).map_err(SnapshotError::unavailable)?;
+    let reply = peer.request(kind::SNAPSHOT, body, ANSWER_TIMEOUT).await;
+    let reply =
+        reply.map_err(|error| SnapshotError::Unavailable(format!("{node} does not answer: {error}")))?;
+    codec::decode::<Outcome<Reply>>(&reply).map_err(SnapshotError::unavailable)?.map_err(
+        |error| match error {
+            SnapshotError::Storage(problem) => SnapshotError::Storage(format!("{node} {problem}")),
+            error => error,
+        },
+    )
+}
+
+fn closed() -> SnapshotError {
+    SnapshotError::unavailable(CacheError::Closed)
+}

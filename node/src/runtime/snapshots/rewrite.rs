@@ -1,0 +1,98 @@
+//! Writing keys of a snapshot anew into a cluster that lives. They get new stamps: the old ones would lose to the deletes that are to be undone.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rumour_crdt::{Entry, Hlc, Stamp};
+
+use super::Outcome;
+use crate::cluster::slot::slot_of;
+use crate::cluster::slot_set::SlotSet;
+use crate::database::{database_of, name_of};
+use crate::engine::{Access, Engine};
+use crate::invalidations::Invalidations;
+use crate::runtime::Runtime;
+use crate::snapshot::{Activity, RestoreOptions, Restored, SnapshotError, plan};
+use crate::worker;
+
+const KEYS_AT_ONCE: usize = 256;
+
+impl Runtime {
+    pub(super) async fn rewrite(self: &Arc<Self>, options: &RestoreOptions) -> Outcome<Restored> {
+        let snapshots = self.snapshots()?;
+        let manifest = snapshots.archive.find(options.number).await?;
+        let located = self.locate(&manifest, &self.parties()).await?;
+        let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
+        let mut rewriter = Rewriter {
+            engine: Engine::new(self.engine.clone()),
+            overwrites: options.overwrites,
+            flushed: manifest.flushed(),
+            invalidations: Invalidations::default(),
+            restored: Restored { number: manifest.id.number, founded: false, written: 0, skipped: 0 },
+        };
+        // What was on its way to the owners, until what they wrote of the same key is read.
+        let mut under_way: BTreeMap<Bytes, Entry> = BTreeMap::new();
+        for (done, reading) in readings.iter().enumerate() {
+            snapshots.show(Activity::Reading, done, readings.len());
+            let mut part = self.read_part(manifest.id, reading).await?;
+            rewriter.invalidations.note(part.invalidations, Hlc::ZERO);
+            part.entries.retain(|(key, _)| {
+                reading.slots.contains(slot_of(key)) && name_of(key).starts_with(&options.prefix)
+            });
+            for (key, entry) in &mut part.entries {
+                under_way.remove(key).iter().for_each(|other| _ = entry.merge(other));
+            }
+            match reading.file.slots {
+                None => under_way.extend(part.entries),
+                Some(_) => rewriter.write(part.entries).await?,
+            }
+        }
+        rewriter.write(under_way.into_iter().collect()).await?;
+        tracing::info!(
+            number = manifest.id.number,
+            keys = rewriter.restored.written,
+            "keys of a snapshot were written anew"
+        );
+        Ok(rewriter.restored)
+    }
+}
+
+struct Rewriter {
+    engine: Engine,
+    overwrites: bool,
+    /// What was flushed and invalidated while the snapshot was written.
+    flushed: Stamp,
+    invalidations: Invalidations,
+    restored: Restored,
+}
+
+impl Rewriter {
+    async fn write(&mut self, mut entries: Vec<(Bytes, Entry)>) -> Outcome<()> {
+        let now_ms = self.engine.now_ms();
+        entries.retain(|(key, entry)| {
+            entry.kind(now_ms).is_some()
+                && (entry.stamp() >= self.flushed || database_of(key) != 0)
+                && self.invalidations.hides(key, entry.stamp(), entry.tags()).is_none()
+        });
+        for entries in entries.chunks(KEYS_AT_ONCE) {
+            let needed: Vec<&[u8]> =
+                entries.iter().filter(|_| !self.overwrites).map(|(key, _)| &key[..]).collect();
+            let _kept = self.engine.recall(needed, Access::Write).await;
+            for (key, entry) in entries {
+                match self.engine.write_anew(key, entry, self.overwrites) {
+                    Ok(true) => self.restored.written += 1,
+                    Ok(false) => self.restored.skipped += 1,
+                    Err(error) => {
+                        return Err(SnapshotError::Unavailable(format!(
+                            "after {} keys: {error}",
+                            self.restored.written
+                        )));
+                    }
+                }
+            }
+            worker::give_way().await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,169 @@
+//! One node's part in a round.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::write::PortionWriter;
+use super::{ANSWER_TIMEOUT, Job, Outcome, POLL};
+use crate::cluster::slot_set::SlotSet;
+use crate::events::Event;
+use crate::runtime::Runtime;
+use crate::snapshot::protocol::{Reply, Step};
+use crate::snapshot::{Manifest, SnapshotError, SnapshotId};
+use crate::tombstone_watermarks::Transfer;
+
+/// A leader that is connected and says nothing for so long has given the round up.
+const SILENCE_LIMIT: Duration = ANSWER_TIMEOUT.saturating_mul(2);
+
+/// The round that this node takes part in.
+pub(super) struct Round {
+    /// Its number is zero until the leader has said it.
+    id: SnapshotId,
+    leader: u64,
+    joined: Instant,
+    heard: Instant,
+    prepared: Option<PortionWriter>,
+    writing: Option<Job>,
+    /// Parts are written at different moments: what is deleted in between has to leave a tombstone for the later ones.
+    _tombstones: Transfer,
+}
+
+impl Runtime {
+    pub(super) async fn take_step(self: &Arc<Self>, leader: u64, round: u64, step: Step) -> Outcome<Reply> {
+        let archive = &self.snapshots()?.archive;
+        match step {
+            Step::Join => {
+                self.join_round(leader, round)?;
+                let highest_number = archive.folders().await?.keys().next_back().map_or(0, |id| id.number);
+                Ok(Reply::Joined { highest_number })
+            }
+            Step::Prepare(number) => {
+                let id = SnapshotId { number, round };
+                self.in_round(round, |present| present.id = id)?;
+                let writer = PortionWriter::begin(self, id).await?;
+                self.in_round(round, |present| present.prepared = Some(writer))?;
+                Ok(Reply::Prepared { shares_place: archive.is_marked(id).await? })
+            }
+            Step::Offer => {
+                self.in_round(round, |_| ())?;
+                let cluster = self.engine.cluster.lock();
+                let slots =
+                    if cluster.is_established() { cluster.slot_state().serves } else { SlotSet::none() };
+                Ok(Reply::Offered { slots, clock: self.engine.clock.send_time() })
+            }
+            Step::Write { slots, clocks } => {
+                let polled = self.in_round(round, |present| {
+                    if let Some(writer) = present.prepared.take() {
+                        present.writing = Some(Job::begin(self, writer.finish(self.clone(), slots, clocks)));
+                    }
+                    present.writing.as_ref().map(Job::poll)
+                })?;
+                polled.ok_or_else(|| self.left_round())?.await
+            }
+            Step::Commit(manifest) => self.commit_round(round, &manifest).await.map(|()| Reply::Done),
+            Step::Abort { removes } => {
+                let id = self.in_round(round, |present| present.id)?;
+                self.leave_round(round);
+                if removes && id.number > 0 {
+                    archive.remove(id).await?;
+                }
+                Ok(Reply::Done)
+            }
+        }
+    }
+
+    fn join_round(self: &Arc<Self>, leader: u64, round: u64) -> Outcome<()> {
+        let (mut present, now) = (self.snapshots()?.round.lock(), Instant::now());
+        if present.as_ref().is_some_and(|present| present.leader != leader) {
+            return Err(SnapshotError::Busy);
+        }
+        *present = Some(Round {
+            id: SnapshotId { number: 0, round },
+            leader,
+            joined: now,
+            heard: now,
+            prepared: None,
+            writing: None,
+            _tombstones: Transfer::begin(&self.engine.watermarks, now),
+        });
+        self.spawn(self.clone().watch_leader(leader, round));
+        Ok(())
+    }
+
+    async fn watch_leader(self: Arc<Self>, leader: u64, round: u64) {
+        let Ok(snapshots) = self.snapshots() else { return };
+        let goes_on = || {
+            let present = snapshots.round.lock();
+            present
+                .as_ref()
+                .is_some_and(|present| present.id.round == round && present.heard.elapsed() < SILENCE_LIMIT)
+        };
+        while goes_on() && self.parties().iter().any(|party| party.incarnation == leader) {
+            sleep(POLL).await;
+        }
+        self.leave_round(round);
+    }
+
+    fn in_round<R>(&self, round: u64, step: impl FnOnce(&mut Round) -> R) -> Outcome<R> {
+        let mut present = self.snapshots()?.round.lock();
+        let present =
+            present.as_mut().filter(|present| present.id.round == round).ok_or_else(|| self.left_round())?;
+        present.heard = Instant::now();
+        Ok(step(present))
+    }
+
+    /// Fails once this node takes no part in a round any more.
+    pub(super) fn check_round(&self, id: SnapshotId) -> Outcome<()> {
+        let is_in_it = self.snapshots()?.round.lock().as_ref().is_some_and(|present| present.id == id);
+        is_in_it.then_some(()).ok_or_else(|| self.left_round())
+    }
+
+    fn left_round(&self) -> SnapshotError {
+        SnapshotError::Unavailable(format!(
+            "{} lost touch with the node that leads the snapshot",
+            self.me.node
+        ))
+    }
+
+    fn leave_round(&self, round: u64) {
+        let Ok(snapshots) = self.snapshots() else { return };
+        let left = snapshots.round.lock().take_if(|present| present.id.round == round);
+        if left.is_some() {
+            snapshots.status.lock().progress = None;
+        }
+    }
+
+    async fn commit_round(&self, round: u64, manifest: &Manifest) -> Outcome<()> {
+        let (snapshots, joined) = (self.snapshots()?, self.in_round(round, |present| present.joined)?);
+        if !manifest.is_shared {
+            self.store_manifest(manifest).await?;
+        }
+        let snapshot = manifest.info();
+        tracing::info!(
+            number = snapshot.number,
+            keys = snapshot.keys,
+            bytes = snapshot.bytes,
+            "a snapshot was taken"
+        );
+        self.emit(Event::SnapshotTaken { number: snapshot.number, keys: snapshot.keys });
+        {
+            let mut status = snapshots.status.lock();
+            (status.latest, status.error) = (Some(snapshot), None);
+            status.taken += 1;
+        }
+        *snapshots.latest_round.lock() = Some((joined, Instant::now()));
+        self.leave_round(round);
+        Ok(())
+    }
+
+    pub(super) async fn store_manifest(&self, manifest: &Manifest) -> Outcome<()> {
+        let archive = &self.snapshots()?.archive;
+        archive.commit(manifest).await?;
+        if let Err(error) = archive.prune(&manifest.cluster).await {
+            tracing::warn!(%error, "older snapshots were not removed");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,308 @@
+//! Where the data of a starting node comes from: the cluster if that lives, and else the latest snapshot.
+//!
+//! Until that is decided the node believes no configuration and exchanges no entries. A configuration alone does not mean that
+//! the cluster lives: nodes that restart together would hand it on to each other, without the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rumour_transport::NodeId;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::load::Loading;
+use super::{Outcome, Party, Snapshots};
+use crate::cluster::membership::MemberState;
+use crate::cluster::placement::{Configuration, Lineage};
+use crate::error::NodeError;
+use crate::message::VERSION_2;
+use crate::runtime::Runtime;
+use crate::snapshot::plan::{self, Gathering, Next};
+use crate::snapshot::protocol::{Reply, Request, State};
+use crate::snapshot::{Manifest, RestoreOptions, Restored, SnapshotError};
+
+const TICK: Duration = Duration::from_millis(100);
+const STATE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between two looks into the storage while members are awaited.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+/// Of a cluster whose nodes are too old to say theirs.
+const UNKNOWN_LINEAGE: Lineage = Lineage { founded_ms: 0, founder: 0, alone: false };
+
+#[derive(Default)]
+pub(super) struct Start {
+    /// `None` until the node has looked.
+    survey: Option<Survey>,
+    /// From the first file on: the store has something then that no other cluster must get.
+    pub(super) loading: Option<Loading>,
+    /// While the node is filled by a cluster that lives: the incarnations that have its data.
+    pub(super) follows: Option<BTreeSet<u64>>,
+}
+
+/// What lies in this node's storage.
+struct Survey {
+    at: Instant,
+    latest: Option<Box<Manifest>>,
+    /// The folder of a later one that was not finished.
+    unfinished: Option<String>,
+}
+
+impl Runtime {
+    /// Whether it is open yet where this node's data comes from.
+    pub(in crate::runtime) fn awaits_snapshot(&self) -> bool {
+        self.snapshots.as_ref().is_some_and(|snapshots| {
+            !snapshots.decided.is_cancelled() && snapshots.start.lock().follows.is_none()
+        })
+    }
+
+    /// Waits until that is decided.
+    pub(in crate::runtime) async fn start_decided(&self) {
+        if let Some(snapshots) = &self.snapshots {
+            snapshots.decided.cancelled().await;
+        }
+    }
+
+    /// Whether this node has loaded a snapshot, and some member cannot answer for its keys yet.
+    pub(in crate::runtime) fn awaits_founders(&self) -> bool {
+        self.snapshots.as_ref().is_some_and(|snapshots| snapshots.start.lock().loading.is_some()) && {
+            let cluster = self.engine.cluster.lock();
+            let members = cluster.configuration().map(Configuration::members).unwrap_or_default();
+            !members.iter().all(|member| cluster.is_caught_up(member.incarnation))
+        }
+    }
+
+    /// Where the members of the latest snapshot were, as long as they are looked for.
+    pub(in crate::runtime) fn former_members(&self) -> Vec<SocketAddr> {
+        let Some(snapshots) = self.snapshots.as_ref().filter(|_| self.awaits_snapshot()) else {
+            return Vec::new();
+        };
+        let start = snapshots.start.lock();
+        let members =
+            start.survey.iter().flat_map(|survey| &survey.latest).flat_map(|latest| &latest.members);
+        members.filter(|(node, _)| *node != self.me.node).filter_map(|(_, addr)| *addr).collect()
+    }
+
+    pub(super) fn start_state(&self) -> State {
+        if let Some(snapshots) = &self.snapshots {
+            let start = snapshots.start.lock();
+            if start.follows.is_some() {
+                return State::Undecided;
+            }
+            if !snapshots.decided.is_cancelled() {
+                return start
+                    .survey
+                    .as_ref()
+                    .map_or(State::Undecided, |survey| State::Waits(survey.latest.clone()));
+            }
+        }
+        match self.engine.cluster.lock().configuration().map(Configuration::lineage) {
+            _ if self.engine.phase.state() == MemberState::Leaving => State::Undecided,
+            Some(lineage) => State::Lives(lineage),
+            None => State::Apart,
+        }
+    }
+
+    pub(super) async fn start_task(self: Arc<Self>) {
+        let Ok(snapshots) = self.snapshots() else { return };
+        let mut gathering = Gathering::default();
+        while !snapshots.decided.is_cancelled() || snapshots.start.lock().follows.is_some() {
+            match self.start_step(snapshots, &mut gathering).await {
+                Ok(()) => {}
+                Err(SnapshotError::Unavailable(reason)) => {
+                    if snapshots.status.lock().waiting.replace(reason.clone()).as_ref() != Some(&reason) {
+                        tracing::info!("{reason}");
+                    }
+                }
+                Err(error) => return self.fail(&NodeError::Snapshot(error)),
+            }
+            sleep(TICK).await;
+        }
+        snapshots.status.lock().waiting = None;
+        self.note_latest(snapshots).await;
+    }
+
+    async fn start_step(self: &Arc<Self>, snapshots: &Snapshots, gathering: &mut Gathering) -> Outcome<()> {
+        // Before they are asked: whoever was heard by then is among them.
+        let has_tried_all = self.has_tried_seeds();
+        let (parties, mut states) = self.start_states().await;
+        for party in parties.iter().filter(|party| party.peer.is_some()) {
+            if let Some(State::Lives(lineage)) = states.get(&party.node) {
+                self.follow(snapshots, party, *lineage).await;
+            }
+        }
+        if !self.awaits_snapshot() || !has_tried_all {
+            return Ok(());
+        }
+        let is_due =
+            snapshots.start.lock().survey.as_ref().is_none_or(|survey| survey.at.elapsed() > SURVEY_INTERVAL);
+        let may_go_on = !matches!(gathering.next(&self.me.node, &states, Instant::now()), Next::Wait(_));
+        if is_due || may_go_on {
+            // Once more before it goes on: a member that was stopping may have left a later one.
+            self.survey(snapshots).await?;
+            states.insert(self.me.node.clone(), self.start_state());
+        }
+        match gathering.next(&self.me.node, &states, Instant::now()) {
+            Next::Wait(reason) => Err(SnapshotError::Unavailable(reason)),
+            Next::Lead(manifest) => self.lead_load(manifest, waiting(parties, &states)).await,
+            Next::StartEmpty => {
+                if let Some(file) = snapshots.unfinished() {
+                    let problem = "was not finished, and there is no snapshot before it: move it away to start without data";
+                    return Err(SnapshotError::Unreadable { file, problem: problem.to_owned() });
+                }
+                tracing::info!(
+                    location = snapshots.archive.path(""),
+                    "there is no snapshot: starting without data"
+                );
+                self.decide(snapshots);
+                Ok(())
+            }
+        }
+    }
+
+    /// An operator has the nodes that are there found the cluster, whoever is missing.
+    pub(super) async fn found_from(self: &Arc<Self>, options: &RestoreOptions) -> Outcome<Restored> {
+        if !options.prefix.is_empty() {
+            return Err(SnapshotError::unavailable(
+                "there is no cluster yet, and one is founded from a whole snapshot: give no prefix",
+            ));
+        }
+        let snapshots = self.snapshots()?;
+        self.survey(snapshots).await?;
+        let (parties, states) = self.start_states().await;
+        let manifest = match plan::latest(&states).filter(|_| options.number.is_none()) {
+            Some(latest) => latest.clone(),
+            None => snapshots.archive.find(options.number).await?,
+        };
+        self.lead_load(&manifest, waiting(parties, &states)).await?;
+        Ok(Restored { number: manifest.id.number, founded: true, written: manifest.info().keys, skipped: 0 })
+    }
+
+    pub(super) async fn start_states(self: &Arc<Self>) -> (Vec<Party>, BTreeMap<NodeId, State>) {
+        let parties = self.parties();
+        let states = join_all(parties.iter().map(|party| self.state_of(party))).await;
+        let states = parties.iter().map(|party| party.node.clone()).zip(states).collect();
+        (parties, states)
+    }
+
+    async fn state_of(self: &Arc<Self>, party: &Party) -> State {
+        if party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_2) {
+            return State::Lives(UNKNOWN_LINEAGE);
+        }
+        match timeout(STATE_TIMEOUT, self.ask_party(party, Request::State)).await {
+            Ok(Ok(Reply::State(state))) => state,
+            _ => State::Undecided,
+        }
+    }
+
+    async fn survey(&self, snapshots: &Snapshots) -> Outcome<()> {
+        let (mut latest, mut unfinished, archive) = (None, None, &snapshots.archive);
+        for (id, folder) in archive.folders().await?.into_iter().rev() {
+            if folder.has_manifest {
+                latest = Some(Box::new(archive.manifest(id).await?));
+                break;
+            }
+            unfinished = unfinished.or_else(|| (!folder.writers.is_empty()).then(|| archive.path(id)));
+        }
+        if let Some(latest) = latest.as_ref().filter(|latest| latest.cluster != snapshots.cluster) {
+            let problem = format!(
+                "is of the cluster {:?}: start with that name, or give each cluster a place of its own",
+                latest.cluster
+            );
+            return Err(SnapshotError::Unreadable { file: archive.path(latest.id), problem });
+        }
+        snapshots.start.lock().survey = Some(Survey { at: Instant::now(), latest, unfinished });
+        self.progress.notify_one();
+        Ok(())
+    }
+
+    /// A peer belongs to a cluster that lives.
+    async fn follow(self: &Arc<Self>, snapshots: &Snapshots, party: &Party, lineage: Lineage) {
+        let has_loaded = {
+            let mut start = snapshots.start.lock();
+            if start.loading.is_none() && !snapshots.decided.is_cancelled() {
+                start.follows.get_or_insert_default();
+            }
+            start.follows.iter_mut().for_each(|living| _ = living.insert(party.incarnation));
+            start.loading.is_some()
+        };
+        if snapshots.decided.is_cancelled() {
+            return;
+        }
+        if has_loaded {
+            return self.found_as_loaded(snapshots, lineage);
+        }
+        // The configuration first: a node without seeds would found a cluster of its own.
+        if let Some(peer) = &party.peer
+            && self.meet(peer).await.is_ok()
+        {
+            self.decide(snapshots);
+        } else if self.engine.cluster.lock().configuration().is_some() {
+            self.decide(snapshots);
+        } else {
+            snapshots.start.lock().follows = None;
+        }
+    }
+
+    /// Lets the node join, with all the patience that it had at first.
+    pub(super) fn decide(self: &Arc<Self>, snapshots: &Snapshots) {
+        let peers = self.parties().into_iter().filter_map(|party| Some(party.peer?.info().addr));
+        self.joining.lock().resume(peers, Instant::now() + self.tuning.join_patience);
+        snapshots.status.lock().waiting = None;
+        snapshots.decided.cancel();
+        self.tell_standing_to_all();
+    }
+
+    /// Stops a node whose cluster has ended before it was filled: what it has must not pass for all that there was.
+    pub(in crate::runtime) fn check_followed(&self, has_caught_up: bool) {
+        let Some(snapshots) = &self.snapshots else { return };
+        let Some(living) = snapshots.start.lock().follows.clone() else { return };
+        let has_ended = match has_caught_up {
+            true => !self.parties().iter().any(|party| living.contains(&party.incarnation)),
+            false => living.iter().all(|peer| self.engine.cluster.lock().has_ended(*peer)),
+        };
+        if has_ended {
+            self.start_again("the cluster ended before this node was filled");
+        } else if has_caught_up {
+            snapshots.start.lock().follows = None;
+        }
+    }
+
+    /// Stops a node that holds what it must not serve.
+    pub(super) fn start_again(&self, reason: &str) {
+        self.fail(&NodeError::Snapshot(SnapshotError::Unavailable(format!("{reason}: start it again"))));
+    }
+
+    /// Looks up the latest snapshot of a cluster that was joined, for the status.
+    async fn note_latest(&self, snapshots: &Snapshots) {
+        if snapshots.status.lock().latest.is_some() {
+            return;
+        }
+        match snapshots.archive.find(None).await {
+            Ok(latest) => {
+                let founder = self.engine.cluster.lock().configuration().map(|known| known.lineage().founder);
+                if founder != Some(latest.founder) {
+                    tracing::warn!(
+                        number = latest.id.number,
+                        "this node joined a cluster that was founded after its latest snapshot; if keys are missing, `rumour snapshot restore` brings them"
+                    );
+                }
+                snapshots.status.lock().latest.get_or_insert(latest.info());
+            }
+            Err(SnapshotError::NotFound { .. }) => {}
+            Err(error) => tracing::warn!(%error, "the latest snapshot cannot be read"),
+        }
+    }
+}
+
+impl Snapshots {
+    /// The folder of a snapshot that was begun after the latest one, and not finished.
+    pub(super) fn unfinished(&self) -> Option<String> {
+        self.start.lock().survey.as_ref()?.unfinished.clone()
+    }
+}
+
+fn waiting(mut parties: Vec<Party>, states: &BTreeMap<NodeId, State>) -> Vec<Party> {
+    parties.retain(|party| matches!(states.get(&party.node), Some(State::Waits(_))));
+    parties
+}

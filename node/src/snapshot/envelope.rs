@@ -1,0 +1,107 @@
+//! What is around the contents of each file: version, compression, encryption, checksum. See `docs/internals/stored-formats.md`.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
+use ring::hkdf;
+use ring::rand::{SecureRandom, SystemRandom};
+use rumour_transport::ClusterKey;
+use rumour_transport::codec::{Pieces, decode_pieces};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use xxhash_rust::xxh3::xxh3_64;
+
+const MAGIC: &[u8; 8] = b"RUMOURSN";
+const VERSION: u8 = 1;
+const PLAIN: u8 = 0;
+const ENCRYPTED: u8 = 1;
+const SALT_BYTES: usize = 32;
+/// Twice the largest entry that travels between nodes.
+pub(super) const CONTENTS_BYTES_LIMIT: usize = 1 << 31;
+const ZSTD_LEVEL: i32 = 1;
+
+/// Why a file cannot be read, as the end of a sentence that begins with its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unreadable {
+    #[error(
+        "is damaged or incomplete: put a good copy there, or move its folder away to use the snapshot before it"
+    )]
+    Damaged,
+    #[error("is missing: put a copy there, or move its folder away to use the snapshot before it")]
+    Missing,
+    #[error(
+        "has format version {0}, and this release reads {VERSION}: use the release that wrote it, or move its folder away"
+    )]
+    Version(u8),
+    #[error("is encrypted: give its key with --snapshot-key-file")]
+    NoKey,
+    #[error("was encrypted with another key: give that one with --snapshot-key-file")]
+    WrongKey,
+}
+
+/// The bytes of a file with these contents.
+pub(super) fn seal(contents: &impl Serialize, key: Option<&ClusterKey>) -> Result<Bytes, String> {
+    let mut pieces = Pieces::new(CONTENTS_BYTES_LIMIT, CONTENTS_BYTES_LIMIT, 0);
+    pieces.encode(contents).map_err(|error| error.to_string())?;
+    let encoded = pieces.finish().pop_front().unwrap_or_default();
+    let mut body = zstd::bulk::compress(&encoded, ZSTD_LEVEL).map_err(|error| error.to_string())?;
+    let cipher = if key.is_some() { ENCRYPTED } else { PLAIN };
+    let mut file = [&MAGIC[..], &[VERSION, cipher], &(encoded.len() as u32).to_le_bytes()].concat();
+    drop(encoded);
+    if let Some(key) = key {
+        let mut salt = [0; SALT_BYTES];
+        SystemRandom::new().fill(&mut salt).map_err(|_| "the system has no random numbers")?;
+        let sealed = file_key(key, &salt)
+            .and_then(|(key, nonce)| key.seal_in_place_append_tag(nonce, Aad::from(&file), &mut body));
+        sealed.map_err(|_| "it cannot be encrypted")?;
+        file.extend(salt);
+    }
+    file.reserve_exact(body.len() + size_of::<u64>());
+    file.append(&mut body);
+    file.extend(xxh3_64(&file).to_le_bytes());
+    Ok(file.into())
+}
+
+/// The checksum that a file ends with.
+pub(super) fn checksum_of(file: &[u8]) -> u64 {
+    file.last_chunk().map_or(0, |checksum| u64::from_le_bytes(*checksum))
+}
+
+/// The contents of a file.
+pub(super) fn open<T: DeserializeOwned>(file: &[u8], key: Option<&ClusterKey>) -> Result<T, Unreadable> {
+    // Before the checksum, which another version may have elsewhere.
+    match file.strip_prefix(MAGIC) {
+        Some([VERSION, ..]) => {}
+        Some([version, ..]) => return Err(Unreadable::Version(*version)),
+        _ => return Err(Unreadable::Damaged),
+    }
+    let checked = file.split_last_chunk::<8>().filter(|(checked, _)| xxh3_64(checked) == checksum_of(file));
+    let (head, body) =
+        checked.and_then(|(checked, _)| checked.split_first_chunk::<14>()).ok_or(Unreadable::Damaged)?;
+    let [.., cipher, a, b, c, d] = *head;
+    let bytes = (u32::from_le_bytes([a, b, c, d]) as usize).min(CONTENTS_BYTES_LIMIT);
+    let encoded = match cipher {
+        PLAIN => zstd::bulk::decompress(body, bytes),
+        ENCRYPTED => {
+            let (salt, sealed) = body.split_first_chunk().ok_or(Unreadable::Damaged)?;
+            let mut sealed = sealed.to_vec();
+            let body = file_key(key.ok_or(Unreadable::NoKey)?, salt)
+                .and_then(|(key, nonce)| key.open_in_place(nonce, Aad::from(head), &mut sealed));
+            zstd::bulk::decompress(body.map_err(|_| Unreadable::WrongKey)?, bytes)
+        }
+        _ => return Err(Unreadable::Damaged),
+    };
+    let encoded = VecDeque::from([Bytes::from(encoded.map_err(|_| Unreadable::Damaged)?)]);
+    decode_pieces::<T, { u32::MAX as usize }>(encoded).map_err(|_| Unreadable::Damaged)
+}
+
+/// Each file has a key of its own, so the nonce may always be the same.
+fn file_key(
+    key: &ClusterKey,
+    salt: &[u8; SALT_BYTES],
+) -> Result<(LessSafeKey, Nonce), ring::error::Unspecified> {
+    let secret = hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(key.to_string().as_bytes());
+    let derived = secret.expand(&[b"rumour snapshot"], &AES_256_GCM)?;
+    Ok((LessSafeKey::new(derived.into()), Nonce::assume_unique_for_key([0; 12])))
+}

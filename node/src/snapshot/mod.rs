@@ -1,0 +1,26 @@
+//! Snapshots of the whole cluster, for the day when all nodes are gone.
+//!
+//! Give every node [`SnapshotSettings`]. A cluster whose members all start with nothing then fills itself from the latest snapshot.
+//! [`Node::snapshot`](crate::Node::snapshot) takes one, and an [`Archive`] looks at them without a node.
+
+mod archive;
+mod envelope;
+mod error;
+mod manifest;
+#[cfg(feature = "objects")]
+mod object_storage;
+pub(crate) mod plan;
+pub(crate) mod protocol;
+mod report;
+mod settings;
+mod storage;
+#[cfg(test)]
+mod tests;
+
+pub use archive::Archive;
+pub use error::SnapshotError;
+pub(crate) use manifest::{Manifest, Part, PartFile, Portion, SnapshotId};
+pub use report::{Activity, Listed, Progress, Restored, SnapshotInfo, SnapshotStatus};
+pub use settings::{RestoreOptions, SnapshotSettings};
+#[doc(hidden)]
+pub use storage::SnapshotStorage;

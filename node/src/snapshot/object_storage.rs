@@ -1,0 +1,262 @@
+//! Snapshots in a folder or a bucket.
+//!
+//! Folders are listed and removed here and not by `object_store`, which takes a missing root for an empty one, fails on
+//! `lost+found`, and does not see its own staging files.
+
+use std::fmt;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt};
+use object_store::path::Path;
+use object_store::{Error, ObjectStoreExt, PutMode};
+use tokio::fs;
+
+use super::SnapshotStorage;
+use crate::object_location::{ObjectLocation, io_kind, is_staging, lacks_object};
+
+pub(super) struct ObjectStorage {
+    location: ObjectLocation,
+}
+
+impl ObjectStorage {
+    /// Opens a folder, which is made if it is missing, `file:///folder` or `s3://bucket/prefix`.
+    pub(super) fn open(location: &str) -> Result<Self, String> {
+        ObjectLocation::open(location).map(|location| Self { location })
+    }
+
+    fn path(&self, name: &str) -> io::Result<Path> {
+        let invalid = || io::Error::new(ErrorKind::InvalidInput, format!("{name:?} is no name in {self}"));
+        self.location.path(name).ok_or_else(invalid)
+    }
+
+    fn failure(&self, error: &Error) -> io::Error {
+        match error {
+            Error::AlreadyExists { path, .. } => {
+                io::Error::new(ErrorKind::AlreadyExists, format!("{path} exists already"))
+            }
+            Error::NotFound { path, .. } if lacks_object(error) => {
+                io::Error::new(ErrorKind::NotFound, format!("{path} is missing"))
+            }
+            _ => {
+                // Callers act on these two, so they must be about the file itself.
+                let kind = io_kind(error)
+                    .filter(|kind| !matches!(kind, ErrorKind::NotFound | ErrorKind::AlreadyExists));
+                io::Error::new(kind.unwrap_or(ErrorKind::Other), self.location.explain(error))
+            }
+        }
+    }
+
+    async fn get(&self, path: &Path, range: Option<Range<u64>>) -> Result<Bytes, Error> {
+        let store = &self.location.store;
+        let Some(range) = range else { return store.get(path).await?.bytes().await };
+        if range.is_empty() {
+            return store.head(path).await.map(|_| Bytes::new());
+        }
+        let read = store.get_range(path, range.clone()).await;
+        // Stores cut a range at the end of the file, but refuse one that begins there.
+        let is_behind_end = matches!(read, Err(Error::Generic { .. }))
+            && store.head(path).await.is_ok_and(|file| file.size <= range.start);
+        if is_behind_end { Ok(Bytes::new()) } else { read }
+    }
+}
+
+#[async_trait]
+impl SnapshotStorage for ObjectStorage {
+    async fn create(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        let put = self.location.store.put_opts(&self.path(name)?, bytes.into(), PutMode::Create.into()).await;
+        put.map(drop).map_err(|error| self.failure(&error))
+    }
+
+    async fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        self.get(&self.path(name)?, range).await.map_err(|error| self.failure(&error))
+    }
+
+    async fn list(&self) -> io::Result<Vec<String>> {
+        let ObjectLocation { store, prefix, folder, .. } = &self.location;
+        let mut names = match folder {
+            Some(root) => files_below(root).await?,
+            None => {
+                let objects = store.list(Some(prefix)).try_collect::<Vec<_>>().await;
+                let objects = objects.map_err(|error| io::Error::other(self.location.explain(&error)))?;
+                let below = objects.iter().filter_map(|object| object.location.prefix_match(prefix));
+                below
+                    .map(|parts| parts.collect::<Path>().to_string())
+                    .filter(|name| !name.is_empty())
+                    .collect()
+            }
+        };
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    async fn remove(&self, name: &str) -> io::Result<()> {
+        let removal = self.location.store.delete(&self.path(name)?).await;
+        if_there(removal.map_err(|error| self.failure(&error)))?;
+        // Else a power cut could bring back a manifest whose parts were removed after it.
+        if let Some(root) = &self.location.folder
+            && let Some(parent) = root.join(name).parent()
+            && let Some(parent) = if_there(fs::File::open(parent).await)?
+        {
+            parent.sync_all().await?;
+        }
+        Ok(())
+    }
+
+    async fn remove_folder(&self, folder: &str) -> io::Result<()> {
+        let path = self.path(folder)?;
+        if let Some(root) = &self.location.folder {
+            let folder = root.join(folder);
+            let removal = if_there(fs::remove_dir_all(&folder).await);
+            return removal.map(drop).map_err(|error| cannot("remove", &folder, &error));
+        }
+        let store = &self.location.store;
+        let mut removals = store.delete_stream(store.list(Some(&path)).map_ok(|file| file.location).boxed());
+        while let Some(removal) = removals.next().await {
+            if_there(removal.map_err(|error| self.failure(&error)))?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for ObjectStorage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.location.fmt(f)
+    }
+}
+
+async fn files_below(root: &std::path::Path) -> io::Result<Vec<String>> {
+    let (mut files, mut prefixes) = (Vec::new(), vec![String::new()]);
+    while let Some(prefix) = prefixes.pop() {
+        let folder = root.join(&prefix);
+        let entries = match entries_of(&folder).await {
+            Ok(entries) => entries,
+            Err(error) if is_gone(&error) && !prefix.is_empty() => continue,
+            // It may hold the latest snapshot.
+            Err(error) => return Err(cannot("list", &folder, &error)),
+        };
+        for (name, metadata) in entries {
+            if metadata.is_dir() {
+                prefixes.push(format!("{prefix}{name}/"));
+            } else {
+                files.push(format!("{prefix}{name}"));
+            }
+        }
+    }
+    Ok(files)
+}
+
+async fn entries_of(folder: &std::path::Path) -> io::Result<Vec<(String, std::fs::Metadata)>> {
+    let (mut found, mut entries) = (Vec::new(), fs::read_dir(folder).await?);
+    while let Some(entry) = entries.next_entry().await? {
+        if let Ok(name) = entry.file_name().into_string()
+            && name != "lost+found"
+            && !is_staging(&name)
+            && let Some(metadata) = if_there(fs::metadata(entry.path()).await)?
+        {
+            found.push((name, metadata));
+        }
+    }
+    Ok(found)
+}
+
+fn is_gone(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotFound | ErrorKind::StaleNetworkFileHandle)
+}
+
+fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    result.map(Some).or_else(|error| if is_gone(&error) { Ok(None) } else { Err(error) })
+}
+
+fn cannot(verb: &str, folder: &std::path::Path, error: &io::Error) -> io::Error {
+    io::Error::other(format!("cannot {verb} {}: {error}; check its mount and permissions", folder.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt;
+
+    use object_store::memory::InMemory;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    fn in_folder() -> (TempDir, ObjectStorage) {
+        let root = tempfile::tempdir().unwrap();
+        let storage = ObjectStorage::open(root.path().to_str().unwrap()).unwrap();
+        (root, storage)
+    }
+
+    async fn keeps_the_contract(storage: &ObjectStorage) {
+        for name in ["1/a", "1/b", "10/a"] {
+            storage.create(name, "hello".into()).await.unwrap();
+        }
+        assert_eq!(storage.create("1/a", "x".into()).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
+        assert_eq!(storage.read("1/a", None).await.unwrap(), "hello");
+        for (range, part) in [(1..3, "el"), (3..99, "lo"), (5..9, ""), (7..9, ""), (2..2, "")] {
+            assert_eq!(storage.read("1/a", Some(range.clone())).await.unwrap(), part);
+            assert_eq!(storage.read("1/c", Some(range)).await.unwrap_err().kind(), ErrorKind::NotFound);
+        }
+        assert!(storage.remove_folder("").await.is_err());
+        storage.remove("1/b").await.unwrap();
+        assert_eq!(storage.list().await.unwrap(), ["1/a", "10/a"]);
+        for _ in 0..2 {
+            storage.remove_folder("1").await.unwrap();
+            storage.remove("1/b").await.unwrap();
+        }
+        assert_eq!(storage.list().await.unwrap(), ["10/a"]);
+        storage.remove_folder("10").await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn folders_and_stores_keep_the_contract() {
+        keeps_the_contract(&in_folder().1).await;
+        keeps_the_contract(&ObjectStorage { location: ObjectLocation::in_store(InMemory::new()) }).await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs a server: RUMOUR_TEST_S3=s3://bucket, AWS_ENDPOINT and credentials"]
+    async fn s3_keeps_the_contract() {
+        let bucket = std::env::var("RUMOUR_TEST_S3").unwrap();
+        let location = format!("{bucket}/snapshots-{}", std::process::id());
+        keeps_the_contract(&ObjectStorage::open(&location).unwrap()).await;
+    }
+
+    #[tokio::test]
+    async fn staging_files_are_not_listed_and_go_with_their_folder() {
+        let (root, storage) = in_folder();
+        storage.create("1/a", "x".into()).await.unwrap();
+        fs::write(root.path().join("1/b#1"), "half").unwrap();
+        assert_eq!(storage.list().await.unwrap(), ["1/a"]);
+        storage.remove_folder("1").await.unwrap();
+        assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
+    }
+
+    #[tokio::test]
+    async fn only_lost_and_found_may_be_unreadable() {
+        let (root, storage) = in_folder();
+        for (name, matters) in [("lost+found", false), ("1", true), ("", true)] {
+            let folder = root.path().join(name);
+            fs::create_dir_all(&folder).unwrap();
+            fs::set_permissions(&folder, fs::Permissions::from_mode(0o000)).unwrap();
+            // The superuser reads it all the same.
+            assert_eq!(storage.list().await.is_err(), matters && fs::read_dir(&folder).is_err());
+            fs::set_permissions(&folder, fs::Permissions::from_mode(0o700)).unwrap();
+        }
+        drop(root);
+        assert!(storage.list().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn folders_may_vanish_meanwhile() {
+        let (root, storage) = in_folder();
+        for _ in 0..50 {
+            fs::create_dir(root.path().join("1")).unwrap();
+            (0..20).for_each(|n| fs::write(root.path().join(format!("1/{n}")), "").unwrap());
+            tokio::try_join!(storage.list(), storage.remove_folder("1"), storage.remove_folder("1")).unwrap();
+        }
+    }
+}

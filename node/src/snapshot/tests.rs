@@ -1,0 +1,95 @@
+use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rumour_transport::{ClusterKey, NodeId};
+use tokio::time::Instant;
+
+use super::envelope::{Unreadable, open, seal};
+use super::plan::{Gathering, Next, assign};
+use super::protocol::State;
+use super::{Manifest, SnapshotId};
+use crate::cluster::placement::{Configuration, Lineage, Owners, Replicas, RingEpoch, Share};
+use crate::cluster::slot::SLOTS;
+use crate::cluster::slot_set::SlotSet;
+
+fn name(number: u64) -> NodeId {
+    format!("n{number}").parse().unwrap()
+}
+
+#[test]
+fn a_file_opens_only_if_it_is_whole() {
+    for key in [None, Some(&ClusterKey::from_bytes([1; 32]))] {
+        let file = seal(&"what it holds", key).unwrap();
+        assert_eq!(open(&file, key), Ok("what it holds".to_owned()));
+        for at in 0..file.len() {
+            assert_eq!(open::<String>(&file[..at], key), Err(Unreadable::Damaged));
+            let mut flipped = file.to_vec();
+            flipped[at] ^= 2;
+            let expected = if at == 8 { Unreadable::Version(3) } else { Unreadable::Damaged };
+            assert_eq!(open::<String>(&flipped, key), Err(expected));
+        }
+    }
+}
+
+#[test]
+fn an_encrypted_file_shows_nothing_and_needs_its_key() {
+    let [key, other] = [1, 2].map(|byte| ClusterKey::from_bytes([byte; 32]));
+    let shows = |file: &[u8]| file.windows(6).any(|bytes| bytes == b"secret");
+    let file = seal(&"secret", Some(&key)).unwrap();
+    assert!(!shows(&file) && shows(&seal(&"secret", None).unwrap()));
+    assert_ne!(file, seal(&"secret", Some(&key)).unwrap());
+    assert_eq!(open::<String>(&file, None), Err(Unreadable::NoKey));
+    assert_eq!(open::<String>(&file, Some(&other)), Err(Unreadable::WrongKey));
+}
+
+#[test]
+fn each_slot_is_written_once_if_half_of_its_living_owners_take_part() {
+    let share = |incarnation| Share {
+        node: name(incarnation),
+        incarnation,
+        weight: NonZeroU16::MIN,
+        zone: String::new(),
+    };
+    let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
+    let owners = Owners::of(
+        &Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, (1..=3).map(share).collect()).unwrap(),
+    );
+    let written = |offering: &[u64], dead: &[u64], is_shared| {
+        let offers = offering.iter().map(|node| (*node, SlotSet::all())).collect();
+        let assigned = assign(&owners, &offers, &BTreeSet::from_iter(dead.iter().copied()), is_shared);
+        assigned.ok().map(|assigned| assigned.values().map(SlotSet::len).collect::<Vec<_>>())
+    };
+    assert_eq!(written(&[1, 2], &[], true), Some(vec![SLOTS / 2; 2]));
+    assert_eq!(written(&[1, 2], &[], false), Some(vec![SLOTS; 2]));
+    assert_eq!(written(&[1], &[], true), None);
+    assert_eq!(written(&[1], &[2, 3], true), Some(vec![SLOTS]));
+}
+
+#[test]
+fn the_first_of_a_majority_leads_once_the_others_had_their_time() {
+    let manifest = Manifest {
+        id: SnapshotId { number: 7, round: 0 },
+        cluster: String::new(),
+        founder: 1,
+        began_ms: 0,
+        took_ms: 0,
+        members: (1..=3).map(|node| (name(node), None)).collect(),
+        is_shared: true,
+        portions: Vec::new(),
+    };
+    let (mut gathering, began) = (Gathering::default(), Instant::now());
+    let mut states = BTreeMap::from([(name(1), State::Waits(None))]);
+    assert_eq!(gathering.next(&name(1), &states, began), Next::StartEmpty);
+    let mut leads_with = |node, state, seconds| {
+        states.insert(name(node), state);
+        let now = began + Duration::from_secs(seconds);
+        assert!(matches!(gathering.next(&name(2), &states, now), Next::Wait(_)));
+        gathering.next(&name(1), &states, now) == Next::Lead(&manifest)
+    };
+    assert!(!leads_with(9, State::Waits(Some(Box::new(manifest.clone()))), 0));
+    assert!(!leads_with(2, State::Apart, 100), "a stranger makes no majority");
+    assert!(!leads_with(2, State::Waits(None), 200));
+    assert!(leads_with(2, State::Waits(None), 210));
+    assert!(!leads_with(3, State::Undecided, 300));
+}

@@ -1,0 +1,265 @@
+//! All nodes are gone, and the cluster comes back from a snapshot.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::support::{
+    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, one_line, run, wait_for,
+    with_small_files, write_keys, written,
+};
+
+fn alone(dir: &TempDir) -> Spec {
+    Spec::new(dir, "a", &keygen(dir, "cluster.key")).with("--snapshots", "saved")
+}
+
+fn start_again(nodes: &mut [Node]) {
+    nodes.iter_mut().for_each(|node| *node = node.spec.start());
+    nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
+}
+
+#[track_caller]
+fn save(node: &Node) {
+    // Members of a young cluster are still catching up.
+    wait_for("a snapshot is taken", PATIENCE, || match node.client().say("SAVE") {
+        Reply::Error(error) => Err(error),
+        _ => Ok(()),
+    });
+}
+
+/// What `rumour snapshot` prints.
+#[track_caller]
+fn snapshot(dir: &TempDir, words: &str) -> Value {
+    let output = run(dir.path(), &format!("snapshot {words} --json").split(' ').collect::<Vec<_>>());
+    serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
+}
+
+fn admin(node: &Node) -> String {
+    format!("--admin http://{}", local(node.spec.admin()))
+}
+
+fn folders(dir: &TempDir) -> Vec<PathBuf> {
+    let mut folders: Vec<_> = fs::read_dir(dir.path().join("saved"))
+        .expect("it was made")
+        .flatten()
+        .map(|one| one.path())
+        .collect();
+    folders.sort();
+    folders
+}
+
+/// Counts until the node is gone.
+fn count_at(port: u16) {
+    let (Ok(mut node), mut reply) = (TcpStream::connect(local(port)), [0; 512]) else { return };
+    for _ in 0..100_000 {
+        if node.write_all(b"INCR load\r\n").and_then(|()| node.read(&mut reply)).unwrap_or(0) == 0 {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}
+
+/// `RUMOUR_TEST_EFFORT=50` does it a hundred times.
+#[test]
+fn all_nodes_are_killed_under_load_and_come_back_with_the_latest_snapshot() {
+    let effort: u32 = std::env::var("RUMOUR_TEST_EFFORT").map_or(1, |effort| effort.parse().unwrap());
+    let dir = TempDir::new();
+    let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--snapshots", "saved").with("--replicas", "2"));
+    let number = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap().parse::<i64>().unwrap();
+    for round in 0..2 * effort {
+        let (at, tag) = (|step: u32| (round + step) as usize % 3, format!("round {round}"));
+        let port = nodes[at(0)].spec.redis();
+        let load = std::thread::spawn(move || count_at(port));
+        write_keys(local(nodes[at(1)].spec.redis()), 0..300, &tag);
+        let mut expected = written(0..300, &tag);
+        let deleted = expected.keys().nth(round as usize % 300).unwrap().clone();
+        expected.remove(&deleted);
+        assert_eq!(nodes[at(1)].client().call(&[b"DEL", &deleted]), Reply::Number(1));
+        let Reply::Number(counted) = nodes[at(0)].client().say("INCR load") else { panic!("it is a number") };
+        save(&nodes[at(2)]);
+        // The next one is under way.
+        assert_eq!(nodes[at(2)].client().say("BGSAVE"), Reply::Status("Background saving started".into()));
+        std::thread::sleep(Duration::from_millis(u64::from(round * 37 % 400)));
+        nodes.iter_mut().for_each(Node::kill);
+        load.join().unwrap();
+        start_again(&mut nodes);
+        for node in &nodes {
+            let mut client = node.client();
+            assert!(number(client.say("GET load").bytes()) >= counted, "{tag}");
+            assert_eq!(client.call(&[b"GET", &deleted]), Reply::Nil, "{tag}");
+            let request: Vec<&[u8]> =
+                [&b"MGET"[..]].into_iter().chain(expected.keys().map(Vec::as_slice)).collect();
+            assert_eq!(
+                client.call(&request),
+                Reply::Many(expected.values().cloned().map(Reply::Bulk).collect()),
+                "{tag}"
+            );
+        }
+    }
+}
+
+#[test]
+fn nodes_with_folders_of_their_own_stop_together_and_one_goes_on_alone_when_it_is_told_to() {
+    let dir = TempDir::new();
+    let mut nodes = cluster_with(&dir, 2, |spec| {
+        let folder = spec.name.clone();
+        spec.with("--snapshots", &folder)
+    });
+    write_keys(local(nodes[1].spec.redis()), 0..500, "last");
+    wait_for("both have caught up", PATIENCE, || {
+        let has = nodes.iter().all(|node| node.status()["configuration"]["caught_up"] == true);
+        has.then_some(()).ok_or_else(String::new)
+    });
+    nodes.iter().for_each(|node| node.signal("TERM"));
+    nodes.iter_mut().for_each(|node| assert_eq!(node.wait_end(PATIENCE).code(), Some(0)));
+    let first = nodes[0].spec.start();
+    wait_for("it says whom it waits for", PATIENCE, || {
+        let waiting = first.try_status()?["snapshots"]["waiting"].to_string();
+        if waiting.contains("start b,") { Ok(()) } else { Err(waiting) }
+    });
+    assert!(matches!(first.client().say("GET key"), Reply::Error(error) if error.starts_with("LOADING")));
+    assert_eq!(snapshot(&dir, &format!("restore {}", admin(&first)))["founded"], true);
+    first.wait_ready(PATIENCE);
+    first.wait_contents(&written(0..500, "last"), PATIENCE);
+}
+
+#[test]
+fn what_is_half_damaged_or_unknown_never_starts_a_node_without_data() {
+    let dir = TempDir::new();
+    let mut node = alone(&dir).serve();
+    node.client().say("SET key first");
+    save(&node);
+    node.client().say("SET key second");
+    node.client().send(b"SHUTDOWN\r\n");
+    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
+    let [first, second] = &folders(&dir)[..] else { panic!("there are two") };
+    for (file, at, problem) in [
+        ("a-00000.part", 20, "is damaged"),
+        ("manifest", 20, "is damaged"),
+        ("manifest", 8, "format version 3"),
+    ] {
+        let (path, whole) = (second.join(file), fs::read(second.join(file)).unwrap());
+        let mut changed = whole.clone();
+        changed[at] ^= 2;
+        fs::write(&path, &changed).unwrap();
+        for said in [
+            node.spec.fails(1),
+            one_line(&run(dir.path(), &["snapshot", "check", "--snapshots", "saved"]), 1),
+        ] {
+            assert!(said.contains(file) && said.contains(problem), "{said}");
+        }
+        assert_eq!(fs::read(&path).unwrap(), changed);
+        fs::write(&path, whole).unwrap();
+    }
+    fs::remove_file(second.join("manifest")).unwrap();
+    node = node.spec.serve();
+    assert_eq!(node.client().say("GET key"), Reply::bulk("first"));
+    node.client().send(b"SHUTDOWN NOSAVE\r\n");
+    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
+    assert!(node.log().contains("not finished"));
+    fs::remove_dir_all(first).unwrap();
+    assert!(node.spec.fails(1).contains("was not finished"));
+}
+
+#[test]
+fn chosen_keys_are_restored_into_a_living_cluster() {
+    let dir = TempDir::new();
+    let node = alone(&dir).serve();
+    let mut client = node.client();
+    client.say("MSET user:1 ada user:2 bob other 1");
+    client.say("HSET user:3 name eve");
+    assert_eq!(snapshot(&dir, &format!("create {}", admin(&node)))["keys"], 4);
+    client.say("FLUSHALL");
+    client.say("SET user:2 later");
+    let restored = snapshot(&dir, &format!("restore --prefix user: {}", admin(&node)));
+    assert_eq!([&restored["written"], &restored["skipped"]], [2, 1]);
+    assert_eq!(
+        client.say("MGET user:1 user:2 other"),
+        Reply::Many(vec![Reply::bulk("ada"), Reply::bulk("later"), Reply::Nil])
+    );
+    assert_eq!(client.say("HGET user:3 name"), Reply::bulk("eve"));
+    snapshot(&dir, &format!("restore 1 --overwrite {}", admin(&node)));
+    assert_eq!(client.say("GET user:2"), Reply::bulk("bob"));
+}
+
+#[test]
+fn scheduled_snapshots_take_the_place_of_older_ones() {
+    let dir = TempDir::new();
+    let mut node = alone(&dir).with("--snapshot-every", "100ms").with("--snapshot-keep", "2").serve();
+    wait_for("there were some", PATIENCE, || {
+        let status = node.try_status()?;
+        if status["snapshots"]["taken"].as_u64() > Some(3) { Ok(()) } else { Err(status.to_string()) }
+    });
+    assert!(matches!(node.client().say("LASTSAVE"), Reply::Number(seconds) if seconds > 1_700_000_000));
+    node.signal("TERM");
+    node.wait_end(PATIENCE);
+    let listed = snapshot(&dir, "list --snapshots saved");
+    assert_eq!(
+        listed.as_array().unwrap().iter().filter(|one| one["problem"].is_null()).count(),
+        2,
+        "{listed}"
+    );
+}
+
+#[test]
+fn a_folder_that_takes_nothing_fails_the_snapshot_and_nothing_else() {
+    let dir = TempDir::new();
+    let mut node = alone(&dir).start_as(with_small_files);
+    node.wait_ready(PATIENCE);
+    let permit =
+        |mode| fs::set_permissions(dir.path().join("saved"), fs::Permissions::from_mode(mode)).unwrap();
+    let mut client = node.client();
+    let fails = |with: &str| {
+        let reply = node.client().say("SAVE");
+        assert!(matches!(&reply, Reply::Error(error) if error.contains(with)), "{reply:?}");
+        assert!(
+            String::from_utf8(node.client().say("INFO persistence").bytes())
+                .unwrap()
+                .contains("rdb_last_bgsave_status:err")
+        );
+    };
+    permit(0o500);
+    fails("ermission denied");
+    permit(0o700);
+    client.say("SET key kept");
+    save(&node);
+    let noise: Vec<u8> =
+        (0..50_000_u64).flat_map(|at| xxhash_rust::xxh3::xxh3_64(&at.to_le_bytes()).to_le_bytes()).collect();
+    assert_eq!(client.call(&[b"SET", b"key", &noise]), Reply::ok());
+    fails("too large");
+    node.signal("TERM");
+    assert_eq!(node.wait_end(PATIENCE).code(), Some(1));
+    assert_eq!(folders(&dir).len(), 1, "what has failed takes no room");
+    permit(0o000);
+    assert_eq!(node.spec.start_as(with_small_files).wait_end(PATIENCE).code(), Some(1));
+    permit(0o700);
+    assert_eq!(node.spec.serve().client().say("GET key"), Reply::bulk("kept"));
+}
+
+/// These files are never written again: see the README beside them.
+#[test]
+fn snapshots_of_every_format_version_open_whole() {
+    let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/snapshots");
+    let text = |name: &str| files.join(name).display().to_string();
+    for place in ["v1", "v1-encrypted"] {
+        let dir = TempDir::new();
+        let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--snapshots", &text(place));
+        if place.ends_with("encrypted") {
+            assert!(spec.fails(1).contains("--snapshot-key-file"));
+        }
+        let node = spec.with("--snapshot-key-file", &text("test.key")).serve();
+        let mut cli = Command::new("redis-cli");
+        cli.args(["-p", &node.spec.redis().to_string()])
+            .stdin(fs::File::open(files.join("read.txt")).unwrap());
+        assert_eq!(
+            String::from_utf8(cli.output().unwrap().stdout).unwrap(),
+            fs::read_to_string(files.join("shown.txt")).unwrap()
+        );
+    }
+}

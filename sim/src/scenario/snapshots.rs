@@ -1,0 +1,305 @@
+//! Snapshots are taken under writes, cuts and faults of the disk. Then all nodes are gone, and start from what lies there.
+
+use std::num::{NonZeroU16, NonZeroUsize};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use rumour::CacheError;
+use rumour::snapshot::SnapshotSettings;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::common::{all_count, all_settled, draw_cluster, eventually, skew_clocks, start};
+use super::history::History;
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Cut, PARENT_PREFIX};
+use crate::disk::{SimDisk, WriteFault};
+use crate::net::LinkFaults;
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "snapshots",
+    summary: "all nodes are gone and start from a snapshot that was taken under writes, cuts and faults of the disk",
+    nodes_default: 4,
+    nodes_min: 3,
+    evidence: &[Evidence { what: "a start from a snapshot", met: |report| report.figures.reads > 0 }],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const KEYS: usize = 56;
+const FAMILIES: usize = 6;
+const START_BOUND: Duration = Duration::from_secs(90);
+const CLOCKS_BACK_MS: i64 = 3_600_000;
+
+struct Run {
+    cluster: Cluster,
+    disks: Vec<SimDisk>,
+    history: History,
+    /// The number of each snapshot that was confirmed, and the states that it must have at least.
+    confirmed: Vec<(u64, Vec<usize>)>,
+    rng: SmallRng,
+}
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let replicas = NonZeroU16::new(*[0, 2, 3].choose(&mut rng).unwrap_or(&0));
+    let (places, latency_ms_max) =
+        (*[1, 1, 2, nodes].choose(&mut rng).unwrap_or(&1), rng.random_range(0..600));
+    world.parameter("replicas_and_places", (replicas, places));
+    let cluster = draw_cluster(&replicas.into_iter().fold(world.clone(), World::with_replicas), nodes);
+    let disks: Vec<_> =
+        (0..places).map(|place| SimDisk::new(world.rng(&format!("disk {place}")), latency_ms_max)).collect();
+    let of_nodes = disks.clone();
+    cluster.add_stores(move |node, builder| {
+        let settings = SnapshotSettings::in_storage(Arc::new(of_nodes[node % places].clone()));
+        builder.snapshots(settings.keep(NonZeroUsize::MIN.saturating_add(1)))
+    });
+    skew_clocks(&cluster, &mut rng);
+    cluster.start_all().await;
+    all_settled(&cluster, &cluster.running()).await;
+    let history = History::new(&cluster, nodes, KEYS, 0);
+    history.change_some(2 * KEYS, 5, &mut rng).await;
+    let mut run = Run { cluster, disks, history, confirmed: Vec::new(), rng };
+    if let Err(error) = run.snapshot(None).await {
+        world.violation("a cluster that is well takes a snapshot", error);
+    }
+    let ending = ["cut", "disk", "midway", "stopped", "one by one", "lives"][run.rng.random_range(0..6)];
+    world.parameter("ending", ending);
+    match ending {
+        "cut" => _ = run.snapshot(Some(nodes - 1)).await,
+        "disk" => run.snapshot_on_faulty_disks().await,
+        "midway" => {
+            _ = timeout(Duration::from_millis(run.rng.random_range(0..12_000)), run.snapshot(None)).await;
+        }
+        "stopped" => run.restart_together().await,
+        "one by one" => run.crash_while_others_start().await,
+        _ => run.restart_one().await,
+    }
+    let reads = run.crash_and_start().await;
+    run.cluster.end().await;
+    Figures { reads, ..Figures::default() }
+}
+
+impl Run {
+    /// Takes a snapshot while what one node writes is slow to arrive, and perhaps while another one is cut off.
+    async fn snapshot(&mut self, cut_off: Option<usize>) -> Result<(), String> {
+        let Self { cluster, history, rng, .. } = self;
+        let others: Vec<usize> = (0..cluster.len()).filter(|node| Some(*node) != cut_off).collect();
+        if let Some(node) = cut_off {
+            cluster.cut(Cut::BothWays, &[node], &others);
+            sleep(Duration::from_secs(rng.random_range(0..15))).await;
+        }
+        let (slow, delay_ms) = (rng.random_range(1..cluster.len()), rng.random_range(0..300));
+        for node in (1..cluster.len()).filter(|node| *node != slow) {
+            cluster.slow_down(slow, node, Some(LinkFaults { latency_ms: delay_ms, ..LinkFaults::NONE }));
+        }
+        history.change_some(KEYS, 0, rng).await;
+        let mut states = history.now();
+        history.keys().filter(|key| Some(history.writer(*key)) == cut_off).for_each(|key| states[key] = 0);
+        let engine = cluster.engine(0).ok_or("it does not run")?;
+        let (taken, (), ()) = tokio::join!(
+            engine.take_cluster_snapshot(),
+            history.change_some(10, 500, rng),
+            change_parents(cluster)
+        );
+        cluster.world().network().heal();
+        self.confirmed.push((taken.map_err(|error| error.to_string())?.number, states));
+        Ok(())
+    }
+
+    async fn snapshot_on_faulty_disks(&mut self) {
+        let fault = WriteFault::ALL.choose(&mut self.rng).copied();
+        self.cluster.world().parameter("disk_fault", fault);
+        self.disks.iter().for_each(|disk| disk.set_fault(fault));
+        // It may fail, and the one before it is there then.
+        let _ = self.snapshot(None).await;
+        self.disks.iter().for_each(|disk| disk.set_fault(None));
+    }
+
+    /// All are stopped at once, and each is started again as soon as it has ended.
+    async fn restart_together(&mut self) {
+        self.history.change_some(KEYS, 0, &mut self.rng).await;
+        let cluster = &self.cluster;
+        let restart = async |node| {
+            // Peers that stop as well may not take what is queued for them.
+            let _ = cluster.stop(node).await;
+            start(cluster, node).await;
+        };
+        join_all((0..cluster.len()).map(restart)).await;
+        self.supervise().await;
+        self.check("nodes that are stopped together lose nothing", &self.history.now()).await;
+    }
+
+    /// The last node that has the data dies while the others, started anew, hear of the cluster from it.
+    async fn crash_while_others_start(&mut self) {
+        // Else the cluster lives on with what that node owned.
+        if self.cluster.owners() < self.cluster.len() {
+            return;
+        }
+        self.cluster.converge(START_BOUND).await;
+        for node in (0..self.cluster.len()).rev() {
+            if node == 0 {
+                sleep(Duration::from_millis(self.rng.random_range(0..3_000))).await;
+            }
+            self.cluster.crash(node);
+            start(&self.cluster, node).await;
+        }
+        self.supervise().await;
+        if let Some((_, states)) = self.confirmed.last() {
+            self.check("a cluster does not outlive its data", states).await;
+        }
+    }
+
+    /// A node starts without seeds and cannot reach the others, who have forgotten what was deleted since the snapshot.
+    async fn restart_one(&mut self) {
+        let cluster = &self.cluster;
+        self.history.change_some(KEYS, 0, &mut self.rng).await;
+        sleep(Duration::from_secs(70)).await;
+        cluster.crash(0);
+        cluster.cut(Cut::BothWays, &[0], &cluster.running());
+        let started = cluster.start_alone(0).await;
+        sleep(Duration::from_secs(18)).await;
+        if cluster.engine(0).is_none_or(|engine| engine.is_serving()) {
+            cluster.world().violation("a node by itself loads no snapshot", format!("{started:?}"));
+        }
+        cluster.join_sides();
+        self.check("no snapshot is loaded into a cluster that lives", &self.history.now()).await;
+    }
+
+    /// Gives how many keys were compared.
+    async fn crash_and_start(&mut self) -> u64 {
+        let cluster = &self.cluster;
+        let mut nodes: Vec<usize> = (0..cluster.len()).collect();
+        nodes.iter().for_each(|node| cluster.crash(*node));
+        cluster.world().network().heal();
+        let are_clocks_back = self.rng.random_ratio(1, 6);
+        nodes.iter().filter(|_| are_clocks_back).for_each(|node| cluster.jump_clock(*node, -CLOCKS_BACK_MS));
+        sleep(Duration::from_secs(5)).await;
+        let files: Vec<_> = self.disks.iter().map(SimDisk::files).collect();
+        nodes.shuffle(&mut self.rng);
+        // One of them dies once more, perhaps while all are loading.
+        for node in nodes.iter().chain(nodes.choose(&mut self.rng).filter(|_| !are_clocks_back)) {
+            cluster.crash(*node);
+            start(cluster, *node).await;
+            sleep(Duration::from_millis(self.rng.random_range(0..2_000))).await;
+        }
+        let has_started = self.supervise().await;
+        if self.disks.iter().map(SimDisk::files).ne(files) {
+            cluster.world().violation("a start changes no snapshot", "the files differ");
+        }
+        if !has_started {
+            return 0;
+        }
+        if are_clocks_back {
+            self.check_clocks().await;
+        }
+        // A disk may have lost the latest manifest.
+        let lost = usize::from(
+            self.disks.iter().any(SimDisk::has_lied)
+                && self.loaded() < self.confirmed.last().map(|(number, _)| *number),
+        );
+        if let Some((_, states)) = self.confirmed.iter().nth_back(lost) {
+            self.check("what was done before a snapshot is in it", states).await;
+        }
+        eventually(cluster, "the parts of a snapshot fit together", START_BOUND, || orphan(cluster)).await;
+        cluster.check_quorums().await;
+        KEYS as u64
+    }
+
+    fn loaded(&self) -> Option<u64> {
+        let latest = |node| Some(self.cluster.engine(node)?.status().snapshots?.latest?.number);
+        self.cluster.running().into_iter().filter_map(latest).min()
+    }
+
+    /// Starts nodes again that ask for it, until all serve. Gives whether they do: after a disk has lied they may refuse.
+    async fn supervise(&self) -> bool {
+        let (cluster, until) = (&self.cluster, Instant::now() + START_BOUND);
+        let is_ready = |node| cluster.engine(node).is_some_and(|engine| engine.check_ready().is_ok());
+        while !(0..cluster.len()).all(is_ready) {
+            for node in 0..cluster.len() {
+                match cluster.stopped_by_itself(node) {
+                    Some(reason) if reason.ends_with("start it again") => {
+                        cluster.crash(node);
+                        start(cluster, node).await;
+                    }
+                    Some(reason)
+                        if reason.contains("move its folder away")
+                            && self.disks.iter().any(SimDisk::has_lied) =>
+                    {
+                        return false;
+                    }
+                    None if is_ready(node) || Instant::now() < until => {}
+                    reason => {
+                        let engine = cluster.engine(node);
+                        let waiting = engine.as_ref().and_then(|engine| engine.status().snapshots?.waiting);
+                        let lacks_files = waiting.is_some() && self.disks.iter().any(SimDisk::has_lied);
+                        if !lacks_files {
+                            let detail = format!(
+                                "n{node}: {:?} {:?}",
+                                reason.or(waiting),
+                                engine.map(|engine| engine.check_ready())
+                            );
+                            cluster.world().violation("nodes start from a snapshot that is whole", detail);
+                        }
+                        return false;
+                    }
+                }
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        true
+    }
+
+    async fn check_clocks(&self) {
+        let Some(cache) = self.cluster.cache(0) else { return };
+        let written = cache.set("early", "").await;
+        if !matches!(written, Err(CacheError::BehindSnapshot { .. })) {
+            self.cluster.world().violation("no stamp is minted below a snapshot", format!("{written:?}"));
+        }
+        (0..self.cluster.len()).for_each(|node| self.cluster.jump_clock(node, CLOCKS_BACK_MS));
+        sleep(Duration::from_secs(15)).await;
+    }
+
+    async fn check(&self, rule: &str, since: &[usize]) {
+        all_count(&self.cluster, &self.cluster.running()).await;
+        for node in self.cluster.running() {
+            if let Some(detail) = self.history.older_than(node, since).await {
+                return self.cluster.world().violation(rule, detail);
+            }
+        }
+    }
+}
+
+fn family(number: usize) -> [String; 2] {
+    [format!("{PARENT_PREFIX}{number}"), format!("child:{number}")]
+}
+
+/// Makes values from parents, and changes these one after the other.
+async fn change_parents(cluster: &Cluster) {
+    let Some(cache) = cluster.cache(0) else { return };
+    let now = || cache.engine().now_ms().to_string();
+    for [parent, child] in (0..FAMILIES).map(family) {
+        let value = now();
+        if cache.set(parent.clone(), value.clone()).await.is_ok() {
+            let _ = cache.set(child, value).made_from([parent]).await;
+        }
+    }
+    for [parent, _] in (0..FAMILIES).map(family) {
+        sleep(Duration::from_millis(700)).await;
+        let _ = cache.set(parent, now()).await;
+    }
+}
+
+/// Names a value that was made from an earlier state of its parent.
+async fn orphan(cluster: &Cluster) -> Option<String> {
+    for keys in (0..FAMILIES).map(family) {
+        let shown = cluster.cache(0)?.get_many(&keys).await;
+        if !shown.as_ref().is_ok_and(|shown| shown[1].is_none() || shown[1] >= shown[0]) {
+            return Some(format!("{keys:?} show {shown:?}"));
+        }
+    }
+    None
+}
