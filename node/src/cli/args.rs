@@ -11,6 +11,8 @@ use rumour::membership::RedisAddr;
 use rumour::placement::Replicas;
 use serde::Deserialize;
 
+use super::import::ImportArgs;
+
 /// A peer-to-peer cache: peers take writes everywhere and end up equal.
 #[derive(Debug, Parser)]
 #[command(name = "rumour", version, arg_required_else_help = true)]
@@ -46,6 +48,8 @@ pub(crate) enum Command {
     /// Take, list, check or restore snapshots of the whole cluster
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
+    /// Write the keys of an RDB file of Redis or Valkey to a running node
+    Import(ImportArgs),
 }
 
 #[derive(Debug, Args)]

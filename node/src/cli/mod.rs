@@ -8,6 +8,7 @@ mod conflicts;
 mod demo;
 mod events;
 mod files;
+mod import;
 mod keygen;
 mod leave;
 mod malloc_trim;
@@ -96,6 +97,7 @@ fn execute(command: Command) -> ExitCode {
         Command::Events(args) => events::events(&args),
         Command::Conflicts(args) => conflicts::conflicts(&args),
         Command::Snapshot(command) => snapshot::snapshot(command),
+        Command::Import(args) => import::run(&args),
         Command::Run(args) => run::run(*args),
         Command::Demo(args) => demo::demo(&args),
     };

@@ -12,6 +12,7 @@ mod configuration;
 mod conflicts;
 mod demo;
 mod departure;
+mod import;
 mod large;
 mod limits;
 mod memory;

@@ -1,0 +1,150 @@
+//! `rumour import`: writes the keys of an RDB file through a node's Redis port.
+//!
+//! The file is read twice: its checksum comes last, and nothing of a damaged file is to be written.
+
+mod connection;
+mod entry;
+mod rdb;
+mod report;
+mod requests;
+mod writer;
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{BufReader, Seek};
+use std::path::{Path, PathBuf};
+
+use rumour::internals::{SystemClock, WallClock};
+
+use super::output::{complain, say};
+use super::{Failure, text_file};
+use connection::Connection;
+use entry::Entry;
+use report::{Report, Tally};
+use writer::Writer;
+
+const BUFFER_BYTES: usize = 256 * 1024;
+const PROGRESS_EVERY_MS: u64 = 5_000;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ImportArgs {
+    /// An RDB file of Redis or Valkey, as SAVE or `redis-cli --rdb FILE` makes it
+    file: PathBuf,
+    /// The Redis port of any node
+    #[arg(long, default_value = "127.0.0.1:6379", value_name = "HOST:PORT", value_parser = host_and_port)]
+    redis: String,
+    /// File with the password that this port asks for
+    #[arg(long, env = "RUMOUR_REDIS_PASSWORD_FILE", value_name = "FILE")]
+    redis_password_file: Option<PathBuf>,
+    /// Replace keys that exist, instead of leaving them as they are
+    #[arg(long)]
+    overwrite: bool,
+    /// Check the file and say what would be imported; no node is asked
+    #[arg(long)]
+    dry_run: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+/// The file. It stays open, as a server may put a newer one in its place between the two readings.
+struct Dump<'a> {
+    path: &'a Path,
+    file: File,
+    bytes: u64,
+}
+
+pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
+    let dump = Dump::open(&args.file)?;
+    // A wrong address or password is told before a long check.
+    let connection = (!args.dry_run).then(|| connect(args)).transpose()?;
+    let mut tally = Tally::default();
+    let checked = dump.read("checked", |entry| {
+        tally.count(&entry.key, entry.value.as_ref().map_err(|reason| *reason));
+        Ok(())
+    });
+    let file = checked.map_err(|failure| followed_by(failure, "Nothing was written"))?;
+    if let Some(connection) = connection {
+        tally = write(&dump, connection, args.overwrite)?;
+    }
+    let report = Report { dry_run: args.dry_run, file, tally };
+    if args.json {
+        say!("{}", serde_json::to_string_pretty(&report).map_err(Failure::failed)?)
+    } else {
+        say!("{report}")
+    }
+}
+
+fn connect(args: &ImportArgs) -> Result<Connection, Failure> {
+    let text = args.redis_password_file.as_deref().map(|path| text_file::read(path, "the Redis password"));
+    Connection::open(&args.redis, text.transpose()?.as_deref().map(text_file::word))
+}
+
+fn write(dump: &Dump<'_>, mut connection: Connection, overwrite: bool) -> Result<Tally, Failure> {
+    let evicted_before = connection.evicted_keys()?;
+    let mut tally = Tally::default();
+    let mut writer = Writer::new(&mut connection, &mut tally, overwrite);
+    if let Err(failure) = dump.read("imported", |entry| writer.add(entry)).and_then(|_| writer.flush()) {
+        let how =
+            if writer.may_have_left_parts() { " with --overwrite, as some may be incomplete" } else { "" };
+        let state = format!("Keys imported until then: {}; import the file again{how}", tally.imported());
+        return Err(followed_by(failure, &state));
+    }
+    tally.evicted_meanwhile = connection.evicted_keys()?.saturating_sub(evicted_before);
+    Ok(tally)
+}
+
+impl<'a> Dump<'a> {
+    fn open(path: &'a Path) -> Result<Self, Failure> {
+        let about = std::fs::metadata(path).map_err(|error| unreadable(path, error))?;
+        if !about.is_file() {
+            return Err(unreadable(path, "give a file, which can be read twice, not a pipe or a directory"));
+        }
+        let file = File::open(path).map_err(|error| unreadable(path, error))?;
+        Ok(Self { path, file, bytes: about.len() })
+    }
+
+    /// Goes through all keys, and says now and then how much is `done`.
+    fn read(
+        &self,
+        done: &str,
+        mut take: impl FnMut(Entry) -> Result<(), Failure>,
+    ) -> Result<rdb::About, Failure> {
+        let mut source = BufReader::with_capacity(BUFFER_BYTES, &self.file);
+        source.rewind().map_err(|error| unreadable(self.path, error))?;
+        let mut reader = rdb::Reader::new(source).map_err(|error| unreadable(self.path, error))?;
+        let mut told_at_ms = SystemClock.now_ms();
+        while let Some(entry) = reader.next_entry().map_err(|error| {
+            Failure::failed(format!(
+                "cannot read {} at byte {}: {error}",
+                self.path.display(),
+                reader.offset()
+            ))
+        })? {
+            let now_ms = SystemClock.now_ms();
+            take(entry.at(now_ms))?;
+            if now_ms.abs_diff(told_at_ms) >= PROGRESS_EVERY_MS {
+                told_at_ms = now_ms;
+                complain(&format!("{}% {done}", reader.offset() * 100 / self.bytes.max(reader.offset())));
+            }
+        }
+        Ok(reader.into_about())
+    }
+}
+
+fn unreadable(path: &Path, why: impl Display) -> Failure {
+    Failure::failed(format!("cannot read {}: {why}", path.display()))
+}
+
+fn followed_by(failure: Failure, sentence: &str) -> Failure {
+    Failure::failed(format!("{}. {sentence}", failure.into_text().trim_end_matches('.')))
+}
+
+fn host_and_port(text: &str) -> Result<String, &'static str> {
+    match text.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
+            Ok(text.to_owned())
+        }
+        _ => Err("give a host and a port, such as 127.0.0.1:6379"),
+    }
+}

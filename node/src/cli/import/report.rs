@@ -1,0 +1,161 @@
+//! What was imported and what was left out, as text and as JSON.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
+
+use rumour::values::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
+use serde::Serialize;
+
+use super::entry::{Key, Kind, Reason, Value};
+use super::rdb::About;
+
+/// Keys that are named for each reason.
+const NAMED_LIMIT: usize = 5;
+const SHOWN_BYTES_LIMIT: usize = 100;
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    pub(super) dry_run: bool,
+    pub(super) file: About,
+    #[serde(flatten)]
+    pub(super) tally: Tally,
+}
+
+#[derive(Default, Serialize)]
+pub(super) struct Tally {
+    imported: Imported,
+    left_out: BTreeMap<Reason, LeftOut>,
+    /// By the node that was written to, whichever keys they were.
+    pub(super) evicted_meanwhile: u64,
+}
+
+#[derive(Default, Serialize)]
+struct Imported {
+    strings: u64,
+    hashes: u64,
+    sets: u64,
+    sorted_sets: u64,
+}
+
+#[derive(Default, Serialize)]
+struct LeftOut {
+    count: u64,
+    first: Vec<Named>,
+}
+
+#[derive(Serialize)]
+struct Named {
+    database: u64,
+    /// Bytes that are not printable ASCII are escaped as in `\x00`.
+    key: String,
+}
+
+impl Tally {
+    pub(super) fn count(&mut self, key: &Key, outcome: Result<&Value, Reason>) {
+        match outcome {
+            Ok(Value::String(_)) => self.imported.strings += 1,
+            Ok(Value::Collection(Kind::Hash, _)) => self.imported.hashes += 1,
+            Ok(Value::Collection(Kind::Set, _)) => self.imported.sets += 1,
+            Ok(Value::Collection(Kind::SortedSet, _)) => self.imported.sorted_sets += 1,
+            Err(reason) => {
+                let left_out = self.left_out.entry(reason).or_default();
+                left_out.count += 1;
+                if left_out.first.len() < NAMED_LIMIT {
+                    left_out.first.push(Named { database: key.database, key: shown(&key.name) });
+                }
+            }
+        }
+    }
+
+    pub(super) fn imported(&self) -> u64 {
+        let Imported { strings, hashes, sets, sorted_sets } = self.imported;
+        strings + hashes + sets + sorted_sets
+    }
+}
+
+impl Display for Report {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let Self { dry_run, file, tally } = self;
+        let server = file.server.as_deref().unwrap_or("an unknown server");
+        let checksum = if file.has_checksum { "checksum right" } else { "no checksum" };
+        writeln!(out, "saved by {server} (RDB {}, {checksum})", file.rdb_version)?;
+
+        let (imported, left) = if *dry_run { ("would import", "would leave") } else { ("imported", "left") };
+        let Imported { strings, hashes, sets, sorted_sets } = tally.imported;
+        let all = keys(tally.imported());
+        write!(
+            out,
+            "{imported} {all}: strings {strings}, hashes {hashes}, sets {sets}, sorted sets {sorted_sets}"
+        )?;
+        for (reason, left_out) in &tally.left_out {
+            write!(out, "\n{left} out {} ({reason}): {left_out}", keys(left_out.count))?;
+        }
+        if file.function_libraries > 0 {
+            write!(out, "\n{left} out libraries of functions: {}", file.function_libraries)?;
+        }
+        if tally.evicted_meanwhile > 0 {
+            let evicted = keys(tally.evicted_meanwhile);
+            write!(out, "\nthe node evicted {evicted} meanwhile: raise its --max-memory to keep all")?;
+        }
+        Ok(())
+    }
+}
+
+impl Display for LeftOut {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        for (at, Named { database, key }) in self.first.iter().enumerate() {
+            write!(out, "{}\"{key}\"", if at == 0 { "" } else { ", " })?;
+            if *database != 0 {
+                write!(out, " in database {database}")?;
+            }
+        }
+        match self.count - self.first.len() as u64 {
+            0 => Ok(()),
+            more => write!(out, " and {more} more"),
+        }
+    }
+}
+
+impl Display for Reason {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::List => write!(out, "list"),
+            Self::Stream => write!(out, "stream"),
+            Self::Array => write!(out, "array"),
+            Self::PathHash => write!(out, "path hash"),
+            Self::Module => write!(out, "type of a module"),
+            Self::NameTooLong => write!(out, "key, field or member over {} KiB", KEY_BYTES_LIMIT >> 10),
+            Self::NameReserved => write!(out, "name that rumour keeps for itself"),
+            Self::ValueTooLarge => write!(out, "value over {} MiB", VALUE_BYTES_LIMIT >> 20),
+            Self::CollectionTooLarge => write!(out, "over {} MiB of memory", PAYLOAD_BYTES_LIMIT >> 20),
+            Self::Database => write!(out, "database above 15"),
+            Self::Expired => write!(out, "expired"),
+            Self::Evicted => write!(out, "evicted or removed while it was written"),
+            Self::Exists => write!(out, "there already, see --overwrite"),
+        }
+    }
+}
+
+fn keys(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "key" } else { "keys" })
+}
+
+fn shown(name: &[u8]) -> String {
+    let (start, rest) = name.split_at(name.len().min(SHOWN_BYTES_LIMIT));
+    format!("{}{}", start.escape_ascii(), if rest.is_empty() { "" } else { "…" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_keys_are_named_in_safe_text() {
+        let mut tally = Tally::default();
+        for name in [&b"\x1b[2J\n\""[..], &[b'k'; 101], b"", b"d", b"e", b"f", b"g"] {
+            tally.count(&Key { database: 0, name: name.to_vec(), expires_at_ms: None }, Err(Reason::List));
+        }
+        let expected = format!(r#""\x1b[2J\n\"", "{}…", "", "d", "e" and 2 more"#, "k".repeat(100));
+        assert_eq!(tally.left_out[&Reason::List].to_string(), expected);
+    }
+}

@@ -1,0 +1,262 @@
+//! Writes keys in batches, tries again what may pass, and removes a collection of which the node took only a part.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::connection::{Connection, Reply, code};
+use super::entry::{Entry, Key, Reason, Value};
+use super::report::Tally;
+use super::requests::{self, Request, Step};
+use crate::cli::Failure;
+use crate::cli::output::complain;
+
+const BATCH_KEYS: usize = 1024;
+const BATCH_BYTES: usize = 4 * 1024 * 1024;
+/// How long a batch is tried again: by default others take over from a lost owner in half of that.
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Takes keys by [`add`](Self::add); [`flush`](Self::flush) writes the last ones. Of no use after a failure.
+pub(super) struct Writer<'a> {
+    connection: &'a mut Connection,
+    tally: &'a mut Tally,
+    overwrite: bool,
+    database: u64,
+    batch: Vec<(Key, Value)>,
+    batch_bytes: usize,
+    may_have_left_parts: bool,
+}
+
+/// What the node has said of one key of a batch.
+#[derive(Clone, Default)]
+struct Outcome {
+    /// The first thing that went wrong.
+    setback: Option<Setback>,
+    /// Whether the node may have taken elements.
+    begun: bool,
+}
+
+#[derive(Clone)]
+enum Setback {
+    LeftOut(Reason),
+    Refused(String),
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(connection: &'a mut Connection, tally: &'a mut Tally, overwrite: bool) -> Self {
+        let batch = Vec::new();
+        Self { connection, tally, overwrite, database: 0, batch, batch_bytes: 0, may_have_left_parts: false }
+    }
+
+    pub(super) fn add(&mut self, Entry { key, value }: Entry) -> Result<(), Failure> {
+        match value {
+            Err(reason) => self.tally.count(&key, Err(reason)),
+            Ok(value) => {
+                self.select(key.database)?;
+                self.batch_bytes += key.name.len() + value.bytes();
+                self.batch.push((key, value));
+            }
+        }
+        if self.batch.len() >= BATCH_KEYS || self.batch_bytes >= BATCH_BYTES { self.flush() } else { Ok(()) }
+    }
+
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        let batch = std::mem::take(&mut self.batch);
+        self.batch_bytes = 0;
+        let overwrite = self.overwrite;
+        let is_collection = |at: usize| matches!(batch[at].1, Value::Collection(..));
+        let mut outcomes = vec![Outcome::default(); batch.len()];
+        if !overwrite {
+            self.send(&mut outcomes, |at| is_collection(at).then(|| requests::exists(&batch[at].0)))?;
+            self.check(&outcomes)?;
+        }
+
+        self.may_have_left_parts = (0..batch.len()).any(is_collection);
+        self.send(&mut outcomes, |at| requests::write(&batch[at].0, &batch[at].1, overwrite))?;
+        for ((key, value), outcome) in batch.iter().zip(&outcomes) {
+            match outcome.setback {
+                None => self.tally.count(key, Ok(value)),
+                Some(Setback::LeftOut(reason)) => self.tally.count(key, Err(reason)),
+                Some(Setback::Refused(_)) => {}
+            }
+        }
+
+        // The next import would take a part for a key that exists.
+        let mut removals = vec![Outcome::default(); batch.len()];
+        self.send(&mut removals, |at| outcomes[at].is_part().then(|| requests::delete(&batch[at].0)))?;
+        self.check(&removals)?;
+        self.may_have_left_parts = false;
+        self.check(&outcomes)
+    }
+
+    /// After a failure: whether collections may lack elements or their expiry.
+    pub(super) fn may_have_left_parts(&self) -> bool {
+        self.may_have_left_parts
+    }
+
+    /// Not in a pipeline: if it is refused, what follows would land in another database.
+    fn select(&mut self, database: u64) -> Result<(), Failure> {
+        if database != self.database {
+            self.flush()?;
+            if let Reply::Error(error) =
+                self.connection.call(&[b"SELECT", database.to_string().as_bytes()])?
+            {
+                return Err(self.connection.refusal(&error));
+            }
+            self.database = database;
+        }
+        Ok(())
+    }
+
+    /// Sends the requests of each key that has had no setback, and all of them again after one that may pass.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "a command that asks has no runtime, and nothing else to do"
+    )]
+    fn send<R: IntoIterator<Item = Request>>(
+        &mut self,
+        outcomes: &mut [Outcome],
+        requests_of: impl Fn(usize) -> R,
+    ) -> Result<(), Failure> {
+        let mut open: Vec<usize> = (0..outcomes.len()).filter(|at| outcomes[*at].setback.is_none()).collect();
+        let mut refused_since = None;
+        loop {
+            let tagged =
+                |&at: &usize| requests_of(at).into_iter().map(move |(step, bytes)| ((at, step), bytes));
+            let requests = open.iter().flat_map(tagged);
+            self.connection.pipeline(requests, |(at, step), reply| outcomes[at].note(step, reply))?;
+            open.retain(|at| outcomes[*at].refusal().is_some_and(may_pass));
+            let Some(error) = open.first().and_then(|at| outcomes[*at].refusal()) else { return Ok(()) };
+            let since = refused_since.get_or_insert_with(|| {
+                complain(&format!("trying again for up to {} s: {error}", RETRY_LIMIT.as_secs()));
+                Instant::now()
+            });
+            if since.elapsed() >= RETRY_LIMIT {
+                return Ok(());
+            }
+            open.iter().for_each(|at| outcomes[*at].setback = None);
+            std::thread::sleep(RETRY_PAUSE);
+        }
+    }
+
+    fn check(&self, outcomes: &[Outcome]) -> Result<(), Failure> {
+        outcomes.iter().find_map(Outcome::refusal).map_or(Ok(()), |error| Err(self.connection.refusal(error)))
+    }
+}
+
+impl Outcome {
+    fn note(&mut self, step: Step, reply: Reply) {
+        let did_nothing = matches!(&reply, Reply::Error(error) if code(error) != "UNCONFIRMED");
+        self.begun |= step == Step::Add && !did_nothing;
+        let setback = match (step, reply) {
+            (_, Reply::Error(error)) => reason_of(&error).map_or(Setback::Refused(error), Setback::LeftOut),
+            (Step::Exists, Reply::Number(1..)) | (Step::Set, Reply::Nil) => Setback::LeftOut(Reason::Exists),
+            (Step::Count { expected }, Reply::Number(count)) if count < expected as i64 => {
+                Setback::LeftOut(Reason::Evicted)
+            }
+            _ => return,
+        };
+        self.setback.get_or_insert(setback);
+    }
+
+    fn refusal(&self) -> Option<&str> {
+        match &self.setback {
+            Some(Setback::Refused(error)) => Some(error),
+            _ => None,
+        }
+    }
+
+    fn is_part(&self) -> bool {
+        self.begun && !matches!(self.setback, None | Some(Setback::LeftOut(Reason::Exists)))
+    }
+}
+
+/// `EXECABORT` is what `EXEC` says in place of the others.
+fn may_pass(error: &str) -> bool {
+    matches!(code(error), "LOADING" | "TRYAGAIN" | "NOQUORUM" | "EXECABORT")
+}
+
+/// Errors that are about one key, after which the import goes on.
+fn reason_of(error: &str) -> Option<Reason> {
+    let reasons = [
+        ("ERR the key would take", Reason::CollectionTooLarge),
+        ("ERR the key has", Reason::NameTooLong),
+        ("ERR keys that begin with", Reason::NameReserved),
+        // A client has written it meanwhile.
+        ("WRONGTYPE", Reason::Exists),
+    ];
+    reasons.into_iter().find_map(|(start, reason)| error.starts_with(start).then_some(reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::{Shutdown, TcpListener};
+
+    use rumour::CacheError;
+
+    use super::*;
+    use crate::cli::import::entry::{Element, Kind};
+
+    /// Writes a hash of two chunks to a node with these replies. Returns the commands that it got, and how it ended.
+    fn against(replies: &[&str]) -> [String; 2] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let replies = format!("+rumour_version:1\r\n{}\r\n", replies.join("\r\n"));
+        let node = std::thread::spawn(move || {
+            let (mut stream, mut heard) = (listener.accept().unwrap().0, String::new());
+            stream.write_all(replies.as_bytes()).unwrap();
+            stream.shutdown(Shutdown::Write).unwrap();
+            stream.read_to_string(&mut heard).unwrap();
+            heard
+                .lines()
+                .filter(|line| line.starts_with(char::is_uppercase))
+                .skip(1)
+                .collect::<Vec<_>>()
+                .join(" ")
+        });
+        let mut connection = Connection::open(&addr, None).map_err(Failure::into_text).unwrap();
+        let mut tally = Tally::default();
+        let mut writer = Writer::new(&mut connection, &mut tally, false);
+        let field = |name| Element {
+            name: vec![name],
+            value: vec![b'v'; requests::CHUNK_BYTES_LIMIT / 2],
+            expires_at_ms: None,
+        };
+        let key = Key { database: 0, name: b"k".to_vec(), expires_at_ms: None };
+        let value = Ok(Value::Collection(Kind::Hash, vec![field(b'a'), field(b'b')]));
+        let end = match writer.add(Entry { key, value }).and_then(|()| writer.flush()) {
+            Ok(()) => format!("{} imported", tally.imported()),
+            Err(_) if writer.may_have_left_parts() => "failed with parts".to_owned(),
+            Err(_) => "failed".to_owned(),
+        };
+        drop(connection);
+        [node.join().unwrap(), end]
+    }
+
+    #[test]
+    fn what_may_pass_is_tried_again() {
+        let heard = against(&["-LOADING", ":0", ":1", "-TRYAGAIN", ":1", ":0", ":1", ":2"]);
+        assert_eq!(heard, ["EXISTS EXISTS HSET HSET HLEN HSET HSET HLEN", "1 imported"]);
+    }
+
+    #[test]
+    fn a_part_of_a_collection_is_removed_or_told_of() {
+        let removed = "EXISTS HSET HSET HLEN DEL";
+        let full = format!("-ERR {}", CacheError::KeyFull { bytes: 2, limit: 1 });
+        assert_eq!(against(&[":0", ":1", &full, ":1", ":1"]), [removed, "0 imported"]);
+        assert_eq!(against(&[":0", ":1", ":1", ":1", ":1"]), [removed, "0 imported"]);
+        assert_eq!(against(&[":0", ":1", "-OOM", ":1", ":1"]), [removed, "failed"]);
+        assert_eq!(against(&[":0", ":1"]), ["EXISTS HSET HSET", "failed with parts"]);
+    }
+
+    #[test]
+    fn what_others_have_written_is_not_removed() {
+        assert_eq!(against(&[":1"]), ["EXISTS", "0 imported"]);
+        assert_eq!(
+            against(&[":0", ":1", "-WRONGTYPE", "-WRONGTYPE"]),
+            ["EXISTS HSET HSET HLEN", "0 imported"]
+        );
+    }
+}
