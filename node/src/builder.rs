@@ -7,6 +7,7 @@ use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::cluster::placement::{Replicas, ZONE_BYTES_LIMIT};
 use crate::config::{Config, Credentials, Tuning, WHOLE_ENTRY_BYTES_MAX};
+use crate::disk::DiskSettings;
 use crate::env::Environment;
 use crate::error::NodeError;
 use crate::namespace::{NamespaceSettings, Namespaces};
@@ -54,6 +55,7 @@ pub struct NodeBuilder {
     max_memory: Option<u64>,
     eviction: Option<EvictionPolicy>,
     namespaces: Vec<NamespaceSettings>,
+    disk: Option<DiskSettings>,
     snapshots: Option<SnapshotSettings>,
     environment: Environment,
 }
@@ -159,6 +161,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Keeps what memory evicts readable on a local disk, until the node stops. Needs [`max_memory`](Self::max_memory), of which each key
+    /// on disk takes some 40 bytes.
+    pub fn disk(mut self, settings: DiskSettings) -> Self {
+        self.disk = Some(settings);
+        self
+    }
+
     /// Has the cluster take snapshots, and fill itself from the latest when all of its members start with nothing. Give it to every node.
     ///
     /// A node that finds a snapshot and no living cluster waits for most of that snapshot's members, however long that takes.
@@ -178,7 +187,7 @@ impl NodeBuilder {
     /// [`CacheError::Joining`](crate::CacheError::Joining); [`Node::ready`] waits for it.
     ///
     /// # Errors
-    /// [`NodeError::Config`] and [`NodeError::NoIdentity`] for the settings, and [`NodeError::Transport`] if the peer port cannot be
+    /// [`NodeError::Config`] and [`NodeError::NoIdentity`] for the settings, [`NodeError::Disk`], and [`NodeError::Transport`] if the peer port cannot be
     /// opened. Nothing runs then.
     pub async fn launch(self) -> Result<Node, NodeError> {
         let (config, environment) = self.finish()?;
@@ -243,6 +252,11 @@ impl NodeBuilder {
         let default =
             if self.max_memory.is_some() { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::NoEviction };
         let memory = MemoryLimit { bytes: self.max_memory, policy: self.eviction.unwrap_or(default) };
+        if self.disk.is_some() && (memory.bytes.is_none() || memory.policy == EvictionPolicy::NoEviction) {
+            let text =
+                "the disk takes what memory evicts: give --max-memory, and a policy other than noeviction";
+            return Err(NodeError::Config(text.into()));
+        }
         let config = Config {
             name,
             cluster,
@@ -257,6 +271,7 @@ impl NodeBuilder {
             tuning: self.tuning,
             memory,
             namespaces: self.namespaces,
+            disk: self.disk,
             snapshots: self.snapshots,
         };
         Ok((config, self.environment))

@@ -9,6 +9,7 @@ pub use rumour_crdt::ExpiryPolicy;
 use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::cluster::placement::Replicas;
+use crate::disk::DiskSettings;
 #[cfg(feature = "redis")]
 pub use crate::namespace::InvalidRule;
 pub use crate::namespace::{DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
@@ -117,5 +118,6 @@ pub(crate) struct Config {
     pub(crate) tuning: Tuning,
     pub(crate) memory: MemoryLimit,
     pub(crate) namespaces: Vec<NamespaceSettings>,
+    pub(crate) disk: Option<DiskSettings>,
     pub(crate) snapshots: Option<SnapshotSettings>,
 }

@@ -8,6 +8,7 @@ mod consistency_levels;
 #[cfg(feature = "redis")]
 mod copy_on_write;
 mod dependants;
+mod disk_reads;
 mod elements;
 mod invalidation;
 mod keys;

@@ -318,6 +318,9 @@ pub enum NodeError {
         /// Keys that the peer which has most of them lacks: queued, or refused by it for lying in its future.
         keys: usize,
     },
+    /// The folder of the disk tier cannot be used.
+    #[error("{0}")]
+    Disk(String),
     /// The node could not load its snapshot, or has stopped without taking one. No snapshot was changed.
     #[error(transparent)]
     Snapshot(SnapshotError),

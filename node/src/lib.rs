@@ -48,6 +48,7 @@ pub mod consistency;
 mod counters;
 mod database;
 mod deprecated;
+pub mod disk;
 mod engine;
 mod env;
 pub mod error;

@@ -6,6 +6,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::membership::MemberState;
+use crate::disk::DiskStatus;
 pub use crate::namespace::NamespaceStats;
 use crate::snapshot::SnapshotStatus;
 pub use crate::store::{ExpiryStatus, MemoryStatus};
@@ -73,6 +74,9 @@ pub struct Status {
     /// What became of the keys of each namespace here. Of more than 31 namespaces beside `default` the first 30 are listed, and the sum of the others as `other`.
     #[serde(default)]
     pub namespaces: BTreeMap<String, NamespaceStats>,
+    /// The disk tier, if the node has one.
+    #[serde(default)]
+    pub disk: Option<DiskStatus>,
     /// Snapshots, if the node has a place for them.
     #[serde(default)]
     pub snapshots: Option<SnapshotStatus>,

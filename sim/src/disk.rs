@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::SmallRng;
+use rumour::disk::DiskStorage;
 use rumour::snapshot::SnapshotStorage;
 use tokio::time::{Instant, sleep};
 
@@ -60,6 +61,10 @@ impl SimDisk {
 
     pub(crate) fn set_fault(&self, fault: Option<WriteFault>) {
         self.0.lock().fault = fault;
+    }
+
+    pub(crate) fn set_latency(&self, ms_max: u64) {
+        self.0.lock().latency_ms_max = ms_max;
     }
 
     /// Whether it has lost or torn a write.
@@ -148,5 +153,26 @@ impl SnapshotStorage for SimDisk {
         self.seek().await;
         self.0.lock().files.retain(|name, (_, since)| !name.starts_with(folder) || *since > Instant::now());
         Ok(())
+    }
+}
+
+#[async_trait]
+impl DiskStorage for SimDisk {
+    async fn write(&self, records: Vec<(u64, Bytes)>) -> io::Result<()> {
+        self.seek().await;
+        records.into_iter().try_for_each(|(number, bytes)| self.put(number.to_string(), bytes))
+    }
+
+    async fn read(&self, number: u64) -> io::Result<Option<Bytes>> {
+        self.seek().await;
+        Ok(self.get(&number.to_string()))
+    }
+
+    fn contains(&self, number: u64) -> bool {
+        self.get(&number.to_string()).is_some()
+    }
+
+    fn remove(&self, number: u64) {
+        self.0.lock().files.remove(&number.to_string());
     }
 }

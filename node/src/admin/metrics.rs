@@ -149,6 +149,13 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
         collection.collected_again,
     );
     counter("removed_gone", "Entries removed because a peer said that they are dead", collection.gone);
+    if let Some(disk) = &status.disk {
+        counter("disk_hits", "Evicted keys that were read from disk", disk.hits);
+        counter("disk_misses", "Evicted keys that were not on disk", disk.misses);
+        counter("disk_dropped", "Evicted keys that were not written to disk", disk.dropped);
+        counter("disk_errors", "Failed reads and writes of the disk, and damaged records", disk.errors);
+        counter("disk_written_bytes", "Bytes written to disk", disk.written_bytes);
+    }
     if let Some(snapshots) = &status.snapshots {
         counter("snapshots_taken", "Snapshots that the node took part in", snapshots.taken);
         counter("snapshots_failed", "Snapshots that the node wanted and that failed", snapshots.failed);

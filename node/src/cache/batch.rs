@@ -125,6 +125,9 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
+            if let Some(backlog) = self.engine.disk_backlog() {
+                backlog.await;
+            }
             let basis = self.engine.basis(self.tags?, [], None)?;
             let levels = self.engine.levels();
             let engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });

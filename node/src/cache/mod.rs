@@ -303,6 +303,9 @@ impl<'a> IntoFuture for SetRequest<'a> {
         let expiry = self.ttl.map_or(SetExpiry::Clear, |ttl| SetExpiry::At(expiry_ms(self.engine, ttl)));
         let options = SetOptions { expiry, condition: self.condition };
         Box::pin(async move {
+            if let Some(backlog) = self.engine.disk_backlog() {
+                backlog.await;
+            }
             let levels = self.engine.levels();
             let mut engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });
             let key = self.key.clone();

@@ -127,6 +127,15 @@ pub(crate) struct RunArgs {
     /// What goes when that is used up: noeviction, allkeys-lru, allkeys-lfu or volatile-ttl [default: allkeys-lfu]
     #[arg(long, env = "RUMOUR_EVICTION", value_name = "POLICY")]
     pub(crate) eviction: Option<EvictionPolicy>,
+    /// Folder for what memory evicts; what the node has there is dropped at each start [default: none]
+    #[arg(long, env = "RUMOUR_DISK", value_name = "FOLDER")]
+    pub(crate) disk: Option<PathBuf>,
+    /// The most that it may take, such as 20gb
+    #[arg(long, env = "RUMOUR_MAX_DISK", value_name = "SIZE", value_parser = size)]
+    pub(crate) max_disk: Option<ByteSize>,
+    /// The most that is written there in a second, on the average of a minute [default: 100mb]
+    #[arg(long, env = "RUMOUR_DISK_WRITE_RATE", value_name = "SIZE", value_parser = size)]
+    pub(crate) disk_write_rate: Option<ByteSize>,
     /// How long a node is down before others take over what it owns, such as 90s or 5m [default: 30s]
     #[arg(long, env = "RUMOUR_REBALANCE_AFTER", value_name = "TIME")]
     pub(crate) rebalance_after: Option<humantime::Duration>,

@@ -48,6 +48,11 @@ struct ConfigFile {
     rebalance_after: Option<humantime::Duration>,
     #[serde(default, deserialize_with = "said")]
     sync_rate: Option<ByteSize>,
+    disk: Option<PathBuf>,
+    #[serde(default, deserialize_with = "said")]
+    max_disk: Option<ByteSize>,
+    #[serde(default, deserialize_with = "said")]
+    disk_write_rate: Option<ByteSize>,
     snapshots: Option<String>,
     #[serde(default, deserialize_with = "said")]
     snapshot_every: Option<humantime::Duration>,
@@ -179,6 +184,9 @@ fn merge(args: RunArgs, text: &str, path: &Path) -> Result<RunArgs, Failure> {
         eviction: args.eviction.or(file.eviction),
         rebalance_after: args.rebalance_after.or(file.rebalance_after),
         sync_rate: args.sync_rate.or(file.sync_rate),
+        disk: args.disk.or(file.disk),
+        max_disk: args.max_disk.or(file.max_disk),
+        disk_write_rate: args.disk_write_rate.or(file.disk_write_rate),
         snapshots: args.snapshots.or(file.snapshots),
         snapshot_every: args.snapshot_every.or(file.snapshot_every),
         snapshot_keep: args.snapshot_keep.or(file.snapshot_keep),

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use rumour::disk::DiskSettings;
 use rumour::redis::{Password, RedisConfig, Shutdown};
 use rumour::{Credentials, Node, NodeBuilder, NodeError, Tuning};
 
@@ -121,6 +122,19 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
     }
     if let Some(policy) = args.eviction {
         node = node.eviction(policy);
+    }
+    match (&args.disk, args.max_disk, args.disk_write_rate.map(|rate| rate.as_u64())) {
+        (Some(folder), Some(size), rate) => {
+            node = node.disk(
+                rate.into_iter().fold(DiskSettings::new(folder, size.as_u64()), DiskSettings::write_rate),
+            );
+        }
+        (None, None, None) => {}
+        _ => {
+            return Err(Failure::usage(
+                "a disk tier needs its folder and its size: --disk FOLDER --max-disk 20gb",
+            ));
+        }
     }
     if let Some(settings) = snapshot::settings(args)? {
         node = node.snapshots(settings);

@@ -116,6 +116,15 @@ fn print(status: &Status) -> Result<(), Failure> {
         memory.evicted,
         memory.stubs
     )?;
+    if let Some(disk) = &status.disk {
+        say!(
+            "disk: {} hits, {} misses, {} dropped, {} errors",
+            disk.hits,
+            disk.misses,
+            disk.dropped,
+            disk.errors
+        )?;
+    }
     let (replication, sync) = (&status.replication, &status.sync);
     say!(
         "replication: {} queued, {} sent, {} applied, {} overflowed, {} refused",

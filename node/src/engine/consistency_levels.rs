@@ -109,6 +109,7 @@ impl Engine {
             return Ok(PinGuard::none());
         };
         let mut kept = PinGuard::new(&self.inner, keys.clone());
+        self.inner.read_keys_from_disk(&keys).await;
         // Whoever wrote before that with this node's word has ended, or given up: what a quorum has of it is among what it gives now.
         let settled_ms = self.now_ms().saturating_sub(2 * self.inner.consistency_patience.as_millis() as u64);
         let answered = remote_reader.read_quorum(keys.clone(), level).await;

@@ -80,7 +80,7 @@ impl EngineState {
 
     /// A key has changed by this write: hides what was made from it before.
     pub(super) fn cascade(&self, key: &[u8], newest: Stamp) {
-        self.note_invalidations(vec![Invalidation::new(Scope::Tag(tag_of_key(key)), newest)]);
+        self.note_invalidations(&[Invalidation::new(Scope::Tag(tag_of_key(key)), newest)]);
     }
 }
 

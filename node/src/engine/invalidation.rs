@@ -119,7 +119,7 @@ impl Engine {
         }
         let stamp = self.inner.clock.mint(None);
         let one = if soft { Invalidation::soft(scope, stamp) } else { Invalidation::new(scope, stamp) };
-        self.inner.note_invalidations(vec![one]);
+        self.inner.note_invalidations(&[one]);
         match herald {
             Some(herald) => herald.confirm(invalidations.last(), level).await,
             None => Ok(()),
@@ -139,7 +139,7 @@ impl Engine {
     pub(super) fn drop_databases(&self, only: Option<u8>) {
         let beginning = only.map_or_else(|| RESERVED.into(), |database| beginning_of(database).into());
         let stamp = self.inner.clock.mint(None);
-        self.inner.note_invalidations(vec![Invalidation::new(Scope::Prefix(beginning), stamp)]);
+        self.inner.note_invalidations(&[Invalidation::new(Scope::Prefix(beginning), stamp)]);
         worker::occupy(|| self.inner.store.sweep_databases(only, self.inner.clock.due_ms()));
     }
 
@@ -205,19 +205,20 @@ impl EngineState {
             let watermarks = self.watermarks.lock();
             invalidations.retain(|one| !watermarks.is_collected(&Entry::tombstone(one.stamp, None)));
         }
-        self.note_invalidations(invalidations);
+        self.note_invalidations(&invalidations);
         refused == 0
     }
 
-    pub(super) fn note_invalidations(&self, invalidations: Vec<Invalidation>) {
+    pub(super) fn note_invalidations(&self, invalidations: &[Invalidation]) {
         let are_tags = invalidations.iter().all(|one| matches!(one.scope, Scope::Tag(_)));
         {
             let mut unswept = self.unswept.lock();
             // Until it is swept this node does not say that it has seen what was deleted.
             let hold = Transfer::begin(&self.watermarks, Instant::now());
-            if self.store.invalidations().note(invalidations, self.clock.send_time()) == 0 {
+            if self.store.invalidations().note(invalidations.iter().cloned(), self.clock.send_time()) == 0 {
                 return;
             }
+            self.store.disk().into_iter().for_each(|disk| disk.invalidate(invalidations));
             unswept.get_or_insert(hold);
         }
         if !are_tags {

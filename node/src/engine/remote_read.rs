@@ -145,9 +145,13 @@ impl Engine {
         }
         // Those that are here stay as well: what comes takes room.
         let keys: Vec<Bytes> = keys.into_iter().map(Bytes::copy_from_slice).collect();
-        let lacking: Vec<Bytes> = keys.iter().filter(|key| self.lacks(key, access)).cloned().collect();
         // Made before anything is waited for: dropped midway, it lets the keys go.
-        let mut kept = PinGuard::new(&self.inner, keys);
+        let mut kept = PinGuard::new(&self.inner, keys.clone());
+        self.inner.read_keys_from_disk(&keys).await;
+        let lacking: Vec<Bytes> = keys.into_iter().filter(|key| self.lacks(key, access)).collect();
+        if lacking.is_empty() {
+            return kept;
+        }
         let recalled = remote_reader.recall(lacking.clone(), wanted).await;
         kept.copies.extend(recalled.copies.iter().cloned());
         kept.unsure.extend(recalled.unsure.iter().filter(|key| self.is_unsure(key)).cloned());

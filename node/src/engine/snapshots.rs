@@ -48,7 +48,7 @@ impl Engine {
 impl EngineState {
     /// Merges these slots of a part, with the stamps that they have.
     pub(crate) fn load_part(&self, part: Part, slots: &SlotSet) {
-        self.note_invalidations(part.invalidations);
+        self.note_invalidations(&part.invalidations);
         for (key, entry) in part.entries.into_iter().filter(|(key, _)| slots.contains(slot_of(key))) {
             // Nothing expires before the peers' clocks were heard.
             self.take_in(&key, entry, 0, Brought::AsHeld);

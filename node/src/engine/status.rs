@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::EngineState;
 use crate::cluster::membership::{Member, RedisAddr};
+use crate::disk::DiskTier;
 use crate::status::{
     ClockStatus, CollectionStatus, ConfigurationStatus, ReplicationStatus, Status, SyncStatus,
 };
@@ -104,6 +105,7 @@ impl StatusSource {
                 fault: engine.clock.check().err().map(|error| error.to_string()),
             },
             certificate: None,
+            disk: engine.store.disk().map(DiskTier::status),
             snapshots: None,
             conflicts: counters.conflicts.get(),
             conflicts_by_namespace: engine.conflicts.counts(),

@@ -190,6 +190,17 @@ impl Incoming {
         }
     }
 
+    /// All entries that are left, which stay to be taken.
+    pub(super) fn peek(&mut self) -> Result<&[(Bytes, Entry)], CodecError> {
+        let mut entries = Vec::new();
+        self.take(usize::MAX, &mut entries)?;
+        self.entries = Entries::Decoded(entries.into_iter());
+        Ok(match &self.entries {
+            Entries::Decoded(entries) => entries.as_slice(),
+            Entries::Encoded { .. } => &[],
+        })
+    }
+
     /// Moves the next entries to the end of `to`, `limit` at most.
     ///
     /// # Errors

@@ -30,7 +30,17 @@ pub(crate) async fn receive(
                 (kind::GOT, Bytes::new())
             }
             kind::BATCH => {
-                let batch = joiner.last(frame.body).map_err(|error| refuse(engine, from, &error))?;
+                let mut batch = joiner.last(frame.body).map_err(|error| refuse(engine, from, &error))?;
+                let _pinned = match engine.store.disk() {
+                    Some(_) => {
+                        engine
+                            .ready_to_merge(
+                                batch.peek().map_err(|error| refuse(engine, from, &error.into()))?,
+                            )
+                            .await
+                    }
+                    None => None,
+                };
                 check_age(engine, &batch)?;
                 let ack = apply(engine, ActorId::new(incarnation), batch)
                     .map_err(|error| refuse(engine, from, &error.into()))?;

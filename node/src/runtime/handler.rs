@@ -187,7 +187,11 @@ impl Runtime {
 
     async fn recalled(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
         self.check_met(from)?;
-        let request: ReadRequest = decode(body)?;
+        let mut request: ReadRequest = decode(body)?;
+        let _pinned = self
+            .engine
+            .ready_to_give(&mut request.keys, |asked| self.engine.store.position(&asked.key))
+            .await;
         if request.wanted != Wanted::Evicted {
             self.tell_first(from).await?;
             self.subscriptions
@@ -243,7 +247,13 @@ impl Runtime {
 
     async fn synced(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
         self.check_met(from)?;
-        let request: SyncRequest = decode(body)?;
+        let mut request: SyncRequest = decode(body)?;
+        let _pinned = match &mut request {
+            SyncRequest::Exchange { entries, want, .. } => {
+                [self.engine.ready_to_merge(entries).await, self.engine.ready_to_give(want, |at| *at).await]
+            }
+            _ => [None, None],
+        };
         if matches!(request, SyncRequest::Root { .. }) {
             self.tell_first(from).await?;
         }

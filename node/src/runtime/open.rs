@@ -67,6 +67,10 @@ impl Runtime {
         let advertise = advertised(&config);
         let transport_config = TransportConfig::new(identity, config.cluster.clone(), advertise, binding)
             .started(incarnation, started_ms);
+        let disk = match &config.disk {
+            Some(settings) => Some(Arc::new(settings.open().await.map_err(NodeError::Disk)?)),
+            None => None,
+        };
         let inbox = Arc::new(Inbox::default());
         let transport = Transport::open(transport_config, inbox.clone())
             .map_err(|error| NodeError::Transport(error.to_string()))?;
@@ -121,6 +125,10 @@ impl Runtime {
             stop: CancellationToken::new(),
             tuning: config.tuning,
         });
+        if let Some(disk) = disk {
+            runtime.engine.store.evict_to(disk.clone());
+            runtime.spawn(disk.write_loop());
+        }
         inbox.connect(&runtime);
         // Set once, here.
         let _ = runtime.engine.remote_reader.set(Box::new(Recall(Arc::downgrade(&runtime))));

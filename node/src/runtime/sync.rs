@@ -208,7 +208,7 @@ impl Runtime {
                         worker::give_way().await;
                     }
                     let Some(reply) = replies.next().await else { break };
-                    owed += self.take(&mut session, link, reply?)?;
+                    owed += self.take(&mut session, link, reply?).await?;
                 }
                 self.sync_pace.acquire(owed).await;
             }
@@ -227,7 +227,7 @@ impl Runtime {
             }
             tokio::select! {
                 biased;
-                Some(reply) = replies.next() => owed = self.take(&mut session, link, reply?)?,
+                Some(reply) = replies.next() => owed = self.take(&mut session, link, reply?).await?,
                 () = worker::give_way(), if !must_wait => {}
                 else => return Err("nothing is under way".to_owned()),
             }
@@ -235,13 +235,25 @@ impl Runtime {
     }
 
     /// Takes a reply in; gives the bytes that went both ways for it.
-    fn take(&self, session: &mut SyncSession, link: &Peer, answered: Answered) -> Result<usize, String> {
+    async fn take(
+        &self,
+        session: &mut SyncSession,
+        link: &Peer,
+        answered: Answered,
+    ) -> Result<usize, String> {
         let Answered { number, sent, body } = answered;
         if let Some(session) = self.syncing.lock().under_way.get_mut(&link.info().node) {
             session.heard = Instant::now();
         }
         let reply: SyncReply = codec::decode(&body).map_err(|error| error.to_string())?;
+        let pinned = match &reply {
+            SyncReply::Exchange { entries, .. } => self.engine.ready_to_merge(entries).await,
+            _ => None,
+        };
         session.reply(&self.engine, number, reply, Instant::now())?;
+        while pinned.is_some() && session.merge(&self.engine) {
+            worker::give_way().await;
+        }
         Ok(sent + body.len())
     }
 }

@@ -17,6 +17,8 @@ pub(crate) enum Brought {
     AsHeld,
     /// As the peer held it when this was [left](Store::left_at) of the key here: it may lack what was held and evicted since.
     After(Option<u64>),
+    /// From this node's disk. It counts only as long as its very version is all that is left of the key.
+    FromDisk,
 }
 
 /// What became of an entry that came from a peer.
@@ -63,8 +65,17 @@ impl Store {
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if brought == Brought::FromDisk
+            && !shard
+                .slot(slot % SLOTS_PER_SHARD)
+                .evicted_version(hash)
+                .is_some_and(|left| left.stands_for(&incoming))
+        {
+            return Applied::Late;
+        }
         // Its writer has to know that it does not show.
-        let was_hidden = self.hide_incoming(key, &mut incoming, brought == Brought::AsHeld);
+        let was_hidden =
+            self.hide_incoming(key, &mut incoming, matches!(brought, Brought::AsHeld | Brought::FromDisk));
         if incoming.stamp() < shard.flushed() && database_of(key) == 0 {
             return Applied::Flushed;
         }

@@ -165,9 +165,14 @@ impl Store {
         })
     }
 
-    /// Whether nothing is held there because it was evicted, and its value has not expired by `now_ms`.
-    pub(crate) fn is_evicted_at(&self, at: Position, now_ms: u64) -> bool {
-        self.look_at(at, |place| place.evicted(now_ms).is_some())
+    /// What is left if nothing is held there because it was evicted, and its value has not expired by `now_ms`.
+    pub(crate) fn evicted_at(&self, at: Position, now_ms: u64) -> Option<EvictedItem> {
+        self.look_at(at, |place| place.evicted(now_ms))
+    }
+
+    /// The memory of what is held there.
+    pub(crate) fn bytes_at(&self, at: Position) -> usize {
+        self.look_at(at, |place| place.records().map(Record::heap_bytes).sum())
     }
 
     /// The version of the entry that lies there, if any is held.

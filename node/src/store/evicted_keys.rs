@@ -4,11 +4,45 @@ use std::collections::btree_map::Entry as BTreeEntry;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
+use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Entry, Hlc};
 
 use super::{EvictedItem, SLOTS_PER_SHARD, Store, VersionItem};
 
+/// Keys that are [wanted](Store::want) until this is dropped.
+pub(crate) struct Pinned<'a> {
+    store: &'a Store,
+    hashes: Vec<u64>,
+}
+
+impl<'a> Pinned<'a> {
+    pub(crate) fn new(store: &'a Store) -> Self {
+        Self { store, hashes: Vec::new() }
+    }
+
+    pub(crate) fn add(&mut self, positions: &[Position]) {
+        self.store.pin(positions.iter().map(|at| at.hash));
+        self.hashes.extend(positions.iter().map(|at| at.hash));
+    }
+}
+
+impl Drop for Pinned<'_> {
+    fn drop(&mut self) {
+        self.store.unpin(self.hashes.drain(..));
+        self.store.keep_within_limit();
+    }
+}
+
 impl Store {
+    /// When what is known of a key, evicted or not, was last replaced whole.
+    pub(crate) fn epoch_of(&self, key: &[u8]) -> Option<Hlc> {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        let slot = shard.slot(slot % SLOTS_PER_SHARD);
+        let held = slot.find(hash, key).map(|record| record.stamp(shard.actors()).time);
+        held.or_else(|| Some(slot.evicted_version(hash)?.epoch))
+    }
+
     /// Up to which of its own contributions this node may have evicted some.
     pub(crate) fn contributed_until(&self) -> u64 {
         self.memory.contributed_until()
@@ -58,18 +92,26 @@ impl Store {
 
     /// Lets these keys come back as they were evicted and keeps them here, until [`want_no_more`](Self::want_no_more).
     pub(crate) fn want<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) {
+        self.pin(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
+    }
+
+    fn pin(&self, hashes: impl Iterator<Item = u64>) {
         let mut wanted = self.memory.wanted.lock();
-        for key in keys {
-            *wanted.entry(self.digest_key.key_hash(key)).or_default() += 1;
+        for hash in hashes {
+            *wanted.entry(hash).or_default() += 1;
         }
         self.memory.wanting.store(wanted.len(), Relaxed);
     }
 
     /// Keys are needed no more, whether they came or not, by one of those who wanted them.
     pub(crate) fn want_no_more<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) {
+        self.unpin(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
+    }
+
+    fn unpin(&self, hashes: impl Iterator<Item = u64>) {
         let mut wanted = self.memory.wanted.lock();
-        keys.into_iter().for_each(|key| {
-            if let BTreeEntry::Occupied(mut wants) = wanted.entry(self.digest_key.key_hash(key)) {
+        hashes.for_each(|hash| {
+            if let BTreeEntry::Occupied(mut wants) = wanted.entry(hash) {
                 *wants.get_mut() -= 1;
                 if *wants.get() == 0 {
                     wants.remove();

@@ -13,6 +13,7 @@ use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::MemoryStatus;
 use super::absent::Absent;
+use super::access::USES;
 use super::evicted_by_peers::EvictedByPeers;
 use super::memory::{EvictionPolicy, MemoryLimit};
 use super::newcomers::NewcomerCounts;
@@ -21,6 +22,7 @@ use super::shard::Candidate;
 use super::slots::{Counts, Slot};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::cluster::slot::slot_of;
+use crate::disk::DiskTier;
 
 /// Records looked at to choose one to evict.
 const LOOKS: usize = 16;
@@ -30,7 +32,7 @@ const LOOKS_A_SHARD: usize = 6;
 const SAMPLES_LIMIT: usize = 4;
 /// One record of so many may be a newcomer that nobody has used yet.
 const NEWCOMERS_SHARE: usize = 64;
-/// Evicted versions may take one part in this many of the limit; those beyond go first.
+/// Evicted versions may take one part in this many of the limit; those beyond go first. With a disk they may take all but one part.
 const VERSIONS_SHARE: usize = 4;
 
 /// The limit and how far it is used up.
@@ -73,6 +75,7 @@ pub(super) struct Memory {
     unacknowledged: OnceLock<Test>,
     heard_until: OnceLock<Box<dyn Fn() -> Hlc + Send + Sync>>,
     tell_evicted: OnceLock<TellKey>,
+    disk: OnceLock<Arc<DiskTier>>,
     /// Hears of values that end by themselves or were invalidated.
     pub(super) tell_ending: OnceLock<TellEnding>,
     /// Of each shard, how many changes are being made that are not in the peers' queues yet.
@@ -133,6 +136,7 @@ impl Memory {
             unacknowledged: OnceLock::new(),
             heard_until: OnceLock::new(),
             tell_evicted: OnceLock::new(),
+            disk: OnceLock::new(),
             tell_ending: OnceLock::new(),
             unqueued: (0..SHARDS).map(|_| AtomicUsize::new(0)).collect(),
         }
@@ -269,6 +273,17 @@ impl Store {
         let _ = self.memory.tell_evicted.set(Box::new(evicted));
     }
 
+    /// Has what is evicted go to a disk.
+    pub(crate) fn evict_to(&self, disk: Arc<DiskTier>) {
+        // Set once, when the node is put together.
+        let _ = self.memory.disk.set(disk);
+    }
+
+    #[inline]
+    pub(crate) fn disk(&self) -> Option<&DiskTier> {
+        self.memory.disk.get().map(|disk| &**disk)
+    }
+
     /// Whether whatever is held stays: nothing is evicted, or released as others own it.
     pub(crate) fn keeps_all(&self) -> bool {
         let evicts =
@@ -317,12 +332,14 @@ impl Store {
         self.drop_versions_beyond(self.memory.bytes_limit())
             || self.evict_one()
             || self.shrink_tombstone_queues()
-            || self.drop_versions()
+            // Without its version a key on disk is lost, and what fills memory now is only pinned for a moment.
+            || self.disk().is_none() && self.drop_versions()
     }
 
     /// Drops some evicted versions if they take more than their share of this limit.
     pub(super) fn drop_versions_beyond(&self, bytes_limit: usize) -> bool {
-        self.memory.version_bytes.load(Relaxed) > bytes_limit / VERSIONS_SHARE && self.drop_versions()
+        let parts = if self.disk().is_some() { VERSIONS_SHARE - 1 } else { 1 };
+        self.memory.version_bytes.load(Relaxed) > bytes_limit / VERSIONS_SHARE * parts && self.drop_versions()
     }
 
     /// Drops the evicted versions of one slot.
@@ -439,6 +456,12 @@ impl Store {
                 if unacknowledged {
                     let until = entry.newest().time.bits();
                     self.memory.unacknowledged_until.fetch_max(until, Relaxed);
+                }
+                if let Some(disk) = self.disk().filter(|_| self.held.contains(candidate.slot)) {
+                    // Other policies count no uses.
+                    let was_used =
+                        self.memory.limit.policy != EvictionPolicy::AllKeysLfu || record.access() & USES > 0;
+                    disk.offer((key, candidate.hash), entry, was_used, &self.invalidations);
                 }
                 if let Some(tell) = self.memory.tell_evicted.get() {
                     tell(key);

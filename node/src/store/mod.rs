@@ -55,6 +55,7 @@ use actors::Actors;
 pub(crate) use apply::{Applied, Brought, Dead};
 pub(crate) use copies::Copies;
 pub(crate) use digest::{EvictedItem, Found, VersionItem};
+pub(crate) use evicted_keys::Pinned;
 use eviction::Memory;
 pub(crate) use expiry::ExpiryCursor;
 use foreign_copies::Marked;

@@ -98,7 +98,7 @@ impl Exchange {
     pub(super) fn differs(&mut self, engine: &EngineState, at: Position) {
         if !self.give(engine, at) {
             self.want(at);
-            if engine.store.is_evicted_at(at, engine.clock.due_ms()) {
+            if engine.store.evicted_at(at, engine.clock.due_ms()).is_some() {
                 self.evicted.insert(at);
             }
         }

@@ -12,6 +12,7 @@ mod configuration;
 mod conflicts;
 mod demo;
 mod departure;
+mod disk;
 mod import;
 mod large;
 mod limits;

@@ -58,6 +58,10 @@ impl History {
         self.states.borrow().iter().map(|states| states.len() - 1).collect()
     }
 
+    pub(super) fn is_there(&self, key: usize) -> bool {
+        self.states.borrow()[key].last().is_some_and(Option::is_some)
+    }
+
     /// Changes so many keys, with pauses of up to so many milliseconds.
     pub(super) async fn change_some(&self, count: usize, pause_ms_max: u64, rng: &mut SmallRng) {
         for _ in 0..count {

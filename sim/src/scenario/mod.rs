@@ -8,6 +8,7 @@ mod common;
 mod crash;
 mod deletes;
 mod dependants;
+mod disk;
 mod divergent_views;
 mod eviction;
 mod expiry;
@@ -166,6 +167,7 @@ pub fn all() -> &'static [Scenario] {
         dependants::SCENARIO,
         notices::SCENARIO,
         snapshots::SCENARIO,
+        disk::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
         unsynced::SCENARIO,

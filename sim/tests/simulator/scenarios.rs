@@ -457,6 +457,11 @@ fn snapshots() {
 }
 
 #[test]
+fn disk() {
+    assert_passes("disk");
+}
+
+#[test]
 fn unsynced() {
     assert_passes("unsynced");
 }
@@ -544,6 +549,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "dependants",
         "notices",
         "snapshots",
+        "disk",
         "late-values",
         "slow-transfer",
         "unsynced",

@@ -91,7 +91,9 @@ impl Pipeline {
         let batch = loop {
             // What was fetched together is confirmed together.
             if self.executor.session.engine.is_unconfirmed()
-                && (self.fetched.followers == 0 || output.len() >= BATCH_BYTES_LIMIT)
+                && (self.fetched.followers == 0
+                    || self.executor.session.deferred.is_some()
+                    || output.len() >= BATCH_BYTES_LIMIT)
             {
                 break Batch::Unconfirmed;
             }
@@ -154,6 +156,9 @@ impl Pipeline {
                         ended = Some(now);
                     }
                 }
+                Ok(None) if commands > 0 && self.outruns_disk() => {
+                    self.executor.session.deferred = Some(DeferredReply::DiskBacklog);
+                }
                 Ok(None) => break Batch::Drained,
                 Err(error) if error.is_passed_over() => {
                     commands += 1;
@@ -176,6 +181,15 @@ impl Pipeline {
             self.executor.publish(now);
         }
         batch
+    }
+
+    /// Whether this client fills memory, which evicts faster than the disk writes.
+    fn outruns_disk(&self) -> bool {
+        let session = &self.executor.session;
+        session.engine.disk_backlog().is_some()
+            && COMMANDS
+                .find(session.last_command.as_bytes())
+                .is_some_and(|command| command.has(flag::DENYOOM))
     }
 
     /// Executes the request whose keys were [fetched](Self::fetch).
@@ -314,6 +328,11 @@ impl Pipeline {
             Some(DeferredReply::Invalidate { scope, soft }) => {
                 let invalidated = session.engine.invalidate(scope, soft).await;
                 stats.error(reply_ok(invalidated, Reply::new(output, session.protocol)).as_deref());
+            }
+            Some(DeferredReply::DiskBacklog) => {
+                if let Some(backlog) = session.engine.disk_backlog() {
+                    backlog.await;
+                }
             }
             Some(DeferredReply::Save) => {
                 let saved = session.engine.take_cluster_snapshot().await.map(drop);

@@ -36,6 +36,8 @@ pub(crate) enum DeferredReply {
     Keys(KeySearch),
     /// The further steps of a long change.
     LongChange(Box<dyn LongChange>),
+    /// There is none: a client that writes waits for the disk before more of it is read.
+    DiskBacklog,
     /// `SAVE` waits for a snapshot.
     Save,
     /// `RUMOUR.FETCH` asks who may load the key.

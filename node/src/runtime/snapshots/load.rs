@@ -138,6 +138,7 @@ impl Runtime {
 
     async fn load_file(self: Arc<Self>, id: SnapshotId, reading: Reading) -> Outcome<()> {
         let part = self.read_part(id, &reading).await?;
+        let _pinned = self.engine.ready_to_merge(&part.entries).await;
         // What was read for a plan that was given up must not come into the cluster that lives by now.
         if self.awaits_snapshot() {
             worker::occupy(|| self.engine.load_part(part, &reading.slots));

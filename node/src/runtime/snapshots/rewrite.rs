@@ -91,6 +91,9 @@ impl Rewriter {
                     }
                 }
             }
+            if let Some(backlog) = self.engine.disk_backlog() {
+                backlog.await;
+            }
             worker::give_way().await;
         }
         Ok(())

@@ -106,8 +106,12 @@ impl PortionWriter {
             store.sweep(usize::from(slot), now_ms);
         }
         for item in items {
-            let Found::Entries(entries) = store.entries_at(item.at, usize::MAX, now_ms, copies) else {
-                continue;
+            let entries = match (store.entries_at(item.at, usize::MAX, now_ms, copies), store.disk()) {
+                (Found::Entries(entries), _) => entries,
+                (Found::Evicted(evicted), Some(disk)) => {
+                    Vec::from_iter(disk.read(item.at.hash, evicted.item.version).await)
+                }
+                _ => continue,
             };
             for (key, entry) in entries {
                 self.keys += u64::from(entry.kind(now_ms).is_some());

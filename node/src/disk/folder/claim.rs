@@ -1,0 +1,101 @@
+//! Whose a folder is. The marker says that the file of records beside it is ours; its lock, that a node runs.
+
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+pub(super) const MARKER: &str = "rumour-disk.marker";
+pub(super) const RECORDS: &str = "rumour-disk.records";
+/// The marker's first line is this, followed by the version.
+const NAME: &str = "rumour-disk ";
+const VERSION: u32 = 1;
+
+/// Keeps other nodes out of a folder until it is dropped or the process ends.
+pub(super) struct Claim(File);
+
+impl Claim {
+    /// Locks the folder and makes an empty file for records in it.
+    pub(super) fn take(dir: &Path) -> io::Result<(Self, File)> {
+        fs::create_dir_all(dir)?;
+        let (marker, records) = (dir.join(MARKER), dir.join(RECORDS));
+        // Before a marker is made, which would declare a stranger's file ours.
+        if is_there(&records)? && !is_there(&marker)? {
+            return Err(foreign(&records));
+        }
+        let mut claim = Self::lock(&marker)?;
+        let mut head = Vec::new();
+        (&claim.0).take(64).read_to_end(&mut head)?;
+        let has_records = is_there(&records)?;
+        // An empty marker is also what a first start leaves that was killed or found the disk full.
+        if head.is_empty() && !has_records {
+            claim.0.write_all(format!("{NAME}{VERSION}\n").as_bytes())?;
+            // Else a power cut could leave records without a marker, and the next start would refuse.
+            claim.0.sync_all()?;
+            File::open(dir)?.sync_all()?;
+        } else {
+            check_version(&head)?;
+        }
+        if has_records {
+            // Not truncated: the last write of a node that was just dropped may still be under way.
+            fs::remove_file(&records)?;
+        }
+        Ok((claim, private().create_new(true).open(records)?))
+    }
+
+    fn lock(marker: &Path) -> io::Result<Self> {
+        let file = private().create(!is_there(marker)?).open(marker)?;
+        match file.try_lock() {
+            Ok(()) => Ok(Self(file)),
+            Err(TryLockError::WouldBlock) => Err(io::Error::new(
+                ErrorKind::ResourceBusy,
+                "another running node uses it: stop that node, or give each a folder of its own",
+            )),
+            Err(TryLockError::Error(error)) => Err(error),
+        }
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // Closing is not enough while a child process that is just starting shares the file.
+        let _ = self.0.unlock();
+    }
+}
+
+fn check_version(head: &[u8]) -> io::Result<()> {
+    let head = String::from_utf8_lossy(head);
+    let version = head.split_once('\n').and_then(|(line, _)| line.strip_prefix(NAME)?.parse().ok());
+    let fault = match version {
+        Some(VERSION) => return Ok(()),
+        Some(other) => format!("has format version {other}, and this rumour knows only {VERSION}"),
+        None => "is damaged".to_owned(),
+    };
+    let message = format!(
+        "{MARKER} {fault}: remove the files rumour-disk.*, which no start needs, or choose another folder"
+    );
+    Err(io::Error::new(ErrorKind::InvalidData, message))
+}
+
+/// Refuses links and folders, since we make only plain files.
+fn is_there(path: &Path) -> io::Result<bool> {
+    match fs::symlink_metadata(path) {
+        Ok(found) if found.is_file() => Ok(true),
+        Ok(_) => Err(foreign(path)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+fn foreign(path: &Path) -> io::Error {
+    let message =
+        format!("{} is not marked as rumour's: move it away, or choose another folder", path.display());
+    io::Error::new(ErrorKind::AlreadyExists, message)
+}
+
+/// Cached values are not for other users of the machine.
+fn private() -> OpenOptions {
+    let mut options = File::options();
+    options.read(true).write(true).mode(0o600);
+    options
+}

@@ -1,0 +1,174 @@
+//! Records end to end in a file whose end wraps to its beginning; only memory knows where each lies.
+//!
+//! A position counts all bytes ever written, so none is used twice. A record leaves the index before it is
+//! overwritten: a reader that still finds it at its position afterwards has read the right bytes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+/// Bounds the wear: so many bytes may be written again, to keep what was read, for each new one.
+const CREDIT_PER_BYTE: u64 = 3;
+/// Bounds the time and the memory that one write spends on that.
+const CREDIT_BYTES_MAX: u64 = 16 << 20;
+/// Bounds the number of records: the index of tiny ones would be as large as the file.
+const RECORD_SHARE_BYTES: u64 = 1024;
+
+pub(super) struct Ring {
+    file: File,
+    size_bytes: u64,
+    /// Held for a whole write, and taken before `index`.
+    writer: Mutex<Writer>,
+    /// Never held while waiting for the disk.
+    index: Mutex<Index>,
+}
+
+#[derive(Default)]
+struct Writer {
+    next_position: u64,
+    /// Numbers and positions, oldest first, also of records that were removed or written again since.
+    order: VecDeque<(u64, u64)>,
+    credit_bytes: u64,
+}
+
+#[derive(Default)]
+struct Index {
+    /// A hash table of millions would stop all callers while it grows.
+    places: BTreeMap<u64, Place>,
+    /// Records between two places, so that readers do not miss just those that they want most.
+    moving: BTreeMap<u64, Bytes>,
+}
+
+#[derive(Clone, Copy)]
+struct Place {
+    position: u64,
+    len: u32,
+    was_read: bool,
+}
+
+impl Ring {
+    pub(super) fn new(file: File, size_bytes: u64) -> Self {
+        Self { file, size_bytes, writer: Mutex::default(), index: Mutex::default() }
+    }
+
+    /// Takes all records or none. What made way for a failed write is gone, and the next one uses that room.
+    pub(super) fn write(&self, records: &[(u64, Bytes)]) -> io::Result<()> {
+        let new_bytes: u64 = records.iter().map(|(_, record)| record.len() as u64).sum();
+        if new_bytes > self.size_bytes.min(u32::MAX.into()) {
+            let message = format!("{new_bytes} bytes are more than the disk tier can take at once");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
+        }
+        let mut writer = self.writer.lock();
+        let kept = self.make_room(&mut writer, records.len(), new_bytes);
+        let parts: Vec<&[u8]> = kept.iter().chain(records).map(|(_, record)| &record[..]).collect();
+        if let Err(error) = self.write_at(writer.next_position, &parts.concat()) {
+            self.index.lock().moving.clear();
+            return Err(error);
+        }
+        for (number, record) in &kept {
+            let place = writer.advance(*number, record);
+            let mut index = self.index.lock();
+            // It may have been removed as damaged meanwhile.
+            if index.moving.remove(number).is_some() {
+                index.places.insert(*number, place);
+            }
+        }
+        for (number, record) in records {
+            let place = writer.advance(*number, record);
+            self.index.lock().places.insert(*number, place);
+        }
+        Ok(())
+    }
+
+    pub(super) fn read(&self, number: u64) -> io::Result<Option<Bytes>> {
+        loop {
+            let mut index = self.index.lock();
+            let Some(place) = index.places.get_mut(&number) else {
+                return Ok(index.moving.get(&number).cloned());
+            };
+            place.was_read = true;
+            let place = *place;
+            drop(index);
+            let record = self.read_at(place)?;
+            if self.still_at(number, place.position).is_some() {
+                return Ok(Some(record));
+            }
+        }
+    }
+
+    pub(super) fn contains(&self, number: u64) -> bool {
+        let index = self.index.lock();
+        index.places.contains_key(&number) || index.moving.contains_key(&number)
+    }
+
+    pub(super) fn remove(&self, number: u64) {
+        let mut index = self.index.lock();
+        index.places.remove(&number);
+        index.moving.remove(&number);
+    }
+
+    /// Drops the oldest records until the new ones fit, and returns those to be written again with them.
+    fn make_room(&self, writer: &mut Writer, new_records: usize, new_bytes: u64) -> Vec<(u64, Bytes)> {
+        writer.credit_bytes = CREDIT_BYTES_MAX.min(writer.credit_bytes + CREDIT_PER_BYTE * new_bytes);
+        let mut kept = Vec::new();
+        let mut left_bytes = self.size_bytes - new_bytes;
+        let mut left_records = (self.size_bytes / RECORD_SHARE_BYTES).saturating_sub(new_records as u64);
+        while let Some(&(number, position)) = writer.order.front() {
+            if writer.next_position - position <= left_bytes && writer.order.len() as u64 <= left_records {
+                break;
+            }
+            writer.order.pop_front();
+            let Some(place) = self.still_at(number, position) else { continue };
+            let len = u64::from(place.len);
+            let stays = place.was_read && left_records > 0 && len <= left_bytes.min(writer.credit_bytes);
+            // An old record that cannot be read is no reason to refuse new ones.
+            let record = if stays { self.read_at(place).ok() } else { None };
+            let mut index = self.index.lock();
+            if let (Some(_), Some(record)) = (index.places.remove(&number), record) {
+                index.moving.insert(number, record.clone());
+                kept.push((number, record));
+                left_bytes -= len;
+                left_records -= 1;
+                writer.credit_bytes -= len;
+            }
+        }
+        kept
+    }
+
+    fn still_at(&self, number: u64, position: u64) -> Option<Place> {
+        self.index.lock().places.get(&number).copied().filter(|place| place.position == position)
+    }
+
+    fn read_at(&self, place: Place) -> io::Result<Bytes> {
+        let mut record = vec![0; place.len as usize];
+        let (offset, before_end) = self.locate(place.position, record.len());
+        self.file.read_exact_at(&mut record[..before_end], offset)?;
+        self.file.read_exact_at(&mut record[before_end..], 0)?;
+        Ok(record.into())
+    }
+
+    fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        let (offset, before_end) = self.locate(position, bytes.len());
+        self.file.write_all_at(&bytes[..before_end], offset)?;
+        self.file.write_all_at(&bytes[before_end..], 0)
+    }
+
+    /// The offset of a position in the file, and how many of `len` bytes lie between it and the end.
+    fn locate(&self, position: u64, len: usize) -> (u64, usize) {
+        let offset = position % self.size_bytes;
+        (offset, (self.size_bytes - offset).min(len as u64) as usize)
+    }
+}
+
+impl Writer {
+    fn advance(&mut self, number: u64, record: &[u8]) -> Place {
+        let position = self.next_position;
+        self.next_position += record.len() as u64;
+        self.order.push_back((number, position));
+        Place { position, len: record.len() as u32, was_read: false }
+    }
+}

@@ -1,0 +1,35 @@
+//! An evicted entry as it lies on disk. No other process ever reads it.
+
+use bytes::Bytes;
+use rumour_crdt::{Entry, Stamp};
+use rumour_transport::codec;
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Record {
+    pub(super) key: Bytes,
+    pub(super) entry: Entry,
+    /// The latest invalidation of its key that had not hidden it when it was evicted: a collection may have begun anew below that.
+    pub(super) outlived: Stamp,
+}
+
+impl Record {
+    pub(super) fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.key.len() + self.entry.heap_bytes()
+    }
+
+    /// With a checksum that fits this number alone.
+    pub(super) fn encode(&self, number: u64) -> Option<Bytes> {
+        let mut bytes = Vec::with_capacity(self.memory_bytes());
+        codec::encode_onto(&mut bytes, self).ok()?;
+        bytes.extend(xxh3_64_with_seed(&bytes, number).to_le_bytes());
+        Some(bytes.into())
+    }
+
+    pub(super) fn decode(bytes: &[u8], number: u64) -> Option<Self> {
+        let (encoded, checksum) = bytes.split_last_chunk()?;
+        (xxh3_64_with_seed(encoded, number) == u64::from_le_bytes(*checksum))
+            .then(|| codec::decode(encoded).ok())?
+    }
+}

@@ -1,0 +1,73 @@
+//! What users say about the disk tier.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::{DiskStorage, DiskTier};
+
+const WRITE_RATE: u64 = 100_000_000;
+
+/// Where evicted keys go. [`NodeBuilder::disk`](crate::NodeBuilder::disk) takes it.
+///
+/// ```
+/// use rumour::disk::DiskSettings;
+///
+/// let disk = DiskSettings::new("/var/cache/rumour", 20_000_000_000);
+/// let node = rumour::Node::builder().max_memory(512_000_000).disk(disk);
+/// ```
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct DiskSettings {
+    place: Place,
+    max_bytes: u64,
+    write_rate: u64,
+}
+
+#[derive(Clone)]
+enum Place {
+    Folder(PathBuf),
+    Given(Arc<dyn DiskStorage>),
+}
+
+impl DiskSettings {
+    /// A folder of this node's own, made if it is missing, and how many bytes it may take there: 16 MB at least.
+    pub fn new(folder: impl Into<PathBuf>, max_bytes: u64) -> Self {
+        Self { place: Place::Folder(folder.into()), max_bytes, write_rate: WRITE_RATE }
+    }
+
+    /// The same in any storage, for the simulator. No part of the public API.
+    #[doc(hidden)]
+    pub fn in_storage(storage: Arc<dyn DiskStorage>) -> Self {
+        Self { place: Place::Given(storage), max_bytes: 0, write_rate: WRITE_RATE }
+    }
+
+    /// Sets how many bytes may be written in a second, on the average of a minute, as flash wears out. Beyond half of that only keys
+    /// that were read go to disk. Default 100,000,000.
+    pub fn write_rate(mut self, bytes_a_second: u64) -> Self {
+        self.write_rate = bytes_a_second;
+        self
+    }
+
+    pub(crate) async fn open(&self) -> Result<DiskTier, String> {
+        let storage = match &self.place {
+            Place::Given(storage) => storage.clone(),
+            #[cfg(not(unix))]
+            Place::Folder(_) => return Err("the disk tier needs a Unix system".to_owned()),
+            #[cfg(unix)]
+            Place::Folder(folder) => Arc::new(
+                super::DiskFolder::open(folder, self.max_bytes).await.map_err(|error| error.to_string())?,
+            ),
+        };
+        Ok(DiskTier::new(storage, self.max_bytes, self.write_rate))
+    }
+}
+
+impl fmt::Debug for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Folder(folder) => folder.fmt(f),
+            Self::Given(_) => f.write_str("Given"),
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Evicted entries on their way to the disk and back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use rumour_crdt::Entry;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::DiskStorage;
+use super::invalidated::Invalidated;
+use super::record::Record;
+use super::write_queue::WriteQueue;
+use crate::counters::Counter;
+use crate::invalidations::{Invalidation, Invalidations};
+
+/// After so long peers are asked instead.
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long one who fills memory waits for the disk at a time.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(1);
+/// Evictions come one by one, and are written together.
+const GATHER: Duration = Duration::from_millis(2);
+
+/// The disk tier of a node in numbers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// What it may take.
+    pub max_bytes: u64,
+    /// Memory of what waits to be written.
+    pub queued_bytes: u64,
+    /// Bytes that were written.
+    pub written_bytes: u64,
+    /// Evicted keys that were read from it.
+    pub hits: u64,
+    /// Evicted keys that were not there, for whatever reason.
+    pub misses: u64,
+    /// Evicted keys that were not written: too large, too many at a time, or the write failed.
+    pub dropped: u64,
+    /// Reads and writes that failed or took too long, and records that were damaged.
+    pub errors: u64,
+}
+
+/// Called under a shard's lock; nothing is locked under its own locks but the table of invalidations.
+pub(crate) struct DiskTier {
+    storage: Arc<dyn DiskStorage>,
+    max_bytes: u64,
+    queue: Mutex<WriteQueue>,
+    queued: Notify,
+    invalidated: RwLock<Invalidated>,
+    counts: Counts,
+}
+
+#[derive(Default)]
+struct Counts {
+    written_bytes: Counter,
+    hits: Counter,
+    misses: Counter,
+    dropped: Counter,
+    errors: Counter,
+}
+
+impl DiskTier {
+    pub(super) fn new(storage: Arc<dyn DiskStorage>, max_bytes: u64, write_rate: u64) -> Self {
+        let queue = Mutex::new(WriteQueue::new(write_rate, Instant::now()));
+        Self {
+            storage,
+            max_bytes,
+            queue,
+            queued: Notify::new(),
+            invalidated: RwLock::default(),
+            counts: Counts::default(),
+        }
+    }
+
+    /// An entry leaves memory, which has these `invalidations` yet to sweep out.
+    pub(crate) fn offer(
+        &self,
+        (key, hash): (&[u8], u64),
+        entry: &Entry,
+        was_used: bool,
+        invalidations: &Invalidations,
+    ) {
+        // Read first, as it is told last.
+        let (generation, outlived) = {
+            let invalidated = self.invalidated.read();
+            (invalidated.generation, invalidated.of_key(key))
+        };
+        let number = number_of(hash, entry.version(), generation);
+        if invalidations.hides(key, entry.stamp(), entry.tags()).is_some() || self.storage.contains(number) {
+            return;
+        }
+        let record = Record { key: Bytes::copy_from_slice(key), entry: entry.clone(), outlived };
+        match self.queue.lock().push(number, record, was_used, Instant::now()) {
+            true => self.queued.notify_one(),
+            false => self.counts.dropped.add(1),
+        }
+    }
+
+    /// Memory has taken note of these.
+    pub(crate) fn invalidate(&self, invalidations: &[Invalidation]) {
+        self.invalidated.write().note(invalidations);
+    }
+
+    /// This very version of the key with this hash.
+    pub(crate) async fn read(&self, hash: u64, version: u64) -> Option<(Bytes, Entry)> {
+        let number = number_of(hash, version, self.invalidated.read().generation);
+        let queued = self.queue.lock().get(number);
+        let record = match queued {
+            Some(record) => Some(Arc::unwrap_or_clone(record)),
+            None => self.read_stored(number).await,
+        };
+        let invalidated = self.invalidated.read();
+        let record = record.filter(|record| {
+            number == number_of(hash, record.entry.version(), invalidated.generation)
+                && !invalidated.hides(record)
+        });
+        (if record.is_some() { &self.counts.hits } else { &self.counts.misses }).add(1);
+        record.map(|record| (record.key, record.entry))
+    }
+
+    async fn read_stored(&self, number: u64) -> Option<Record> {
+        let error = match timeout(READ_TIMEOUT, self.storage.read(number)).await {
+            Ok(Ok(bytes)) => match Record::decode(&bytes?, number) {
+                Some(record) => return Some(record),
+                None => {
+                    self.storage.remove(number);
+                    "a record is damaged".to_owned()
+                }
+            },
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "a read took too long".to_owned(),
+        };
+        self.failed(&error);
+        None
+    }
+
+    pub(crate) async fn write_loop(self: Arc<Self>) {
+        loop {
+            let batch = self.queue.lock().batch();
+            if batch.is_empty() {
+                self.queued.notified().await;
+                sleep(GATHER).await;
+                continue;
+            }
+            let encoded: Vec<(u64, Bytes)> = batch
+                .iter()
+                .filter_map(|(number, record)| Some((*number, record.encode(*number)?)))
+                .collect();
+            let (mut written, bytes) =
+                (encoded.len(), encoded.iter().map(|(_, bytes)| bytes.len() as u64).sum());
+            match self.storage.write(encoded).await {
+                Ok(()) => self.counts.written_bytes.add(bytes),
+                Err(error) => {
+                    self.failed(&error.to_string());
+                    written = 0;
+                }
+            }
+            self.counts.dropped.add((batch.len() - written) as u64);
+            self.queue.lock().done(batch.len(), Instant::now());
+        }
+    }
+
+    /// Whether memory evicts faster than the disk writes.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.queue.lock().is_behind(Instant::now())
+    }
+
+    /// Waits a moment for that to end.
+    pub(crate) async fn catch_up(&self) {
+        let until = Instant::now() + ROOM_TIMEOUT;
+        while self.is_behind() && Instant::now() < until {
+            sleep(GATHER).await;
+        }
+    }
+
+    fn failed(&self, error: &str) {
+        self.counts.errors.add(1);
+        // One line each time that there are twice as many.
+        if self.counts.errors.get().is_power_of_two() {
+            tracing::warn!(
+                error,
+                so_far = self.counts.errors.get(),
+                "the disk tier fails: what it lacks is asked of peers"
+            );
+        }
+    }
+
+    pub(crate) fn status(&self) -> DiskStatus {
+        let Counts { written_bytes, hits, misses, dropped, errors } = &self.counts;
+        let [written_bytes, hits, misses, dropped, errors] =
+            [written_bytes, hits, misses, dropped, errors].map(Counter::get);
+        DiskStatus {
+            max_bytes: self.max_bytes,
+            queued_bytes: self.queue.lock().bytes() as u64,
+            written_bytes,
+            hits,
+            misses,
+            dropped,
+            errors,
+        }
+    }
+}
+
+fn number_of(hash: u64, version: u64, generation: u64) -> u64 {
+    xxh3_64_with_seed([hash, version].map(u64::to_le_bytes).as_flattened(), generation)
+}

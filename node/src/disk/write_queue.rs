@@ -1,0 +1,139 @@
+//! Which evicted entries go to disk, and where they wait for it. Plain state.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::record::Record;
+
+const BYTES_LIMIT: usize = 64 << 20;
+/// From here on those who fill memory wait for the disk.
+const BEHIND_BYTES: usize = 8 << 20;
+/// A disk that has written nothing for so long is not waited for.
+const STALL: Duration = Duration::from_secs(1);
+const BATCH_BYTES: usize = 1 << 20;
+const RECORD_BYTES_LIMIT: usize = 9 << 20;
+/// What is not written may be saved up for so many seconds.
+const BURST_S: f64 = 60.0;
+
+pub(super) struct WriteQueue {
+    records: BTreeMap<u64, Arc<Record>>,
+    in_order: VecDeque<u64>,
+    bytes: usize,
+    /// When something was last written, or the queue was empty.
+    moved: Instant,
+    rate: f64,
+    /// Bytes that may be written as of `budget_at`.
+    budget: f64,
+    budget_at: Instant,
+}
+
+impl WriteQueue {
+    pub(super) fn new(bytes_a_second: u64, now: Instant) -> Self {
+        let rate = bytes_a_second as f64;
+        Self {
+            records: BTreeMap::new(),
+            in_order: VecDeque::new(),
+            bytes: 0,
+            moved: now,
+            rate,
+            budget: rate * BURST_S,
+            budget_at: now,
+        }
+    }
+
+    /// Gives whether the record is taken. The second half of the budget is for keys that were used.
+    pub(super) fn push(&mut self, number: u64, record: Record, was_used: bool, now: Instant) -> bool {
+        if self.records.contains_key(&number) {
+            return true;
+        }
+        let (bytes, burst) = (record.memory_bytes(), self.rate * BURST_S);
+        self.budget =
+            burst.min(self.budget + self.rate * now.saturating_duration_since(self.budget_at).as_secs_f64());
+        self.budget_at = now;
+        let reserve = if was_used { 0.0 } else { burst / 2.0 };
+        if bytes > RECORD_BYTES_LIMIT
+            || self.bytes + bytes > BYTES_LIMIT
+            || self.budget - (bytes as f64) < reserve
+        {
+            return false;
+        }
+        if self.records.is_empty() {
+            self.moved = now;
+        }
+        self.budget -= bytes as f64;
+        self.bytes += bytes;
+        self.records.insert(number, Arc::new(record));
+        self.in_order.push_back(number);
+        true
+    }
+
+    pub(super) fn get(&self, number: u64) -> Option<Arc<Record>> {
+        self.records.get(&number).cloned()
+    }
+
+    /// The next ones to write. They can be read here until they are [done](Self::done).
+    pub(super) fn batch(&self) -> Vec<(u64, Arc<Record>)> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for (number, record) in self.in_order.iter().filter_map(|number| Some((*number, self.get(*number)?)))
+        {
+            bytes += record.memory_bytes();
+            if bytes > BATCH_BYTES && !batch.is_empty() {
+                break;
+            }
+            batch.push((number, record));
+        }
+        batch
+    }
+
+    pub(super) fn done(&mut self, records: usize, now: Instant) {
+        for number in self.in_order.drain(..records) {
+            self.bytes -= self.records.remove(&number).map_or(0, |record| record.memory_bytes());
+        }
+        self.moved = now;
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn is_behind(&self, now: Instant) -> bool {
+        self.bytes > BEHIND_BYTES && now < self.moved + STALL
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use rumour_crdt::{ActorId, Entry, Minter, Stamp};
+
+    use super::*;
+
+    fn megabyte() -> Record {
+        let entry =
+            Entry::value(vec![0; 999_000].into(), None, Minter::new(ActorId::new(1)).mint(1, None), None);
+        Record { key: Bytes::new(), entry, outlived: Stamp::ZERO }
+    }
+
+    #[test]
+    fn writes_keep_to_their_rate_and_keys_that_were_used_come_first() {
+        let now = Instant::now();
+        let mut queue = WriteQueue::new(100_000, now);
+        let mut taken = |from, was_used, now| {
+            (from..from + 10).filter(|number| queue.push(*number, megabyte(), was_used, now)).count()
+        };
+        assert_eq!([taken(0, false, now), taken(10, true, now)], [3, 3]);
+        let later = now + Duration::from_secs(20);
+        assert_eq!([taken(20, false, later), taken(30, true, later)], [0, 2]);
+    }
+
+    #[test]
+    fn a_disk_that_stands_still_takes_bounded_memory_and_holds_nobody_up() {
+        let now = Instant::now();
+        let mut queue = WriteQueue::new(u64::MAX, now);
+        assert_eq!((0..100).filter(|number| queue.push(*number, megabyte(), true, now)).count(), 67);
+        assert!(queue.is_behind(now) && !queue.is_behind(now + STALL));
+    }
+}

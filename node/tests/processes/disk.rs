@@ -1,0 +1,82 @@
+//! What memory evicts is served from disk.
+
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, keygen, with_small_files};
+
+const MEMORY_BYTES: usize = 3_000_000;
+const VALUE_BYTES: usize = 4096;
+
+fn spec(dir: &TempDir) -> Spec {
+    let spec = Spec::new(dir, "a", &keygen(dir, "cluster.key"));
+    spec.with("--max-memory", &MEMORY_BYTES.to_string()).with("--disk", "evicted").with("--max-disk", "300mb")
+}
+
+fn value(key: usize) -> String {
+    format!("{key:08}").repeat(VALUE_BYTES / 8)
+}
+
+/// Sends a command about each of so many keys, in pipelines. Gives how many were answered as expected; the others must be missing.
+fn for_keys(node: &Node, keys: usize, command: fn(usize) -> String, expected: fn(usize) -> Reply) -> usize {
+    let (mut client, mut found) = (node.client(), 0);
+    for keys in (0..keys).collect::<Vec<_>>().chunks(20) {
+        client.send(keys.iter().map(|key| command(*key)).collect::<String>().as_bytes());
+        for (key, reply) in
+            keys.iter().map(|key| (*key, client.reply())).filter(|(_, reply)| *reply != Reply::Nil)
+        {
+            assert_eq!(reply, expected(key));
+            found += 1;
+        }
+    }
+    found
+}
+
+fn write(node: &Node, keys: usize) {
+    for_keys(
+        node,
+        keys,
+        |key| format!("*3\r\n$3\r\nSET\r\n$8\r\n{key:08}\r\n${VALUE_BYTES}\r\n{}\r\n", value(key)),
+        |_| Reply::ok(),
+    );
+}
+
+fn read(node: &Node, keys: usize) -> usize {
+    for_keys(node, keys, |key| format!("GET {key:08}\r\n"), |key| Reply::bulk(&value(key)))
+}
+
+#[test]
+fn fifty_times_what_memory_holds_is_served_until_the_node_starts_anew() {
+    let (dir, keys) = (TempDir::new(), 50 * MEMORY_BYTES / VALUE_BYTES);
+    let mut node = spec(&dir).serve();
+    write(&node, keys);
+    assert_eq!(read(&node, keys), keys, "{}", node.status());
+    node.kill();
+    assert_eq!(read(&node.spec.serve(), 100), 0);
+}
+
+#[test]
+fn a_snapshot_has_what_lies_on_disk() {
+    let dir = TempDir::new();
+    let mut node = spec(&dir).with("--snapshots", "saved").serve();
+    write(&node, 3_000);
+    assert_eq!(node.client().say("SAVE"), Reply::ok());
+    node.kill();
+    assert_eq!(read(&node.spec.serve(), 3_000), 3_000);
+}
+
+#[test]
+fn a_full_disk_is_counted_and_stops_nothing() {
+    let dir = TempDir::new();
+    let node = spec(&dir).start_as(with_small_files);
+    node.wait_ready(PATIENCE);
+    write(&node, 3_000);
+    assert!((1..3_000).contains(&read(&node, 3_000)));
+    let disk = &node.status()["disk"];
+    assert!(["errors", "dropped", "misses"].iter().all(|count| disk[count].as_u64() > Some(0)), "{disk}");
+}
+
+#[test]
+fn a_disk_needs_its_size_and_a_limit_of_memory() {
+    let dir = TempDir::new();
+    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--disk", "evicted");
+    assert!(spec.fails(2).contains("--max-disk"));
+    assert!(spec.with("--max-disk", "1gb").fails(2).contains("--max-memory"));
+}

@@ -1,0 +1,128 @@
+//! All nodes have little memory and a disk for the rest. While the disks are well no key is lost, and whatever they do none is wrong.
+
+use std::num::NonZeroU16;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rumour::disk::DiskSettings;
+use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
+use tokio::time::sleep;
+
+use super::common::{all_settled, eventually, skew_clocks, start};
+use super::history::History;
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Cut, Writers};
+use crate::disk::{SimDisk, WriteFault};
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "disk",
+    summary: "most keys lie on disk at all of their owners, through cuts, restarts and faults of the disks",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: &[Evidence { what: "a read from disk", met: |report| report.figures.recalled > 0 }],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const KEYS: usize = 140;
+const VALUE_BYTES: usize = 4_000;
+const MEMORY_BYTES: u64 = 120_000;
+const SPREAD_BOUND: Duration = Duration::from_secs(90);
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let replicas = NonZeroU16::new(3).filter(|_| rng.random());
+    let cluster = Cluster::new(
+        replicas.into_iter().fold(world.clone(), World::with_replicas),
+        nodes,
+        Tuning::default(),
+        Writers::Anyone,
+    );
+    let disks = Arc::<Mutex<Vec<SimDisk>>>::default();
+    let (made, of_disks, latency_ms_max) = (disks.clone(), world.clone(), rng.random_range(0..20));
+    cluster.add_stores(move |node, builder| {
+        let disk = SimDisk::new(of_disks.rng(&format!("disk {node}")), latency_ms_max);
+        made.lock().push(disk.clone());
+        builder.disk(DiskSettings::in_storage(Arc::new(disk)))
+    });
+    let policy = if rng.random() { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::AllKeysLru };
+    (0..nodes).for_each(|node| cluster.limit_memory(node, MemoryLimit { bytes: Some(MEMORY_BYTES), policy }));
+    skew_clocks(&cluster, &mut rng);
+    cluster.start_all().await;
+    all_settled(&cluster, &cluster.running()).await;
+    let history = History::new(&cluster, nodes, KEYS, VALUE_BYTES);
+    history.change_some(3 * KEYS, 10, &mut rng).await;
+    let check = async |rule| {
+        let now = history.now();
+        for node in cluster.running() {
+            eventually(&cluster, rule, SPREAD_BOUND, || history.older_than(node, &now)).await;
+        }
+    };
+
+    let trial = ["alone", "cut", "restarts", "time", "faults"][rng.random_range(0..5)];
+    world.parameter("trial", trial);
+    sleep(Duration::from_secs(2)).await;
+    match trial {
+        "alone" => {
+            cluster.crash(1);
+            if let Some(failed) = without_quorum(&cluster, &history).await {
+                world.violation("a key on disk counts in quorums", failed);
+            }
+            history.change_some(KEYS, 10, &mut rng).await;
+            sleep(Duration::from_secs(2)).await;
+            cluster.crash(2);
+            check("what arrives is merged with what lies on disk").await;
+        }
+        "cut" => {
+            cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);
+            history.change_some(KEYS, 200, &mut rng).await;
+            cluster.join_sides();
+            check("what lies on disk takes part in sync").await;
+        }
+        "restarts" => {
+            for node in 0..nodes {
+                cluster.crash(node);
+                start(&cluster, node).await;
+                all_settled(&cluster, &cluster.running()).await;
+            }
+            check("a node is filled from the disks of its peers").await;
+        }
+        "time" => {
+            // Until tombstones and invalidations are forgotten.
+            sleep(Duration::from_secs(120)).await;
+            check("what was removed does not come back from disk").await;
+        }
+        _ => {
+            let fault = WriteFault::ALL.choose(&mut rng).copied();
+            world.parameter("disk_fault", fault);
+            // Its peers have what it loses.
+            let disk = disks.lock()[0].clone();
+            disk.set_fault(fault);
+            history.change_some(KEYS, 10, &mut rng).await;
+            disk.set_latency(rng.random_range(0..1_500));
+            history.change_some(KEYS / 4, 10, &mut rng).await;
+            disk.set_latency(latency_ms_max);
+            check("what a disk loses or damages comes from peers").await;
+        }
+    }
+    let hits = |node| Some(cluster.engine(node)?.status().disk?.hits);
+    let recalled = cluster.running().into_iter().filter_map(hits).sum();
+    cluster.end().await;
+    Figures { recalled, ..Figures::default() }
+}
+
+async fn without_quorum(cluster: &Cluster, history: &History) -> Option<String> {
+    let cache = cluster.cache(0)?;
+    for key in history.keys() {
+        // Of what was invalidated on disk nothing is left that could count.
+        if history.is_there(key)
+            && let Err(error) = History::read(&cache.with(Consistency::Quorum), key).await
+        {
+            return Some(format!("key {key}: {error}"));
+        }
+    }
+    None
+}
