@@ -1,5 +1,9 @@
 //! The programs do what they say.
 
+#[expect(dead_code, reason = "no example stops its database")]
+#[path = "../../node/tests/support/postgres.rs"]
+mod postgres;
+
 use std::process::Command;
 
 fn output(program: &str) -> String {
@@ -34,4 +38,13 @@ fn model_router() {
         assert!(fields[0].parse::<u64>().is_ok_and(|rate| rate > 100) && fields[4] == "0", "{line}");
     }
     assert!(output.lines().any(|line| line.starts_with("decision:")), "{output}");
+}
+
+#[test]
+fn postgres() {
+    let database = postgres::Postgres::start();
+    database.sql("CREATE TABLE users (id bigint PRIMARY KEY, name text, stamp bytea); INSERT INTO users VALUES (1, 'ada')");
+    let output = output_with(env!("CARGO_BIN_EXE_postgres"), &[&database.url()]);
+    assert!(output.contains("ada"), "{output}");
+    assert_eq!(database.sql("SELECT name FROM users WHERE id = 2").trim(), "bob");
 }

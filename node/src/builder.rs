@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroUsize};
+use std::sync::Arc;
 
 use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
@@ -13,6 +14,7 @@ use crate::error::NodeError;
 use crate::namespace::{NamespaceSettings, Namespaces};
 use crate::node::Node;
 use crate::snapshot::SnapshotSettings;
+use crate::source::{AttachedSource, Source};
 use crate::store::{EvictionPolicy, MemoryLimit};
 
 /// The settings of a node. [`Node::builder`] makes one, and [`start`](Self::start) starts the node.
@@ -55,6 +57,7 @@ pub struct NodeBuilder {
     max_memory: Option<u64>,
     eviction: Option<EvictionPolicy>,
     namespaces: Vec<NamespaceSettings>,
+    sources: Vec<(String, Source)>,
     disk: Option<DiskSettings>,
     snapshots: Option<SnapshotSettings>,
     environment: Environment,
@@ -141,6 +144,12 @@ impl NodeBuilder {
         self
     }
 
+    /// Gives the [namespace](Self::namespace) of this name a source, from which [`get`](crate::Cache::get) loads what is missing. Give every node the same.
+    pub fn source(mut self, namespace: impl Into<String>, source: Source) -> Self {
+        self.sources.push((namespace.into(), source));
+        self
+    }
+
     /// Sets timing and limits, all of which have defaults.
     pub fn tuning(mut self, tuning: Tuning) -> Self {
         self.tuning = tuning;
@@ -205,7 +214,7 @@ impl NodeBuilder {
         Ok(node)
     }
 
-    pub(crate) fn finish(self) -> Result<(Config, Environment), NodeError> {
+    pub(crate) fn finish(mut self) -> Result<(Config, Environment), NodeError> {
         let invalid = |what: &str, value: &str, why: &dyn std::fmt::Display| {
             NodeError::Config(format!("{what} {value:?}: {why}"))
         };
@@ -243,6 +252,7 @@ impl NodeBuilder {
                         number of nodes that start together";
             return Err(NodeError::Config(text.into()));
         }
+        let sources = attach(self.sources, &mut self.namespaces).map_err(NodeError::Config)?;
         Namespaces::check(&self.namespaces).map_err(NodeError::Config)?;
         if self.zone.len() > ZONE_BYTES_LIMIT {
             let why = format!("a zone has a name of {ZONE_BYTES_LIMIT} bytes at most");
@@ -271,11 +281,26 @@ impl NodeBuilder {
             tuning: self.tuning,
             memory,
             namespaces: self.namespaces,
+            sources,
             disk: self.disk,
             snapshots: self.snapshots,
         };
         Ok((config, self.environment))
     }
+}
+
+fn attach(
+    sources: Vec<(String, Source)>,
+    namespaces: &mut [NamespaceSettings],
+) -> Result<Vec<Arc<AttachedSource>>, String> {
+    let mut attached: Vec<Arc<AttachedSource>> = Vec::new();
+    for (namespace, source) in sources {
+        if attached.iter().any(|other| other.namespace == namespace) {
+            return Err(format!("the namespace {namespace:?} has two sources: give it one"));
+        }
+        attached.push(Arc::new(AttachedSource::attach(namespace, source, namespaces)?));
+    }
+    Ok(attached)
 }
 
 /// A seed is an address or `host:port`; the host is looked up when it is dialed.

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroUsize};
+use std::sync::Arc;
 use std::time::Duration;
 
 #[doc(inline)]
@@ -14,6 +15,7 @@ use crate::disk::DiskSettings;
 pub use crate::namespace::InvalidRule;
 pub use crate::namespace::{DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
 use crate::snapshot::SnapshotSettings;
+use crate::source::AttachedSource;
 pub use crate::store::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 
 /// How a node proves that it belongs to the cluster. [`NodeBuilder::credentials`](crate::NodeBuilder::credentials) takes them.
@@ -118,6 +120,7 @@ pub(crate) struct Config {
     pub(crate) tuning: Tuning,
     pub(crate) memory: MemoryLimit,
     pub(crate) namespaces: Vec<NamespaceSettings>,
+    pub(crate) sources: Vec<Arc<AttachedSource>>,
     pub(crate) disk: Option<DiskSettings>,
     pub(crate) snapshots: Option<SnapshotSettings>,
 }

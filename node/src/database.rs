@@ -5,6 +5,8 @@ use std::borrow::Cow;
 
 /// How many there are.
 pub(crate) const DATABASES: u8 = 16;
+/// One more that no client can select: it has what is on its way to sources.
+pub(crate) const JOURNAL: u8 = DATABASES;
 /// Stands for one that does not exist.
 #[cfg(feature = "redis")]
 pub(crate) const NO_DATABASE: u8 = u8::MAX;
@@ -15,7 +17,7 @@ pub(crate) const RESERVED: &[u8] = b"\xffdb\xff";
 #[inline]
 pub(crate) fn database_of(key: &[u8]) -> u8 {
     match key.strip_prefix(RESERVED) {
-        Some([database @ 1..DATABASES, ..]) => *database,
+        Some([database @ 1..=JOURNAL, ..]) => *database,
         _ => 0,
     }
 }
@@ -49,6 +51,6 @@ mod tests {
                 assert!(key.starts_with(&beginning_of(database)));
             }
         }
-        assert_eq!([&b"\xffdb\xff"[..], b"\xffdb\xff\x00", b"\xffdb\xff\x10k"].map(database_of), [0; 3]);
+        assert_eq!([&b"\xffdb\xff"[..], b"\xffdb\xff\x00", b"\xffdb\xff\x11k"].map(database_of), [0; 3]);
     }
 }

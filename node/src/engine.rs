@@ -11,6 +11,7 @@ mod dependants;
 mod disk_reads;
 mod elements;
 mod invalidation;
+mod journal;
 mod keys;
 mod limits;
 mod load_turn;
@@ -20,10 +21,12 @@ mod phase;
 mod placement;
 #[cfg(feature = "redis")]
 mod query;
+mod read_through;
 mod remote_read;
 mod replicas;
 mod slots;
 mod snapshots;
+mod source_writes;
 mod state;
 pub(crate) mod status;
 #[cfg(test)]
@@ -59,6 +62,8 @@ pub use remote_read::{Access, PinGuard};
 pub(crate) use remote_read::{Listed, Recalled, RemoteReader};
 pub use slots::SlotRange;
 pub(crate) use snapshots::Snapshotter;
+#[cfg(feature = "redis")]
+pub(crate) use source_writes::KeyChange;
 pub(crate) use state::EngineState;
 pub use value_copy::ValueCopy;
 pub use view::View;

@@ -8,6 +8,7 @@ use rumour_transport::NodeId;
 use crate::cluster::membership::MemberState;
 use crate::consistency::{Consistency, Tally};
 use crate::snapshot::SnapshotError;
+use crate::source::SourceError;
 
 /// Why other nodes and clients should not rely on a node yet.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -183,6 +184,20 @@ pub enum CacheError {
         /// What the load said.
         reason: String,
     },
+    /// The source did not take a write. After a [transient](SourceError::is_transient) error it may have it all the same.
+    #[error("the source did not take the write: {0}")]
+    SourceFailed(SourceError),
+    /// As many writes wait for the source as [may](crate::source::Source::queue_limit).
+    #[error("too many writes wait for the source of the namespace {namespace:?}; `rumour status` says why")]
+    SourceBehind {
+        /// The namespace.
+        namespace: String,
+    },
+    /// The operation cannot be passed on to the source that writes of the key go to.
+    #[error(
+        "keys that are written to a source can only be set and deleted: without conditions, tags, transactions or keys that have no such source"
+    )]
+    NotForSource,
     /// A value cannot be written as JSON, which a [`TypedCache`](crate::cache::TypedCache) keeps.
     #[error("the value cannot be written as JSON: {problem}")]
     Unencodable {
@@ -316,6 +331,14 @@ pub enum NodeError {
     )]
     Unacknowledged {
         /// Keys that the peer which has most of them lacks: queued, or refused by it for lying in its future.
+        keys: usize,
+    },
+    /// The node has stopped, and sources have not taken all writes that it held.
+    #[error(
+        "stopped with {keys} keys that their sources lack: they are lost unless another node or a snapshot has them"
+    )]
+    Unwritten {
+        /// How many.
         keys: usize,
     },
     /// The folder of the disk tier cannot be used.

@@ -136,6 +136,24 @@ pub enum Event {
         /// How many were dropped.
         missed: u64,
     },
+    /// A source does not take the writes that wait for it. Told again after it has worked.
+    SourceFailing {
+        /// Its namespace.
+        namespace: String,
+        /// How many keys wait here.
+        queued: u64,
+        /// What it said.
+        reason: String,
+    },
+    /// A write that was acknowledged is given up, as its source will never take it.
+    SourceRejected {
+        /// Its namespace.
+        namespace: String,
+        /// The key, with bytes that are no ASCII escaped.
+        key: String,
+        /// What the source said.
+        reason: String,
+    },
     /// This node took part in a snapshot, which is complete.
     SnapshotTaken {
         /// Its number.

@@ -12,7 +12,7 @@ use rumour_crdt::{Hlc, Stamp, Tags};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::database::{RESERVED, database_of};
+use crate::database::{JOURNAL, RESERVED, database_of};
 use crate::glob;
 
 /// Tags that are kept one by one. Of older ones the latest invalidation is kept of each [`bucket`].
@@ -158,6 +158,9 @@ impl ByKey {
     /// The latest one of a key, by one of its two stamps.
     fn latest(&self, key: &[u8], stamp: fn(&Noted) -> Stamp) -> Stamp {
         let database = database_of(key);
+        if database == JOURNAL {
+            return Stamp::ZERO;
+        }
         // A shorter one is about keys of database 0.
         let least = if database == 0 { 0 } else { RESERVED.len() };
         let lengths = self.lengths.keys().filter(|length| (least..=key.len()).contains(length));

@@ -69,6 +69,7 @@ pub mod redis;
 mod replication;
 mod runtime;
 pub mod snapshot;
+pub mod source;
 mod stale_values;
 pub mod status;
 mod store;

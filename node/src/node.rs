@@ -215,7 +215,7 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// [`NodeError::Unacknowledged`] if no peer has confirmed some of the latest writes. The node has stopped all the same.
+    /// [`NodeError::Unacknowledged`] if no peer has confirmed some of the latest writes, and [`NodeError::Unwritten`]. The node has stopped all the same.
     pub async fn leave(self) -> Result<(), NodeError> {
         self.leave_before(std::future::pending()).await
     }
@@ -238,7 +238,7 @@ impl Node {
     /// With [snapshots](NodeBuilder::snapshots) it takes one first, however long that takes, unless their settings say otherwise.
     ///
     /// # Errors
-    /// [`NodeError::Unacknowledged`] if no peer has confirmed some of the latest writes, and [`NodeError::Snapshot`]. The node has stopped all the same.
+    /// [`NodeError::Unacknowledged`] if no peer has confirmed some of the latest writes, [`NodeError::Unwritten`] and [`NodeError::Snapshot`]. The node has stopped all the same.
     pub async fn stop(self) -> Result<(), NodeError> {
         self.runtime.stop(None).await
     }

@@ -9,6 +9,7 @@ use crate::cluster::membership::MemberState;
 use crate::disk::DiskStatus;
 pub use crate::namespace::NamespaceStats;
 use crate::snapshot::SnapshotStatus;
+use crate::source::SourceStatus;
 pub use crate::store::{ExpiryStatus, MemoryStatus};
 
 /// Returns the memory that this process uses, in bytes. Works on Linux only.
@@ -74,6 +75,9 @@ pub struct Status {
     /// What became of the keys of each namespace here. Of more than 31 namespaces beside `default` the first 30 are listed, and the sum of the others as `other`.
     #[serde(default)]
     pub namespaces: BTreeMap<String, NamespaceStats>,
+    /// The sources, by their namespaces.
+    #[serde(default)]
+    pub sources: BTreeMap<String, SourceStatus>,
     /// The disk tier, if the node has one.
     #[serde(default)]
     pub disk: Option<DiskStatus>,

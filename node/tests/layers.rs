@@ -10,7 +10,7 @@ const LAYERS: &[&str] = &[
     "cluster::slot_set invalidations stale_values tracked_keys",
     "disk loads subscriptions",
     "namespace",
-    "cluster::placement",
+    "cluster::placement source",
     "cluster::agreement cluster::membership",
     "cluster::configuration snapshot",
     "cluster error store",

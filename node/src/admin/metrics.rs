@@ -82,6 +82,27 @@ pub(super) fn in_old_format(text: &str) -> String {
     old
 }
 
+fn register_sources(registry: &mut Registry, status: &Status) {
+    if status.sources.is_empty() {
+        return;
+    }
+    let [queued, oldest_ms]: [Family<InNamespace, Gauge<u64, AtomicU64>>; 2] = Default::default();
+    let [written, rejected, refused]: [Family<InNamespace, Counter>; 3] = Default::default();
+    for (name, source) in &status.sources {
+        let of = InNamespace { namespace: name.as_str().into() };
+        queued.get_or_create(&of).set(source.queued);
+        oldest_ms.get_or_create(&of).set(source.oldest_ms);
+        written.get_or_create(&of).inc_by(source.written);
+        rejected.get_or_create(&of).inc_by(source.rejected);
+        refused.get_or_create(&of).inc_by(source.refused);
+    }
+    registry.register("source_queued", "Keys that their source has yet to get", queued);
+    registry.register("source_oldest_ms", "For how long the oldest of them has waited", oldest_ms);
+    registry.register("source_written", "Writes that the node brought to a source", written);
+    registry.register("source_rejected", "Writes that a source will never take", rejected);
+    registry.register("source_refused", "Writes refused because too many wait for their source", refused);
+}
+
 /// Renders one status. The registry is made anew each time: the counts live in the node.
 pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
     let mut registry = Registry::with_prefix("rumour");
@@ -213,6 +234,8 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
         let help = "When the node's certificate expires, Unix milliseconds";
         gauge("certificate_expires_ms", help, certificate.expires_ms);
     }
+
+    register_sources(&mut registry, status);
 
     let offsets = Family::<Of, Gauge<f64, AtomicU64>>::default();
     for member in &status.members {

@@ -50,10 +50,23 @@ impl Cache {
         keys.iter()
             .zip(&found)
             .for_each(|(key, value)| self.engine.count_lookup(key.as_ref(), value.is_some()));
-        Ok(found)
+        self.complete(&keys, found).await
     }
 
-    /// The same without counting what was found.
+    /// Has their sources complete what was found of some keys.
+    pub(super) async fn complete(
+        &self,
+        keys: &[impl AsRef<[u8]>],
+        found: Vec<Option<Bytes>>,
+    ) -> Result<Vec<Option<Bytes>>, CacheError> {
+        if !self.engine.has_sources() {
+            return Ok(found);
+        }
+        let found = keys.iter().map(|key| Bytes::copy_from_slice(key.as_ref())).zip(found).collect();
+        self.engine.read_through(found).await
+    }
+
+    /// What the cache has of some keys, without counting that.
     pub(super) async fn fetch_many(
         &self,
         keys: &[impl AsRef<[u8]>],
@@ -85,6 +98,10 @@ impl Cache {
         keys: impl IntoIterator<Item = K>,
     ) -> Result<usize, CacheError> {
         let keys: Vec<K> = keys.into_iter().collect();
+        if keys.iter().any(|key| self.engine.goes_to_source(key.as_ref())) {
+            let deletes = keys.iter().map(|key| (Bytes::copy_from_slice(key.as_ref()), None)).collect();
+            return self.engine.write_to_sources(deletes, None).await;
+        }
         let mut removed = 0;
         for (level, keys) in by_level(&self.engine, Access::Write, keys.iter().map(AsRef::as_ref)) {
             let mut own = self.engine.at(self.engine.levels());
@@ -131,7 +148,12 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
             let basis = self.engine.basis(self.tags?, [], None)?;
             let levels = self.engine.levels();
             let engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });
-            let expiry = self.ttl.map_or(SetExpiry::Clear, |ttl| SetExpiry::At(expiry_ms(&engine, ttl)));
+            let ends_at_ms = self.ttl.map(|ttl| expiry_ms(&engine, ttl));
+            if basis.tags.is_empty() && self.entries.iter().any(|(key, _)| engine.goes_to_source(key)) {
+                let values = self.entries.into_iter().map(|(key, value)| (key, Some(value))).collect();
+                return engine.write_to_sources(values, ends_at_ms).await.map(drop);
+            }
+            let expiry = ends_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
             let options = SetOptions { expiry, ..SetOptions::default() };
             let mut groups: BTreeMap<Consistency, Vec<(Bytes, Bytes)>> = BTreeMap::new();
             for (key, value) in self.entries {

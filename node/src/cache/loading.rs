@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::{Cache, basis};
-use crate::engine::{LoadTurn, Wanted, tags_of};
+use crate::engine::{LoadTurn, tags_of};
 use crate::error::CacheError;
 use crate::loads::{Keep, Lifetime, Outcome};
 
@@ -134,26 +134,8 @@ impl Cache {
         E: Display,
     {
         let key = key.into();
-        if let Some(value) = self.get(&key).await? {
-            let Some(turn) = self.engine.turn_to_refresh(&key).await else { return Ok(Some(value)) };
-            return Ok(match run(turn, load).await {
-                Outcome::Value(newer) => Some(newer),
-                Outcome::Nothing => None,
-                // There is time to try again.
-                Outcome::Failed(_) | Outcome::Stale(_) | Outcome::Lost => Some(value),
-            });
-        }
-        let outcome = loop {
-            match self.engine.turn_to_load(&key).await? {
-                Wanted::Loads(turn) => break run(turn, load).await,
-                Wanted::Ended(Outcome::Lost) => {}
-                Wanted::Ended(outcome) => break outcome,
-            }
-        };
-        if matches!(outcome, Outcome::Stale(_)) {
-            self.engine.count_stale(&key);
-        }
-        given(outcome)
+        let found = self.get(&key).await?;
+        self.engine.load_once(&key, found, |turn| run(turn, load)).await
     }
 }
 
@@ -185,13 +167,4 @@ where
         Err(_) => (Outcome::Failed(format!("it took more than {within:.1?}")), Lifetime::Not.into()),
     };
     turn.end(outcome, keep).await.0
-}
-
-fn given(outcome: Outcome) -> Result<Option<Bytes>, CacheError> {
-    match outcome {
-        Outcome::Value(value) | Outcome::Stale(value) => Ok(Some(value)),
-        Outcome::Nothing => Ok(None),
-        Outcome::Failed(reason) => Err(CacheError::LoadFailed { reason }),
-        Outcome::Lost => Err(CacheError::Unanswered),
-    }
 }

@@ -124,16 +124,24 @@ impl Cache {
 
     /// Returns the value of a key, or `None` if it has none. A number, as a [`Counter`] keeps it, is returned as its digits.
     ///
-    /// The result is `None` for a key that holds a collection, too.
+    /// The result is `None` for a key that holds a collection, too. A key with a [source](crate::source) is loaded if it is missing.
     ///
     /// # Errors
     /// [`CacheError::Unanswered`] if no owner of the key answered, so that this node cannot tell whether there is a value;
-    /// [`CacheError::NoQuorum`] at a stronger consistency; [`CacheError::Joining`] and [`CacheError::Closed`].
+    /// [`CacheError::NoQuorum`] at a stronger consistency; [`CacheError::LoadFailed`]; [`CacheError::Joining`] and [`CacheError::Closed`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
         self.engine.check_serving()?;
         let _kept = prepare(&self.engine, key.as_ref()).await?;
         let value = self.engine.get(key.as_ref());
         self.engine.count_lookup(key.as_ref(), value.is_some());
+        if self.engine.needs_source(key.as_ref(), value.is_some()) {
+            return Ok(self
+                .engine
+                .read_through(vec![(Bytes::copy_from_slice(key.as_ref()), value)])
+                .await?
+                .pop()
+                .flatten());
+        }
         Ok(value)
     }
 
@@ -156,6 +164,13 @@ impl Cache {
     /// # Errors
     /// See [`CacheError`]: nothing was deleted, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, CacheError> {
+        if self.engine.goes_to_source(key.as_ref()) {
+            return Ok(self
+                .engine
+                .write_to_sources(vec![(Bytes::copy_from_slice(key.as_ref()), None)], None)
+                .await?
+                > 0);
+        }
         // Where nothing is known of it nothing has to be deleted.
         change(&self.engine, key.as_ref(), Access::Read, |engine| engine.delete(key.as_ref())).await
     }
@@ -300,7 +315,8 @@ impl<'a> IntoFuture for SetRequest<'a> {
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let expiry = self.ttl.map_or(SetExpiry::Clear, |ttl| SetExpiry::At(expiry_ms(self.engine, ttl)));
+        let ends_at_ms = self.ttl.map(|ttl| expiry_ms(self.engine, ttl));
+        let expiry = ends_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
         let options = SetOptions { expiry, condition: self.condition };
         Box::pin(async move {
             if let Some(backlog) = self.engine.disk_backlog() {
@@ -311,8 +327,14 @@ impl<'a> IntoFuture for SetRequest<'a> {
             let key = self.key.clone();
             let basis = basis(self.engine, self.tags?, &self.parents, None).await?;
             let is_tagged = !basis.tags.is_empty();
-            let set = |engine: &Engine| engine.set_based(&key, self.value, options, &basis);
             let is_blind = options.condition == Condition::Always;
+            if is_blind && !is_tagged && engine.goes_to_source(&key) {
+                return engine
+                    .write_to_sources(vec![(key, Some(self.value))], ends_at_ms)
+                    .await
+                    .map(|_| true);
+            }
+            let set = |engine: &Engine| engine.set_based(&key, self.value, options, &basis);
             if is_blind && engine.level(&key, Access::Write) == Consistency::One {
                 // What the key holds does not matter to anybody.
                 return set(&engine);

@@ -116,12 +116,14 @@ impl<T: DeserializeOwned> TypedCache<T> {
 
     async fn decoded(&self, keys: &[Bytes]) -> Result<Vec<Option<T>>, CacheError> {
         let found = self.cache.fetch_many(keys).await?;
-        let decode = |(key, value): (&Bytes, Option<Bytes>)| {
+        let were_cached: Vec<bool> = found.iter().map(Option::is_some).collect();
+        let found = self.cache.complete(keys, found).await?;
+        let decode = |((key, value), was_cached): ((&Bytes, Option<Bytes>), bool)| {
             let value = value.and_then(|value| self.decode(key, &value));
-            self.cache.engine.count_lookup(key, value.is_some());
+            self.cache.engine.count_lookup(key, was_cached && value.is_some());
             value
         };
-        Ok(keys.iter().zip(found).map(decode).collect())
+        Ok(keys.iter().zip(found).zip(were_cached).map(decode).collect())
     }
 
     fn decode(&self, key: &[u8], value: &[u8]) -> Option<T> {

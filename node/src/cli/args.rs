@@ -163,6 +163,9 @@ pub(crate) struct RunArgs {
     /// Namespaces; only the configuration file has them
     #[arg(skip)]
     pub(crate) namespaces: Vec<rumour::NamespaceSettings>,
+    /// And their sources
+    #[arg(skip)]
+    pub(crate) sources: Vec<super::sources::SourceTable>,
 }
 
 /// Whose keys a node tells of.

@@ -13,6 +13,7 @@ use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::args::{RedisKeys, RunArgs};
+use super::sources::SourceTable;
 use super::{Failure, text_file};
 
 const DEFAULT_PATH: &str = "rumour.toml";
@@ -61,6 +62,7 @@ struct ConfigFile {
     snapshot_at_stop: Option<bool>,
     log_json: Option<bool>,
     namespaces: Option<Vec<NamespaceTable>>,
+    sources: Option<Vec<SourceTable>>,
 }
 
 /// One `[[namespaces]]`.
@@ -193,6 +195,7 @@ fn merge(args: RunArgs, text: &str, path: &Path) -> Result<RunArgs, Failure> {
         snapshot_key_file: args.snapshot_key_file.or(file.snapshot_key_file),
         snapshot_at_stop: args.snapshot_at_stop.or(file.snapshot_at_stop),
         namespaces: file.namespaces.into_iter().flatten().map(|table| table.0).collect(),
+        sources: file.sources.unwrap_or_default(),
         log_json: args.log_json || file.log_json.unwrap_or(false),
     })
 }

@@ -17,6 +17,7 @@ mod output;
 mod run;
 mod server;
 mod snapshot;
+mod sources;
 mod status;
 mod text_file;
 

@@ -146,6 +146,9 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
         ..defaults
     });
     node = args.namespaces.iter().cloned().fold(node, NodeBuilder::namespace);
+    for source in &args.sources {
+        node = node.source(&source.namespace, source.open()?);
+    }
     Ok(args.seeds.iter().fold(node, NodeBuilder::seed))
 }
 
@@ -195,7 +198,9 @@ fn warn_of(args: &RunArgs, max_clients: usize) {
         (&args.snapshot_key_file, "the key of the snapshots"),
         (&args.redis_password_file, "the Redis password"),
     ];
-    for (path, what) in secrets {
+    for (path, what) in
+        secrets.into_iter().chain(args.sources.iter().map(|source| (&source.url_file, "the URL of a source")))
+    {
         path.iter().for_each(|path| text_file::warn_if_open(path, what));
     }
     if let Some(limit) = args.max_memory.filter(|limit| limit.as_u64() < MEMORY_MIN) {

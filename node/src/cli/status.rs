@@ -125,6 +125,17 @@ fn print(status: &Status) -> Result<(), Failure> {
             disk.errors
         )?;
     }
+    for (namespace, source) in &status.sources {
+        let error =
+            source.error.as_ref().map(|error| format!("; {}", error.escape_debug())).unwrap_or_default();
+        say!(
+            "source of {namespace}: {} queued, the oldest for {} ms, {} written, {} rejected{error}",
+            source.queued,
+            source.oldest_ms,
+            source.written,
+            source.rejected
+        )?;
+    }
     let (replication, sync) = (&status.replication, &status.sync);
     say!(
         "replication: {} queued, {} sent, {} applied, {} overflowed, {} refused",

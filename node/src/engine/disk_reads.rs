@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use super::{Engine, EngineState};
 use crate::cluster::slot::SLOTS;
+use crate::source::journal;
 use crate::store::{Brought, Pinned};
 
 const READS_AT_ONCE: usize = 32;
@@ -41,9 +42,11 @@ impl EngineState {
     pub(crate) async fn ready_to_merge(&self, entries: &[(Bytes, Entry)]) -> Option<Pinned<'_>> {
         self.store.disk()?.catch_up().await;
         // What is replaced whole need not be read, and what is not here yet need not stay.
-        let meets =
-            entries.iter().filter(|(key, entry)| self.store.epoch_of(key) >= Some(entry.stamp().time));
-        let positions: Vec<Position> = meets.map(|(key, _)| self.store.position(key)).collect();
+        let meets = |(key, entry): &(Bytes, Entry)| match journal::subject_of(key) {
+            Some(subject) => Some(self.store.position(subject)),
+            None => (self.store.epoch_of(key) >= Some(entry.stamp().time)).then(|| self.store.position(key)),
+        };
+        let positions: Vec<Position> = entries.iter().filter_map(meets).collect();
         let mut pinned = Pinned::new(&self.store);
         pinned.add(&positions);
         self.read_from_disk(&positions).await;
@@ -83,6 +86,7 @@ impl EngineState {
         let evicted = self.store.evicted_at(at, self.clock.due_ms())?;
         let (key, entry) = self.store.disk()?.read(at.hash, evicted.item.version).await?;
         self.store.apply(&key, entry, self.clock.due_ms(), Brought::FromDisk, |_| false);
+        self.follow_journal(&key);
         Some(())
     }
 }

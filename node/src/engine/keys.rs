@@ -47,6 +47,7 @@ impl Engine {
     /// # Errors
     /// [`CacheError::InvalidNamespace`]; nothing was changed then.
     pub(crate) fn set_namespace(&self, settings: NamespaceSettings) -> Result<(), CacheError> {
+        self.check_no_source(&settings.name, &settings.prefix)?;
         self.change_namespaces(|all| match all.iter_mut().find(|one| one.name == settings.name) {
             Some(present) => *present = settings,
             None => all.push(settings),
@@ -58,13 +59,35 @@ impl Engine {
     /// Has the keys of a namespace follow the rules of all others. Gives whether there was one of this name.
     ///
     /// # Errors
-    /// None, as long as the others made sense with it.
+    /// [`CacheError::InvalidNamespace`] if it has a source.
     pub(crate) fn remove_namespace(&self, name: &str) -> Result<bool, CacheError> {
+        self.check_no_source(name, "")?;
         self.change_namespaces(|all| {
             let before = all.len();
             all.retain(|one| one.name != name);
             all.len() < before
         })
+    }
+
+    /// No key may come to have a source or lose it while the node runs: writes may be on their way there.
+    fn check_no_source(&self, name: &str, prefix: &str) -> Result<(), CacheError> {
+        let present =
+            self.inner.namespaces.settings().into_iter().find(|one| one.name == name).map(|one| one.prefix);
+        let prefixes = [prefix, &present.unwrap_or_default()];
+        match self
+            .inner
+            .attached
+            .iter()
+            .find(|source| prefixes.iter().any(|prefix| prefix.starts_with(&source.prefix)))
+        {
+            Some(source) => Err(CacheError::InvalidNamespace {
+                problem: format!(
+                    "the namespace {:?} has a source: the rules of its keys change only with a restart",
+                    source.namespace
+                ),
+            }),
+            None => Ok(()),
+        }
     }
 
     fn change_namespaces<R>(
@@ -181,6 +204,11 @@ impl Engine {
         if change.is_some() {
             self.inner.note_write(key, self.listener);
         }
+        self.replicate(key, change);
+    }
+
+    /// The same for what no client sees.
+    pub(super) fn replicate(&self, key: &[u8], change: Option<Change>) {
         let tracker = self.tracker_for(key);
         tracker
             .filter(|_| change.is_some() && self.inner.namespaces.now().are_cascading(key))
@@ -223,6 +251,12 @@ impl Engine {
     #[must_use]
     pub fn exists(&self, key: &[u8]) -> bool {
         self.read(key, |view| view.is_some())
+    }
+
+    /// The same without counting a lookup or a use.
+    #[cfg(feature = "redis")]
+    pub(crate) fn shows(&self, key: &[u8]) -> bool {
+        self.inner.store.key_use(key, self.now_ms()).is_some()
     }
 
     /// What is known of the use of a key; `None` if this node sees no value under it. This call does not count as an access. Which of the two it is
@@ -415,7 +449,12 @@ impl Engine {
         Ok(())
     }
 
+    /// Whether a key may be changed in the cache alone.
     pub(super) fn check_key(&self, key: &[u8]) -> Result<(), CacheError> {
+        if self.goes_to_source(key) { Err(CacheError::NotForSource) } else { self.check_any_key(key) }
+    }
+
+    pub(super) fn check_any_key(&self, key: &[u8]) -> Result<(), CacheError> {
         self.check_writing()?;
         if key.len() > KEY_BYTES_LIMIT {
             return Err(CacheError::KeyTooLarge { bytes: key.len(), limit: KEY_BYTES_LIMIT });

@@ -16,6 +16,7 @@ use crate::invalidations::Basis;
 use crate::loads::{Begun, Keep, Kept, Known, Lifetime, Outcome, StaleUse, Turn};
 use crate::namespace::{Counted, LOAD_LIMIT};
 use crate::outbox::{Change, Priority};
+use crate::source::journal;
 use crate::stale_values::StaleValue;
 use crate::store::Held;
 use crate::tombstone_watermarks::Transfer;
@@ -174,6 +175,9 @@ impl EngineState {
 
     /// A value has ended by itself, or was invalidated. Called while its shard is locked.
     pub(crate) fn ended(&self, key: &[u8], before: Option<(&Entry, Stamp)>) {
+        if journal::subject_of(key).is_some() {
+            return;
+        }
         self.tracked.changed(key, None);
         if let Some((entry, newest)) = before {
             self.keep_stale(key, entry, newest);
@@ -340,7 +344,11 @@ impl EngineState {
         stamp: Stamp,
         basis: Basis,
     ) -> Kept {
-        if !self.phase.is_serving() || self.clock.check().is_err() || !self.store.has_room() {
+        if !self.phase.is_serving()
+            || self.clock.check().is_err()
+            || !self.store.has_room()
+            || self.is_void(key, stamp)
+        {
             return Kept::No;
         }
         let now_ms = self.clock.now_ms();
@@ -368,6 +376,8 @@ impl EngineState {
             self.keep_unsent(key);
         }
         if kept == Kept::Yes {
+            // A write may have come since it was asked above.
+            self.follow_journal(key);
             self.stale.changed(key, stamp);
             self.tracked.changed(key, None);
             if self.namespaces.now().are_cascading(key) {

@@ -36,6 +36,9 @@ impl Engine {
         let Some(copy) = View::of(Held::Entry(entry), self.now_ms()).map(ValueCopy::of) else {
             return Ok(false);
         };
+        if self.goes_to_source(key) {
+            return Ok(false);
+        }
         self.check_memory()?;
         self.change(key, |key, lacks| match overwrites {
             false if lacks => Err(CacheError::Evicted),

@@ -25,6 +25,7 @@ use crate::handed_keys::HandedKeys;
 use crate::loads::{Loads, ShownKeys, Sources};
 use crate::namespace::Namespaces;
 use crate::outbox::Fanout;
+use crate::source::{AttachedSource, journal};
 use crate::stale_values::StaleValues;
 use crate::status::MemoryStatus;
 use crate::store::{Applied, Brought, Store};
@@ -71,6 +72,8 @@ pub(crate) struct EngineState {
     pub(crate) tracked: Arc<TrackedKeys>,
     /// How the sources of this node's keys do. Nothing is locked while it is.
     pub(crate) sources: Sources,
+    /// The sources that namespaces have.
+    pub(crate) attached: Vec<Arc<AttachedSource>>,
     /// What this node knows of the cluster. While this is locked a store's shard, an ack tracker and `paces` may be.
     pub(crate) cluster: Mutex<ClusterConfig>,
     /// What this node holds, as its store and its queues go by. Locked before the cluster configuration and the watermarks are.
@@ -104,6 +107,12 @@ impl EngineState {
 
     /// The same for an entry that the clock has [followed](NodeClock::observe) already, by one who knows the [time](NodeClock::due_ms).
     pub(crate) fn take_in(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Brought) -> Applied {
+        let is_collected = |incoming: &Entry| self.was_collected(incoming);
+        if let Some(subject) = journal::subject_of(key) {
+            let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
+            self.follow_journal(subject);
+            return applied;
+        }
         let newest = self.namespaces.now().are_loaded(key).then(|| entry.newest());
         // A node that is being filled has nothing yet that was made from it.
         let cascades = self.namespaces.now().are_cascading(key) && self.phase.is_serving();
@@ -111,13 +120,13 @@ impl EngineState {
         // A fetched copy of what others own is no change: its owners tell of those. A large one comes by replication.
         let is_fetched =
             self.store.is_foreign(key) && (matches!(brought, Brought::AsHeld) || self.store.is_wanted(key));
-        let is_collected = |incoming: &Entry| self.was_collected(incoming);
         let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
         // A delete may lie below a soft invalidation, and change nothing by that.
         newest.into_iter().for_each(|newest| self.stale.changed(key, newest));
         if matches!(&applied, Applied::Merged(merged) if merged.changed) {
             newest.into_iter().for_each(|newest| self.note_change(key, newest));
             if !is_fetched {
+                self.follow_journal(key);
                 self.tracked.changed(key, None);
                 // Its writer may be gone before it tells anybody, and what was told long ago is not told to those who were away.
                 changed_by.into_iter().for_each(|newest| self.cascade(key, newest));

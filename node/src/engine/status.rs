@@ -106,6 +106,11 @@ impl StatusSource {
             },
             certificate: None,
             disk: engine.store.disk().map(DiskTier::status),
+            sources: engine
+                .attached
+                .iter()
+                .map(|source| (source.namespace.clone(), source.status()))
+                .collect(),
             snapshots: None,
             conflicts: counters.conflicts.get(),
             conflicts_by_namespace: engine.conflicts.counts(),

@@ -101,7 +101,6 @@ impl Namespaces {
     }
 
     /// What was said of each.
-    #[cfg(feature = "redis")]
     pub(crate) fn settings(&self) -> Vec<NamespaceSettings> {
         self.settings.lock().clone()
     }

@@ -23,6 +23,7 @@ mod snapshots;
 mod stop;
 mod sync;
 mod tombstones;
+mod write_behind;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

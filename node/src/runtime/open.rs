@@ -21,6 +21,7 @@ use super::loading::{Loading, WAITING_LIMIT};
 use super::remote_read::Recall;
 use super::snapshots::Snapshots;
 use super::sync::{self, SESSIONS_LIMIT};
+use super::write_behind::check_sources;
 use super::{Outcome, Runtime, Seed, certificate};
 use crate::clock::NodeClock;
 use crate::cluster::configuration::{ClusterConfig, ClusterConfigSettings, Founding, SlotState};
@@ -67,6 +68,7 @@ impl Runtime {
         let advertise = advertised(&config);
         let transport_config = TransportConfig::new(identity, config.cluster.clone(), advertise, binding)
             .started(incarnation, started_ms);
+        check_sources(&config.sources).await?;
         let disk = match &config.disk {
             Some(settings) => Some(Arc::new(settings.open().await.map_err(NodeError::Disk)?)),
             None => None,
@@ -155,6 +157,7 @@ impl Runtime {
         runtime.spawn(runtime.clone().sweep_loop());
         runtime.spawn(runtime.clone().herald_loop());
         runtime.spawn(runtime.clone().join_task());
+        runtime.open_sources();
         runtime.open_snapshots();
         if runtime.certificate.lock().is_some() {
             runtime.spawn(runtime.clone().certificate_loop());
@@ -232,6 +235,7 @@ fn engine(
         wanted: Loads::default(),
         shown: Arc::default(),
         stale: StaleValues::new(config.memory.bytes),
+        attached: config.sources.clone(),
         sources: Sources::default(),
         tracked: Arc::default(),
         cluster: Mutex::new(cluster(config, incarnation)),

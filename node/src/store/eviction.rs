@@ -22,6 +22,7 @@ use super::shard::Candidate;
 use super::slots::{Counts, Slot};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::cluster::slot::slot_of;
+use crate::database::{JOURNAL, database_of};
 use crate::disk::DiskTier;
 
 /// Records looked at to choose one to evict.
@@ -410,7 +411,7 @@ impl Store {
             }
             let looks = self.memory.looks_into(evictable).min(LOOKS - looked);
             looked += shard.look(&self.digest_key, looks, |candidate, key, held| {
-                if self.memory.is_wanted(candidate.hash) {
+                if self.must_stay(key, candidate.hash) {
                     return;
                 }
                 let candidate = Candidate { slot: index * SLOTS_PER_SHARD + candidate.slot, ..candidate };
@@ -426,6 +427,10 @@ impl Store {
             }
         }
         sample
+    }
+
+    fn must_stay(&self, key: &[u8], hash: u64) -> bool {
+        database_of(key) == JOURNAL || self.memory.is_wanted(hash)
     }
 
     /// Whether some peer may lack the latest change of a key in this shard.
@@ -446,7 +451,7 @@ impl Store {
         let mut slot = shard.slot_mut(&self.digest_key, candidate.slot % SLOTS_PER_SHARD);
         // Since it was looked at, it may have been changed, or have been asked for.
         let may_go = |key: &[u8], held: Held<'_>| {
-            !self.memory.is_wanted(candidate.hash)
+            !self.must_stay(key, candidate.hash)
                 && (unacknowledged || !self.may_be_unacknowledged(index, key, held))
         };
         let heard_until = || self.memory.heard_until();

@@ -82,6 +82,23 @@ impl Store {
         }
     }
 
+    /// Invalidates the value of one key, if its stamp `is_meant`.
+    pub(crate) fn invalidate_if(&self, key: &[u8], now_ms: u64, is_meant: impl Fn(Stamp) -> bool) {
+        let (slot, hash) = self.locate(key);
+        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        if shard
+            .slot(index)
+            .find(hash, key)
+            .is_some_and(|record| record.is_live() && is_meant(record.stamp(shard.actors())))
+        {
+            shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |entry| {
+                entry.iter_mut().for_each(|entry| {
+                    _ = self.bury(key, entry, (false, None), |_, _, _, _| Some(Hidden::ByTag));
+                });
+            });
+        }
+    }
+
     /// Whether a record shows what was invalidated.
     pub(super) fn is_hidden(&self, record: &Record, actors: &Actors) -> bool {
         self.invalidations.is_unswept()

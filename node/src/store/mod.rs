@@ -303,8 +303,9 @@ impl Store {
             databases[0].1 += counts.expiring;
             for (at, database) in counts.databases.iter().enumerate() {
                 let (keys, expiring) = (database.keys as usize, database.expiring as usize);
-                databases[at + 1].0 += keys;
-                databases[at + 1].1 += expiring;
+                if let Some(of_clients) = databases.get_mut(at + 1) {
+                    *of_clients = (of_clients.0 + keys, of_clients.1 + expiring);
+                }
                 databases[0].0 -= keys;
                 databases[0].1 -= expiring;
             }
@@ -314,7 +315,7 @@ impl Store {
 
     /// How many keys have a value. Values that are due but not yet expired count.
     pub(crate) fn len(&self) -> usize {
-        (0..SHARDS).map(|index| self.look_into(index).counts().live).sum()
+        (0..SHARDS).map(|index| self.look_into(index).counts().shown()).sum()
     }
 
     /// How many tombstones and expired entries are kept.

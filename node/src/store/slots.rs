@@ -28,8 +28,8 @@ pub(super) struct DatabaseCounts {
 /// What one shard holds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Counts {
-    /// Of databases 1 to 15.
-    pub(super) databases: [DatabaseCounts; DATABASES as usize - 1],
+    /// Of databases 1 to 15, and the journal.
+    pub(super) databases: [DatabaseCounts; DATABASES as usize],
     /// Records with something to be seen.
     pub(super) live: usize,
     /// Those of them that expire.
@@ -329,6 +329,11 @@ impl Counts {
         self.dead_bytes += if live { 0 } else { record.heap_bytes() };
         self.add_end(record);
         self.expiring_elements += usize::from(record.has_expiring_elements());
+    }
+
+    /// Keys that clients see.
+    pub(super) fn shown(&self) -> usize {
+        self.live - self.databases.last().map_or(0, |journal| journal.keys as usize)
     }
 
     pub(super) fn take(&mut self, record: &Record) {

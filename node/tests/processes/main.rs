@@ -19,10 +19,14 @@ mod limits;
 mod memory;
 mod names;
 mod output;
+#[path = "../support/postgres.rs"]
+mod postgres;
 mod replication;
 mod seeds;
 mod slots;
 mod snapshots;
+mod sources;
+mod sql_table;
 mod stop;
 mod strangers;
 mod support;

@@ -37,6 +37,7 @@ mod rewind;
 mod silent;
 mod skew;
 mod snapshots;
+mod sources;
 mod swarm;
 mod transfer;
 mod unsynced;
@@ -168,6 +169,7 @@ pub fn all() -> &'static [Scenario] {
         notices::SCENARIO,
         snapshots::SCENARIO,
         disk::SCENARIO,
+        sources::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
         unsynced::SCENARIO,

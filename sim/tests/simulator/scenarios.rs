@@ -462,6 +462,11 @@ fn disk() {
 }
 
 #[test]
+fn sources() {
+    assert_passes("sources");
+}
+
+#[test]
 fn unsynced() {
     assert_passes("unsynced");
 }
@@ -550,6 +555,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "notices",
         "snapshots",
         "disk",
+        "sources",
         "late-values",
         "slow-transfer",
         "unsynced",

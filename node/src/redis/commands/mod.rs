@@ -4,7 +4,7 @@ pub(crate) mod arguments;
 pub(crate) mod cluster;
 mod collection_scan;
 pub(crate) mod connection;
-mod expiry_options;
+pub(crate) mod expiry_options;
 pub(crate) mod generic;
 pub(crate) mod hashes;
 pub(crate) mod help;

@@ -11,6 +11,7 @@ mod loading;
 mod pending_request;
 mod pipeline;
 mod remote_read;
+mod sources;
 mod transaction;
 mod unknown_command;
 

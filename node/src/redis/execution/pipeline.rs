@@ -14,6 +14,7 @@ use super::executor::Executor;
 use super::fetched_keys::FetchedKeys;
 use super::loading::fetch;
 use super::pending_request::{PendingRequest, blind_writes};
+use super::sources;
 use crate::error::CacheError;
 use crate::loads::Outcome;
 use crate::redis::command::flag;
@@ -333,6 +334,12 @@ impl Pipeline {
                 if let Some(backlog) = session.engine.disk_backlog() {
                     backlog.await;
                 }
+            }
+            Some(DeferredReply::ReadThrough { found, is_array }) => {
+                stats.error(sources::read(session, found, is_array, output).await.as_deref());
+            }
+            Some(DeferredReply::WriteToSources { changes, ends_at_ms }) => {
+                stats.error(sources::write(session, changes, ends_at_ms, output).await.as_deref());
             }
             Some(DeferredReply::Save) => {
                 let saved = session.engine.take_cluster_snapshot().await.map(drop);

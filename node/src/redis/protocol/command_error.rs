@@ -228,7 +228,10 @@ fn without_code(error: &CommandError) -> String {
 fn write_error(error: &CacheError) -> String {
     match error {
         // Clients wait and try again when they see this code.
-        CacheError::Evicted | CacheError::Unanswered => format!("TRYAGAIN {error}"),
+        CacheError::Evicted | CacheError::Unanswered | CacheError::SourceBehind { .. } => {
+            format!("TRYAGAIN {error}")
+        }
+        CacheError::SourceFailed(failure) if failure.is_transient() => format!("TRYAGAIN {error}"),
         CacheError::NoQuorum { .. } => format!("NOQUORUM {error}"),
         CacheError::Unconfirmed { .. } => format!("UNCONFIRMED {error}"),
         CacheError::Joining => format!("LOADING {error}"),

@@ -15,7 +15,7 @@ pub(crate) use long_change::{LongChange, RemovedElements, finish_long_change};
 pub(crate) use tracking::{INVALIDATIONS, Tracking, TrackingMode};
 
 use crate::counters::Lookups;
-use crate::engine::{Built, Engine, Levels, LoadTurn};
+use crate::engine::{Built, Engine, KeyChange, Levels, LoadTurn};
 use crate::invalidations::Scope;
 use crate::loads::{Keep, Outcome};
 use crate::redis::protocol::{CommandError, Protocol, Reply};
@@ -38,6 +38,10 @@ pub(crate) enum DeferredReply {
     LongChange(Box<dyn LongChange>),
     /// There is none: a client that writes waits for the disk before more of it is read.
     DiskBacklog,
+    /// `GET` and `MGET` ask sources for what they have not found.
+    ReadThrough { found: Vec<(Bytes, Option<Bytes>)>, is_array: bool },
+    /// `SET`, `DEL` and their like go to sources.
+    WriteToSources { changes: Vec<KeyChange>, ends_at_ms: Option<u64> },
     /// `SAVE` waits for a snapshot.
     Save,
     /// `RUMOUR.FETCH` asks who may load the key.

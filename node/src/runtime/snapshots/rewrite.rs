@@ -9,7 +9,7 @@ use rumour_crdt::{Entry, Hlc, Stamp};
 use super::Outcome;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::database::{database_of, name_of};
+use crate::database::{JOURNAL, database_of, name_of};
 use crate::engine::{Access, Engine};
 use crate::invalidations::Invalidations;
 use crate::runtime::Runtime;
@@ -72,6 +72,7 @@ impl Rewriter {
         let now_ms = self.engine.now_ms();
         entries.retain(|(key, entry)| {
             entry.kind(now_ms).is_some()
+                && database_of(key) != JOURNAL
                 && (entry.stamp() >= self.flushed || database_of(key) != 0)
                 && self.invalidations.hides(key, entry.stamp(), entry.tags()).is_none()
         });

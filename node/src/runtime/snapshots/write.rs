@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Outcome;
 use crate::cluster::slot_set::SlotSet;
+use crate::database::{JOURNAL, database_of};
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::Reply;
 use crate::snapshot::{Activity, Part, PartFile, Portion, SnapshotError, SnapshotId};
@@ -114,7 +115,7 @@ impl PortionWriter {
                 _ => continue,
             };
             for (key, entry) in entries {
-                self.keys += u64::from(entry.kind(now_ms).is_some());
+                self.keys += u64::from(entry.kind(now_ms).is_some() && database_of(&key) != JOURNAL);
                 self.part_slots.get_or_insert((slot, slot)).1 = slot;
                 self.add(runtime, key, entry).await?;
             }

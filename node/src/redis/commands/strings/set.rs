@@ -89,7 +89,7 @@ pub(crate) fn psetex(
 }
 
 /// The keys and values of `MSET` and `MSETNX`.
-fn pairs<'a>(
+pub(crate) fn pairs<'a>(
     args: Args<'a>,
     command: &'static str,
 ) -> Result<impl Iterator<Item = (&'a [u8], &'a [u8])>, CommandError> {

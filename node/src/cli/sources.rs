@@ -1,0 +1,95 @@
+//! `[[sources]]` in the configuration file.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rumour::source::{Objects, Source, SqlTable};
+use serde::Deserialize;
+
+use super::{Failure, text_file};
+
+const TIME_LIMIT: Duration = Duration::from_secs(5);
+const DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct SourceTable {
+    pub(super) namespace: String,
+    url: Option<String>,
+    pub(super) url_file: Option<PathBuf>,
+    table: Option<String>,
+    key_column: Option<String>,
+    value_column: Option<String>,
+    stamp_column: Option<String>,
+    write: Option<String>,
+    delay: Option<String>,
+    queue_limit: Option<usize>,
+    time_limit: Option<String>,
+}
+
+impl SourceTable {
+    pub(super) fn open(&self) -> Result<Source, Failure> {
+        let url = match (&self.url, &self.url_file) {
+            (Some(url), None) => url.trim().to_owned(),
+            (None, Some(path)) => text_file::word(&text_file::read(path, "the URL of a source")?).to_owned(),
+            _ => return Err(self.wrong("give either url or url_file")),
+        };
+        let write = self.write.as_deref().unwrap_or("never").trim().to_ascii_lowercase();
+        let time_limit = self.time("time_limit", self.time_limit.as_deref(), TIME_LIMIT)?;
+        let is_sql = ["postgres:", "postgresql:", "sqlite:"]
+            .iter()
+            .any(|scheme| url.to_ascii_lowercase().starts_with(scheme));
+        let names_columns =
+            [&self.key_column, &self.value_column, &self.stamp_column].iter().any(|column| column.is_some());
+        let source = match &self.table {
+            Some(table) => Source::new(self.sql(&url, table, time_limit)?),
+            None if is_sql || names_columns => return Err(self.wrong("say which table")),
+            None => {
+                let objects = Objects::open(&url).map_err(|error| self.wrong(error))?;
+                Source::new(if write == "behind" { objects.stamped() } else { objects })
+            }
+        };
+        let source = source.time_limit(time_limit);
+        match write.as_str() {
+            "behind" => {
+                let source = source.write_behind(self.time("delay", self.delay.as_deref(), DELAY)?);
+                Ok(self.queue_limit.into_iter().fold(source, Source::queue_limit))
+            }
+            "never" | "through" if self.delay.is_some() || self.queue_limit.is_some() => {
+                Err(self.wrong("delay and queue_limit are for write = \"behind\""))
+            }
+            "never" => Ok(source),
+            "through" => Ok(source.write_through()),
+            _ => Err(self.wrong(format_args!("write is never, through or behind, not {write:?}"))),
+        }
+    }
+
+    fn sql(&self, url: &str, table: &str, time_limit: Duration) -> Result<SqlTable, Failure> {
+        // A little less, so that the database's own error comes first.
+        let table =
+            SqlTable::new(url, table).map_err(|error| self.wrong(error))?.time_limit(time_limit.mul_f64(0.9));
+        let table = self.key_column.iter().fold(table, |table, name| table.key_column(name));
+        let table = self.value_column.iter().fold(table, |table, name| table.value_column(name));
+        Ok(self.stamp_column.iter().fold(table, |table, name| table.stamp_column(name)))
+    }
+
+    fn time(&self, name: &str, text: Option<&str>, default: Duration) -> Result<Duration, Failure> {
+        let parse = |text: &str| {
+            humantime::parse_duration(&text.trim().to_ascii_lowercase())
+                .map_err(|error| self.wrong(format_args!("{name} {text:?}: {error}")))
+        };
+        text.map_or(Ok(default), parse)
+    }
+
+    fn wrong(&self, problem: impl fmt::Display) -> Failure {
+        Failure::usage(format!("the source of the namespace {:?}: {problem}", self.namespace))
+    }
+}
+
+/// The URL may have a password.
+impl fmt::Debug for SourceTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SourceTable").field("namespace", &self.namespace).finish_non_exhaustive()
+    }
+}

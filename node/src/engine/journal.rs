@@ -1,0 +1,80 @@
+//! What follows from the [journal]: which keys wait for their source, and which cached values may be older than what it will have.
+
+use std::sync::Arc;
+
+use rumour_crdt::{Entry, Stamp};
+use tokio::time::Instant;
+
+use super::{Engine, EngineState};
+use crate::database::database_of;
+use crate::outbox::Change;
+use crate::source::{AttachedSource, WriteMode, journal};
+
+impl EngineState {
+    /// The source of a key. Other databases than 0 have none.
+    #[inline]
+    pub(crate) fn source_of(&self, key: &[u8]) -> Option<&Arc<AttachedSource>> {
+        self.attached.iter().find(|source| {
+            key.starts_with(source.prefix.as_bytes())
+                && database_of(key) == 0
+                && *self.namespaces.now().of(key) == source.namespace
+        })
+    }
+
+    /// The same if writes go there.
+    #[inline]
+    pub(crate) fn written_source_of(&self, key: &[u8]) -> Option<&Arc<AttachedSource>> {
+        self.source_of(key).filter(|source| source.settings.mode != WriteMode::Never)
+    }
+
+    /// What the journal has about a key.
+    pub(crate) fn journal_of(&self, key: &[u8]) -> Option<Entry> {
+        self.store.peek(&journal::key_for(key), self.clock.due_ms(), Entry::clone)
+    }
+
+    /// Whether a load that began with this stamp may have missed a write.
+    pub(super) fn is_void(&self, key: &[u8], stamp: Stamp) -> bool {
+        self.written_source_of(key)
+            .and_then(|_| self.journal_of(key))
+            .is_some_and(|entry| journal::voids(&entry, stamp))
+    }
+
+    /// A key or its entry in the journal has changed. Each owner comes to the same by itself, in whichever order the two arrive.
+    #[inline]
+    pub(crate) fn follow_journal(&self, key: &[u8]) {
+        let Some(source) = self.written_source_of(key) else { return };
+        let entry = {
+            let (mut dirty, entry) = (source.dirty.lock(), self.journal_of(key));
+            match entry.as_ref().and_then(journal::unwritten) {
+                Some(_) => dirty.insert(key, Instant::now()),
+                None => dirty.remove(key),
+            }
+            entry
+        };
+        if let Some(entry) = entry.filter(|_| !self.store.is_foreign(key)) {
+            self.store.invalidate_if(key, self.clock.due_ms(), |cached| journal::voids(&entry, cached));
+        }
+    }
+}
+
+impl Engine {
+    /// Puts an entry about a key into the journal, unless a later one is there.
+    pub(super) fn write_journal(&self, key: &[u8], entry: &Entry) {
+        let (key, store) = (journal::key_for(key), &self.inner.store);
+        let _changing = store.changing(&key);
+        store.modify(&key, self.now_ms(), |present, _| match present {
+            Some(present) => _ = present.merge(entry),
+            None => *present = Some(entry.clone()),
+        });
+        self.replicate(&key, Some(Change::Whole));
+    }
+
+    /// Tells the owners that the source has the write of this entry, and changes by no other after `settled_ms`.
+    pub(crate) fn close_journal(&self, key: &[u8], mut entry: Entry, settled_ms: u64) {
+        let stamp = self.inner.clock.mint(Some(entry.newest()));
+        entry.set_expiry(Some(stamp.time.millis().max(settled_ms)), stamp);
+        entry.expire(stamp.time.millis());
+        self.write_journal(key, &entry);
+        self.inner.follow_journal(key);
+    }
+}

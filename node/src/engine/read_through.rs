@@ -1,0 +1,159 @@
+//! Loading from its source what a reader did not find.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join, join_all};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+use super::{Access, Engine, LoadTurn, Wanted};
+use crate::error::CacheError;
+use crate::loads::{Lifetime, Outcome};
+use crate::source::{AttachedSource, BATCH_LIMIT, WriteMode, journal};
+
+/// A key whose turn has come, and who waits for it.
+struct Question<'a> {
+    source: &'a Arc<AttachedSource>,
+    key: &'a Bytes,
+    answer: oneshot::Sender<Outcome>,
+}
+
+impl Engine {
+    /// Whether any namespace has a source. Quick.
+    #[inline]
+    pub(crate) fn has_sources(&self) -> bool {
+        !self.inner.attached.is_empty()
+    }
+
+    /// Whether a reader has to go to the source of a key, after it has `found` a value or not.
+    #[inline]
+    pub(crate) fn needs_source(&self, key: &[u8], found: bool) -> bool {
+        self.inner.source_of(key).is_some() && (!found || self.is_due_for_refresh(key))
+    }
+
+    /// Completes what a reader has found of some keys from their sources.
+    pub(crate) fn read_through(
+        &self,
+        found: Vec<(Bytes, Option<Bytes>)>,
+    ) -> BoxFuture<'_, Result<Vec<Option<Bytes>>, CacheError>> {
+        Box::pin(async move {
+            let mut values = Vec::with_capacity(found.len());
+            for found in found.chunks(BATCH_LIMIT) {
+                values.extend(self.load_from_sources(found, Lifetime::AsUsual).await?);
+            }
+            Ok(values)
+        })
+    }
+
+    /// Each key waits for its own turn, and those whose turns have come are loaded together: two readers that each waited for all of their
+    /// turns first could wait for each other.
+    pub(super) async fn load_from_sources(
+        &self,
+        found: &[(Bytes, Option<Bytes>)],
+        lifetime: Lifetime,
+    ) -> Result<Vec<Option<Bytes>>, CacheError> {
+        let (questions, asked) = mpsc::channel(found.len().max(1));
+        let reads: Vec<_> = found
+            .iter()
+            .map(move |(key, value)| self.load_one(key, value.clone(), lifetime, questions.clone()))
+            .collect();
+        join(join_all(reads), answer(asked)).await.0.into_iter().collect()
+    }
+
+    async fn load_one<'a>(
+        &'a self,
+        key: &'a Bytes,
+        found: Option<Bytes>,
+        lifetime: Lifetime,
+        questions: mpsc::Sender<Question<'a>>,
+    ) -> Result<Option<Bytes>, CacheError> {
+        let Some(source) = self.inner.source_of(key) else { return Ok(found) };
+        let load = |turn: Box<LoadTurn>| async move {
+            let outcome = timeout(turn.time_left(), self.ask_source(source, key, &questions)).await;
+            let outcome = outcome.unwrap_or_else(|_| Ok(Outcome::Failed(source.too_slow().to_string())));
+            turn.end(outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string())), lifetime.into())
+                .await
+                .0
+        };
+        match self.load_once(key, found, load).await {
+            Err(CacheError::WrongType { .. }) => Ok(None),
+            loaded => loaded,
+        }
+    }
+
+    async fn ask_source<'a>(
+        &self,
+        source: &'a Arc<AttachedSource>,
+        key: &'a Bytes,
+        questions: &mpsc::Sender<Question<'a>>,
+    ) -> Result<Outcome, CacheError> {
+        if source.settings.mode == WriteMode::Behind {
+            let journal_key = journal::key_for(key);
+            let kept = self.prepare([&journal_key[..]], Access::Read, self.level(key, Access::Read)).await?;
+            kept.check(&journal_key)?;
+            if let Some(unwritten) = self.inner.journal_of(key).as_ref().and_then(journal::unwritten) {
+                return Ok(unwritten.map_or(Outcome::Nothing, Outcome::Value));
+            }
+        }
+        let (answer, answered) = oneshot::channel();
+        questions.try_send(Question { source, key, answer }).map_err(|_| CacheError::Closed)?;
+        answered.await.map_err(|_| CacheError::Closed)
+    }
+
+    /// The value of a key of which a reader has `found` this. `load` ends the turn that it is given, if it is this reader's.
+    pub(crate) async fn load_once<F: Future<Output = Outcome>>(
+        &self,
+        key: &Bytes,
+        found: Option<Bytes>,
+        load: impl FnOnce(Box<LoadTurn>) -> F,
+    ) -> Result<Option<Bytes>, CacheError> {
+        if let Some(value) = found {
+            let Some(turn) = self.turn_to_refresh(key).await else { return Ok(Some(value)) };
+            return Ok(match load(turn).await {
+                Outcome::Value(newer) => Some(newer),
+                Outcome::Nothing => None,
+                // There is time to try again.
+                Outcome::Failed(_) | Outcome::Stale(_) | Outcome::Lost => Some(value),
+            });
+        }
+        let outcome = loop {
+            match self.turn_to_load(key).await? {
+                Wanted::Loads(turn) => break load(turn).await,
+                Wanted::Ended(Outcome::Lost) => {}
+                Wanted::Ended(outcome) => break outcome,
+            }
+        };
+        match outcome {
+            Outcome::Value(value) => Ok(Some(value)),
+            Outcome::Stale(value) => {
+                self.count_stale(key);
+                Ok(Some(value))
+            }
+            Outcome::Nothing => Ok(None),
+            Outcome::Failed(reason) => Err(CacheError::LoadFailed { reason }),
+            Outcome::Lost => Err(CacheError::Unanswered),
+        }
+    }
+}
+
+/// Asks each source for all of its keys that wait, until nobody asks any more.
+async fn answer(mut asked: mpsc::Receiver<Question<'_>>) {
+    let mut waiting = Vec::new();
+    while asked.recv_many(&mut waiting, BATCH_LIMIT).await > 0 {
+        waiting.retain(|question| !question.answer.is_closed());
+        while let Some(source) = waiting.first().map(|first| first.source) {
+            let batch: Vec<Question<'_>> =
+                waiting.extract_if(.., |question| Arc::ptr_eq(question.source, source)).collect();
+            let keys: Vec<&Bytes> = batch.iter().map(|question| question.key).collect();
+            let loaded = source.load(&keys).await;
+            for (at, question) in batch.into_iter().enumerate() {
+                // Its time may be up.
+                let _ = question.answer.send(match &loaded {
+                    Ok(values) => values[at].clone().map_or(Outcome::Nothing, Outcome::Value),
+                    Err(error) => Outcome::Failed(error.to_string()),
+                });
+            }
+        }
+    }
+}

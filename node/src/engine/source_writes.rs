@@ -1,0 +1,159 @@
+//! Clients' writes of keys that go to a source: through it, or into the journal for later.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rumour_crdt::{Entry, Stamp};
+use tokio::time::{Instant, timeout_at};
+
+use super::{Access, Engine, PinGuard, check_value};
+use crate::error::CacheError;
+use crate::loads::Lifetime;
+use crate::outbox::Change;
+use crate::source::{AttachedSource, BATCH_LIMIT, SourceWrite, WriteMode, journal};
+
+/// A key with its new value; `None` deletes it.
+pub(crate) type KeyChange = (Bytes, Option<Bytes>);
+
+impl Engine {
+    /// Whether writes of a key go to a source.
+    #[inline]
+    pub(crate) fn goes_to_source(&self, key: &[u8]) -> bool {
+        self.inner.written_source_of(key).is_some()
+    }
+
+    /// Sets and deletes such keys. `ends_at_ms`: when the values leave the cache. Gives how many were cached before.
+    pub(crate) fn write_to_sources(
+        &self,
+        changes: Vec<KeyChange>,
+        ends_at_ms: Option<u64>,
+    ) -> BoxFuture<'_, Result<usize, CacheError>> {
+        Box::pin(async move {
+            self.check_members()?;
+            self.check_memory()?;
+            for (key, value) in &changes {
+                self.check_any_key(key)?;
+                check_value(value.as_ref().map_or(0, Bytes::len))?;
+                self.inner.written_source_of(key).ok_or(CacheError::NotForSource)?;
+            }
+            // The last write of each key counts.
+            let (mut changes, mut cached): (Vec<KeyChange>, _) =
+                (BTreeMap::from_iter(changes).into_iter().collect(), 0);
+            for source in &self.inner.attached {
+                let is_its = |(key, _): &mut KeyChange| {
+                    self.inner.source_of(key).is_some_and(|its| Arc::ptr_eq(its, source))
+                };
+                let its: Vec<KeyChange> = changes.extract_if(.., is_its).collect();
+                for changes in its.chunks(BATCH_LIMIT) {
+                    // The journal is in no namespace, and goes by the level of its key.
+                    let mut own = self.at(self.level(&changes[0].0, Access::Write).into());
+                    let kept = own.prepare_with_journal(changes).await?;
+                    cached += changes.iter().filter(|(key, _)| own.exists(key)).count();
+                    match source.settings.mode {
+                        WriteMode::Behind => own.write_behind(source, changes, ends_at_ms).await?,
+                        _ => own.write_through(source, changes, ends_at_ms).await?,
+                    }
+                    drop(kept);
+                }
+            }
+            Ok(cached)
+        })
+    }
+
+    async fn prepare_with_journal(&self, changes: &[KeyChange]) -> Result<PinGuard, CacheError> {
+        let keys: Vec<Bytes> =
+            changes.iter().flat_map(|(key, _)| [key.clone(), journal::key_for(key)]).collect();
+        let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
+        let kept = self.prepare(keys, Access::Read, self.levels.write.unwrap_or_default()).await?;
+        self.check_writing().map(|()| kept)
+    }
+
+    async fn write_behind(
+        &mut self,
+        source: &AttachedSource,
+        changes: &[KeyChange],
+        ends_at_ms: Option<u64>,
+    ) -> Result<(), CacheError> {
+        for (key, value) in changes {
+            let is_full = {
+                let dirty = source.dirty.lock();
+                dirty.len() >= source.settings.queue_limit && !dirty.contains(key)
+            };
+            if is_full {
+                source.refused.add(1);
+                return Err(CacheError::SourceBehind { namespace: source.namespace.clone() });
+            }
+            // The clock has followed all that is held here.
+            let stamp = self.inner.clock.mint(None);
+            // First: a value that reaches an owner without it would never be written.
+            self.write_journal(key, &journal::dirty(value.as_deref(), stamp));
+            self.put_at(key, value.clone(), ends_at_ms, stamp);
+            self.inner.follow_journal(key);
+        }
+        self.confirm().await
+    }
+
+    async fn write_through(
+        &mut self,
+        source: &AttachedSource,
+        changes: &[KeyChange],
+        ends_at_ms: Option<u64>,
+    ) -> Result<(), CacheError> {
+        let limit = source.settings.time_limit;
+        let (deadline, until_ms) = (Instant::now() + limit, self.now_ms() + 2 * limit.as_millis() as u64);
+        let (mut writes, mut others_until) = (Vec::new(), Vec::new());
+        for (key, value) in changes.iter().cloned() {
+            // This mark takes the place of another writer's, whose statement may still run.
+            others_until.push(self.inner.journal_of(&key).and_then(|mark| mark.expiry().at_ms).unwrap_or(0));
+            let stamp = self.inner.clock.mint(None);
+            self.write_journal(&key, &journal::mark(until_ms, stamp));
+            self.put_at(&key, None, None, stamp);
+            writes.push(SourceWrite { key, value, stamp });
+        }
+        self.confirm().await?;
+        let results = timeout_at(deadline, source.write(&writes)).await;
+        let results = results.unwrap_or_else(|_| vec![Err(source.too_slow()); writes.len()]);
+        for ((SourceWrite { key, stamp, .. }, result), others_ms) in
+            writes.iter().zip(&results).zip(others_until)
+        {
+            match result {
+                // It may take effect yet. A new mark, as a writer that knew nothing of the first may have replaced that.
+                Err(error) if error.is_transient() => {
+                    self.write_journal(key, &journal::mark(until_ms, self.inner.clock.mint(None)));
+                }
+                _ => self.close_journal(key, journal::mark(until_ms, *stamp), others_ms),
+            }
+            self.put_at(key, None, None, self.inner.clock.mint(None));
+        }
+        results.into_iter().collect::<Result<(), _>>().map_err(CacheError::SourceFailed)?;
+        self.confirm().await?;
+        // Read back, not stored as it is: of two writers neither knows whom the source took last.
+        let written: Vec<_> =
+            writes.into_iter().filter(|write| write.value.is_some()).map(|write| (write.key, None)).collect();
+        let lifetime = ends_at_ms
+            .map_or(Lifetime::AsUsual, |at_ms| Lifetime::Millis(at_ms.saturating_sub(self.now_ms())));
+        // If that fails the next reader loads it.
+        let _ = self.load_from_sources(&written, lifetime).await;
+        Ok(())
+    }
+
+    /// Sets or deletes a key in the cache with a stamp that was minted before, unless something later is there by now.
+    pub(crate) fn put_at(&self, key: &[u8], value: Option<Bytes>, ends_at_ms: Option<u64>, stamp: Stamp) {
+        let (store, now_ms) = (&self.inner.store, self.now_ms());
+        let ends_at_ms = ends_at_ms.or_else(|| self.inner.namespaces.now().key_rules(key).ends_at_ms(now_ms));
+        let changing = store.changing(key);
+        store.modify(key, now_ms, |present, _| {
+            if present.as_ref().is_none_or(|entry| entry.newest() < stamp) && store.floor(key) < stamp {
+                *present = Some(match value {
+                    Some(value) => Entry::value(value, ends_at_ms, stamp, present.as_ref()),
+                    None => Entry::tombstone(stamp, present.as_ref()),
+                });
+            }
+        });
+        self.changed(key, Some(Change::Whole));
+        drop(changing);
+        store.keep_within_limit();
+    }
+}

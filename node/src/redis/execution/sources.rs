@@ -1,0 +1,88 @@
+//! Commands that have to wait for the source of a key. All others see the cache alone.
+
+use bytes::{Bytes, BytesMut};
+
+use crate::engine::{Engine, KeyChange, SetExpiry};
+use crate::error::CacheError;
+use crate::redis::command::{Command, flag};
+use crate::redis::commands::arguments::{integer, owned};
+use crate::redis::commands::expiry_options::TimeUnit;
+use crate::redis::commands::strings::set::pairs;
+use crate::redis::commands::strings::set_options::{Options, Verb};
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::session::{DeferredReply, Session};
+
+/// What the connection does in place of a command; `None`: it is executed as it is.
+pub(super) fn defer(
+    engine: &Engine,
+    command: &Command,
+    args: Args<'_>,
+) -> Result<Option<DeferredReply>, CommandError> {
+    if matches!(command.name, "get" | "mget") {
+        let is_needed = args
+            .from(1)
+            .any(|key| engine.needs_source(key, false) && engine.needs_source(key, engine.shows(key)));
+        let found = || args.from(1).map(|key| (owned(key), engine.get(key))).collect();
+        return Ok(is_needed
+            .then(|| DeferredReply::ReadThrough { found: found(), is_array: command.name == "mget" }));
+    }
+    if !command.key_args(args).any(|key| engine.goes_to_source(key)) {
+        return Ok(None);
+    }
+    let set = |(key, value): (&[u8], &[u8])| -> KeyChange { (owned(key), Some(owned(value))) };
+    let (changes, ends_at_ms) = match command.name {
+        "set" if command.is_blind_write(args) => {
+            match Options::parse(args, 3, Verb::Set)?.expiry(engine.now_ms(), "set")? {
+                SetExpiry::At(at_ms) => (vec![set((args.at(1), args.at(2)))], Some(at_ms)),
+                SetExpiry::Clear | SetExpiry::Keep => (vec![set((args.at(1), args.at(2)))], None),
+            }
+        }
+        name @ ("setex" | "psetex") => {
+            let unit = if name == "setex" { TimeUnit::SECONDS } else { TimeUnit::MILLISECONDS };
+            (
+                vec![set((args.at(1), args.at(3)))],
+                Some(unit.resolve_later(integer(args.at(2))?, engine.now_ms(), name)?),
+            )
+        }
+        "mset" => (pairs(args, "mset")?.map(set).collect(), None),
+        "del" | "unlink" => (args.from(1).map(|key| (owned(key), None)).collect(), None),
+        // Refused as a whole: the engine would refuse the key after others were changed.
+        _ if command.has(flag::WRITE) => return Err(CacheError::NotForSource.into()),
+        _ => return Ok(None),
+    };
+    Ok(Some(DeferredReply::WriteToSources { changes, ends_at_ms }))
+}
+
+/// Replies the values of some keys, or the error, which it gives.
+pub(super) async fn read(
+    session: &mut Session,
+    found: Vec<(Bytes, Option<Bytes>)>,
+    is_array: bool,
+    output: &mut BytesMut,
+) -> Option<String> {
+    // What is loaded may not be kept, and nobody would tell of its change.
+    found.iter().filter(|(_, value)| value.is_none()).for_each(|(key, _)| session.drop_copy(key));
+    let values = session.engine.read_through(found).await;
+    Reply::new(output, session.protocol).complete(|reply| {
+        let values = values?;
+        if is_array {
+            reply.array(values.len());
+        }
+        values.into_iter().for_each(|value| reply.bulk_or_null(value));
+        Ok(())
+    })
+}
+
+/// The same for sets, or for deletes.
+pub(super) async fn write(
+    session: &mut Session,
+    changes: Vec<KeyChange>,
+    ends_at_ms: Option<u64>,
+    output: &mut BytesMut,
+) -> Option<String> {
+    let are_deletes = changes.iter().all(|(_, value)| value.is_none());
+    let cached = session.engine.write_to_sources(changes, ends_at_ms).await;
+    Reply::new(output, session.protocol).complete(|reply| {
+        Ok(cached.map(|cached| if are_deletes { reply.integer(cached as i64) } else { reply.ok() })?)
+    })
+}

@@ -1,0 +1,184 @@
+//! Bringing sources what waits in the journal, and telling them which deletes they may forget.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rumour_crdt::Hlc;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Runtime;
+use crate::cluster::slot::slot_of;
+use crate::engine::Engine;
+use crate::error::NodeError;
+use crate::events::Event;
+use crate::source::{AttachedSource, BATCH_LIMIT, SourceError, SourceWrite, WriteMode, journal};
+use crate::worker;
+
+const TICK: Duration = Duration::from_millis(50);
+/// After a failure.
+const PAUSE: Duration = Duration::from_secs(1);
+/// How long a node that stops goes on writing.
+const STOP_LIMIT: Duration = Duration::from_secs(5);
+const PURGE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Fails if a source cannot be used as it is meant to. One that is down keeps no node from starting.
+pub(super) async fn check_sources(sources: &[Arc<AttachedSource>]) -> Result<(), NodeError> {
+    for (source, checked) in sources.iter().zip(join_all(sources.iter().map(|source| source.check())).await) {
+        match checked {
+            Ok(()) => {}
+            Err(error) if error.is_transient() => {
+                tracing::warn!(namespace = source.namespace, %error, "a source does not answer");
+            }
+            Err(error) => {
+                return Err(NodeError::Config(format!(
+                    "the source of the namespace {:?}: {error}",
+                    source.namespace
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+impl Runtime {
+    pub(super) fn open_sources(self: &Arc<Self>) {
+        // Also for write-through: the journal may have keys from when it was write-behind.
+        for source in self.engine.attached.iter().filter(|source| source.settings.mode != WriteMode::Never) {
+            self.spawn(self.clone().write_behind_loop(source.clone()));
+            self.spawn(self.clone().purge_loop(source.clone()));
+        }
+    }
+
+    async fn write_behind_loop(self: Arc<Self>, source: Arc<AttachedSource>) {
+        self.start_decided().await;
+        let (mut is_checked, mut is_failing, mut batch_limit) = (false, false, BATCH_LIMIT);
+        loop {
+            let keys = self.keys_to_write(&source);
+            if keys.is_empty() {
+                sleep(TICK).await;
+            }
+            let mut left = &keys[..];
+            while let Some(batch) =
+                left.split_off(..batch_limit.min(left.len())).filter(|batch| !batch.is_empty())
+            {
+                // It may have been down when the node started.
+                let mut written = if is_checked { Ok(()) } else { source.check().await };
+                if written.is_ok() {
+                    (is_checked, written) = (true, self.write_dirty(&source, batch).await);
+                }
+                let was_failing = std::mem::replace(&mut is_failing, written.is_err());
+                // Smaller batches get past a key that fails again and again, and through a source that is slow.
+                batch_limit =
+                    if is_failing { batch.len().div_ceil(2) } else { BATCH_LIMIT.min(2 * batch_limit) };
+                if let Err(error) = written {
+                    if !was_failing {
+                        let (namespace, queued) = (source.namespace.clone(), source.status().queued);
+                        tracing::warn!(namespace, queued, %error, "writes wait for a source that fails");
+                        self.emit(Event::SourceFailing { namespace, queued, reason: error.to_string() });
+                    }
+                    sleep(PAUSE).await;
+                }
+                worker::give_way().await;
+            }
+        }
+    }
+
+    /// The keys that are due, and that no owner before this node is about to write.
+    fn keys_to_write(&self, source: &AttachedSource) -> Vec<Bytes> {
+        let mut due = source.dirty.lock().due(Instant::now());
+        due.retain(|(key, turns)| {
+            // The journal's entry may have gone to its owners.
+            self.engine.follow_journal(key);
+            let order = self.engine.cluster.lock().grant_order(slot_of(key));
+            order.iter().take_while(|owner| **owner != self.me.incarnation).count() <= *turns
+        });
+        due.into_iter().map(|(key, _)| key).collect()
+    }
+
+    /// Fails if any of the keys has to be tried again.
+    async fn write_dirty(&self, source: &AttachedSource, keys: &[Bytes]) -> Result<(), SourceError> {
+        let unwritten = |key: &Bytes| {
+            let entry = self.engine.journal_of(key)?;
+            Some((
+                SourceWrite { key: key.clone(), value: journal::unwritten(&entry)?, stamp: entry.stamp() },
+                entry,
+            ))
+        };
+        let (writes, entries): (Vec<_>, Vec<_>) = keys.iter().filter_map(unwritten).unzip();
+        let (engine, mut outcome) = (Engine::new(self.engine.clone()), Ok(()));
+        for ((SourceWrite { key, .. }, entry), result) in
+            writes.iter().zip(entries).zip(source.write(&writes).await)
+        {
+            match result {
+                Ok(()) => {}
+                Err(error) if error.is_transient() => {
+                    outcome = Err(error);
+                    continue;
+                }
+                Err(error) => {
+                    // Readers get what the source has.
+                    engine.put_at(key, None, None, self.engine.clock.mint(None));
+                    let (namespace, key) = (source.namespace.clone(), key.escape_ascii().to_string());
+                    tracing::error!(namespace, key, error = ?error.to_string(), "a write is given up: its source will never take it");
+                    self.emit(Event::SourceRejected { namespace, key, reason: error.to_string() });
+                }
+            }
+            // A later write of the key waits from now on.
+            source.dirty.lock().remove(key);
+            engine.close_journal(key, entry, 0);
+        }
+        outcome
+    }
+
+    /// Writes all that waits here by now, whoever's turn it is: the others may stop as well. Gives how many keys are left.
+    pub(super) async fn write_all_dirty(&self) -> usize {
+        let now = Instant::now();
+        let write_all = |source: Arc<AttachedSource>| async move {
+            let left = || {
+                let keys: Vec<Bytes> = source.dirty.lock().since(now).cloned().collect();
+                keys.iter().for_each(|key| self.engine.follow_journal(key));
+                source.dirty.lock().since(now).cloned().collect::<Vec<_>>()
+            };
+            let keys = left();
+            let write = async {
+                source.check().await?;
+                for keys in keys.chunks(BATCH_LIMIT) {
+                    self.write_dirty(&source, keys).await?;
+                }
+                Ok::<_, SourceError>(())
+            };
+            if !keys.is_empty() {
+                // What has failed is counted.
+                let _ = timeout(STOP_LIMIT, write).await;
+            }
+            left().len()
+        };
+        join_all(self.engine.attached.iter().cloned().map(write_all)).await.into_iter().sum()
+    }
+
+    async fn purge_loop(self: Arc<Self>, source: Arc<AttachedSource>) {
+        loop {
+            // All owners have seen the deletes up to then. A snapshot from before would bring older writes back.
+            let agreed = self.engine.watermarks.lock().agreed();
+            let saved = self
+                .snapshots
+                .as_ref()
+                .map(|snapshots| snapshots.status().latest.map_or(0, |latest| latest.began_ms));
+            let skew_ms = self.engine.clock.max_skew().as_millis() as u64;
+            let below = saved.map_or(agreed, |saved_ms| {
+                agreed.min(Hlc::from_parts(saved_ms.saturating_sub(2 * skew_ms), 0))
+            });
+            // And statements that began before have ended.
+            sleep(PURGE_INTERVAL.max(2 * source.settings.time_limit)).await;
+            let is_first = self.engine.cluster.lock().grant_order(0).first() == Some(&self.me.incarnation);
+            if is_first
+                && below > Hlc::ZERO
+                && let Err(error) = source.purge(below).await
+            {
+                tracing::warn!(namespace = source.namespace, %error, "a source has not forgotten old deletes");
+            }
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! A source in a running node: its calls, each within its time, and what came of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rumour_crdt::{Hlc, Stamp};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::dirty_keys::DirtyKeys;
+use super::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteStamp};
+use crate::counters::Counter;
+use crate::namespace::{LOAD_LIMIT, NamespaceSettings};
+
+/// Keys in one call of a source.
+pub(crate) const BATCH_LIMIT: usize = 256;
+/// Values in one call, unless it has only one.
+const BATCH_BYTES_LIMIT: usize = 4 * 1024 * 1024;
+const DELAY_LIMIT: Duration = Duration::from_secs(3600);
+
+/// How writes to one source go at one node. Loads are counted by their namespace.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct SourceStatus {
+    /// Keys that this node holds and the source has yet to get.
+    pub queued: u64,
+    /// For how long the oldest of them has waited here.
+    pub oldest_ms: u64,
+    /// Writes and deletes that this node brought there.
+    pub written: u64,
+    /// Those that the source will never take.
+    pub rejected: u64,
+    /// Writes that were refused because too many wait.
+    pub refused: u64,
+    /// Why the source fails, until it works again.
+    pub error: Option<String>,
+}
+
+/// A value for a key, or its delete.
+#[derive(Debug, Clone)]
+pub(crate) struct SourceWrite {
+    pub(crate) key: Bytes,
+    pub(crate) value: Option<Bytes>,
+    pub(crate) stamp: Stamp,
+}
+
+#[derive(Debug)]
+pub(crate) struct AttachedSource {
+    pub(crate) namespace: String,
+    pub(crate) prefix: String,
+    pub(crate) settings: Source,
+    /// Locked before a shard is.
+    pub(crate) dirty: Mutex<DirtyKeys>,
+    pub(crate) refused: Counter,
+    written: Counter,
+    rejected: Counter,
+    error: Mutex<Option<String>>,
+}
+
+impl AttachedSource {
+    /// Has the namespace of this name load.
+    pub(crate) fn attach(
+        namespace: String,
+        settings: Source,
+        all: &mut [NamespaceSettings],
+    ) -> Result<Self, String> {
+        let Some(rules) = all.iter_mut().find(|one| one.name == namespace) else {
+            return Err(format!(
+                "there is a source for the namespace {namespace:?}, and no such namespace: add it, with its prefix"
+            ));
+        };
+        if settings.time_limit.is_zero()
+            || settings.time_limit > LOAD_LIMIT
+            || settings.delay > DELAY_LIMIT
+            || settings.queue_limit == 0
+        {
+            return Err(format!(
+                "the source of {namespace:?} needs a time limit of {LOAD_LIMIT:?} at most, a delay of {DELAY_LIMIT:?} at most, and room for a key in its queue"
+            ));
+        }
+        rules.load_within.get_or_insert(settings.time_limit);
+        let (prefix, dirty) = (rules.prefix.clone(), Mutex::new(DirtyKeys::new(settings.delay)));
+        let (refused, written, rejected, error) = Default::default();
+        Ok(Self { namespace, prefix, settings, dirty, refused, written, rejected, error })
+    }
+
+    pub(crate) async fn check(&self) -> Result<(), SourceError> {
+        let mode = self.settings.mode;
+        self.call(|store| async move { store.check(mode).await }).await
+    }
+
+    pub(crate) async fn purge(&self, below: Hlc) -> Result<(), SourceError> {
+        self.call(|store| async move { store.purge(WriteStamp::at(below)).await }).await
+    }
+
+    pub(crate) async fn load(&self, keys: &[&Bytes]) -> Result<Vec<Option<Bytes>>, SourceError> {
+        let names: Vec<Bytes> = keys.iter().map(|key| self.name_of(key)).collect();
+        let loaded = self.call(|store| async move {
+            match &names[..] {
+                [name] => store.load(name).await.map(|value| vec![value]),
+                names => store.load_many(names).await,
+            }
+        });
+        one_for_each(keys.len(), loaded.await?)
+    }
+
+    /// Writes different keys, and gives a result for each. A batch that is too large or is rejected is split.
+    pub(crate) async fn write(&self, writes: &[SourceWrite]) -> Vec<Result<(), SourceError>> {
+        let mut results = vec![Ok(()); writes.len()];
+        let (values, deletes): (Vec<usize>, Vec<usize>) =
+            (0..writes.len()).partition(|at| writes[*at].value.is_some());
+        let (mut batches, mut outage) = (vec![deletes, values], None);
+        batches.retain(|batch| !batch.is_empty());
+        while let Some(mut batch) = batches.pop() {
+            let bytes: usize = batch.iter().flat_map(|at| &writes[*at].value).map(Bytes::len).sum();
+            let written = match outage.clone() {
+                Some(error) => Err(error),
+                None if batch.len() > 1 && bytes > BATCH_BYTES_LIMIT => {
+                    Err(SourceError::permanent("too much at a time"))
+                }
+                None => self.write_alike(batch.iter().map(|at| &writes[*at]).collect()).await,
+            };
+            match written {
+                Ok(each) => batch.into_iter().zip(each).for_each(|(at, result)| results[at] = result),
+                Err(error) if !error.is_transient() && batch.len() > 1 => {
+                    batches.extend([batch.split_off(batch.len() / 2), batch]);
+                }
+                Err(error) => {
+                    batch.into_iter().for_each(|at| results[at] = Err(error.clone()));
+                    outage = Some(error).filter(SourceError::is_transient);
+                }
+            }
+        }
+        for result in &results {
+            match result {
+                Ok(()) => self.written.add(1),
+                Err(error) if error.is_transient() => *self.error.lock() = Some(error.to_string()),
+                Err(_) => self.rejected.add(1),
+            }
+        }
+        results
+    }
+
+    /// All have values, or none has.
+    async fn write_alike(&self, batch: Vec<&SourceWrite>) -> BatchResult {
+        let (mut values, mut deletes) = (Vec::new(), Vec::new());
+        for write in &batch {
+            let (key, stamp) = (self.name_of(&write.key), WriteStamp::of(write.stamp));
+            match write.value.clone() {
+                Some(value) => values.push(Write { key, value, stamp }),
+                None => deletes.push(Delete { key, stamp }),
+            }
+        }
+        let written = self.call(|store| async move {
+            if values.is_empty() {
+                store.remove_many(&deletes).await
+            } else {
+                store.store_many(&values).await
+            }
+        });
+        one_for_each(batch.len(), written.await?)
+    }
+
+    /// In a task of its own: a panic in a user's code must not end the node's.
+    async fn call<T: Send + 'static, F>(
+        &self,
+        call: impl FnOnce(Arc<dyn BackingStore>) -> F,
+    ) -> Result<T, SourceError>
+    where
+        F: Future<Output = Result<T, SourceError>> + Send + 'static,
+    {
+        let result =
+            match tokio::spawn(timeout(self.settings.time_limit, call(self.settings.store.clone()))).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(_)) => Err(self.too_slow()),
+                Err(panic) => Err(SourceError::transient(panic)),
+            };
+        *self.error.lock() =
+            result.as_ref().err().filter(|error| error.is_transient()).map(ToString::to_string);
+        result
+    }
+
+    pub(crate) fn too_slow(&self) -> SourceError {
+        SourceError::transient(format_args!("the source took more than {:?}", self.settings.time_limit))
+    }
+
+    fn name_of(&self, key: &Bytes) -> Bytes {
+        key.slice(self.prefix.len()..)
+    }
+
+    pub(crate) fn status(&self) -> SourceStatus {
+        let dirty = self.dirty.lock();
+        SourceStatus {
+            queued: dirty.len() as u64,
+            oldest_ms: dirty.oldest().map_or(0, |since| since.elapsed().as_millis() as u64),
+            written: self.written.get(),
+            rejected: self.rejected.get(),
+            refused: self.refused.get(),
+            error: self.error.lock().clone(),
+        }
+    }
+}
+
+fn one_for_each<T>(keys: usize, results: Vec<T>) -> Result<Vec<T>, SourceError> {
+    match results.len() == keys {
+        true => Ok(results),
+        false => Err(SourceError::transient(format_args!(
+            "the source gave {} results for {keys} keys",
+            results.len()
+        ))),
+    }
+}

@@ -1,0 +1,24 @@
+//! Sources: what stands behind the keys of a namespace. A key that is missing is loaded from there, and writes may go there as well.
+//!
+//! Implement [`BackingStore`], or take `SqlTable` (feature `sql`) or `Objects` (feature `objects`), and give it to every node as a [`Source`].
+
+mod attached;
+mod backing_store;
+mod dirty_keys;
+pub(crate) mod journal;
+#[cfg(feature = "objects")]
+mod objects;
+mod settings;
+#[cfg(feature = "sql")]
+mod sql;
+
+/// For implementations of [`BackingStore`].
+pub use async_trait::async_trait;
+pub use attached::SourceStatus;
+pub(crate) use attached::{AttachedSource, BATCH_LIMIT, SourceWrite};
+pub use backing_store::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, WriteStamp};
+#[cfg(feature = "objects")]
+pub use objects::Objects;
+pub use settings::Source;
+#[cfg(feature = "sql")]
+pub use sql::SqlTable;

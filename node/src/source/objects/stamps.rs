@@ -1,0 +1,75 @@
+//! How an object carries its stamp, and gives way to higher ones only.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use object_store::path::Path;
+use object_store::{
+    Attribute, Error, GetOptions, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutOptions, UpdateVersion,
+};
+
+use crate::source::WriteStamp;
+
+const STAMP: Attribute = Attribute::Metadata(Cow::Borrowed("rumour-stamp"));
+const DELETED: &str = "rumour-deleted";
+
+/// Each lost race is another node's success, and few nodes write one key.
+const RACES_MAX: usize = 8;
+
+pub(super) fn is_deleted(object: &GetResult) -> bool {
+    object.attributes.get(&Attribute::Metadata(DELETED.into())).is_some()
+}
+
+/// Puts a value, or without one the mark of a delete.
+pub(super) async fn put_if_higher(
+    store: &dyn ObjectStore,
+    path: &Path,
+    value: Option<&Bytes>,
+    stamp: WriteStamp,
+) -> Result<(), Error> {
+    // Empty marks would all have the same ETag.
+    let body = value.cloned().unwrap_or_else(|| format!("{DELETED} {}\n", hex::encode(stamp.0)).into());
+    let mut races = 0;
+    loop {
+        let mode = match store.get_opts(path, GetOptions::new().with_head(true)).await {
+            Ok(object) if stamp_of(&object) >= Some(stamp) => return Ok(()),
+            Ok(GetResult { meta, .. }) => {
+                PutMode::Update(UpdateVersion { e_tag: meta.e_tag, version: meta.version })
+            }
+            Err(Error::NotFound { .. }) => PutMode::Create,
+            Err(error) => return Err(error),
+        };
+        let mut options = if value.is_some() { mode.into() } else { as_deleted(mode) };
+        options.attributes.insert(STAMP, hex::encode(stamp.0).into());
+        match store.put_opts(path, body.clone().into(), options).await {
+            Err(Error::Precondition { .. } | Error::AlreadyExists { .. }) if races < RACES_MAX => races += 1,
+            put => return put.map(drop),
+        }
+    }
+}
+
+/// Tries a put that has to fail: some servers take conditions and ignore them.
+pub(super) async fn heeds_conditions(store: &dyn ObjectStore, probe: &Path) -> Result<bool, Error> {
+    let never = UpdateVersion { e_tag: Some(format!("\"{:032}\"", 0)), version: None };
+    match store.put_opts(probe, DELETED.into(), as_deleted(PutMode::Update(never))).await {
+        Err(Error::Precondition { .. }) => Ok(true),
+        Err(error) => Err(error),
+        Ok(_) => {
+            // The verdict matters more than what is left behind.
+            let _ = store.delete(probe).await;
+            Ok(false)
+        }
+    }
+}
+
+/// Readers see only metadata, and lifecycle rules only tags.
+fn as_deleted(mode: PutMode) -> PutOptions {
+    let mut options = PutOptions::from(mode);
+    options.attributes.insert(Attribute::Metadata(DELETED.into()), "true".into());
+    options.tags.push(DELETED, "true");
+    options
+}
+
+fn stamp_of(object: &GetResult) -> Option<WriteStamp> {
+    hex::decode(object.attributes.get(&STAMP)?.as_bytes()).ok()?.try_into().ok().map(WriteStamp)
+}

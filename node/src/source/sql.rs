@@ -1,0 +1,262 @@
+//! A source that keeps each value in a row. Here is what holds for every database; their SQL is in `postgres` and `sqlite`.
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sqlx::postgres::PgConnectOptions;
+use sqlx::sqlite::SqliteConnectOptions;
+use tokio::time::{Instant, timeout};
+
+use self::database::{Change, Database, Failure};
+use self::layout::{Layout, Names};
+use super::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, WriteStamp};
+
+mod database;
+mod layout;
+mod postgres;
+mod spelling;
+mod sqlite;
+
+/// Tables are migrated while nodes run, and not every change makes a statement fail.
+const LAYOUT_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A table of PostgreSQL or SQLite as a source, or a view if it is only read. Feature `sql`.
+///
+/// **Keys** may be text, integers, UUIDs or bytes. A row has one key: `7` and not `007`, a UUID in lower case with hyphens. Any
+/// other spelling is absent, and writing it is a permanent error. To be written, the key column must be unique, and the table's other
+/// columns need a default or must allow `NULL`. A delete removes the whole row. New keys do not advance a sequence.
+///
+/// **Values** of `bytea` or `BLOB` pass as they are, all others as their text, which the database may respell (`jsonb`, numbers).
+/// `NULL` is absent. A value that its type or a constraint refuses is a permanent error. All else is transient once the node runs,
+/// also a broken `NOT NULL` or what a trigger raises, since these may hit every write.
+///
+/// Connections are made when needed, also after an outage: up to 8 to PostgreSQL, 4 to SQLite.
+///
+/// ```
+/// use rumour::source::SqlTable;
+///
+/// // CREATE TABLE shop.carts (id bigint PRIMARY KEY, items jsonb, stamp bytea)
+/// let carts = SqlTable::new("postgres://app:secret@db.example/main", "shop.carts")?
+///     .key_column("id")
+///     .value_column("items")
+///     .stamp_column("stamp");
+/// # Ok::<(), rumour::source::SourceError>(())
+/// ```
+pub struct SqlTable {
+    address: Address,
+    names: Names,
+    time_limit: Duration,
+    /// Made at first use: a pool needs a runtime.
+    database: OnceLock<Box<dyn Database>>,
+    layout: Mutex<Option<(Instant, Arc<Layout>)>>,
+}
+
+enum Address {
+    Postgres(Box<PgConnectOptions>),
+    Sqlite(Box<SqliteConnectOptions>),
+}
+
+impl SqlTable {
+    /// Takes `postgres://user:password@host/database` or `sqlite:path/to/file`, and `table` or `schema.table`. It does not connect yet.
+    ///
+    /// Give all names without quotes, in the case in which the database keeps them. PostgreSQL also heeds `?sslmode=` and
+    /// variables like `PGPASSWORD`.
+    ///
+    /// # Errors
+    /// A permanent one if the URL or the table's name is malformed.
+    pub fn new(url: impl AsRef<str>, table: impl AsRef<str>) -> Result<Self, SourceError> {
+        let url = url.as_ref();
+        let address = match url.split_once(':') {
+            Some(("postgres" | "postgresql", _)) => Address::Postgres(postgres::parse(url)?.into()),
+            Some(("sqlite", _)) => Address::Sqlite(sqlite::parse(url)?.into()),
+            _ => return Err(SourceError::permanent("begin the database's URL with postgres:// or sqlite:")),
+        };
+        let names = Names::of(table.as_ref())?;
+        Ok(Self {
+            address,
+            names,
+            time_limit: Duration::from_secs(5),
+            database: OnceLock::new(),
+            layout: Mutex::default(),
+        })
+    }
+
+    /// The column of the keys: `key` by default.
+    #[must_use]
+    pub fn key_column(mut self, name: impl Into<String>) -> Self {
+        self.names.key = name.into();
+        self.afresh()
+    }
+
+    /// The column of the values: `value` by default.
+    #[must_use]
+    pub fn value_column(mut self, name: impl Into<String>) -> Self {
+        self.names.value = name.into();
+        self.afresh()
+    }
+
+    /// A column of `bytea` or `BLOB` for stamps, as [`WriteMode::Behind`] needs: none by default.
+    ///
+    /// A row then takes only higher stamps; `NULL` is the lowest. A delete sets the value to `NULL`, and
+    /// [`purge`](BackingStore::purge) removes the row later. Spare it the scan of a large table with
+    /// `CREATE INDEX deleted ON the_table (stamp) WHERE value IS NULL`.
+    #[must_use]
+    pub fn stamp_column(mut self, name: impl Into<String>) -> Self {
+        self.names.stamp = Some(name.into());
+        self.afresh()
+    }
+
+    /// How long to wait for a connection, and how long the database lets a statement run: 5 s by default, kept between 1 ms and a
+    /// day. A call fails after twice this at the latest. Choose no more than the namespace's `load_within`.
+    ///
+    /// It is a setting of the session. Behind a pooler that shares sessions, set `statement_timeout` for the role too.
+    #[must_use]
+    pub fn time_limit(mut self, limit: Duration) -> Self {
+        self.time_limit = limit.clamp(Duration::from_millis(1), Duration::from_hours(24));
+        self.afresh()
+    }
+
+    fn afresh(self) -> Self {
+        Self { database: OnceLock::new(), layout: Mutex::default(), ..self }
+    }
+
+    fn database(&self) -> &dyn Database {
+        &**self.database.get_or_init(|| match &self.address {
+            Address::Postgres(options) => Box::new(postgres::Postgres::new(options, self.time_limit)),
+            Address::Sqlite(options) => Box::new(sqlite::Sqlite::new(options, self.time_limit)),
+        })
+    }
+
+    async fn layout(&self) -> Result<Arc<Layout>, Failure> {
+        if let Some((read_at, layout)) = &*self.layout.lock()
+            && read_at.elapsed() < LAYOUT_AGE_MAX
+        {
+            return Ok(Arc::clone(layout));
+        }
+        self.read_layout().await
+    }
+
+    async fn read_layout(&self) -> Result<Arc<Layout>, Failure> {
+        let layout = Arc::new(Layout::new(&self.names, &self.database().columns(&self.names).await?)?);
+        *self.layout.lock() = Some((Instant::now(), Arc::clone(&layout)));
+        Ok(layout)
+    }
+
+    async fn select(&self, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, SourceError> {
+        let select = self.in_time(async {
+            let layout = self.layout().await?;
+            let possible: Vec<_> = keys.iter().copied().filter(|key| layout.key.kind.spells(key)).collect();
+            let found = self.database().select(&layout, &possible).await?;
+            Ok(keys.iter().map(|key| found.get(*key).cloned()).collect())
+        });
+        select.await.map_err(|failure| self.transient(failure))
+    }
+
+    async fn change(&self, changes: Vec<Change<'_>>) -> BatchResult {
+        let change = self.in_time(async {
+            let layout = self.layout().await?;
+            // Else a node that started during an outage would give up writes for a fault of the table.
+            layout.check_writable()?;
+            let (mut results, mut taken) = (Vec::new(), Vec::new());
+            for change in changes {
+                let result = change.value.map_or(Ok(()), |value| layout.check_row(change.key, value));
+                if result.is_ok() && layout.key.kind.spells(change.key) {
+                    taken.push(change);
+                }
+                results.push(result.map_err(|failure| self.permanent(failure)));
+            }
+            // Batches that lock rows in one order cannot deadlock.
+            taken.sort_unstable_by_key(|change| change.key);
+            match taken.first() {
+                None => {}
+                Some(Change { value: None, .. }) if layout.stamp.is_none() => {
+                    self.database().delete(&layout, &taken).await?;
+                }
+                Some(_) => self.database().upsert(&layout, &taken).await?,
+            }
+            Ok(results)
+        });
+        change.await.map_err(|failure| match failure {
+            Failure::Data(_) => self.permanent(failure),
+            _ => self.transient(failure),
+        })
+    }
+
+    /// A server that has vanished enforces no limit.
+    async fn in_time<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        timeout(self.time_limit * 2, work).await.unwrap_or_else(|_| Err(Failure::no_answer()))
+    }
+
+    fn permanent(&self, reason: impl fmt::Display) -> SourceError {
+        SourceError::permanent(format!("table {}: {reason}", self.names.quoted_table()))
+    }
+
+    fn transient(&self, reason: impl fmt::Display) -> SourceError {
+        SourceError::transient(format!("table {}: {reason}", self.names.quoted_table()))
+    }
+}
+
+#[async_trait]
+impl BackingStore for SqlTable {
+    async fn load(&self, key: &[u8]) -> Result<Option<Bytes>, SourceError> {
+        Ok(self.select(&[key]).await?.pop().flatten())
+    }
+
+    async fn load_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, SourceError> {
+        let keys: Vec<_> = keys.iter().map(Bytes::as_ref).collect();
+        self.select(&keys).await
+    }
+
+    async fn store_many(&self, writes: &[Write]) -> BatchResult {
+        self.change(writes.iter().map(Change::from).collect()).await
+    }
+
+    async fn remove_many(&self, deletes: &[Delete]) -> BatchResult {
+        self.change(deletes.iter().map(Change::from).collect()).await
+    }
+
+    async fn purge(&self, below: WriteStamp) -> Result<(), SourceError> {
+        if self.names.stamp.is_none() {
+            return Ok(());
+        }
+        let purge = self.in_time(async {
+            let Some(statement) = self.layout().await?.purge_statement() else { return Ok(()) };
+            while self.database().purge(&statement, below).await? >= layout::PURGE_ROWS_MAX {}
+            Ok(())
+        });
+        purge.await.map_err(|failure| self.transient(failure))
+    }
+
+    async fn check(&self, mode: WriteMode) -> Result<(), SourceError> {
+        if mode == WriteMode::Behind && self.names.stamp.is_none() {
+            return Err(self.permanent("write-behind needs a stamp column: add one of bytea or BLOB and name it, or use write-through"));
+        }
+        let check = self.in_time(async {
+            let layout = self.read_layout().await?;
+            self.database().select(&layout, &[]).await?;
+            if mode != WriteMode::Never {
+                layout.check_writable()?;
+                self.database().rehearse_writes(&layout).await?;
+            }
+            Ok(())
+        });
+        check.await.map_err(|failure| match failure {
+            Failure::Outage(_) => self.transient(failure),
+            _ => self.permanent(failure),
+        })
+    }
+}
+
+impl fmt::Debug for SqlTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The address holds the password.
+        f.debug_struct("SqlTable")
+            .field("names", &self.names)
+            .field("time_limit", &self.time_limit)
+            .finish_non_exhaustive()
+    }
+}
