@@ -55,6 +55,7 @@ pub struct NodeBuilder {
     zone: String,
     tuning: Tuning,
     max_memory: Option<u64>,
+    near_bytes: u64,
     eviction: Option<EvictionPolicy>,
     namespaces: Vec<NamespaceSettings>,
     sources: Vec<(String, Source)>,
@@ -170,6 +171,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets how many bytes, on top of [`max_memory`](Self::max_memory), may go to copies of keys that others own and that are read here
+    /// again and again. Reads at [`One`](crate::Consistency::One) then save a round trip, and may be up to 3 s older. Default 0.
+    pub fn near_memory(mut self, bytes: u64) -> Self {
+        self.near_bytes = bytes;
+        self
+    }
+
     /// Keeps what memory evicts readable on a local disk, until the node stops. Needs [`max_memory`](Self::max_memory), of which each key
     /// on disk takes some 40 bytes.
     pub fn disk(mut self, settings: DiskSettings) -> Self {
@@ -281,6 +289,7 @@ impl NodeBuilder {
             tuning: self.tuning,
             memory,
             namespaces: self.namespaces,
+            near_bytes: self.near_bytes,
             sources,
             disk: self.disk,
             snapshots: self.snapshots,

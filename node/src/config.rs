@@ -120,6 +120,7 @@ pub(crate) struct Config {
     pub(crate) tuning: Tuning,
     pub(crate) memory: MemoryLimit,
     pub(crate) namespaces: Vec<NamespaceSettings>,
+    pub(crate) near_bytes: u64,
     pub(crate) sources: Vec<Arc<AttachedSource>>,
     pub(crate) disk: Option<DiskSettings>,
     pub(crate) snapshots: Option<SnapshotSettings>,

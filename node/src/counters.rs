@@ -103,6 +103,8 @@ pub(crate) struct Counters {
     pub(crate) recalled: Counter,
     /// Keys that others own and gave when they were asked for here.
     pub(crate) fetched: Counter,
+    /// Those that were read from near copies instead.
+    pub(crate) near_hits: Counter,
     /// Evicted keys that no peer gave while some did not answer.
     pub(crate) recalls_failed: Counter,
     /// Keys sent to owners that a read found to lack something of them.

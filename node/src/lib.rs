@@ -60,6 +60,7 @@ mod large;
 mod loads;
 mod message;
 mod namespace;
+mod near_copies;
 mod node;
 #[cfg(feature = "objects")]
 mod object_location;

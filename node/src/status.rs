@@ -103,6 +103,12 @@ pub struct SlotsStatus {
     pub strays: u64,
     /// Keys that others own and that clients asked for here: fetched from an owner each time.
     pub fetched: u64,
+    /// Near copies of such keys.
+    #[serde(default)]
+    pub near_copies: u64,
+    /// Reads that these have answered.
+    #[serde(default)]
+    pub near_hits: u64,
 }
 
 /// One member as the reporting node sees it.

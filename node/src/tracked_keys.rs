@@ -323,13 +323,11 @@ impl TrackedKeys {
     }
 
     /// How many notices have come from peers.
-    #[cfg(feature = "redis")]
     pub(crate) fn notices(&self) -> u64 {
         self.notices.load(SeqCst)
     }
 
     /// Whether one that came after so many may have been about this key.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_noticed_after(&self, key: &[u8], notices: u64) -> bool {
         self.noticed(key).load(SeqCst) > notices
     }

@@ -8,7 +8,7 @@ const LAYERS: &[&str] = &[
     "certificate consistency counters database env glob handed_keys large object_location worker",
     "cluster::slot",
     "cluster::slot_set invalidations stale_values tracked_keys",
-    "disk loads subscriptions",
+    "disk loads near_copies subscriptions",
     "namespace",
     "cluster::placement source",
     "cluster::agreement cluster::membership",

@@ -148,6 +148,7 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
         "Keys that others own and gave when they were asked for here",
         status.slots.fetched,
     );
+    counter("slots_near_hits", "Reads that near copies have answered", status.slots.near_hits);
     counter("evicted", "Keys evicted to stay within the memory limit", status.memory.evicted);
     counter("recalled", "Evicted keys that peers gave back", status.memory.recalled);
     counter("recalls_failed", "Evicted keys that could not be fetched", status.memory.recalls_failed);
@@ -194,6 +195,7 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
     gauge("slots_served", "Slots of which it holds all that there is", slots.served);
     gauge("slots_moving", "1 while it takes slots over or hands some over", u64::from(slots.moving));
     gauge("slots_strays", "Copies of keys that others own", slots.strays);
+    gauge("slots_near_copies", "Near copies of keys that others own", slots.near_copies);
     gauge("memory_used_bytes", "Bytes that entries take", status.memory.used_bytes);
     gauge("memory_max_bytes", "The limit for that; 0 for none", status.memory.max_bytes);
     gauge("stubs", "Versions of evicted values that are kept", status.memory.stubs);

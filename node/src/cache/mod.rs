@@ -13,6 +13,7 @@ mod set;
 mod sorted_set;
 mod typed;
 mod values;
+mod warm;
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
@@ -39,6 +40,7 @@ pub use set::SetOf;
 pub use sorted_set::SortedSet;
 pub use typed::TypedCache;
 pub use values::Values;
+pub use warm::{WarmRequest, Warmed};
 
 /// Reads and writes the cluster's keys. [`Node::cache`](crate::Node::cache) gives one.
 ///

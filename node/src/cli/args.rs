@@ -127,6 +127,9 @@ pub(crate) struct RunArgs {
     /// What goes when that is used up: noeviction, allkeys-lru, allkeys-lfu or volatile-ttl [default: allkeys-lfu]
     #[arg(long, env = "RUMOUR_EVICTION", value_name = "POLICY")]
     pub(crate) eviction: Option<EvictionPolicy>,
+    /// Memory on top of that for copies of keys that others own and that are read here often [default: none]
+    #[arg(long, env = "RUMOUR_NEAR_MEMORY", value_name = "SIZE", value_parser = size)]
+    pub(crate) near_memory: Option<ByteSize>,
     /// Folder for what memory evicts; what the node has there is dropped at each start [default: none]
     #[arg(long, env = "RUMOUR_DISK", value_name = "FOLDER")]
     pub(crate) disk: Option<PathBuf>,

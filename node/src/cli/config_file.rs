@@ -49,6 +49,8 @@ struct ConfigFile {
     rebalance_after: Option<humantime::Duration>,
     #[serde(default, deserialize_with = "said")]
     sync_rate: Option<ByteSize>,
+    #[serde(default, deserialize_with = "said")]
+    near_memory: Option<ByteSize>,
     disk: Option<PathBuf>,
     #[serde(default, deserialize_with = "said")]
     max_disk: Option<ByteSize>,
@@ -186,6 +188,7 @@ fn merge(args: RunArgs, text: &str, path: &Path) -> Result<RunArgs, Failure> {
         eviction: args.eviction.or(file.eviction),
         rebalance_after: args.rebalance_after.or(file.rebalance_after),
         sync_rate: args.sync_rate.or(file.sync_rate),
+        near_memory: args.near_memory.or(file.near_memory),
         disk: args.disk.or(file.disk),
         max_disk: args.max_disk.or(file.max_disk),
         disk_write_rate: args.disk_write_rate.or(file.disk_write_rate),

@@ -123,6 +123,7 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
     if let Some(policy) = args.eviction {
         node = node.eviction(policy);
     }
+    node = node.near_memory(args.near_memory.map_or(0, |size| size.as_u64()));
     match (&args.disk, args.max_disk, args.disk_write_rate.map(|rate| rate.as_u64())) {
         (Some(folder), Some(size), rate) => {
             node = node.disk(

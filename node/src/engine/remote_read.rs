@@ -148,11 +148,20 @@ impl Engine {
         // Made before anything is waited for: dropped midway, it lets the keys go.
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
-        let lacking: Vec<Bytes> = keys.into_iter().filter(|key| self.lacks(key, access)).collect();
+        let mut lacking: Vec<Bytes> = keys.into_iter().filter(|key| self.lacks(key, access)).collect();
+        if access == Access::Read {
+            lacking.retain(|key| {
+                self.inner.read_near(key).map(|version| kept.copies.push((key.clone(), version))).is_none()
+            });
+        }
         if lacking.is_empty() {
             return kept;
         }
+        let notices = self.inner.tracked.notices();
         let recalled = remote_reader.recall(lacking.clone(), wanted).await;
+        if access == Access::Read {
+            recalled.copies.iter().for_each(|(key, version)| self.inner.keep_near(key, *version, notices));
+        }
         kept.copies.extend(recalled.copies.iter().cloned());
         kept.unsure.extend(recalled.unsure.iter().filter(|key| self.is_unsure(key)).cloned());
         let counters = &self.inner.counters;

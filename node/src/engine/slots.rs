@@ -81,6 +81,8 @@ impl EngineState {
             served: slot_state.serves.len() as u64,
             moving: is_partial && !is_settled,
             strays: self.store.foreign_len() as u64,
+            near_copies: self.near.as_ref().map_or(0, |near| near.copies().len() as u64),
+            near_hits: self.counters.near_hits.get(),
             fetched: self.counters.fetched.get(),
         }
     }

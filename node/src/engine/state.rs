@@ -13,7 +13,7 @@ use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
 use super::status::StatusSource;
-use super::{Departing, Herald, Loader, Phase, RemoteReader, Snapshotter};
+use super::{Departing, Herald, Loader, Near, Phase, RemoteReader, Snapshotter};
 use crate::clock::NodeClock;
 use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
@@ -72,6 +72,8 @@ pub(crate) struct EngineState {
     pub(crate) tracked: Arc<TrackedKeys>,
     /// How the sources of this node's keys do. Nothing is locked while it is.
     pub(crate) sources: Sources,
+    /// Copies of keys that others own, if the node keeps any.
+    pub(crate) near: Option<Near>,
     /// The sources that namespaces have.
     pub(crate) attached: Vec<Arc<AttachedSource>>,
     /// What this node knows of the cluster. While this is locked a store's shard, an ack tracker and `paces` may be.

@@ -96,6 +96,7 @@ fn engine_of(
         wanted: Loads::default(),
         shown: Arc::default(),
         stale: StaleValues::new(limit.bytes),
+        near: None,
         attached: Vec::new(),
         sources: Sources::default(),
         tracked: Arc::default(),

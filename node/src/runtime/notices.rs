@@ -10,13 +10,12 @@ use tokio::time::{Instant, timeout};
 
 use super::Runtime;
 use crate::message::{VERSION_2, Wanted, kind};
+use crate::near_copies::SILENCE_LIMIT;
 use crate::subscriptions::{Poll, widened};
 use crate::tracked_keys::Changed;
 
 /// A poll is answered after so long although nothing has changed.
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Clients drop everything when a peer has not answered for so long.
-const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 /// Bytes of keys in one reply; beyond that everything has changed.
 const REPLY_BYTES_LIMIT: usize = 1024 * 1024;
 
@@ -34,7 +33,13 @@ impl Runtime {
         if self.wanted_notices().is_none() {
             return;
         }
-        for peer in self.transport().map(Transport::peers).unwrap_or_default() {
+        let peers = self.transport().map(Transport::peers).unwrap_or_default();
+        if let Some(near) = &self.engine.near {
+            let mut copies = near.copies();
+            copies.connected(peers.iter().map(|peer| peer.info().incarnation));
+            copies.trim(Instant::now());
+        }
+        for peer in peers {
             if self.is_met(peer.node()) && self.polling.lock().peers.insert(peer.info().incarnation) {
                 let runtime = self.clone();
                 self.spawn(async move {
@@ -42,6 +47,7 @@ impl Runtime {
                         tracing::debug!(peer = %peer.node(), error, "a peer does not tell what changes");
                         runtime.notices_missed();
                     }
+                    runtime.note_heard(&peer, None);
                     runtime.polling.lock().peers.remove(&peer.info().incarnation);
                 });
             }
@@ -66,15 +72,21 @@ impl Runtime {
             let follows = before.as_ref().map(|before| before.number);
             let poll = Poll { number, follows, prefixes: widened(&prefixes) };
             let body = codec::encode(&poll).map_err(|error| error.to_string())?;
+            let asked = Instant::now();
             let reply =
                 peer.request(kind::CHANGES, body, SILENCE_LIMIT).await.map_err(|error| error.to_string())?;
             self.hear_changes(codec::decode(&reply).map_err(|error| error.to_string())?);
+            self.note_heard(peer, Some(asked));
             if let Some(before) = before.filter(|before| before.prefixes != poll.prefixes) {
                 self.engine.tracked.missed_beyond(&before.prefixes);
             }
             before = Some(poll);
         }
         Ok(())
+    }
+
+    fn note_heard(&self, peer: &Peer, asked: Option<Instant>) {
+        self.engine.near.iter().for_each(|near| near.copies().heard(peer.info().incarnation, asked));
     }
 
     /// A peer can tell nothing any more of the keys that were read there.

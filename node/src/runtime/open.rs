@@ -33,7 +33,7 @@ use crate::config::Config;
 use crate::conflicts::ConflictLog;
 use crate::counters::Counters;
 use crate::engine::status::StatusSource;
-use crate::engine::{EngineState, Phase};
+use crate::engine::{EngineState, Near, Phase};
 use crate::env::Environment;
 use crate::error::{ForgetError, NodeError};
 use crate::events::{EVENTS_LIMIT, Event, EventLog};
@@ -201,6 +201,7 @@ fn engine(
     let namespaces = Arc::new(Namespaces::new(&config.namespaces));
     let conflicts = ConflictLog::new(namespaces.clone(), events);
     conflicts.name_writer(ActorId::new(incarnation), &config.name);
+    let tracked = Arc::default();
     let engine = Arc::new(EngineState {
         conflicts,
         namespaces,
@@ -237,7 +238,9 @@ fn engine(
         stale: StaleValues::new(config.memory.bytes),
         attached: config.sources.clone(),
         sources: Sources::default(),
-        tracked: Arc::default(),
+        near: (config.near_bytes > 0)
+            .then(|| Near::new(usize::try_from(config.near_bytes).unwrap_or(usize::MAX), &tracked)),
+        tracked,
         cluster: Mutex::new(cluster(config, incarnation)),
         slot_state: Mutex::new(SlotState::everything()),
         complete_since: AtomicU64::new(0),

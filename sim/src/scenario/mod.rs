@@ -25,6 +25,7 @@ mod loading;
 mod lone_writer;
 mod minority;
 mod moving;
+mod near_copies;
 mod network;
 mod notices;
 mod overfull;
@@ -170,6 +171,7 @@ pub fn all() -> &'static [Scenario] {
         snapshots::SCENARIO,
         disk::SCENARIO,
         sources::SCENARIO,
+        near_copies::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
         unsynced::SCENARIO,

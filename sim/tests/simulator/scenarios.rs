@@ -467,6 +467,11 @@ fn sources() {
 }
 
 #[test]
+fn near_copies() {
+    assert_passes("near-copies");
+}
+
+#[test]
 fn unsynced() {
     assert_passes("unsynced");
 }
@@ -556,6 +561,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "snapshots",
         "disk",
         "sources",
+        "near-copies",
         "late-values",
         "slow-transfer",
         "unsynced",

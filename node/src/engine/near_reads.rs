@@ -1,0 +1,71 @@
+//! Reading a key that others own from its near copy. That is put into the store as if it had just been fetched, so all commands work on it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
+
+use super::EngineState;
+use crate::database::{JOURNAL, database_of};
+use crate::near_copies::NearCopies;
+use crate::store::Brought;
+use crate::tracked_keys::{Inbox, Listening, TrackedKeys};
+
+/// Near copies, with the notices that drop them.
+pub(crate) struct Near {
+    copies: Mutex<NearCopies>,
+    inbox: Arc<Inbox>,
+    listening: Listening,
+}
+
+impl Near {
+    pub(crate) fn new(bytes_limit: usize, tracked: &Arc<TrackedKeys>) -> Self {
+        let inbox = Arc::<Inbox>::default();
+        let listening = tracked.listen(inbox.clone(), false, None, Vec::new());
+        Self { copies: Mutex::new(NearCopies::new(bytes_limit)), inbox, listening }
+    }
+
+    /// The copies that no notice has come for. Locked before a shard is.
+    pub(crate) fn copies(&self) -> MutexGuard<'_, NearCopies> {
+        let mut copies = self.copies.lock();
+        self.inbox.take().into_iter().for_each(|changed| copies.drop_changed(changed));
+        copies
+    }
+}
+
+impl EngineState {
+    /// Puts the copy of a pinned key into the store, if there is one. Gives the version that its owner has.
+    pub(super) fn read_near(&self, key: &Bytes) -> Option<u64> {
+        let entry =
+            self.near.as_ref().filter(|_| self.store.is_foreign(key))?.copies().get(key, Instant::now())?;
+        let version = entry.version();
+        self.take_in(key, entry, self.clock.due_ms(), Brought::AsHeld);
+        self.counters.near_hits.add(1);
+        Some(version)
+    }
+
+    /// An owner has given this version of a key, which was asked for when so many notices had come.
+    pub(super) fn keep_near(&self, key: &Bytes, version: u64, notices: u64) {
+        // Nobody tells of changes in the journal.
+        let Some(near) =
+            self.near.as_ref().filter(|_| self.store.is_foreign(key) && database_of(key) != JOURNAL)
+        else {
+            return;
+        };
+        let mut copies = near.copies();
+        if !copies.fetched(key) {
+            return;
+        }
+        // First: what changes from now on is told, and what has changed before is seen below.
+        near.listening.track(key);
+        self.store.peek(key, self.clock.due_ms(), |entry| {
+            if entry.version() == version
+                && entry.is_visible()
+                && !self.tracked.is_noticed_after(key, notices)
+            {
+                copies.insert(key, entry, Instant::now());
+            }
+        });
+    }
+}

@@ -1,0 +1,77 @@
+//! A node reads keys that others own from near copies: they follow every change, and are not served once the owners are silent.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rand::Rng;
+use tokio::time::sleep;
+
+use super::common::{all_settled, draw_links, eventually, skew_clocks, start};
+use super::history::History;
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Cut, Writers};
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "near-copies",
+    summary: "nodes keep copies of keys that others own, through changes, a bad network, crashes and cuts",
+    nodes_default: 4,
+    nodes_min: 4,
+    evidence: &[Evidence { what: "a read from a near copy", met: |report| report.figures.reads > 0 }],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
+const KEYS: usize = 21;
+const SPREAD_BOUND: Duration = Duration::from_secs(45);
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let cluster =
+        Cluster::new(world.clone().with_replicas(OWNERS), nodes, rumour::Tuning::default(), Writers::Anyone);
+    cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
+    skew_clocks(&cluster, &mut rng);
+    cluster.start_all().await;
+    all_settled(&cluster, &cluster.running()).await;
+    let history = History::new(&cluster, 2, KEYS, 0);
+    let Some(cache) = cluster.cache(0) else { return Figures::default() };
+    let read_all = || join_all(history.keys().map(|key| History::read(&cache, key)));
+    let hits = || cache.engine().status().slots.near_hits;
+    for round in 0..3 {
+        if round == 1 {
+            draw_links(&world);
+        } else if round == 2 {
+            cluster.crash(nodes - 1);
+            start(&cluster, nodes - 1).await;
+        }
+        let pause = Duration::from_millis(rng.random_range(1..100));
+        let read = async {
+            loop {
+                read_all().await;
+                sleep(pause).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = history.change_some(3 * KEYS, 60, &mut rng) => {}
+            () = read => {}
+        }
+        world.network().heal();
+        sleep(Duration::from_secs(2)).await;
+        let now = history.now();
+        eventually(&cluster, "a near copy follows its key", SPREAD_BOUND, || history.older_than(0, &now))
+            .await;
+    }
+    read_all().await;
+    cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);
+    sleep(Duration::from_secs(3)).await;
+    let reads = hits();
+    read_all().await;
+    if hits() > reads {
+        world
+            .violation("no near copy is served once its owner is silent", format!("{} were", hits() - reads));
+    }
+    cluster.end().await;
+    Figures { reads, ..Figures::default() }
+}
