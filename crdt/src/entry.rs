@@ -3,6 +3,7 @@
 //!
 //! Evicting entries, collecting tombstones and telling others about conflicts live in the node.
 
+mod compression;
 mod conflict;
 mod contribute;
 mod expiry;
@@ -10,16 +11,6 @@ mod merge;
 mod parts;
 mod read;
 mod tags;
-fn fingerprint_of(value: Stamp, expiry: Stamp) -> u64 {
-    let words =
-        [value.time.bits(), value.actor.get(), value.seq, expiry.time.bits(), expiry.actor.get(), expiry.seq];
-    let mut bytes = [0; 48];
-    for (to, word) in bytes.chunks_exact_mut(8).zip(words) {
-        to.copy_from_slice(&word.to_le_bytes());
-    }
-    xxh3_64(&bytes)
-}
-
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -29,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{Contents, Stamp, VersionVector};
+pub use compression::UNCOMPRESSED_BYTES;
 pub use conflict::{Conflict, Merged, Side, Written};
 use expiry::ExpiryRegister;
 pub use expiry::{ExpiryPolicy, UnknownExpiryPolicy};
@@ -85,12 +77,34 @@ pub struct Entry {
     /// `None` while it is the value's own, as it is for nearly all keys: this keeps entries small.
     expiry_register: Option<Box<ExpiryRegister>>,
     contents: Option<Box<Contents>>,
-    /// Those of the body.
-    tags: Option<Box<Tags>>,
+    marks: Option<Box<Marks>>,
+}
+
+/// What few values have.
+#[derive(Clone, Debug, Default, PartialEq)]
+struct Marks {
+    tags: Tags,
+    is_compressed: bool,
+}
+
+impl Marks {
+    fn of(tags: Tags, is_compressed: bool) -> Option<Box<Self>> {
+        (!tags.is_empty() || is_compressed).then(|| Box::new(Self { tags, is_compressed }))
+    }
 }
 
 /// Stands for no expiry. As an expiry it would be 500 million years away.
 const NEVER: u64 = u64::MAX;
+
+fn fingerprint_of(value: Stamp, expiry: Stamp) -> u64 {
+    let words =
+        [value.time.bits(), value.actor.get(), value.seq, expiry.time.bits(), expiry.actor.get(), expiry.seq];
+    let mut bytes = [0; 48];
+    for (to, word) in bytes.chunks_exact_mut(8).zip(words) {
+        to.copy_from_slice(&word.to_le_bytes());
+    }
+    xxh3_64(&bytes)
+}
 
 impl Body {
     /// Greater bodies win under equal stamps. Only expired over value happens between correct nodes; the
@@ -125,14 +139,14 @@ impl Entry {
             seen.prune(ENTRY_DOTS_LIMIT);
         }
         let expires_at_ms = expires_at_ms.unwrap_or(NEVER);
-        Self { stamp, seen, body, expires_at_ms, expiry_register: None, contents: None, tags: None }
+        Self { stamp, seen, body, expires_at_ms, expiry_register: None, contents: None, marks: None }
     }
 
     /// Takes out the value that was written, to make of it what [replaces](Self::value) this. `None` where there is none, or where
     /// something was added to it.
     pub fn take_value(&mut self) -> Option<Bytes> {
         match &mut self.body {
-            Body::Value(value) if self.contents.is_none() && self.tags.is_none() => {
+            Body::Value(value) if self.contents.is_none() && self.marks.is_none() => {
                 Some(std::mem::take(value))
             }
             _ => None,
@@ -166,7 +180,7 @@ impl Entry {
         &self.seen
     }
 
-    /// What the key holds. A value may be due already: [`live_value`](Self::live_value) regards that.
+    /// What the key holds. A value may be due already, or [compressed](Self::compressed): [`live_value`](Self::live_value) regards that.
     pub const fn body(&self) -> &Body {
         &self.body
     }
@@ -230,8 +244,17 @@ impl Entry {
         fingerprint_of(stamp, stamp).max(1)
     }
 
-    /// Bytes of the value and of the contributions, about; 0 without any.
+    /// Bytes of the value, expanded, and of the contributions, about; 0 without any.
     pub fn payload_bytes(&self) -> usize {
+        match &self.body {
+            Body::Value(value) if self.is_compressed() => {
+                self.stored_bytes() - value.len() + compression::expanded_len(value).unwrap_or(0)
+            }
+            _ => self.stored_bytes(),
+        }
+    }
+
+    fn stored_bytes(&self) -> usize {
         let contributed = self.contents.as_ref().map_or(0, |contents| contents.heap_bytes());
         match &self.body {
             Body::Value(value) => value.len() + contributed,
@@ -239,11 +262,11 @@ impl Entry {
         }
     }
 
-    /// Bytes of heap that it takes, about: [`payload_bytes`](Self::payload_bytes) and what a long version vector
+    /// Bytes of heap that it takes, about: value and contributions as they are stored, and what a long version vector
     /// and a changed expiry need.
     pub fn heap_bytes(&self) -> usize {
         let expiry = self.expiry_register.as_ref().map_or(0, |register| register.heap_bytes());
-        let tags = self.tags.as_ref().map_or(0, |tags| tags.heap_bytes());
-        self.payload_bytes() + self.seen.heap_bytes() + expiry + tags
+        let tags = self.marks.as_ref().map_or(0, |marks| marks.tags.heap_bytes());
+        self.stored_bytes() + self.seen.heap_bytes() + expiry + tags
     }
 }

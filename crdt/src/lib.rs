@@ -54,7 +54,7 @@ pub use digest::{Cell, DigestKey};
 pub use dots::DotSet;
 pub use entry::{
     Body, BrokenInvariant, Conflict, ENTRY_DOTS_LIMIT, Entry, EntryRef, Expiry, ExpiryPolicy, MalformedEntry,
-    Merged, Parent, Side, TAGS_LIMIT, Tags, UnknownExpiryPolicy, ValueRef, Written,
+    Merged, Parent, Side, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef, Written,
 };
 pub use fields::{Field, FieldName, Fields, Index, Met, Payload, Put, Score, ScoreOrder};
 pub use hlc::{Clock, FutureTime, Hlc};

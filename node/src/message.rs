@@ -16,8 +16,15 @@ use crate::invalidations::Invalidation;
 use crate::loads::{Keep, Kept, Outcome, StaleUse};
 use crate::store::{EvictedItem, VersionItem};
 
-/// The version of the protocol that brought [`kind::KEYS`], [`kind::QUERY`], [`kind::LOAD`], [`kind::INVALIDATED`], [`kind::CHANGES`], tags and [`Wanted::Small`]: no older node is sent these.
+/// The version of the protocol that brought [`kind::KEYS`], [`kind::QUERY`], [`kind::LOAD`], [`kind::INVALIDATED`], [`kind::CHANGES`], tags, compressed values and [`Wanted::Small`]: no older node is sent these.
 pub(crate) const VERSION_2: u16 = 2;
+
+/// Gives entries the form that a peer of this version of the protocol knows.
+pub(crate) fn suit<'a>(version: u16, entries: impl Iterator<Item = &'a mut Entry>) {
+    if version < VERSION_2 {
+        entries.for_each(Entry::expand);
+    }
+}
 
 /// Kinds of requests and frames: the byte in a frame's head.
 pub(crate) mod kind {

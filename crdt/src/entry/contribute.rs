@@ -48,7 +48,7 @@ impl Entry {
             expires_at_ms: NEVER,
             expiry_register: None,
             contents: Some(Box::new(Contents::new(kind))),
-            tags: None,
+            marks: None,
         }
     }
 
@@ -77,7 +77,7 @@ impl Entry {
             expires_at_ms: self.expires_at_ms,
             expiry_register: self.expiry_register.clone(),
             contents: Some(Box::new(contents)),
-            tags: self.tags.clone(),
+            marks: self.marks.clone(),
         }
     }
 

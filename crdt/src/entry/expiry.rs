@@ -187,6 +187,14 @@ impl Rivals {
 }
 
 impl ExpiryRegister {
+    /// What the entry had before an end took effect, if that is kept.
+    pub(super) fn hidden_mut(&mut self) -> Option<&mut Body> {
+        match self {
+            Self::Rivals(rivals) => rivals.hidden.as_mut(),
+            Self::LastWriter(_) => None,
+        }
+    }
+
     /// The stamp of the end that holds.
     pub(super) fn stamp(&self) -> Stamp {
         match self {

@@ -39,6 +39,10 @@ impl Entry {
     /// Absorbs another state of the same key. See [`Lattice`] for what that promises. Contradictions
     /// between the two are not reported here but by `validate_merge` of [`crdts::CvRDT`].
     pub fn merge(&mut self, other: &Self) -> Merged {
+        if let Some([ours, theirs]) = self.in_one_form(other) {
+            *self = ours;
+            return Self::merge(self, &theirs);
+        }
         let mut merged = Merged { overtaken: self.stamp > other.stamp, ..Merged::default() };
         let order = self.order(other);
         let (winner, loser) = if order.is_lt() { (other, &*self) } else { (&*self, other) };
@@ -55,7 +59,7 @@ impl Entry {
             self.body = other.body.clone();
             self.expires_at_ms = other.expires_at_ms;
             self.expiry_register.clone_from(&other.expiry_register);
-            self.tags.clone_from(&other.tags);
+            self.marks.clone_from(&other.marks);
         }
         merged
     }
@@ -180,7 +184,8 @@ impl CvRDT for Entry {
             };
         }
         match (&low.body, &high.body) {
-            (Body::Value(one), Body::Value(two)) if one == two => {}
+            (Body::Value(one), Body::Value(two))
+                if one == two || low.written_value() == high.written_value() => {}
             (Body::Value(_) | Body::Expired, Body::Expired) | (Body::Expired, Body::Value(_)) => {}
             (Body::Tombstone, Body::Tombstone) => {}
             // Contributions to a tombstone expire with it.

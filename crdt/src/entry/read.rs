@@ -82,8 +82,8 @@ impl Entry {
             _ => None,
         });
         match (&self.body, counter) {
-            (Body::Value(value), None) => Some(value.clone()),
-            (Body::Value(value), Some(sum)) => Some(counted(value, sum)),
+            (Body::Value(_), None) => self.written_value(),
+            (Body::Value(_), Some(sum)) => Some(counted(&self.written_value()?, sum)),
             (Body::Tombstone, Some(sum)) => Some(counted(b"0", sum)),
             _ => None,
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Entry;
+use super::{Entry, Marks};
 use crate::Stamp;
 
 /// How many tags an entry has at most, and how many parents.
@@ -96,17 +96,17 @@ impl Entry {
     /// The same value with tags: it has them until it is replaced.
     #[must_use]
     pub fn tagged(self, tags: Tags) -> Self {
-        Self { tags: (!tags.is_empty()).then(|| Box::new(tags)), ..self }
+        Self { marks: Marks::of(tags, self.is_compressed()), ..self }
     }
 
-    /// Whether it is a register and nothing else: it has neither contributions nor tags.
+    /// Whether it is a register and nothing else: it has neither contributions nor tags, and is not compressed.
     pub fn is_plain(&self) -> bool {
-        self.contents.is_none() && self.tags.is_none()
+        self.contents.is_none() && self.marks.is_none()
     }
 
     /// Its tags.
     pub fn tags(&self) -> &Tags {
-        self.tags.as_deref().unwrap_or(Tags::none())
+        self.marks.as_ref().map_or(Tags::none(), |marks| &marks.tags)
     }
 
     /// What it becomes once one of its tags is invalidated: a tombstone that lies above this value and below whatever was written over it, here or anywhere.

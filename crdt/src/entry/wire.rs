@@ -7,7 +7,8 @@ use bytes::Bytes;
 use serde::ser::SerializeTupleVariant;
 use serde::{Deserialize, Serialize, Serializer};
 
-use super::{Body, ENTRY_DOTS_LIMIT, Entry, ExpiryRegister, NEVER, Tags};
+use super::compression::expanded_len;
+use super::{Body, ENTRY_DOTS_LIMIT, Entry, ExpiryRegister, Marks, NEVER, Tags};
 use crate::{Contents, Kind, Stamp, VersionVector};
 
 #[derive(Deserialize)]
@@ -33,18 +34,20 @@ pub(super) enum AnyBody<V, B> {
     Tombstone,
     Expired,
     Tagged(Tags, B),
+    Compressed(Tags, B),
 }
 
-/// One with tags as it is written: the last of [`AnyBody`].
-struct TaggedView<'a> {
-    tags: &'a Tags,
+/// One with marks as it is written: the last two of [`AnyBody`].
+struct MarkedView<'a> {
+    marks: &'a Marks,
     body: &'a Body,
 }
 
-impl Serialize for TaggedView<'_> {
+impl Serialize for MarkedView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut tagged = serializer.serialize_tuple_variant("AnyBody", 3, "Tagged", 2)?;
-        tagged.serialize_field(self.tags)?;
+        let (index, name) = if self.marks.is_compressed { (4, "Compressed") } else { (3, "Tagged") };
+        let mut tagged = serializer.serialize_tuple_variant("AnyBody", index, name, 2)?;
+        tagged.serialize_field(&self.marks.tags)?;
         tagged.serialize_field(self.body)?;
         tagged.end()
     }
@@ -67,6 +70,16 @@ enum BodyRef<'a> {
     Value(#[serde(serialize_with = "as_bytes")] &'a [u8]),
     Tombstone,
     Expired,
+}
+
+impl BodyRef<'_> {
+    fn to_body(&self) -> Body {
+        match self {
+            Self::Value(value) => Body::Value(Bytes::copy_from_slice(value)),
+            Self::Tombstone => Body::Tombstone,
+            Self::Expired => Body::Expired,
+        }
+    }
 }
 
 fn as_bytes<S: Serializer>(value: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
@@ -95,6 +108,9 @@ pub enum MalformedEntry {
     /// It has too many tags, or some without a value.
     #[error("entry has more tags than it may, or tags and no value")]
     TagsMisplaced,
+    /// Its value would expand to more than a value may be.
+    #[error("entry has a compressed value that is too long")]
+    TooLong,
 }
 
 /// The same of an entry that stays where it is.
@@ -110,9 +126,9 @@ struct WireView<'a, B> {
 
 impl Serialize for Entry {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match &self.tags {
+        match &self.marks {
             None => self.view(&self.body).serialize(serializer),
-            Some(tags) => self.view(TaggedView { tags, body: &self.body }).serialize(serializer),
+            Some(marks) => self.view(MarkedView { marks, body: &self.body }).serialize(serializer),
         }
     }
 }
@@ -153,11 +169,8 @@ impl TryFrom<EntryRef<'_>> for Entry {
             AnyBody::Value(value) => AnyBody::Value(Bytes::copy_from_slice(value)),
             AnyBody::Tombstone => AnyBody::Tombstone,
             AnyBody::Expired => AnyBody::Expired,
-            AnyBody::Tagged(tags, BodyRef::Value(value)) => {
-                AnyBody::Tagged(tags, Body::Value(Bytes::copy_from_slice(value)))
-            }
-            AnyBody::Tagged(tags, BodyRef::Tombstone) => AnyBody::Tagged(tags, Body::Tombstone),
-            AnyBody::Tagged(tags, BodyRef::Expired) => AnyBody::Tagged(tags, Body::Expired),
+            AnyBody::Tagged(tags, body) => AnyBody::Tagged(tags, body.to_body()),
+            AnyBody::Compressed(tags, body) => AnyBody::Compressed(tags, body.to_body()),
         };
         Self::try_from(WireEntry { stamp, others, body, expires_at_ms, expiry_register, contents })
     }
@@ -168,16 +181,21 @@ impl TryFrom<WireEntry> for Entry {
 
     fn try_from(wire: WireEntry) -> Result<Self, MalformedEntry> {
         let stamp = wire.stamp;
-        let (tags, body) = match wire.body {
+        let is_compressed = matches!(wire.body, AnyBody::Compressed(..));
+        let (marks, body) = match wire.body {
             AnyBody::Value(value) => (None, Body::Value(value)),
             AnyBody::Tombstone => (None, Body::Tombstone),
             AnyBody::Expired => (None, Body::Expired),
-            AnyBody::Tagged(_, Body::Tombstone) => return Err(MalformedEntry::TagsMisplaced),
-            AnyBody::Tagged(tags, body) => {
-                let tags = Tags::new(tags.hashes, tags.parents)
-                    .map(|checked| checked.stale_for(tags.stale_ms))
-                    .filter(|tags| !tags.is_empty());
-                (Some(Box::new(tags.ok_or(MalformedEntry::TagsMisplaced)?)), body)
+            AnyBody::Tagged(_, Body::Tombstone) | AnyBody::Compressed(_, Body::Tombstone) => {
+                return Err(MalformedEntry::TagsMisplaced);
+            }
+            AnyBody::Compressed(_, Body::Value(value)) if expanded_len(&value).is_none() => {
+                return Err(MalformedEntry::TooLong);
+            }
+            AnyBody::Tagged(tags, body) | AnyBody::Compressed(tags, body) => {
+                let marks = Tags::new(tags.hashes, tags.parents)
+                    .and_then(|checked| Marks::of(checked.stale_for(tags.stale_ms), is_compressed));
+                (Some(marks.ok_or(MalformedEntry::TagsMisplaced)?), body)
             }
         };
         let expires_at_ms = wire.expires_at_ms.unwrap_or(NEVER);
@@ -213,7 +231,7 @@ impl TryFrom<WireEntry> for Entry {
             expires_at_ms,
             expiry_register: wire.expiry_register,
             contents: wire.contents,
-            tags,
+            marks,
         };
         if entry.expiry_is_well_formed() { Ok(entry) } else { Err(MalformedEntry::ExpiryOutOfOrder) }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rumour_crdt::ValueRef;
+use rumour_crdt::{UNCOMPRESSED_BYTES, ValueRef};
 
 use super::{
     Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Ttl, Version, View, Writer, check_value,
@@ -312,8 +312,11 @@ impl Engine {
             expires_at_ms.or_else(|| self.inner.namespaces.now().key_rules(key).ends_at_ms(now_ms));
         let changing = self.inner.store.changing(key);
         let mint = |above| self.inner.clock.mint_at(now_ms, Some(above));
-        if let Some(minted) =
-            self.inner.store.overwrite(key, Overwrite { value, expires_at_ms }, now_ms, mint)
+        let compresses =
+            value.len() > UNCOMPRESSED_BYTES && self.inner.namespaces.now().key_rules(key).compresses;
+        if !compresses
+            && let Some(minted) =
+                self.inner.store.overwrite(key, Overwrite { value, expires_at_ms }, now_ms, mint)
         {
             // Where some slots are not held here, copies of others' keys are let go of once the owners have all that is in them. Where keys
             // are evicted, a peer must not be sent what was overwritten since: it may have the newer value no more.

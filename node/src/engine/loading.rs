@@ -6,7 +6,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Body, Entry, Hlc, Kind, Stamp};
+use rumour_crdt::{ActorId, Entry, Hlc, Kind, Stamp};
 use tokio::time::Instant;
 
 use super::{Access, Engine, EngineState, View};
@@ -155,11 +155,8 @@ impl EngineState {
 
     /// A value ends, and may stand in for the next one. Called while its shard is locked.
     fn keep_stale(&self, key: &[u8], entry: &Entry, newest: Stamp) {
-        let (Some(stale_for), Body::Value(value)) =
-            (self.namespaces.now().loading(key).stale_for, entry.body())
-        else {
-            return;
-        };
+        let Some(stale_for) = self.namespaces.now().loading(key).stale_for else { return };
+        let Some(value) = entry.written_value() else { return };
         // Of what others own no later change would come here.
         if !self.store.serves(key) {
             return;
@@ -169,7 +166,7 @@ impl EngineState {
         let stale_ms = u64::try_from(stale_for.as_millis()).unwrap_or(u64::MAX);
         let until_ms =
             ended_ms.saturating_add(entry.tags().stale_ms().map_or(stale_ms, |own| own.min(stale_ms)));
-        let (value, stamp, tags) = (value.clone(), entry.stamp(), entry.tags().clone());
+        let (stamp, tags) = (entry.stamp(), entry.tags().clone());
         self.stale.keep(key, StaleValue { value, stamp, tags, written: entry.newest(), newest, until_ms });
     }
 
@@ -369,7 +366,8 @@ impl EngineState {
             if !is_latest || stamp < self.store.flushed_of(key) {
                 return Kept::No;
             }
-            *present = Some(Entry::value(value.clone(), ends_at_ms, stamp, present.as_ref()).tagged(tags));
+            let loaded = Entry::value(value.clone(), ends_at_ms, stamp, present.as_ref()).tagged(tags);
+            *present = Some(self.namespaces.now().key_rules(key).stored(loaded));
             Kept::Yes
         });
         if kept == Kept::Yes && !self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None) {

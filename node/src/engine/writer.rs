@@ -108,7 +108,7 @@ impl<'a> Writer<'a> {
         };
         self.needs_end = false;
         let stamp = self.mint();
-        self.replace_by(Entry::value(value, expires_at_ms, stamp, self.state.as_ref()));
+        self.replace_by(self.rules.stored(Entry::value(value, expires_at_ms, stamp, self.state.as_ref())));
     }
 
     /// Gives the value that was [set](Self::set) just now tags.
@@ -141,6 +141,8 @@ impl<'a> Writer<'a> {
         };
         change(&mut value);
         let tags = self.state.as_ref().map(Entry::tags).filter(|_| is_shown).cloned();
+        // Or each append would take as long as the whole value.
+        self.rules.compresses = false;
         self.set(value.freeze(), SetExpiry::Keep);
         self.tag(tags.unwrap_or_default());
     }

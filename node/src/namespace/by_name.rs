@@ -65,6 +65,11 @@ static RULES: &[(&str, Set, Get)] = &[
         |it| it.cascade.then(|| true.to_string()),
     ),
     (
+        "compress",
+        |it, text| Ok(if parse(text)? { it.compress() } else { it }),
+        |it| it.compress.then(|| true.to_string()),
+    ),
+    (
         "max_memory",
         |it, text| Ok(it.max_memory(parse::<ByteSize>(text)?.as_u64())),
         |it| it.max_memory.map(|bytes| bytes.to_string()),
@@ -132,6 +137,7 @@ mod tests {
             ("pause", "10s"),
             ("load_while_paused", "true"),
             ("cascade", "true"),
+            ("compress", "true"),
             ("max_memory", "4096"),
         ];
         let new = NamespaceSettings::new("users", "user:");

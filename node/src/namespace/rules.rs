@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashTable;
-use rumour_crdt::ExpiryPolicy;
+use rumour_crdt::{Entry, ExpiryPolicy};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Counted, DEFAULT_NAMESPACE, NamespaceCounts, NamespaceSettings, NamespaceStats};
@@ -89,9 +89,15 @@ pub(crate) struct KeyRules {
     pub(crate) loads: bool,
     /// Whether what is made from it goes when it is changed.
     pub(crate) cascades: bool,
+    pub(crate) compresses: bool,
 }
 
 impl KeyRules {
+    /// A value that is written, in the form in which it is kept.
+    pub(crate) fn stored(self, value: Entry) -> Entry {
+        if self.compresses { value.compressed() } else { value }
+    }
+
     /// When a key ends that is written at `now_ms` (Unix milliseconds) and of which nothing else is said.
     pub(crate) fn ends_at_ms(self, now_ms: u64) -> Option<u64> {
         self.ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms))
@@ -112,6 +118,7 @@ impl Rule {
                 ttl_ms,
                 loads: settings.load_within.is_some(),
                 cascades: settings.cascade,
+                compresses: settings.compress,
             },
             read: settings.read,
             write: settings.write,

@@ -70,6 +70,7 @@ pub struct NamespaceSettings {
     pub(crate) breaker: Option<Breaker>,
     pub(crate) load_while_paused: bool,
     pub(crate) cascade: bool,
+    pub(crate) compress: bool,
     pub(crate) max_memory: Option<u64>,
 }
 
@@ -91,6 +92,7 @@ impl NamespaceSettings {
             breaker: None,
             load_while_paused: false,
             cascade: false,
+            compress: false,
             max_memory: None,
         }
     }
@@ -147,6 +149,13 @@ impl NamespaceSettings {
     /// they hold for such values: right for what changes now and then, and wrong for what changes many times a second. Give every node the same.
     pub fn cascade(mut self) -> Self {
         self.cascade = true;
+        self
+    }
+
+    /// Has this node compress values over 1 KiB with LZ4 when they are set or loaded, where that saves an eighth. All owners keep them so,
+    /// and each read expands them.
+    pub fn compress(mut self) -> Self {
+        self.compress = true;
         self
     }
 

@@ -16,7 +16,7 @@ use super::ack_timeout::AckTimeout;
 use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT};
 use crate::cluster::slot::slot_of;
 use crate::engine::EngineState;
-use crate::message::{Ack, kind};
+use crate::message::{Ack, kind, suit};
 use crate::outbox::{Acknowledged, BATCH_KEYS_LIMIT, Change, Delta, PeerQueue};
 use crate::store::{Copies, PREFETCH_LIMIT};
 use crate::tombstone_watermarks::Transfer;
@@ -86,9 +86,14 @@ impl Pump<'_> {
             let gathers_until = self.left.map(|left| left + GATHERING);
             let gathers_until = gathers_until.filter(|until| began < *until && queue.outbox.lock().gathers());
             if gathers_until.is_none()
-                && let Some(batch) = next_batch(engine, queue, link, limit)
+                && let Some(mut batch) = next_batch(engine, queue, link, limit)
             {
                 self.left = Some(began);
+                let entries = batch.items.iter_mut().filter_map(|item| match item {
+                    Item::Entry(_, entry) => Some(entry),
+                    Item::Encoded(_) => None,
+                });
+                suit(self.peer.protocol_version(), entries);
                 let cut = cut(engine, batch, TRANSFER_BYTES_LIMIT)?;
                 // Stamps may be ahead of the time, and then stand still while it passes.
                 let oldest = began.checked_sub(WRITTEN_AGE_MAX + engine.clock.max_skew()).unwrap_or(began);

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::ActorId;
+use rumour_crdt::{ActorId, Entry};
 use rumour_transport::{
     BoxFuture, FrameReceiver, FrameSender, Handler, Peer, PeerInfo, Refusal, RefusalCode, RequestRefused,
     codec,
@@ -19,7 +19,9 @@ use crate::cluster::configuration::{Candidacy, Standing};
 use crate::cluster::membership::Reported;
 #[cfg(feature = "redis")]
 use crate::message::QueryRequest;
-use crate::message::{ClockReading, Greeting, KeysRequest, ReadRequest, SyncRequest, Wanted, kind};
+use crate::message::{
+    ClockReading, Greeting, KeysRequest, ReadRequest, SyncReply, SyncRequest, Wanted, kind, suit,
+};
 use crate::replication;
 use crate::sync::{Answer, respond};
 use crate::worker;
@@ -198,7 +200,14 @@ impl Runtime {
                 .lock()
                 .track(from.incarnation, request.keys.iter().map(|asked| &asked.key[..]));
         }
-        encode(&respond::answer(&self.engine, from, &request).await.map_err(not_now)?)
+        let mut reply = respond::answer(&self.engine, from, &request).await.map_err(not_now)?;
+        self.suit_to(from, &mut reply.entries);
+        encode(&reply)
+    }
+
+    fn suit_to(&self, peer: &PeerInfo, entries: &mut [(Bytes, Entry)]) {
+        let peer = self.transport().and_then(|transport| transport.peer(&peer.node));
+        suit(peer.map_or(0, |peer| peer.protocol_version()), entries.iter_mut().map(|(_, entry)| entry));
     }
 
     async fn snapshot_asked(self: &Arc<Self>, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
@@ -262,7 +271,12 @@ impl Runtime {
         let mut answer = respond(&self.engine, peer, request, Instant::now()).map_err(nonsense)?;
         loop {
             match answer {
-                Answer::Ready(reply) => return encode(&reply),
+                Answer::Ready(mut reply) => {
+                    if let SyncReply::Exchange { entries, .. } = &mut reply {
+                        self.suit_to(from, entries);
+                    }
+                    return encode(&reply);
+                }
                 Answer::Working(comparing) => {
                     worker::give_way().await;
                     answer = comparing.step(&self.engine);

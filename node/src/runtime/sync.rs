@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, tim
 
 use super::Runtime;
 use crate::cluster::placement::Configuration;
-use crate::message::{SyncReply, SyncRequest, kind};
+use crate::message::{SyncReply, SyncRequest, kind, suit};
 use crate::sync::{Report, Step, SyncSession};
 use crate::worker;
 
@@ -265,7 +265,10 @@ struct Answered {
     body: Bytes,
 }
 
-async fn ask(link: &Peer, number: u32, request: SyncRequest) -> Result<Answered, String> {
+async fn ask(link: &Peer, number: u32, mut request: SyncRequest) -> Result<Answered, String> {
+    if let SyncRequest::Exchange { entries, .. } = &mut request {
+        suit(link.protocol_version(), entries.iter_mut().map(|(_, entry)| entry));
+    }
     let request = codec::encode(&request).map_err(|error| error.to_string())?;
     let sent = request.len();
     let body = link.request(kind::SYNC, request, STEP_TIMEOUT).await.map_err(|error| error.to_string())?;

@@ -8,6 +8,7 @@
 mod admin;
 mod authority;
 mod cluster;
+mod compression;
 mod configuration;
 mod conflicts;
 mod demo;

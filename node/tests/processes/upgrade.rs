@@ -76,6 +76,16 @@ fn a_cluster_of_released_nodes_is_upgraded_under_writes() {
             }
             nodes[at] = spec.start();
             wait_settled(&nodes);
+            // Released nodes get it expanded, and give it back so.
+            let (mut client, long) = (quorum_client(spec.redis()), format!("{at}").repeat(5_000));
+            assert_eq!(client.say("RUMOUR.NAMESPACE SET long long: compress true"), Reply::ok());
+            assert_eq!(client.say(&format!("SET long:{at} {long}")), Reply::ok());
+            for node in &nodes {
+                assert_eq!(
+                    quorum_client(node.spec.redis()).say(&format!("GET long:{at}")),
+                    Reply::bulk(&long)
+                );
+            }
         }
         is_over.store(true, Relaxed);
         writer.join().expect("it writes to the end")
