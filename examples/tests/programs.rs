@@ -1,6 +1,5 @@
 //! The programs do what they say.
 
-#[expect(dead_code, reason = "no example stops its database")]
 #[path = "../../node/tests/support/postgres.rs"]
 mod postgres;
 

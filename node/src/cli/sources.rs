@@ -69,9 +69,9 @@ impl SourceTable {
         // A little less, so that the database's own error comes first.
         let table =
             SqlTable::new(url, table).map_err(|error| self.wrong(error))?.time_limit(time_limit.mul_f64(0.9));
-        let table = self.key_column.iter().fold(table, |table, name| table.key_column(name));
-        let table = self.value_column.iter().fold(table, |table, name| table.value_column(name));
-        Ok(self.stamp_column.iter().fold(table, |table, name| table.stamp_column(name)))
+        let table = self.key_column.iter().fold(table, SqlTable::key_column);
+        let table = self.value_column.iter().fold(table, SqlTable::value_column);
+        Ok(self.stamp_column.iter().fold(table, SqlTable::stamp_column))
     }
 
     fn time(&self, name: &str, text: Option<&str>, default: Duration) -> Result<Duration, Failure> {
