@@ -105,6 +105,8 @@ pub(crate) struct Counters {
     pub(crate) fetched: Counter,
     /// Those that were read from near copies instead.
     pub(crate) near_hits: Counter,
+    /// Entries of the journal that came and wait for a source that this node does not write.
+    pub(crate) stranded_writes: Counter,
     /// Evicted keys that no peer gave while some did not answer.
     pub(crate) recalls_failed: Counter,
     /// Keys sent to owners that a read found to lack something of them.

@@ -21,7 +21,11 @@ impl EngineState {
         })
     }
 
-    /// The same if writes go there.
+    pub(super) fn is_source_of(&self, source: &Arc<AttachedSource>, key: &[u8]) -> bool {
+        self.source_of(key).is_some_and(|its| Arc::ptr_eq(its, source))
+    }
+
+    /// The source of a key, if writes go there.
     #[inline]
     pub(crate) fn written_source_of(&self, key: &[u8]) -> Option<&Arc<AttachedSource>> {
         self.source_of(key).filter(|source| source.settings.mode != WriteMode::Never)
@@ -37,6 +41,22 @@ impl EngineState {
         self.written_source_of(key)
             .and_then(|_| self.journal_of(key))
             .is_some_and(|entry| journal::voids(&entry, stamp))
+    }
+
+    /// Warns if a write that has come from a peer or a snapshot waits for a source that this node does not write.
+    pub(super) fn check_writable(&self, key: &[u8], entry: &Entry) {
+        if journal::unwritten(entry).is_some() && self.written_source_of(key).is_none() {
+            let stranded = &self.counters.stranded_writes;
+            stranded.add(1);
+            // One line each time that there are twice as many.
+            if stranded.get().is_power_of_two() {
+                tracing::warn!(
+                    key = %key.escape_ascii(),
+                    so_far = stranded.get(),
+                    "a write waits for a source that this node does not write: give all nodes that source with write = \"behind\""
+                );
+            }
+        }
     }
 
     /// A key or its entry in the journal has changed. Each owner comes to the same by itself, in whichever order the two arrive.

@@ -69,8 +69,14 @@ impl Engine {
         questions: mpsc::Sender<Question<'a>>,
     ) -> Result<Option<Bytes>, CacheError> {
         let Some(source) = self.inner.source_of(key) else { return Ok(found) };
+        // Before a turn is asked for: the source may be paused, and this is no load that could tell whether it is well.
+        match self.unwritten(source, key).await {
+            Ok(None) => {}
+            Ok(Some(value)) => return Ok(value),
+            Err(error) => return found.map(Some).ok_or(error),
+        }
         let load = |turn: Box<LoadTurn>| async move {
-            let outcome = timeout(turn.time_left(), self.ask_source(source, key, &questions)).await;
+            let outcome = timeout(turn.time_left(), ask(source, key, &questions)).await;
             let outcome = outcome.unwrap_or_else(|_| Ok(Outcome::Failed(source.too_slow().to_string())));
             turn.end(outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string())), lifetime.into())
                 .await
@@ -82,23 +88,19 @@ impl Engine {
         }
     }
 
-    async fn ask_source<'a>(
+    /// The value or the delete that write-behind has yet to bring the source.
+    async fn unwritten(
         &self,
-        source: &'a Arc<AttachedSource>,
-        key: &'a Bytes,
-        questions: &mpsc::Sender<Question<'a>>,
-    ) -> Result<Outcome, CacheError> {
-        if source.settings.mode == WriteMode::Behind {
-            let journal_key = journal::key_for(key);
-            let kept = self.prepare([&journal_key[..]], Access::Read, self.level(key, Access::Read)).await?;
-            kept.check(&journal_key)?;
-            if let Some(unwritten) = self.inner.journal_of(key).as_ref().and_then(journal::unwritten) {
-                return Ok(unwritten.map_or(Outcome::Nothing, Outcome::Value));
-            }
+        source: &AttachedSource,
+        key: &[u8],
+    ) -> Result<Option<Option<Bytes>>, CacheError> {
+        if source.settings.mode != WriteMode::Behind {
+            return Ok(None);
         }
-        let (answer, answered) = oneshot::channel();
-        questions.try_send(Question { source, key, answer }).map_err(|_| CacheError::Closed)?;
-        answered.await.map_err(|_| CacheError::Closed)
+        let journal_key = journal::key_for(key);
+        let kept = self.prepare([&journal_key[..]], Access::Read, self.level(key, Access::Read)).await?;
+        kept.check(&journal_key)?;
+        Ok(self.inner.journal_of(key).as_ref().and_then(journal::unwritten))
     }
 
     /// The value of a key of which a reader has `found` this. `load` ends the turn that it is given, if it is this reader's.
@@ -135,6 +137,16 @@ impl Engine {
             Outcome::Lost => Err(CacheError::Unanswered),
         }
     }
+}
+
+async fn ask<'a>(
+    source: &'a Arc<AttachedSource>,
+    key: &'a Bytes,
+    questions: &mpsc::Sender<Question<'a>>,
+) -> Result<Outcome, CacheError> {
+    let (answer, answered) = oneshot::channel();
+    questions.try_send(Question { source, key, answer }).map_err(|_| CacheError::Closed)?;
+    answered.await.map_err(|_| CacheError::Closed)
 }
 
 /// Asks each source for all of its keys that wait, until nobody asks any more.

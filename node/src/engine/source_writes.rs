@@ -1,7 +1,6 @@
 //! Clients' writes of keys that go to a source: through it, or into the journal for later.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -32,7 +31,9 @@ impl Engine {
     ) -> BoxFuture<'_, Result<usize, CacheError>> {
         Box::pin(async move {
             self.check_members()?;
-            self.check_memory()?;
+            if changes.iter().any(|(_, value)| value.is_some()) {
+                self.check_memory()?;
+            }
             for (key, value) in &changes {
                 self.check_any_key(key)?;
                 check_value(value.as_ref().map_or(0, Bytes::len))?;
@@ -42,9 +43,7 @@ impl Engine {
             let (mut changes, mut cached): (Vec<KeyChange>, _) =
                 (BTreeMap::from_iter(changes).into_iter().collect(), 0);
             for source in &self.inner.attached {
-                let is_its = |(key, _): &mut KeyChange| {
-                    self.inner.source_of(key).is_some_and(|its| Arc::ptr_eq(its, source))
-                };
+                let is_its = |(key, _): &mut KeyChange| self.inner.is_source_of(source, key);
                 let its: Vec<KeyChange> = changes.extract_if(.., is_its).collect();
                 for changes in its.chunks(BATCH_LIMIT) {
                     // The journal is in no namespace, and goes by the level of its key.
@@ -76,15 +75,12 @@ impl Engine {
         changes: &[KeyChange],
         ends_at_ms: Option<u64>,
     ) -> Result<(), CacheError> {
+        if !source.dirty.lock().has_room(changes.iter().map(|(key, _)| &key[..]), source.settings.queue_limit)
+        {
+            source.refused.add(1);
+            return Err(CacheError::SourceBehind { namespace: source.namespace.clone() });
+        }
         for (key, value) in changes {
-            let is_full = {
-                let dirty = source.dirty.lock();
-                dirty.len() >= source.settings.queue_limit && !dirty.contains(key)
-            };
-            if is_full {
-                source.refused.add(1);
-                return Err(CacheError::SourceBehind { namespace: source.namespace.clone() });
-            }
             // The clock has followed all that is held here.
             let stamp = self.inner.clock.mint(None);
             // First: a value that reaches an owner without it would never be written.
@@ -102,7 +98,8 @@ impl Engine {
         ends_at_ms: Option<u64>,
     ) -> Result<(), CacheError> {
         let limit = source.settings.time_limit;
-        let (deadline, until_ms) = (Instant::now() + limit, self.now_ms() + 2 * limit.as_millis() as u64);
+        let mark_ms = 2 * limit.as_millis() as u64;
+        let (deadline, until_ms) = (Instant::now() + limit, self.now_ms() + mark_ms);
         let (mut writes, mut others_until) = (Vec::new(), Vec::new());
         for (key, value) in changes.iter().cloned() {
             // This mark takes the place of another writer's, whose statement may still run.
@@ -119,9 +116,12 @@ impl Engine {
             writes.iter().zip(&results).zip(others_until)
         {
             match result {
-                // It may take effect yet. A new mark, as a writer that knew nothing of the first may have replaced that.
+                // It may take effect yet. A new mark from now on: the call may have begun late, and this replaces other writers' marks.
                 Err(error) if error.is_transient() => {
-                    self.write_journal(key, &journal::mark(until_ms, self.inner.clock.mint(None)));
+                    self.write_journal(
+                        key,
+                        &journal::mark(self.now_ms() + mark_ms, self.inner.clock.mint(None)),
+                    );
                 }
                 _ => self.close_journal(key, journal::mark(until_ms, *stamp), others_ms),
             }
@@ -137,6 +137,29 @@ impl Engine {
         // If that fails the next reader loads it.
         let _ = self.load_from_sources(&written, lifetime).await;
         Ok(())
+    }
+
+    /// Brings sources the writes that wait in these entries of a snapshot's journal. Their stamps keep them from replacing later ones.
+    /// Gives how many a source has taken.
+    pub(crate) async fn write_saved_journal(&self, entries: &[(Bytes, Entry)]) -> Result<usize, CacheError> {
+        let mut taken = 0;
+        for source in self.inner.attached.iter().filter(|source| source.settings.mode == WriteMode::Behind) {
+            let waits = |(key, entry): &(Bytes, Entry)| {
+                let key = journal::subject_of(key).filter(|key| self.inner.is_source_of(source, key))?;
+                SourceWrite::waiting(Bytes::copy_from_slice(key), entry)
+            };
+            let writes: Vec<SourceWrite> = entries.iter().filter_map(waits).collect();
+            for (write, result) in writes.iter().zip(source.write(&writes).await) {
+                match result {
+                    Ok(()) => taken += 1,
+                    Err(error) if error.is_transient() => return Err(CacheError::SourceFailed(error)),
+                    Err(_) => {}
+                }
+                // What was loaded meanwhile may be older.
+                self.put_at(&write.key, None, None, self.inner.clock.mint(None));
+            }
+        }
+        Ok(taken)
     }
 
     /// Sets or deletes a key in the cache with a stamp that was minted before, unless something later is there by now.

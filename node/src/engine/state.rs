@@ -111,6 +111,7 @@ impl EngineState {
     pub(crate) fn take_in(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Brought) -> Applied {
         let is_collected = |incoming: &Entry| self.was_collected(incoming);
         if let Some(subject) = journal::subject_of(key) {
+            self.check_writable(subject, &entry);
             let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
             self.follow_journal(subject);
             return applied;

@@ -13,7 +13,7 @@ use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::error::NodeError;
 use crate::events::Event;
-use crate::source::{AttachedSource, BATCH_LIMIT, SourceError, SourceWrite, WriteMode, journal};
+use crate::source::{AttachedSource, BATCH_LIMIT, Due, SourceError, SourceWrite, WriteMode};
 use crate::worker;
 
 const TICK: Duration = Duration::from_millis(50);
@@ -55,18 +55,20 @@ impl Runtime {
         self.start_decided().await;
         let (mut is_checked, mut is_failing, mut batch_limit) = (false, false, BATCH_LIMIT);
         loop {
-            let keys = self.keys_to_write(&source);
-            if keys.is_empty() {
+            let due = self.keys_to_write(&source);
+            if due.is_empty() {
                 sleep(TICK).await;
             }
-            let mut left = &keys[..];
-            while let Some(batch) =
-                left.split_off(..batch_limit.min(left.len())).filter(|batch| !batch.is_empty())
-            {
+            let mut left = &due[..];
+            while let Some(first) = left.first() {
+                // Keys that have failed before must not take others with them.
+                let alike = left.iter().take(batch_limit).take_while(|due| due.failures == first.failures);
+                let batch: Vec<Bytes> = alike.map(|due| due.key.clone()).collect();
+                left = &left[batch.len()..];
                 // It may have been down when the node started.
                 let mut written = if is_checked { Ok(()) } else { source.check().await };
                 if written.is_ok() {
-                    (is_checked, written) = (true, self.write_dirty(&source, batch).await);
+                    (is_checked, written) = (true, self.write_dirty(&source, &batch).await);
                 }
                 let was_failing = std::mem::replace(&mut is_failing, written.is_err());
                 // Smaller batches get past a key that fails again and again, and through a source that is slow.
@@ -79,6 +81,8 @@ impl Runtime {
                         self.emit(Event::SourceFailing { namespace, queued, reason: error.to_string() });
                     }
                     sleep(PAUSE).await;
+                    // The rest comes again, after the keys that are due by then.
+                    break;
                 }
                 worker::give_way().await;
             }
@@ -86,25 +90,22 @@ impl Runtime {
     }
 
     /// The keys that are due, and that no owner before this node is about to write.
-    fn keys_to_write(&self, source: &AttachedSource) -> Vec<Bytes> {
+    fn keys_to_write(&self, source: &AttachedSource) -> Vec<Due> {
         let mut due = source.dirty.lock().due(Instant::now());
-        due.retain(|(key, turns)| {
+        due.retain(|Due { key, turns, .. }| {
             // The journal's entry may have gone to its owners.
             self.engine.follow_journal(key);
             let order = self.engine.cluster.lock().grant_order(slot_of(key));
             order.iter().take_while(|owner| **owner != self.me.incarnation).count() <= *turns
         });
-        due.into_iter().map(|(key, _)| key).collect()
+        due
     }
 
     /// Fails if any of the keys has to be tried again.
     async fn write_dirty(&self, source: &AttachedSource, keys: &[Bytes]) -> Result<(), SourceError> {
         let unwritten = |key: &Bytes| {
             let entry = self.engine.journal_of(key)?;
-            Some((
-                SourceWrite { key: key.clone(), value: journal::unwritten(&entry)?, stamp: entry.stamp() },
-                entry,
-            ))
+            Some((SourceWrite::waiting(key.clone(), &entry)?, entry))
         };
         let (writes, entries): (Vec<_>, Vec<_>) = keys.iter().filter_map(unwritten).unzip();
         let (engine, mut outcome) = (Engine::new(self.engine.clone()), Ok(()));
@@ -114,6 +115,7 @@ impl Runtime {
             match result {
                 Ok(()) => {}
                 Err(error) if error.is_transient() => {
+                    source.dirty.lock().failed(key);
                     outcome = Err(error);
                     continue;
                 }
@@ -134,28 +136,35 @@ impl Runtime {
 
     /// Writes all that waits here by now, whoever's turn it is: the others may stop as well. Gives how many keys are left.
     pub(super) async fn write_all_dirty(&self) -> usize {
-        let now = Instant::now();
-        let write_all = |source: Arc<AttachedSource>| async move {
-            let left = || {
-                let keys: Vec<Bytes> = source.dirty.lock().since(now).cloned().collect();
-                keys.iter().for_each(|key| self.engine.follow_journal(key));
-                source.dirty.lock().since(now).cloned().collect::<Vec<_>>()
-            };
-            let keys = left();
-            let write = async {
-                source.check().await?;
-                for keys in keys.chunks(BATCH_LIMIT) {
-                    self.write_dirty(&source, keys).await?;
-                }
-                Ok::<_, SourceError>(())
-            };
-            if !keys.is_empty() {
-                // What has failed is counted.
-                let _ = timeout(STOP_LIMIT, write).await;
-            }
-            left().len()
+        let left = join_all(self.engine.attached.iter().map(|source| self.write_all_of(source))).await;
+        left.into_iter().sum()
+    }
+
+    async fn write_all_of(&self, source: &AttachedSource) -> usize {
+        let waiting =
+            |key: &Bytes| Some(SourceWrite::waiting(key.clone(), &self.engine.journal_of(key)?)?.stamp);
+        let keys = source.dirty.lock().all();
+        let writes: Vec<_> = keys.into_iter().filter_map(|key| Some((waiting(&key)?, key))).collect();
+        // What peers write from now on is theirs to bring there.
+        let left = || {
+            let left = writes.iter().filter(|(stamp, key)| waiting(key) == Some(*stamp));
+            left.map(|(_, key)| key.clone()).collect::<Vec<_>>()
         };
-        join_all(self.engine.attached.iter().cloned().map(write_all)).await.into_iter().sum()
+        let write = async {
+            let mut batch_limit = BATCH_LIMIT;
+            while let keys @ [_, ..] = &left()[..] {
+                if source.check().await.is_ok() {
+                    for keys in keys.chunks(batch_limit) {
+                        // What has failed is left for the next round.
+                        let _ = self.write_dirty(source, keys).await;
+                    }
+                    batch_limit = batch_limit.div_ceil(4);
+                }
+                sleep(TICK).await;
+            }
+        };
+        let _ = timeout(STOP_LIMIT, write).await;
+        left().len()
     }
 
     async fn purge_loop(self: Arc<Self>, source: Arc<AttachedSource>) {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rumour_crdt::{Hlc, Stamp};
+use rumour_crdt::{Entry, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::dirty_keys::DirtyKeys;
-use super::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteStamp};
+use super::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteStamp, journal};
 use crate::counters::Counter;
 use crate::namespace::{LOAD_LIMIT, NamespaceSettings};
 
@@ -44,6 +44,13 @@ pub(crate) struct SourceWrite {
     pub(crate) key: Bytes,
     pub(crate) value: Option<Bytes>,
     pub(crate) stamp: Stamp,
+}
+
+impl SourceWrite {
+    /// What the journal's entry about a key has yet to bring its source.
+    pub(crate) fn waiting(key: Bytes, entry: &Entry) -> Option<Self> {
+        Some(Self { key, value: journal::unwritten(entry)?, stamp: entry.stamp() })
+    }
 }
 
 #[derive(Debug)]

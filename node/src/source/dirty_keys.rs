@@ -25,6 +25,17 @@ pub(crate) struct DirtyKeys {
 struct Times {
     since: Instant,
     next_look: Instant,
+    failures: u32,
+}
+
+/// A key whose time has come.
+#[derive(Debug)]
+pub(crate) struct Due {
+    pub(crate) key: Bytes,
+    /// How many owners before this node have had their turn.
+    pub(crate) turns: usize,
+    /// How often this node has failed to write it.
+    pub(crate) failures: u32,
 }
 
 impl DirtyKeys {
@@ -35,7 +46,10 @@ impl DirtyKeys {
     /// A key that waits already keeps its turn.
     pub(crate) fn insert(&mut self, key: &[u8], now: Instant) {
         if !self.contains(key) {
-            self.put(Bytes::copy_from_slice(key), Times { since: now, next_look: now + self.delay });
+            self.put(
+                Bytes::copy_from_slice(key),
+                Times { since: now, next_look: now + self.delay, failures: 0 },
+            );
         }
     }
 
@@ -52,8 +66,19 @@ impl DirtyKeys {
         }
     }
 
-    /// Some keys whose time has come, each with how many owners before this node have had their turn. They come again until they are removed.
-    pub(crate) fn due(&mut self, now: Instant) -> Vec<(Bytes, usize)> {
+    /// Whether no more than `limit` keys wait if these do as well. Those that wait already always have room.
+    pub(crate) fn has_room<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, limit: usize) -> bool {
+        keys.filter(|key| !self.contains(key)).count() <= limit.saturating_sub(self.len())
+    }
+
+    pub(crate) fn failed(&mut self, key: &[u8]) {
+        if let Some(times) = self.keys.get_mut(key) {
+            times.failures = times.failures.saturating_add(1);
+        }
+    }
+
+    /// Some keys whose time has come, those that have failed most often last. They come again until they are removed.
+    pub(crate) fn due(&mut self, now: Instant) -> Vec<Due> {
         let due: Vec<Bytes> = self
             .by_look
             .iter()
@@ -62,24 +87,27 @@ impl DirtyKeys {
             .map(|(_, key)| key.clone())
             .collect();
         let looked_at = |key: Bytes| {
-            let since = self.keys[&key].since;
+            let times = self.keys[&key];
             self.remove(&key);
-            self.put(key.clone(), Times { since, next_look: now + LOOK_AGAIN });
-            (key, now.saturating_duration_since(since + self.delay).div_duration_f64(TAKE_OVER) as usize)
+            self.put(key.clone(), Times { next_look: now + LOOK_AGAIN, ..times });
+            let turns = now.saturating_duration_since(times.since + self.delay).div_duration_f64(TAKE_OVER);
+            Due { key, turns: turns as usize, failures: times.failures }
         };
-        due.into_iter().map(looked_at).collect()
+        let mut due: Vec<Due> = due.into_iter().map(looked_at).collect();
+        due.sort_by_key(|due| due.failures);
+        due
     }
 
-    /// The keys that have waited since then or longer, the oldest first.
-    pub(crate) fn since(&self, then: Instant) -> impl Iterator<Item = &Bytes> {
-        self.by_age.iter().take_while(move |(since, _)| *since <= then).map(|(_, key)| key)
+    /// All keys that wait, the oldest first.
+    pub(crate) fn all(&self) -> Vec<Bytes> {
+        self.by_age.iter().map(|(_, key)| key.clone()).collect()
     }
 
     pub(crate) fn oldest(&self) -> Option<Instant> {
         self.by_age.first().map(|(since, _)| *since)
     }
 
-    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
     }
 
@@ -98,10 +126,10 @@ mod tests {
         let mut dirty = DirtyKeys::new(2 * second);
         dirty.insert(b"key", began);
         dirty.insert(b"key", began + second);
-        let turns = [1, 2, 3, 4, 32].map(|at| dirty.due(began + at * second).pop().map(|(_, turns)| turns));
+        let turns = [1, 2, 3, 4, 32].map(|at| dirty.due(began + at * second).pop().map(|due| due.turns));
         assert_eq!(turns, [None, Some(0), None, Some(0), Some(1)]);
         assert_eq!(dirty.oldest(), Some(began));
         dirty.remove(b"key");
-        assert_eq!((dirty.due(began + 99 * second), dirty.oldest()), (Vec::new(), None));
+        assert_eq!((dirty.due(began + 99 * second).len(), dirty.oldest()), (0, None));
     }
 }

@@ -17,6 +17,7 @@ pub use async_trait::async_trait;
 pub use attached::SourceStatus;
 pub(crate) use attached::{AttachedSource, BATCH_LIMIT, SourceWrite};
 pub use backing_store::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, WriteStamp};
+pub(crate) use dirty_keys::Due;
 #[cfg(feature = "objects")]
 pub use objects::Objects;
 pub use settings::Source;

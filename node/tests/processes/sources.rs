@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::postgres::Postgres;
-use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, wait_for};
+use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, run, wait_for};
 
 /// A table of users, and the settings for it with these further lines.
 fn users(settings: &str) -> (TempDir, Postgres) {
@@ -20,6 +20,11 @@ fn users(settings: &str) -> (TempDir, Postgres) {
     (dir, database)
 }
 
+fn change_settings(dir: &TempDir, from: &str, to: &str) {
+    let settings = std::fs::read_to_string(dir.path().join("rumour.toml")).unwrap();
+    dir.write("rumour.toml", &settings.replace(from, to));
+}
+
 fn alone(dir: &TempDir) -> Spec {
     Spec::new(dir, "a", &keygen(dir, "cluster.key"))
 }
@@ -33,6 +38,14 @@ fn await_names(database: &Postgres, expected: &str) {
     wait_for(expected, PATIENCE, || {
         Some(names(database)).filter(|names| names != expected).map_or(Ok(()), Err)
     });
+}
+
+/// Such an error may pass, as far as a node can tell.
+fn refuse_when(database: &Postgres, condition: &str) {
+    database.sql(&format!(
+        "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''not now''; END';
+         CREATE TRIGGER refuse BEFORE INSERT ON users FOR EACH ROW WHEN ({condition}) EXECUTE FUNCTION refuse()"
+    ));
 }
 
 #[track_caller]
@@ -57,6 +70,10 @@ fn reads_and_writes_go_through_to_the_table() {
     for refused in ["APPEND user:1 x", "SET user:1 x NX", "MSET other 1 user:1 x", "RENAME user:3 other"] {
         assert_fails(&client.say(refused), "only be set");
     }
+    client.say("MULTI");
+    client.say("RENAME user:3 other");
+    assert!(matches!(client.say("EXEC"), Reply::Many(replies) if matches!(replies[..], [Reply::Error(_)])));
+    assert_eq!(client.say("GET other"), Reply::Nil);
     assert_fails(&client.say("RUMOUR.NAMESPACE DEL users"), "has a source");
     assert_eq!(client.say("FLUSHALL"), Reply::ok());
     assert_eq!(names(&database), "ada eve");
@@ -79,7 +96,8 @@ fn writes_wait_for_a_database_that_is_away_and_outlive_their_node() {
     let mut client = nodes[0].client();
     database.stop();
     assert_eq!(client.say("MSET user:1 first user:3 eve user:4 far-too-long"), Reply::ok());
-    client.say("DEL user:2");
+    assert_fails(&client.say("MSET user:5 more user:6 than-fit"), "TRYAGAIN");
+    assert_eq!(client.say("DEL user:2"), Reply::Number(0));
     assert_fails(&client.say("SET user:5 more"), "TRYAGAIN");
     assert_eq!(client.say("SET user:1 Ada"), Reply::ok());
     assert_eq!(client.say("FLUSHALL"), Reply::ok());
@@ -112,18 +130,64 @@ fn a_node_that_stops_writes_what_waits_or_says_so_and_its_snapshot_keeps_it() {
     assert_eq!(node.wait_end(PATIENCE).code(), Some(1));
     assert!(node.log().contains("1 keys that their sources lack"));
     database.resume();
+    database.sql("CREATE SEQUENCE tries");
+    refuse_when(&database, "nextval('tries') < 3");
     node = node.spec.serve();
     node.signal("TERM");
     assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
     assert_eq!(names(&database), "ada bob eve");
 
-    let settings = std::fs::read_to_string(dir.path().join("rumour.toml")).unwrap();
     for (right, wrong, said) in [
         ("stamp_column", "#", "stamp"),
         ("table = 'users'", "table = 'userz'", "userz"),
         ("namespace = 'users'", "namespace = 'x'", "no such namespace"),
     ] {
-        dir.write("rumour.toml", &settings.replace(right, wrong));
+        change_settings(&dir, right, wrong);
         assert!(node.spec.fails(2).contains(said), "{wrong}");
+        change_settings(&dir, wrong, right);
     }
+}
+
+#[test]
+fn keys_that_fail_again_and_again_hold_no_others_up() {
+    let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'\ndelay = '0s'");
+    refuse_when(&database, "NEW.name = 'bad'");
+    let node = alone(&dir).serve();
+    let bad: String = (100..600).map(|id| format!(" user:{id} bad")).collect();
+    assert_eq!(node.client().say(&format!("MSET{bad}")), Reply::ok());
+    wait_for("they have failed", PATIENCE, || {
+        node.log().contains("a source that fails").then_some(()).ok_or_else(String::new)
+    });
+    assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
+    await_names(&database, "ada bob eve");
+}
+
+#[test]
+fn what_waits_is_read_while_the_source_is_paused() {
+    let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'\ndelay = '1h'\ntime_limit = '1s'");
+    change_settings(&dir, "[[sources]]", "pause_after = 1\n[[sources]]");
+    let node = alone(&dir).serve();
+    let mut client = node.client();
+    assert_eq!(client.say("SET user:3 eve"), Reply::ok());
+    assert_eq!(client.say("FLUSHALL"), Reply::ok());
+    database.stop();
+    assert!(matches!(client.say("GET user:1"), Reply::Error(_)));
+    assert_eq!(client.say("GET user:3"), Reply::bulk("eve"));
+}
+
+#[test]
+fn a_restore_of_the_latest_snapshot_brings_the_source_what_waited() {
+    let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'\ndelay = '1h'");
+    let mut node = alone(&dir).with("--snapshots", "saved").serve();
+    assert_eq!(node.client().say("SET user:1 Ada"), Reply::ok());
+    assert_eq!(node.client().say("SAVE"), Reply::ok());
+    node.kill();
+    let (saved, away) = (dir.path().join("saved"), dir.path().join("away"));
+    std::fs::rename(&saved, &away).unwrap();
+    node = node.spec.serve();
+    assert_eq!(node.client().say("GET user:1"), Reply::bulk("ada"));
+    std::fs::rename(&away, &saved).unwrap();
+    let admin = format!("http://{}", local(node.spec.admin()));
+    assert!(run(dir.path(), &["snapshot", "restore", "--admin", &admin]).status.success());
+    assert_eq!((names(&database), node.client().say("GET user:1")), ("Ada bob".into(), Reply::bulk("Ada")));
 }

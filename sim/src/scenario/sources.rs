@@ -45,6 +45,7 @@ const POISON: &str = "poison";
 /// A write that a client has tried.
 struct Tried {
     key: usize,
+    node: usize,
     value: Option<Bytes>,
     began: Instant,
     /// By when it has taken effect, if ever.
@@ -52,27 +53,48 @@ struct Tried {
     is_safe: bool,
 }
 
+impl Tried {
+    /// One that was answered just now.
+    fn new((key, node): (usize, usize), value: Option<Bytes>, began: Instant, is_safe: bool) -> Self {
+        let ended = Instant::now() + if is_safe { Duration::ZERO } else { 2 * TIME_LIMIT };
+        Self { key, node, value, began, ended, is_safe }
+    }
+
+    /// Whether a key may have this value after this write.
+    fn allows(&self, value: Option<&Bytes>, tried: &[Tried]) -> bool {
+        let mut of_key = tried.iter().filter(|write| write.key == self.key);
+        of_key.any(|write| write.value.as_ref() == value && write.ended + SKEW >= self.began)
+    }
+}
+
+/// What a client was given.
+struct Read {
+    key: usize,
+    node: usize,
+    value: Option<Bytes>,
+    began: Instant,
+}
+
+#[derive(Default)]
+struct Books {
+    tried: Vec<Tried>,
+    reads: Vec<Read>,
+}
+
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
-    let (is_behind, trial) =
-        (rng.random_ratio(2, 3), ["cut", "crash", "outage", "flush"][rng.random_range(0..4)]);
+    let trial = ["cut", "crash", "outage", "flush", "island"][rng.random_range(0..5)];
+    let is_behind = trial == "island" || rng.random_ratio(2, 3);
     let (keeps_stamps, replicas) = (is_behind || rng.random(), NonZeroU16::new(3).filter(|_| rng.random()));
     world.parameter("behind_stamps_replicas_trial", (is_behind, keeps_stamps, replicas, trial));
     let cluster = draw_cluster(&replicas.into_iter().fold(world.clone(), World::with_replicas), nodes);
-    let table = Table(Arc::new(Mutex::new(Rows {
-        rows: BTreeMap::new(),
-        keeps_stamps,
-        is_down: false,
-        rng: world.rng("source"),
-    })));
-    let source = Source::new(table.clone()).time_limit(TIME_LIMIT);
-    let source = if is_behind {
-        source.write_behind(Duration::from_millis(rng.random_range(0..3_000)))
-    } else {
-        source.write_through()
-    };
-    cluster.add_stores(move |_, builder| {
-        builder.namespace(NamespaceSettings::new("rows", PREFIX)).source("rows", source.clone())
+    let rows = Rows { rows: BTreeMap::new(), keeps_stamps, down_for: Vec::new(), rng: world.rng("source") };
+    let table = Table { shared: Arc::new(Mutex::new(rows)), node: 0 };
+    let (of_nodes, delay) = (table.clone(), Duration::from_millis(rng.random_range(0..3_000)));
+    cluster.add_stores(move |node, builder| {
+        let source = Source::new(Table { node, ..of_nodes.clone() }).time_limit(TIME_LIMIT);
+        let source = if is_behind { source.write_behind(delay) } else { source.write_through() };
+        builder.namespace(NamespaceSettings::new("rows", PREFIX)).source("rows", source)
     });
     let limit = MemoryLimit { bytes: Some(200_000), policy: EvictionPolicy::AllKeysLru };
     (0..nodes).for_each(|node| cluster.limit_memory(node, limit));
@@ -80,13 +102,17 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.start_all().await;
     all_settled(&cluster, &cluster.running()).await;
 
-    let tried = RefCell::new(Vec::new());
+    let books = RefCell::default();
     // What one node alone had may die with it.
     let level = if trial == "crash" { Consistency::Quorum } else { Consistency::One };
-    let clients = join_all((0..nodes).map(|node| client(&cluster, node, level, &tried)));
-    tokio::join!(clients, disturb(&cluster, &table, trial, &mut rng));
+    let clients = join_all((0..nodes).map(|node| client(&cluster, node, level, &books)));
+    tokio::join!(clients, disturb(&cluster, &table, trial, &books, &mut rng));
     sleep(2 * TIME_LIMIT).await;
-    let tried = tried.into_inner();
+    let Books { tried, reads } = books.into_inner();
+    // A node that starts again has forgotten its own writes.
+    if let Some(stale) = reads.iter().filter(|_| trial != "crash").find_map(|read| stale_read(read, &tried)) {
+        world.violation("a node shows nothing older than what it has written", stale);
+    }
     let waits = async || {
         cluster.running().into_iter().find_map(|node| {
             Some(format!(
@@ -102,6 +128,12 @@ async fn script(world: World, nodes: usize) -> Figures {
     .await;
     eventually(&cluster, "the cache agrees with its source", SPREAD_BOUND, || disagreement(&cluster, &table))
         .await;
+    if trial == "island" {
+        eventually(&cluster, "a source forgets deletes", 3 * SPREAD_BOUND, async || {
+            table.remembered_delete()
+        })
+        .await;
+    }
     cluster.end().await;
     Figures { acked_writes: tried.iter().filter(|write| write.is_safe).count() as u64, ..Figures::default() }
 }
@@ -110,7 +142,7 @@ fn name(key: usize) -> String {
     format!("{PREFIX}{key}")
 }
 
-async fn client(cluster: &Cluster, node: usize, level: Consistency, tried: &RefCell<Vec<Tried>>) {
+async fn client(cluster: &Cluster, node: usize, level: Consistency, books: &RefCell<Books>) {
     let mut rng = cluster.world().rng(&format!("client {node}"));
     for count in 0..30 {
         sleep(Duration::from_millis(rng.random_range(0..700))).await;
@@ -129,26 +161,40 @@ async fn client(cluster: &Cluster, node: usize, level: Consistency, tried: &RefC
                 continue;
             }
             _ => {
-                let _ = cache.get_many((key..KEYS).map(name)).await;
+                let values = cache.get_many((key..KEYS).map(name)).await.unwrap_or_default();
+                let reads = (key..).zip(values).map(|(key, value)| Read { key, node, value, began });
+                books.borrow_mut().reads.extend(reads);
                 continue;
             }
         };
-        let ended = Instant::now() + if written.is_ok() { Duration::ZERO } else { 2 * TIME_LIMIT };
-        tried.borrow_mut().push(Tried { key, value, began, ended, is_safe: written.is_ok() });
+        books.borrow_mut().tried.push(Tried::new((key, node), value, began, written.is_ok()));
     }
 }
 
-async fn disturb(cluster: &Cluster, table: &Table, trial: &str, rng: &mut SmallRng) {
+async fn disturb(cluster: &Cluster, table: &Table, trial: &str, books: &RefCell<Books>, rng: &mut SmallRng) {
     sleep(Duration::from_millis(rng.random_range(0..10_000))).await;
     let (node, time) =
         (rng.random_range(0..cluster.len()), Duration::from_millis(rng.random_range(0..20_000)));
+    let others = Vec::from_iter((0..cluster.len()).filter(|other| *other != node));
     match trial {
         "cut" => {
-            cluster.cut(
-                Cut::BothWays,
-                &[node],
-                &Vec::from_iter((0..cluster.len()).filter(|other| *other != node)),
-            );
+            cluster.cut(Cut::BothWays, &[node], &others);
+            sleep(time).await;
+            cluster.join_sides();
+        }
+        // Its writes come long after the others have deleted their keys.
+        "island" => {
+            cluster.cut(Cut::BothWays, &[node], &others);
+            table.shared.lock().down_for = vec![node];
+            sleep(Duration::from_secs(25)).await;
+            let Some(cache) = cluster.cache(others[0]) else { return };
+            for key in 0..KEYS {
+                let began = Instant::now();
+                let written = cache.delete(name(key)).await;
+                books.borrow_mut().tried.push(Tried::new((key, others[0]), None, began, written.is_ok()));
+            }
+            sleep(Duration::from_secs(150)).await;
+            table.shared.lock().down_for.clear();
             sleep(time).await;
             cluster.join_sides();
         }
@@ -158,7 +204,7 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, rng: &mut SmallR
             start(cluster, node).await;
         }
         _ => {
-            table.0.lock().is_down = true;
+            table.shared.lock().down_for = Vec::from_iter(0..cluster.len());
             sleep(time).await;
             let Some(cache) = cluster.cache(node) else { return };
             if trial == "flush" {
@@ -169,7 +215,7 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, rng: &mut SmallR
                 let _ = cache.set(format!("filler {filler}"), vec![0; 4_000]).await;
                 sleep(Duration::from_millis(10)).await;
             }
-            table.0.lock().is_down = false;
+            table.shared.lock().down_for.clear();
         }
     }
 }
@@ -177,12 +223,20 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, rng: &mut SmallR
 /// Names a key of which the source has something that an acknowledged write came after.
 fn lost_write(table: &Table, tried: &[Tried]) -> Option<String> {
     (0..KEYS).find_map(|key| {
-        let (of_key, row) =
-            (|| tried.iter().filter(|write| write.key == key), table.row(key.to_string().as_bytes()));
-        let latest = of_key().filter(|write| write.is_safe).max_by_key(|write| write.began)?;
-        let may_be_last = of_key().any(|write| write.value == row && write.ended + SKEW >= latest.began);
-        (!may_be_last).then(|| format!("{} is {row:?} after {:?}", name(key), latest.value))
+        let row = table.row(key.to_string().as_bytes());
+        let latest =
+            tried.iter().filter(|write| write.key == key && write.is_safe).max_by_key(|write| write.began)?;
+        (!latest.allows(row.as_ref(), tried))
+            .then(|| format!("{} is {row:?} after {:?}", name(key), latest.value))
     })
+}
+
+fn stale_read(Read { key, node, value, began }: &Read, tried: &[Tried]) -> Option<String> {
+    let is_own =
+        |write: &&Tried| (write.key, write.node) == (*key, *node) && write.is_safe && write.ended <= *began;
+    let own = tried.iter().rfind(is_own)?;
+    (!own.allows(value.as_ref(), tried))
+        .then(|| format!("{} shows {value:?} at n{node} after {:?}", name(*key), own.value))
 }
 
 async fn disagreement(cluster: &Cluster, table: &Table) -> Option<String> {
@@ -199,27 +253,44 @@ async fn disagreement(cluster: &Cluster, table: &Table) -> Option<String> {
     None
 }
 
-/// The source.
+/// The source, as one node reaches it.
 #[derive(Clone)]
-struct Table(Arc<Mutex<Rows>>);
+struct Table {
+    shared: Arc<Mutex<Rows>>,
+    node: usize,
+}
 
 struct Rows {
     rows: BTreeMap<Bytes, (Option<Bytes>, WriteStamp)>,
     keeps_stamps: bool,
-    is_down: bool,
+    /// Nodes that do not reach it.
+    down_for: Vec<usize>,
     rng: SmallRng,
 }
 
 impl Table {
     fn row(&self, key: &[u8]) -> Option<Bytes> {
-        self.0.lock().rows.get(key)?.0.clone()
+        self.shared.lock().rows.get(key)?.0.clone()
+    }
+
+    fn remembered_delete(&self) -> Option<String> {
+        self.shared
+            .lock()
+            .rows
+            .iter()
+            .find(|(_, (value, _))| value.is_none())
+            .map(|(key, _)| format!("{key:?}"))
     }
 
     /// The way there, or back.
     async fn travel(&self) -> Result<(), SourceError> {
-        let time = Duration::from_millis(self.0.lock().rng.random_range(0..300));
+        let time = Duration::from_millis(self.shared.lock().rng.random_range(0..300));
         sleep(time).await;
-        if self.0.lock().is_down { Err(SourceError::transient("it is down")) } else { Ok(()) }
+        if self.shared.lock().down_for.contains(&self.node) {
+            Err(SourceError::transient("it is down"))
+        } else {
+            Ok(())
+        }
     }
 
     async fn write(&self, rows: Vec<(Bytes, Option<Bytes>, WriteStamp)>) -> BatchResult {
@@ -229,14 +300,14 @@ impl Table {
         }
         let (table, results) = (self.clone(), vec![Ok(()); rows.len()]);
         let apply = move || {
-            let mut table = table.0.lock();
+            let mut table = table.shared.lock();
             for (key, value, stamp) in rows {
                 if !table.keeps_stamps || table.rows.get(&key).is_none_or(|(_, present)| *present < stamp) {
                     table.rows.insert(key, (value, stamp));
                 }
             }
         };
-        if self.0.lock().rng.random_ratio(1, 10) {
+        if self.shared.lock().rng.random_ratio(1, 10) {
             tokio::spawn(async move {
                 sleep(TIME_LIMIT / 2).await;
                 apply();
@@ -268,7 +339,7 @@ impl BackingStore for Table {
     }
 
     async fn purge(&self, below: WriteStamp) -> Result<(), SourceError> {
-        self.0.lock().rows.retain(|_, (value, stamp)| value.is_some() || *stamp >= below);
+        self.shared.lock().rows.retain(|_, (value, stamp)| value.is_some() || *stamp >= below);
         Ok(())
     }
 

@@ -191,16 +191,15 @@ impl Executor {
         self.stats.begin(command, args);
         let result = match answer {
             Some(answer) => self.pass_on(&answer, command.key_args(args).next(), reply),
-            None if self.session.engine.has_sources() && !self.session.in_transaction => {
-                sources::defer(&self.session.engine, command, args).and_then(|deferred| {
+            None if self.session.engine.has_sources() => sources::defer(&self.session, command, args)
+                .and_then(|deferred| {
                     self.session.deferred = deferred;
                     if self.session.deferred.is_some() {
                         Ok(())
                     } else {
                         self.handle(command, takes_long, args, reply)
                     }
-                })
-            }
+                }),
             None => self.handle(command, takes_long, args, reply),
         };
         self.stats.end(&self.session.server, command, result.is_err());

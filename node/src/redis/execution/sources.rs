@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use crate::engine::{Engine, KeyChange, SetExpiry};
+use crate::engine::{KeyChange, SetExpiry};
 use crate::error::CacheError;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::{integer, owned};
@@ -14,11 +14,13 @@ use crate::redis::session::{DeferredReply, Session};
 
 /// What the connection does in place of a command; `None`: it is executed as it is.
 pub(super) fn defer(
-    engine: &Engine,
+    session: &Session,
     command: &Command,
     args: Args<'_>,
 ) -> Result<Option<DeferredReply>, CommandError> {
-    if matches!(command.name, "get" | "mget") {
+    // A transaction cannot wait.
+    let (engine, may_wait) = (&session.engine, !session.in_transaction);
+    if may_wait && matches!(command.name, "get" | "mget") {
         let is_needed = args
             .from(1)
             .any(|key| engine.needs_source(key, false) && engine.needs_source(key, engine.shows(key)));
@@ -31,6 +33,8 @@ pub(super) fn defer(
     }
     let set = |(key, value): (&[u8], &[u8])| -> KeyChange { (owned(key), Some(owned(value))) };
     let (changes, ends_at_ms) = match command.name {
+        _ if !command.has(flag::WRITE) => return Ok(None),
+        _ if !may_wait => return Err(CacheError::NotForSource.into()),
         "set" if command.is_blind_write(args) => {
             match Options::parse(args, 3, Verb::Set)?.expiry(engine.now_ms(), "set")? {
                 SetExpiry::At(at_ms) => (vec![set((args.at(1), args.at(2)))], Some(at_ms)),
@@ -47,8 +51,7 @@ pub(super) fn defer(
         "mset" => (pairs(args, "mset")?.map(set).collect(), None),
         "del" | "unlink" => (args.from(1).map(|key| (owned(key), None)).collect(), None),
         // Refused as a whole: the engine would refuse the key after others were changed.
-        _ if command.has(flag::WRITE) => return Err(CacheError::NotForSource.into()),
-        _ => return Ok(None),
+        _ => return Err(CacheError::NotForSource.into()),
     };
     Ok(Some(DeferredReply::WriteToSources { changes, ends_at_ms }))
 }

@@ -11,9 +11,11 @@ use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::database::{JOURNAL, database_of, name_of};
 use crate::engine::{Access, Engine};
+use crate::error::CacheError;
 use crate::invalidations::Invalidations;
 use crate::runtime::Runtime;
 use crate::snapshot::{Activity, RestoreOptions, Restored, SnapshotError, plan};
+use crate::source::{BATCH_LIMIT, journal};
 use crate::worker;
 
 const KEYS_AT_ONCE: usize = 256;
@@ -22,11 +24,14 @@ impl Runtime {
     pub(super) async fn rewrite(self: &Arc<Self>, options: &RestoreOptions) -> Outcome<Restored> {
         let snapshots = self.snapshots()?;
         let manifest = snapshots.archive.find(options.number).await?;
+        let is_latest = options.number.is_none()
+            || snapshots.archive.find(None).await.is_ok_and(|latest| latest.id == manifest.id);
         let located = self.locate(&manifest, &self.parties()).await?;
         let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
         let mut rewriter = Rewriter {
             engine: Engine::new(self.engine.clone()),
             overwrites: options.overwrites,
+            is_latest,
             flushed: manifest.flushed(),
             invalidations: Invalidations::default(),
             restored: Restored { number: manifest.id.number, founded: false, written: 0, skipped: 0 },
@@ -38,7 +43,8 @@ impl Runtime {
             let mut part = self.read_part(manifest.id, reading).await?;
             rewriter.invalidations.note(part.invalidations, Hlc::ZERO);
             part.entries.retain(|(key, _)| {
-                reading.slots.contains(slot_of(key)) && name_of(key).starts_with(&options.prefix)
+                let name = journal::subject_of(key).unwrap_or(name_of(key));
+                reading.slots.contains(slot_of(key)) && name.starts_with(&options.prefix)
             });
             for (key, entry) in &mut part.entries {
                 under_way.remove(key).iter().for_each(|other| _ = entry.merge(other));
@@ -61,6 +67,8 @@ impl Runtime {
 struct Rewriter {
     engine: Engine,
     overwrites: bool,
+    /// Only then do sources still know of all later deletes, and refuse what is older.
+    is_latest: bool,
     /// What was flushed and invalidated while the snapshot was written.
     flushed: Stamp,
     invalidations: Invalidations,
@@ -68,11 +76,26 @@ struct Rewriter {
 }
 
 impl Rewriter {
+    fn failed(&self, error: &CacheError) -> SnapshotError {
+        SnapshotError::Unavailable(format!("after {} keys: {error}", self.restored.written))
+    }
+
     async fn write(&mut self, mut entries: Vec<(Bytes, Entry)>) -> Outcome<()> {
         let now_ms = self.engine.now_ms();
+        let mut waiting: Vec<_> = entries.extract_if(.., |(key, _)| database_of(key) == JOURNAL).collect();
+        waiting.retain(|(_, entry)| journal::unwritten(entry).is_some());
+        for waiting in waiting.chunks(BATCH_LIMIT) {
+            let taken = match self.is_latest {
+                true => {
+                    self.engine.write_saved_journal(waiting).await.map_err(|error| self.failed(&error))?
+                }
+                false => 0,
+            };
+            self.restored.written += taken as u64;
+            self.restored.skipped += (waiting.len() - taken) as u64;
+        }
         entries.retain(|(key, entry)| {
             entry.kind(now_ms).is_some()
-                && database_of(key) != JOURNAL
                 && (entry.stamp() >= self.flushed || database_of(key) != 0)
                 && self.invalidations.hides(key, entry.stamp(), entry.tags()).is_none()
         });
@@ -84,12 +107,7 @@ impl Rewriter {
                 match self.engine.write_anew(key, entry, self.overwrites) {
                     Ok(true) => self.restored.written += 1,
                     Ok(false) => self.restored.skipped += 1,
-                    Err(error) => {
-                        return Err(SnapshotError::Unavailable(format!(
-                            "after {} keys: {error}",
-                            self.restored.written
-                        )));
-                    }
+                    Err(error) => return Err(self.failed(&error)),
                 }
             }
             if let Some(backlog) = self.engine.disk_backlog() {

@@ -35,18 +35,21 @@ pub(super) type Found = BTreeMap<Vec<u8>, Bytes>;
 pub(super) struct Change<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: Option<&'a [u8]>,
-    pub(super) stamp: &'a [u8],
+    pub(super) stamp: Vec<u8>,
 }
+
+/// A delete's stamp has a zero appended. That tells its row from one whose value others have set to `NULL`, which has to stay.
+pub(super) const DELETE_STAMP_BYTES: usize = size_of::<WriteStamp>() + 1;
 
 impl<'a> From<&'a Write> for Change<'a> {
     fn from(write: &'a Write) -> Self {
-        Self { key: &write.key, value: Some(&write.value), stamp: &write.stamp.0 }
+        Self { key: &write.key, value: Some(&write.value), stamp: write.stamp.0.into() }
     }
 }
 
 impl<'a> From<&'a Delete> for Change<'a> {
     fn from(delete: &'a Delete) -> Self {
-        Self { key: &delete.key, value: None, stamp: &delete.stamp.0 }
+        Self { key: &delete.key, value: None, stamp: [&delete.stamp.0[..], &[0]].concat() }
     }
 }
 

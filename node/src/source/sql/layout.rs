@@ -1,6 +1,6 @@
 //! What a table looks like, whether that will do, and the SQL that all databases share.
 
-use super::database::Failure;
+use super::database::{DELETE_STAMP_BYTES, Failure};
 use super::spelling::{Kind, as_text};
 use crate::source::SourceError;
 
@@ -143,8 +143,10 @@ impl Layout {
 
     /// Removes some rows of deletes below the stamp `$1`.
     pub(super) fn purge_statement(&self) -> Option<String> {
-        let (table, key) = (&self.table, &self.key.name);
-        let is_due = format!("t.{} IS NULL AND t.{} < $1", self.value.name, self.stamp.as_ref()?.name);
+        let (table, key, value, stamp) =
+            (&self.table, &self.key.name, &self.value.name, &self.stamp.as_ref()?.name);
+        let is_due =
+            format!("t.{value} IS NULL AND t.{stamp} < $1 AND length(t.{stamp}) = {DELETE_STAMP_BYTES}");
         // Asked twice, since only the outer one sees a write that came meanwhile.
         Some(format!(
             "DELETE FROM {table} AS t WHERE {is_due}

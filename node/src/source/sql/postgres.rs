@@ -36,6 +36,10 @@ const COLUMNS: &str = "
     FROM base JOIN pg_attribute USING (attnum) JOIN pg_type ON oid = type
     WHERE attrelid = to_regclass($1) AND typtype <> 'd' ORDER BY attnum";
 
+/// Those of a URL that sqlx knows. It logs all others with their values, which may be secrets.
+const PARAMETERS: &str = "sslmode sslrootcert sslcert sslkey host hostaddr port dbname user password application_name options \
+                          statement-cache-capacity";
+
 pub(super) struct Postgres {
     pool: PgPool,
 }
@@ -45,15 +49,15 @@ pub(super) fn parse(text: &str) -> Result<PgConnectOptions, SourceError> {
     let is_whole = |url: &Url| {
         url.fragment().is_none()
             && !url.path().contains('@')
-            && url.query_pairs().all(|(name, _)| !name.contains('@'))
+            && url.query_pairs().all(|(name, _)| PARAMETERS.split(' ').any(|known| known == name))
     };
     let options =
         Url::parse(text).ok().filter(is_whole).and_then(|url| PgConnectOptions::from_url(&url).ok());
     options.ok_or_else(|| {
-        SourceError::permanent(
+        SourceError::permanent(format!(
             "write the URL like postgres://user:password@host:5432/database?sslmode=require, \
-             with special characters percent-encoded",
-        )
+             with special characters percent-encoded and no parameters but these: {PARAMETERS}"
+        ))
     })
 }
 
@@ -84,7 +88,7 @@ impl Postgres {
     async fn write(&self, statement: String, layout: &Layout, changes: &[Change<'_>]) -> Result<(), Failure> {
         let keys: Vec<_> = changes.iter().map(|change| key_text(layout, change.key)).collect();
         let (values, stamps): (Vec<_>, Vec<_>) =
-            changes.iter().map(|change| (change.value, change.stamp)).unzip();
+            changes.iter().map(|change| (change.value, &change.stamp[..])).unzip();
         let mut connection = self.pool.acquire().await?;
         let written = query(AssertSqlSafe(statement))
             .bind(keys)

@@ -136,7 +136,7 @@ impl Database for Sqlite {
         self.write(
             &upsert_statement(layout, "WHERE 0"),
             layout,
-            &[Change { key: &[], value: None, stamp: &[] }],
+            &[Change { key: &[], value: None, stamp: Vec::new() }],
         )
         .await
     }
@@ -190,6 +190,6 @@ fn arguments(layout: &Layout, change: &Change<'_>) -> Result<SqliteArguments, sq
             None => arguments.add(bytes)?,
         }
     }
-    arguments.add(change.stamp)?;
+    arguments.add(&change.stamp[..])?;
     Ok(arguments)
 }

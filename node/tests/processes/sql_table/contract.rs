@@ -84,16 +84,18 @@ async fn purge_takes_old_deletes_alone(db: &Db) {
     let table = stamped(db).await;
     put(&table, "1", "alive", 1).await.unwrap();
     delete(&table, "2", 5).await;
+    put(&table, "0", "emptied by others", 1).await.unwrap();
     delete(&table, "8", 4).await;
     db.run(
         "INSERT INTO t VALUES (4, NULL, NULL);
+         UPDATE t SET key = 7000, value = NULL WHERE key = 0;
          WITH RECURSIVE n (i) AS (SELECT 9 UNION ALL SELECT i + 1 FROM n WHERE i < 6000)
          INSERT INTO t SELECT i, NULL, stamp FROM n, t WHERE key = 8;
          CREATE VIEW v AS SELECT 'sum' AS key, sum(key) AS value FROM t",
     )
     .await;
     table.purge(WriteStamp([5; 24])).await.unwrap();
-    assert_eq!(get(&db.open("v"), "sum").await.unwrap(), "7");
+    assert_eq!(get(&db.open("v"), "sum").await.unwrap(), "7007");
 }
 
 async fn batches_may_cross(db: &Db) {
