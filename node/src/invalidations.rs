@@ -274,10 +274,14 @@ impl Table {
         for (number, tag) in tags.take(excess).collect::<Vec<_>>() {
             self.in_order.remove(&number);
             let stamp = self.tags.remove(&tag).map_or(Stamp::ZERO, |noted| noted.stamp);
-            let folded = self.buckets.entry(bucket(tag)).or_insert(Stamp::ZERO);
-            *folded = (*folded).max(stamp);
-            self.folded_at = now;
+            self.fold_tag(tag, stamp, now);
         }
+    }
+
+    fn fold_tag(&mut self, tag: u64, stamp: Stamp, now: Hlc) {
+        let folded = self.buckets.entry(bucket(tag)).or_insert(Stamp::ZERO);
+        *folded = (*folded).max(stamp);
+        self.folded_at = now;
     }
 }
 
@@ -392,6 +396,24 @@ impl Invalidations {
         for Invalidation { scope, stamp, hard } in floors.into_iter().take(BEGINNINGS_LIMIT) {
             table.floors.raise(scope, Noted { stamp, hard, number: 0, at: now });
         }
+        self.look(&mut table, now);
+    }
+
+    /// The buckets with their stamps, if any tag was put there since this time of this node's clock.
+    pub(crate) fn folded_since(&self, time: Hlc) -> Vec<(u64, Stamp)> {
+        let table = self.table.read();
+        table
+            .buckets
+            .iter()
+            .filter(|_| table.folded_at >= time)
+            .map(|(bucket, stamp)| (*bucket, *stamp))
+            .collect()
+    }
+
+    /// Takes note of such ones of a snapshot.
+    pub(crate) fn note_folded(&self, buckets: Vec<(u64, Stamp)>, now: Hlc) {
+        let mut table = self.table.write();
+        buckets.into_iter().for_each(|(tag, stamp)| table.fold_tag(tag, stamp, now));
         self.look(&mut table, now);
     }
 

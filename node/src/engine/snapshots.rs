@@ -7,6 +7,7 @@ use super::{Engine, EngineState, ValueCopy, View};
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::error::CacheError;
+use crate::invalidations::Hidden;
 use crate::snapshot::{Part, RestoreOptions, Restored, SnapshotError, SnapshotInfo};
 use crate::store::{Brought, Held};
 
@@ -52,9 +53,40 @@ impl EngineState {
     /// Merges these slots of a part, with the stamps that they have.
     pub(crate) fn load_part(&self, part: Part, slots: &SlotSet) {
         self.note_invalidations(&part.invalidations);
-        for (key, entry) in part.entries.into_iter().filter(|(key, _)| slots.contains(slot_of(key))) {
+        let invalidations = self.store.invalidations();
+        invalidations.note_folded(part.folded_tags, self.clock.send_time());
+        for (key, mut entry) in part.entries.into_iter().filter(|(key, _)| slots.contains(slot_of(key))) {
+            // The store tests what is fetched against single tags only.
+            if invalidations.hides_incoming(&key, entry.stamp(), entry.tags()) == Some(Hidden::ByTag) {
+                entry = entry.invalidated();
+            }
             // Nothing expires before the peers' clocks were heard.
             self.take_in(&key, entry, 0, Brought::AsHeld);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use rumour_crdt::{Hlc, Tags};
+
+    use super::*;
+    use crate::engine::testing::engine_at;
+    use crate::invalidations::{Invalidation, Invalidations, Scope};
+
+    #[test]
+    fn a_tag_that_was_folded_during_a_round_hides_what_was_copied_before() {
+        let (engine, of_writer) = (engine_at(1, 1_000_000), Invalidations::default());
+        let value = Entry::value("old".into(), None, engine.clock.mint(None), None);
+        let entries =
+            vec![(Bytes::from("key"), value.tagged(Tags::new(vec![0], Vec::new()).expect("it is one")))];
+        let invalidate = |tag| Invalidation::new(Scope::Tag(tag), engine.clock.mint(None));
+        of_writer.note((0..70_000).map(invalidate), engine.clock.send_time());
+        of_writer.swept(of_writer.last(), engine.clock.send_time());
+        let (invalidations, folded_tags) =
+            (of_writer.after(0, usize::MAX).0, of_writer.folded_since(Hlc::ZERO));
+        engine.load_part(Part { invalidations, folded_tags, entries }, &SlotSet::all());
+        assert_eq!(Engine::new(engine).get(b"key"), None);
     }
 }

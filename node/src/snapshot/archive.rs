@@ -185,13 +185,14 @@ impl Archive {
         self.create(&format!("{}/{MANIFEST}", manifest.id), manifest).await.map(drop)
     }
 
-    /// Removes what is older than the snapshots that are kept. What this node cannot read, or is another cluster's, stays and does not count.
-    pub(crate) async fn prune(&self, cluster: &str) -> Result<(), SnapshotError> {
+    /// Removes what is older than the snapshots that are kept. What this node cannot read stays and does not count, and so does what
+    /// has data that the cluster of the `latest` one never had.
+    pub(crate) async fn prune(&self, latest: &Manifest) -> Result<(), SnapshotError> {
         let mut kept = 0;
         for (id, folder) in self.folders().await?.into_iter().rev() {
-            if folder.has_manifest
-                && !self.manifest(id).await.is_ok_and(|manifest| manifest.cluster == cluster)
-            {
+            let is_ours =
+                |manifest: Manifest| (&manifest.cluster, manifest.origin) == (&latest.cluster, latest.origin);
+            if folder.has_manifest && !self.manifest(id).await.is_ok_and(is_ours) {
                 continue;
             }
             if kept < self.settings.keep.get() {
@@ -203,7 +204,18 @@ impl Archive {
         Ok(())
     }
 
-    pub(crate) async fn remove(&self, id: SnapshotId) -> Result<(), SnapshotError> {
+    /// Removes a round that has failed, and those before it that were not finished, from this number on.
+    pub(crate) async fn remove_unfinished(&self, from: u64, failed: SnapshotId) -> Result<(), SnapshotError> {
+        self.remove(failed).await?;
+        for (id, folder) in self.folders().await? {
+            if !folder.has_manifest && (from..failed.number).contains(&id.number) {
+                self.remove(id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, id: SnapshotId) -> Result<(), SnapshotError> {
         let (storage, folder) = (&self.settings.storage, id.to_string());
         let remove = async {
             // First, so that what is left after a crash is no snapshot.

@@ -40,8 +40,8 @@ impl fmt::Display for SnapshotId {
 pub(crate) struct Manifest {
     pub(crate) id: SnapshotId,
     pub(crate) cluster: String,
-    /// The incarnation that had founded the cluster.
-    pub(crate) founder: u64,
+    /// The founder of the cluster that began without data, and from which this one descends by way of snapshots.
+    pub(crate) origin: u64,
     pub(crate) began_ms: u64,
     pub(crate) took_ms: u64,
     /// All members, also those that were away.
@@ -80,6 +80,8 @@ pub(crate) struct PartFile {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Part {
     pub(crate) invalidations: Vec<Invalidation>,
+    /// Of invalidated tags that were too many to tell apart, the latest stamp in each bucket.
+    pub(crate) folded_tags: Vec<(u64, Stamp)>,
     pub(crate) entries: Vec<(Bytes, Entry)>,
 }
 

@@ -27,8 +27,9 @@ pub(crate) fn assign(
     for slot in 0..SLOTS as u16 {
         let of_slot = || owners.now(slot).iter().map(|owner| &members[usize::from(*owner)]);
         let living = || of_slot().map(|owner| owner.incarnation).filter(|owner| !dead.contains(owner));
-        // Half of the owners have one of every quorum among them.
-        let are_enough = 2 * living().filter(|owner| offers.contains_key(owner)).count() >= living().count();
+        // Half of the owners have one of every quorum among them. What only the dead had is lost anyway.
+        let offering = living().filter(|owner| offers.contains_key(owner)).count();
+        let are_enough = 2 * offering >= of_slot().count() || offering == living().count();
         let able = || offers.iter().filter(|(_, offered)| offered.contains(slot)).map(|(node, _)| *node);
         // In turns, so that the work is spread also where all own everything.
         let writer = able().nth(usize::from(slot) % able().count().max(1)).filter(|_| are_enough);
@@ -117,8 +118,9 @@ impl Gathering {
         states: &'a BTreeMap<NodeId, State>,
         now: Instant,
     ) -> Next<'a> {
-        let undecided =
-            names(states.iter().filter(|(_, state)| **state == State::Undecided).map(|(node, _)| node));
+        // One whose cluster lives is joined, however often that fails.
+        let is_open = |state: &State| matches!(state, State::Undecided | State::Lives { .. });
+        let undecided = names(states.iter().filter(|(_, state)| is_open(state)).map(|(node, _)| node));
         if !undecided.is_empty() {
             return Next::Wait(format!("waiting for {undecided} to finish starting or stopping"));
         }
@@ -142,13 +144,13 @@ impl Gathering {
     }
 }
 
-/// The latest snapshot that any of them has.
+/// The latest snapshot that any of them has. Not by number: a node that ran on by itself may have counted further.
 pub(crate) fn latest(states: &BTreeMap<NodeId, State>) -> Option<&Manifest> {
     let manifests = states.values().filter_map(|state| match state {
         State::Waits(manifest) => manifest.as_deref(),
         _ => None,
     });
-    manifests.max_by_key(|manifest| manifest.id)
+    manifests.max_by_key(|manifest| (manifest.until(), manifest.id))
 }
 
 fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {

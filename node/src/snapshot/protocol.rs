@@ -39,8 +39,8 @@ pub(crate) enum Step {
     Write { slots: SlotSet, clocks: Vec<(u64, Hlc)> },
     /// All is written.
     Commit(Box<Manifest>),
-    /// It has failed. Its files go, unless there may be a manifest.
-    Abort { removes: bool },
+    /// It has failed. Its files go, with those of unfinished rounds from this number on; `None` if there may be a manifest.
+    Abort { removes_from: Option<u64> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +50,8 @@ pub(crate) enum Reply {
     Working,
     Joined {
         highest_number: u64,
+        /// The same of those with a manifest.
+        highest_finished: u64,
     },
     Prepared {
         shares_place: bool,
@@ -67,8 +69,8 @@ pub(crate) enum Reply {
 /// What a node that starts has to know of another one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum State {
-    /// It has data of a cluster that lives.
-    Lives(Lineage),
+    /// It has data of a cluster that lives, and knows its [origin](Manifest::origin) if that was founded from a snapshot.
+    Lives { lineage: Lineage, origin: Option<u64> },
     /// It has started with nothing, and this is its latest snapshot.
     Waits(Option<Box<Manifest>>),
     /// It stops, is being filled, or has yet to look for snapshots: soon it is something else.

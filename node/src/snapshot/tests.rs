@@ -2,13 +2,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{ClusterKey, NodeId};
 use tokio::time::Instant;
 
 use super::envelope::{Unreadable, open, seal};
-use super::plan::{Gathering, Next, assign};
+use super::plan::{Gathering, Next, assign, latest};
 use super::protocol::State;
-use super::{Manifest, SnapshotId};
+use super::{Manifest, Portion, SnapshotId};
 use crate::cluster::placement::{Configuration, Lineage, Owners, Replicas, RingEpoch, Share};
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
@@ -44,7 +45,7 @@ fn an_encrypted_file_shows_nothing_and_needs_its_key() {
 }
 
 #[test]
-fn each_slot_is_written_once_if_half_of_its_living_owners_take_part() {
+fn each_slot_is_written_once_if_half_of_its_owners_or_all_that_live_take_part() {
     let share = |incarnation| Share {
         node: name(incarnation),
         incarnation,
@@ -63,21 +64,48 @@ fn each_slot_is_written_once_if_half_of_its_living_owners_take_part() {
     assert_eq!(written(&[1, 2], &[], true), Some(vec![SLOTS / 2; 2]));
     assert_eq!(written(&[1, 2], &[], false), Some(vec![SLOTS; 2]));
     assert_eq!(written(&[1], &[], true), None);
+    assert_eq!(written(&[1], &[2], true), None, "the other two may have been a quorum");
     assert_eq!(written(&[1], &[2, 3], true), Some(vec![SLOTS]));
 }
 
-#[test]
-fn the_first_of_a_majority_leads_once_the_others_had_their_time() {
-    let manifest = Manifest {
-        id: SnapshotId { number: 7, round: 0 },
+fn manifest(number: u64, until_ms: u64) -> Manifest {
+    let portion = Portion {
+        writer: name(1),
+        slots: SlotSet::all(),
+        keys: 0,
+        until: Hlc::from_parts(until_ms, 0),
+        flushed: Stamp::ZERO,
+        files: Vec::new(),
+    };
+    Manifest {
+        id: SnapshotId { number, round: 0 },
         cluster: String::new(),
-        founder: 1,
+        origin: 1,
         began_ms: 0,
         took_ms: 0,
         members: (1..=3).map(|node| (name(node), None)).collect(),
         is_shared: true,
-        portions: Vec::new(),
-    };
+        portions: vec![portion],
+    }
+}
+
+#[test]
+fn the_latest_snapshot_is_loaded_whatever_its_number() {
+    let waits =
+        |node, number, until_ms| (name(node), State::Waits(Some(Box::new(manifest(number, until_ms)))));
+    assert_eq!(latest(&BTreeMap::from([waits(1, 7, 2_000), waits(2, 9, 1_000)])), Some(&manifest(7, 2_000)));
+}
+
+#[test]
+fn nobody_starts_empty_beside_a_cluster_that_lives() {
+    let lives = State::Lives { lineage: Lineage { founded_ms: 1, founder: 1, alone: true }, origin: None };
+    let states = BTreeMap::from([(name(1), State::Waits(None)), (name(2), lives)]);
+    assert!(matches!(Gathering::default().next(&name(1), &states, Instant::now()), Next::Wait(_)));
+}
+
+#[test]
+fn the_first_of_a_majority_leads_once_the_others_had_their_time() {
+    let manifest = manifest(7, 0);
     let (mut gathering, began) = (Gathering::default(), Instant::now());
     let mut states = BTreeMap::from([(name(1), State::Waits(None))]);
     assert_eq!(gathering.next(&name(1), &states, began), Next::StartEmpty);

@@ -208,6 +208,43 @@ fn scheduled_snapshots_take_the_place_of_older_ones() {
 }
 
 #[test]
+fn a_cluster_that_started_without_its_snapshots_removes_none_of_them() {
+    let dir = TempDir::new();
+    let mut node = alone(&dir).with("--snapshot-keep", "1").serve();
+    node.client().say("SET key kept");
+    for _ in 0..2 {
+        save(&node);
+        node.kill();
+        node = node.spec.serve();
+    }
+    node.kill();
+    assert_eq!(folders(&dir).len(), 1, "one that loaded them goes on with them");
+    let (saved, away) = (dir.path().join("saved"), dir.path().join("away"));
+    fs::rename(&saved, &away).unwrap();
+    node = node.spec.serve();
+    fs::rename(&away, &saved).unwrap();
+    save(&node);
+    save(&node);
+    assert_eq!(folders(&dir).len(), 2);
+    snapshot(&dir, &format!("restore 2 {}", admin(&node)));
+    assert_eq!(node.client().say("GET key"), Reply::bulk("kept"));
+}
+
+/// Else the first node would load its old snapshot by itself when it restarts.
+#[test]
+fn a_cluster_that_has_outgrown_the_members_of_its_snapshot_takes_another() {
+    let dir = TempDir::new();
+    let first = alone(&dir).serve();
+    save(&first);
+    let second = Spec::new(&dir, "b", &dir.path().join("cluster.key")).with("--snapshots", "saved");
+    let _second = second.seed(first.spec.peer()).serve();
+    wait_for("both are in a snapshot", PATIENCE, || {
+        let members = &first.try_status()?["snapshots"]["latest"]["members"];
+        if *members == serde_json::json!(["a", "b"]) { Ok(()) } else { Err(members.to_string()) }
+    });
+}
+
+#[test]
 fn a_folder_that_takes_nothing_fails_the_snapshot_and_nothing_else() {
     let dir = TempDir::new();
     let mut node = alone(&dir).start_as(with_small_files);
@@ -232,6 +269,9 @@ fn a_folder_that_takes_nothing_fails_the_snapshot_and_nothing_else() {
     let noise: Vec<u8> =
         (0..50_000_u64).flat_map(|at| xxhash_rust::xxh3::xxh3_64(&at.to_le_bytes()).to_le_bytes()).collect();
     assert_eq!(client.call(&[b"SET", b"key", &noise]), Reply::ok());
+    let interrupted = dir.path().join("saved/000009-0000000000000000");
+    fs::create_dir(&interrupted).unwrap();
+    fs::write(interrupted.join("a-00000.part"), "it may be what fills the disk").unwrap();
     fails("too large");
     node.signal("TERM");
     assert_eq!(node.wait_end(PATIENCE).code(), Some(1));

@@ -191,3 +191,12 @@ fn a_restore_of_the_latest_snapshot_brings_the_source_what_waited() {
     assert!(run(dir.path(), &["snapshot", "restore", "--admin", &admin]).status.success());
     assert_eq!((names(&database), node.client().say("GET user:1")), ("Ada bob".into(), Reply::bulk("Ada")));
 }
+
+/// These files are never written again: see the README beside them.
+#[test]
+fn writes_that_wait_in_a_snapshot_of_every_format_version_reach_the_source() {
+    let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'");
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/files/snapshots/v1-journal");
+    let _node = alone(&dir).with("--snapshots", files).serve();
+    await_names(&database, "ada eve");
+}

@@ -47,7 +47,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let replicas = NonZeroU16::new(*[0, 2, 3].choose(&mut rng).unwrap_or(&0));
     let (places, latency_ms_max) =
-        (*[1, 1, 2, nodes].choose(&mut rng).unwrap_or(&1), rng.random_range(0..600));
+        (*[1, 1, 2, nodes].choose(&mut rng).unwrap_or(&1), *[1, 40, 600].choose(&mut rng).unwrap_or(&1));
     world.parameter("replicas_and_places", (replicas, places));
     let cluster = draw_cluster(&replicas.into_iter().fold(world.clone(), World::with_replicas), nodes);
     let disks: Vec<_> =
@@ -63,8 +63,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     let history = History::new(&cluster, nodes, KEYS, 0);
     history.change_some(2 * KEYS, 5, &mut rng).await;
     let mut run = Run { cluster, disks, history, confirmed: Vec::new(), rng };
-    if let Err(error) = run.snapshot(None).await {
-        world.violation("a cluster that is well takes a snapshot", error);
+    // The third one takes the place of the first.
+    for _ in 0..if run.rng.random_ratio(1, 4) { 3 } else { 1 } {
+        if let Err(error) = run.snapshot(None).await {
+            world.violation("a cluster that is well takes a snapshot", error);
+        }
     }
     let ending = ["cut", "disk", "midway", "stopped", "one by one", "lives"][run.rng.random_range(0..6)];
     world.parameter("ending", ending);
@@ -119,11 +122,15 @@ impl Run {
         self.disks.iter().for_each(|disk| disk.set_fault(None));
     }
 
-    /// All are stopped at once, and each is started again as soon as it has ended.
+    /// All are stopped, one of them a moment later and after another write, and each is started again as soon as it has ended.
     async fn restart_together(&mut self) {
         self.history.change_some(KEYS, 0, &mut self.rng).await;
         let cluster = &self.cluster;
         let restart = async |node| {
+            if node == 1 {
+                sleep(Duration::from_millis(400)).await;
+                self.history.change(node, false).await;
+            }
             // Peers that stop as well may not take what is queued for them.
             let _ = cluster.stop(node).await;
             start(cluster, node).await;
@@ -166,6 +173,9 @@ impl Run {
             cluster.world().violation("a node by itself loads no snapshot", format!("{started:?}"));
         }
         cluster.join_sides();
+        all_count(cluster, &cluster.running()).await;
+        // What it had loaded would spread by sync.
+        sleep(Duration::from_secs(25)).await;
         self.check("no snapshot is loaded into a cluster that lives", &self.history.now()).await;
     }
 

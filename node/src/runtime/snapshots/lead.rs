@@ -10,7 +10,7 @@ use rand::RngExt;
 use rumour_transport::NodeId;
 use tokio::time::{Instant, sleep};
 
-use super::{Outcome, Party};
+use super::{Outcome, Party, Snapshots};
 use crate::cluster::placement::Configuration;
 use crate::error::NotReady;
 use crate::events::Event;
@@ -30,18 +30,39 @@ impl Runtime {
     pub(super) async fn schedule_loop(self: Arc<Self>) {
         let (Ok(snapshots), Ok(())) = (self.snapshots(), self.ready().await) else { return };
         let Some(every) = snapshots.archive.settings().every else { return };
-        let mut pause = every;
+        let (mut pause, mut has_failed) = (every, false);
         loop {
-            let since = Instant::now();
-            sleep(pause).await;
+            let mut since = Instant::now();
+            tokio::select! {
+                biased;
+                () = sleep(pause) => {}
+                () = self.outgrown(snapshots), if !has_failed => since = Instant::now(),
+            }
             // A round that another node has led meanwhile is as good.
-            pause = match self.snapshot_after(since).await {
+            let taken = self.snapshot_after(since).await;
+            has_failed = taken.is_err();
+            pause = match taken {
                 Ok(_) => snapshots
                     .latest_round
                     .lock()
                     .map_or(every, |(_, ended)| every.saturating_sub(ended.elapsed())),
                 Err(_) => every.min(RETRY),
             };
+        }
+    }
+
+    /// Waits until half of the members are none of the latest snapshot. Those of that could restart together and load it, without
+    /// ever looking for the others.
+    async fn outgrown(&self, snapshots: &Snapshots) {
+        loop {
+            sleep(PATIENCE).await;
+            let Some(latest) = snapshots.status.lock().latest.clone() else { continue };
+            let cluster = self.engine.cluster.lock();
+            let members = cluster.configuration().map(Configuration::members).unwrap_or_default();
+            let newcomers = members.iter().filter(|member| !latest.members.contains(&member.node)).count();
+            if cluster.has_caught_up() && 2 * newcomers >= members.len() {
+                return;
+            }
         }
     }
 
@@ -57,7 +78,13 @@ impl Runtime {
         tracing::info!("taking a snapshot before the node stops");
         // Nodes that are stopped together need one round.
         sleep(TICK).await;
-        self.detached(async move { runtime.snapshot_after(closed).await }).await.map(drop)
+        let saved = self.detached(async move { runtime.snapshot_after(closed).await }).await;
+        // One that was stopped a moment later needs another round, and this node for that.
+        if self.parties().len() > 1 {
+            sleep(2 * TICK).await;
+            self.snapshots()?.round_ended().await;
+        }
+        saved.map(drop)
     }
 
     /// Gives a snapshot that began after `since`, whoever has led its round.
@@ -93,16 +120,20 @@ impl Runtime {
             return Err(SnapshotError::Busy);
         }
         let round = self.rng.lock().random();
-        let leader = Leader { runtime: self, round, parties: self.parties() };
-        let (error, removes) = match leader.write().await {
+        let mut leader = Leader { runtime: self, round, parties: self.parties(), highest_finished: 0 };
+        let (error, removes_from) = match leader.write().await {
             Ok(manifest) => match leader.commit(&manifest).await {
                 Ok(()) => return Ok(manifest.info()),
                 // A manifest that seems to have failed may be there all the same.
-                Err(error) => (error, false),
+                Err(error) => (error, None),
             },
-            Err(error) => (error, true),
+            // What rounds have left that were killed midway may be what fills the place.
+            Err(error @ SnapshotError::Storage(_)) => {
+                (error, Some(leader.highest_finished.saturating_add(1)))
+            }
+            Err(error) => (error, Some(u64::MAX)),
         };
-        join_all(leader.parties.iter().map(|party| leader.ask(party, Step::Abort { removes }))).await;
+        join_all(leader.parties.iter().map(|party| leader.ask(party, Step::Abort { removes_from }))).await;
         Err(error)
     }
 }
@@ -111,6 +142,8 @@ struct Leader<'a> {
     runtime: &'a Arc<Runtime>,
     round: u64,
     parties: Vec<Party>,
+    /// The highest number of which any of them has a manifest.
+    highest_finished: u64,
 }
 
 impl Leader<'_> {
@@ -119,7 +152,7 @@ impl Leader<'_> {
     }
 
     /// Has all parts written, and gives their manifest.
-    async fn write(&self) -> Outcome<Manifest> {
+    async fn write(&mut self) -> Outcome<Manifest> {
         let (snapshots, engine) = (self.runtime.snapshots()?, &self.runtime.engine);
         let (began, began_ms) = (Instant::now(), engine.clock.now_ms());
         let owners = engine.cluster.lock().owners().cloned();
@@ -147,10 +180,11 @@ impl Leader<'_> {
         if !snapshots.archive.is_marked(id).await? {
             return Err(SnapshotError::unavailable("its folder was removed while it was written"));
         }
+        let founder = owners.configuration().lineage().founder;
         Ok(Manifest {
             id,
             cluster: snapshots.cluster.clone(),
-            founder: owners.configuration().lineage().founder,
+            origin: self.runtime.origin(snapshots).await.unwrap_or(founder),
             began_ms,
             took_ms: began.elapsed().as_millis() as u64,
             members: self.addresses(owners.configuration()),
@@ -159,14 +193,16 @@ impl Leader<'_> {
         })
     }
 
-    async fn join(&self) -> Outcome<SnapshotId> {
+    async fn join(&mut self) -> Outcome<SnapshotId> {
         let mut highest = 0;
         // In the order of their names, so that of two leaders one gets all of them.
         for party in &self.parties {
-            let Reply::Joined { highest_number } = self.ask(party, Step::Join).await? else {
+            let Reply::Joined { highest_number, highest_finished } = self.ask(party, Step::Join).await?
+            else {
                 return Err(party.out_of_turn());
             };
             highest = highest_number.max(highest);
+            self.highest_finished = highest_finished.max(self.highest_finished);
         }
         Ok(SnapshotId { number: highest.saturating_add(1), round: self.round })
     }

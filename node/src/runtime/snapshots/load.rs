@@ -84,6 +84,7 @@ impl Runtime {
         }
         let loading = start.loading.get_or_insert_with(|| {
             tracing::info!(number = id.number, "loading a snapshot");
+            snapshots.origin.get_or_init(|| located.manifest.origin);
             Loading {
                 id,
                 snapshot: located.manifest.info(),
@@ -118,17 +119,21 @@ impl Runtime {
         let readings = plan::readings(&located, &wanted, self.me.incarnation)?;
         self.engine.clock.resume_after(manifest.until());
         self.engine.store.flush(manifest.flushed());
-        let total = readings.len();
-        let loads =
-            stream::iter(readings).map(|reading| self.detached(self.clone().load_file(manifest.id, reading)));
-        let mut loads = loads.buffered(FILES_AT_ONCE).enumerate();
-        while let Some((done, outcome)) = loads.next().await {
-            match outcome {
-                Ok(()) => snapshots.show(Activity::Reading, done + 1, total),
-                Err(error @ SnapshotError::Unavailable(_)) => return Err(error),
-                Err(error) => {
-                    self.fail(&NodeError::Snapshot(error.clone()));
-                    return Err(error);
+        let (total, mut done) = (readings.len(), 0);
+        // What was invalidated has to be known before the entries come.
+        let stages: (Vec<_>, Vec<_>) = readings.into_iter().partition(|reading| reading.file.slots.is_none());
+        for readings in <[_; 2]>::from(stages) {
+            let load = |reading| self.detached(self.clone().load_file(manifest.id, reading));
+            let mut loads = stream::iter(readings).map(load).buffered(FILES_AT_ONCE);
+            while let Some(outcome) = loads.next().await {
+                done += 1;
+                match outcome {
+                    Ok(()) => snapshots.show(Activity::Reading, done, total),
+                    Err(error @ SnapshotError::Unavailable(_)) => return Err(error),
+                    Err(error) => {
+                        self.fail(&NodeError::Snapshot(error.clone()));
+                        return Err(error);
+                    }
                 }
             }
         }

@@ -11,14 +11,14 @@ mod round;
 mod start;
 mod write;
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rumour_transport::{NodeId, Peer, PeerInfo, Transport, codec};
-use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::Runtime;
@@ -49,7 +49,9 @@ pub(super) struct Snapshots {
     /// Held while this node leads a round. Each caller that waits for one has a clone.
     leading: Arc<tokio::sync::Mutex<()>>,
     /// Held while an operator has a snapshot restored.
-    restoring: tokio::sync::Mutex<()>,
+    restoring: Semaphore,
+    /// See [`Manifest::origin`](crate::snapshot::Manifest::origin); unset if the cluster began without data, or nobody has told it yet.
+    origin: OnceLock<u64>,
     start: Mutex<start::Start>,
     /// Cancelled once it is known where the node's data comes from.
     decided: CancellationToken,
@@ -67,7 +69,8 @@ impl Snapshots {
             latest_round: Mutex::default(),
             round: Mutex::default(),
             leading: Arc::default(),
-            restoring: tokio::sync::Mutex::default(),
+            restoring: Semaphore::new(1),
+            origin: OnceLock::new(),
             start: Mutex::default(),
             decided: CancellationToken::new(),
         }
@@ -81,6 +84,12 @@ impl Snapshots {
             status.progress.get_or_insert(Progress::new(Activity::Writing, 0, 1));
         }
         status
+    }
+
+    async fn round_ended(&self) {
+        while self.round.lock().is_some() {
+            sleep(POLL / 20).await;
+        }
     }
 
     fn show(&self, activity: Activity, done: usize, total: usize) {
@@ -106,7 +115,9 @@ impl Snapshotter for Desk {
     fn restore(&self, options: RestoreOptions) -> BoxFuture<'static, Outcome<Restored>> {
         self.run(|runtime| async move {
             let snapshots = runtime.snapshots()?;
-            let _restoring = snapshots.restoring.try_lock().map_err(|_| SnapshotError::Busy)?;
+            let _restoring = snapshots.restoring.try_acquire().map_err(|_| SnapshotError::Busy)?;
+            // A round ends by removing the oldest snapshot, which may be this one. No other begins from now on.
+            snapshots.round_ended().await;
             let restored = match runtime.awaits_snapshot() {
                 true => runtime.found_from(&options).await,
                 false => runtime.rewrite(&options).await,

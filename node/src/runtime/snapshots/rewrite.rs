@@ -42,6 +42,7 @@ impl Runtime {
             snapshots.show(Activity::Reading, done, readings.len());
             let mut part = self.read_part(manifest.id, reading).await?;
             rewriter.invalidations.note(part.invalidations, Hlc::ZERO);
+            rewriter.invalidations.note_folded(part.folded_tags, Hlc::ZERO);
             part.entries.retain(|(key, _)| {
                 let name = journal::subject_of(key).unwrap_or(name_of(key));
                 reading.slots.contains(slot_of(key)) && name.starts_with(&options.prefix)
@@ -97,7 +98,7 @@ impl Rewriter {
         entries.retain(|(key, entry)| {
             entry.kind(now_ms).is_some()
                 && (entry.stamp() >= self.flushed || database_of(key) != 0)
-                && self.invalidations.hides(key, entry.stamp(), entry.tags()).is_none()
+                && self.invalidations.hides_incoming(key, entry.stamp(), entry.tags()).is_none()
         });
         for entries in entries.chunks(KEYS_AT_ONCE) {
             let needed: Vec<&[u8]> =

@@ -36,8 +36,12 @@ impl Runtime {
         match step {
             Step::Join => {
                 self.join_round(leader, round)?;
-                let highest_number = archive.folders().await?.keys().next_back().map_or(0, |id| id.number);
-                Ok(Reply::Joined { highest_number })
+                let folders = archive.folders().await?;
+                let finished = folders.iter().rfind(|(_, folder)| folder.has_manifest);
+                Ok(Reply::Joined {
+                    highest_number: folders.keys().next_back().map_or(0, |id| id.number),
+                    highest_finished: finished.map_or(0, |(id, _)| id.number),
+                })
             }
             Step::Prepare(number) => {
                 let id = SnapshotId { number, round };
@@ -63,11 +67,11 @@ impl Runtime {
                 polled.ok_or_else(|| self.left_round())?.await
             }
             Step::Commit(manifest) => self.commit_round(round, &manifest).await.map(|()| Reply::Done),
-            Step::Abort { removes } => {
+            Step::Abort { removes_from } => {
                 let id = self.in_round(round, |present| present.id)?;
                 self.leave_round(round);
-                if removes && id.number > 0 {
-                    archive.remove(id).await?;
+                if let Some(from) = removes_from.filter(|_| id.number > 0) {
+                    archive.remove_unfinished(from, id).await?;
                 }
                 Ok(Reply::Done)
             }
@@ -75,8 +79,11 @@ impl Runtime {
     }
 
     fn join_round(self: &Arc<Self>, leader: u64, round: u64) -> Outcome<()> {
-        let (mut present, now) = (self.snapshots()?.round.lock(), Instant::now());
-        if present.as_ref().is_some_and(|present| present.leader != leader) {
+        let snapshots = self.snapshots()?;
+        let (mut present, now) = (snapshots.round.lock(), Instant::now());
+        if present.as_ref().is_some_and(|present| present.leader != leader)
+            || snapshots.restoring.available_permits() == 0
+        {
             return Err(SnapshotError::Busy);
         }
         *present = Some(Round {
@@ -161,7 +168,7 @@ impl Runtime {
     pub(super) async fn store_manifest(&self, manifest: &Manifest) -> Outcome<()> {
         let archive = &self.snapshots()?.archive;
         archive.commit(manifest).await?;
-        if let Err(error) = archive.prune(&manifest.cluster).await {
+        if let Err(error) = archive.prune(manifest).await {
             tracing::warn!(%error, "older snapshots were not removed");
         }
         Ok(())

@@ -98,7 +98,10 @@ impl Runtime {
         }
         match self.engine.cluster.lock().configuration().map(Configuration::lineage) {
             _ if self.engine.phase.state() == MemberState::Leaving => State::Undecided,
-            Some(lineage) => State::Lives(lineage),
+            Some(lineage) => {
+                let origin = self.snapshots.as_ref().and_then(|snapshots| snapshots.origin.get().copied());
+                State::Lives { lineage, origin }
+            }
             None => State::Apart,
         }
     }
@@ -127,7 +130,7 @@ impl Runtime {
         let has_tried_all = self.has_tried_seeds();
         let (parties, mut states) = self.start_states().await;
         for party in parties.iter().filter(|party| party.peer.is_some()) {
-            if let Some(State::Lives(lineage)) = states.get(&party.node) {
+            if let Some(State::Lives { lineage, .. }) = states.get(&party.node) {
                 self.follow(snapshots, party, *lineage).await;
             }
         }
@@ -169,7 +172,13 @@ impl Runtime {
         }
         let snapshots = self.snapshots()?;
         self.survey(snapshots).await?;
+        let has_tried_all = self.has_tried_seeds();
         let (parties, states) = self.start_states().await;
+        if !has_tried_all || states.values().any(|state| matches!(state, State::Lives { .. })) {
+            return Err(SnapshotError::unavailable(
+                "this node may be about to join a cluster that lives: try again in a moment",
+            ));
+        }
         let manifest = match plan::latest(&states).filter(|_| options.number.is_none()) {
             Some(latest) => latest.clone(),
             None => snapshots.archive.find(options.number).await?,
@@ -185,9 +194,21 @@ impl Runtime {
         (parties, states)
     }
 
+    /// The [origin](Manifest::origin) of a cluster that was founded from a snapshot. Members that came later have it from the others.
+    pub(super) async fn origin(self: &Arc<Self>, snapshots: &Snapshots) -> Option<u64> {
+        if snapshots.origin.get().is_none() {
+            for state in self.start_states().await.1.into_values() {
+                if let State::Lives { origin: Some(origin), .. } = state {
+                    snapshots.origin.get_or_init(|| origin);
+                }
+            }
+        }
+        snapshots.origin.get().copied()
+    }
+
     async fn state_of(self: &Arc<Self>, party: &Party) -> State {
         if party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_2) {
-            return State::Lives(UNKNOWN_LINEAGE);
+            return State::Lives { lineage: UNKNOWN_LINEAGE, origin: None };
         }
         match timeout(STATE_TIMEOUT, self.ask_party(party, Request::State)).await {
             Ok(Ok(Reply::State(state))) => state,
@@ -274,17 +295,19 @@ impl Runtime {
     }
 
     /// Looks up the latest snapshot of a cluster that was joined, for the status.
-    async fn note_latest(&self, snapshots: &Snapshots) {
+    async fn note_latest(self: &Arc<Self>, snapshots: &Snapshots) {
+        // Now: those who know it may be replaced before the next snapshot.
+        let origin = self.origin(snapshots).await;
         if snapshots.status.lock().latest.is_some() {
             return;
         }
         match snapshots.archive.find(None).await {
             Ok(latest) => {
                 let founder = self.engine.cluster.lock().configuration().map(|known| known.lineage().founder);
-                if founder != Some(latest.founder) {
+                if origin.or(founder) != Some(latest.origin) {
                     tracing::warn!(
-                        number = latest.id.number,
-                        "this node joined a cluster that was founded after its latest snapshot; if keys are missing, `rumour snapshot restore` brings them"
+                        "this node joined a cluster that began without its latest snapshot: `rumour snapshot restore {}` brings its keys",
+                        latest.id.number
                     );
                 }
                 snapshots.status.lock().latest.get_or_insert(latest.info());

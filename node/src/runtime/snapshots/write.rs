@@ -29,6 +29,7 @@ pub(super) struct PortionWriter {
     id: SnapshotId,
     /// The latest invalidation that was known when the round began: all writers have swept out what it hides.
     invalidated: u64,
+    began: Hlc,
     files: Vec<PartFile>,
     part: Part,
     part_bytes: usize,
@@ -44,6 +45,7 @@ impl PortionWriter {
         let mut writer = Self {
             id,
             invalidated,
+            began: clock.send_time(),
             files: Vec::new(),
             part: Part::default(),
             part_bytes: 0,
@@ -89,6 +91,7 @@ impl PortionWriter {
             self.close_part(&runtime).await?;
         }
         self.part.invalidations = store.invalidations().after(self.invalidated, usize::MAX).0;
+        self.part.folded_tags = store.invalidations().folded_since(self.began);
         self.close_part(&runtime).await?;
         Ok(Reply::Written(Portion {
             writer: runtime.me.node.clone(),
