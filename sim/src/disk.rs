@@ -67,6 +67,11 @@ impl SimDisk {
         self.0.lock().latency_ms_max = ms_max;
     }
 
+    /// Loses all that was written.
+    pub(crate) fn clear(&self) {
+        self.0.lock().files.clear();
+    }
+
     /// Whether it has lost or torn a write.
     pub(crate) fn has_lied(&self) -> bool {
         self.0.lock().has_lied
@@ -163,13 +168,17 @@ impl DiskStorage for SimDisk {
         records.into_iter().try_for_each(|(number, bytes)| self.put(number.to_string(), bytes))
     }
 
-    async fn read(&self, number: u64) -> io::Result<Option<Bytes>> {
+    async fn read(&self, number: u64, _: bool) -> io::Result<Option<Bytes>> {
         self.seek().await;
         Ok(self.get(&number.to_string()))
     }
 
     fn contains(&self, number: u64) -> bool {
         self.get(&number.to_string()).is_some()
+    }
+
+    fn records(&self) -> usize {
+        self.0.lock().files.len()
     }
 
     fn remove(&self, number: u64) {

@@ -14,6 +14,7 @@ use std::{fmt, io};
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::runtime::{Builder, Runtime};
+use tokio::sync::Semaphore;
 
 use self::claim::Claim;
 use self::ring::Ring;
@@ -31,6 +32,7 @@ const THREADS_MAX: usize = 16;
 pub struct DiskFolder {
     ring: Arc<Ring>,
     threads: Threads,
+    read_turns: Arc<Semaphore>,
     _claim: Claim,
 }
 
@@ -56,7 +58,8 @@ impl DiskFolder {
         })?;
         // The marker and the file system's own blocks count too.
         let ring = Ring::new(file, max_bytes - max_bytes / 1000);
-        Ok(Self { ring: Arc::new(ring), threads, _claim: claim })
+        let read_turns = Arc::new(Semaphore::new(2 * THREADS_MAX));
+        Ok(Self { ring: Arc::new(ring), threads, read_turns, _claim: claim })
     }
 }
 
@@ -67,9 +70,19 @@ impl DiskStorage for DiskFolder {
         self.threads.run(move || ring.write(&records)).await
     }
 
-    async fn read(&self, number: u64) -> io::Result<Option<Bytes>> {
+    async fn read(&self, number: u64, is_use: bool) -> io::Result<Option<Bytes>> {
+        // Waits here and not in the pool, where a read that was given up would stay for as long as the disk hangs.
+        let turn = Arc::clone(&self.read_turns).acquire_owned().await.map_err(io::Error::other)?;
         let ring = Arc::clone(&self.ring);
-        self.threads.run(move || ring.read(number)).await
+        let read = move || {
+            let _turn = turn;
+            ring.read(number, is_use)
+        };
+        self.threads.run(read).await
+    }
+
+    fn records(&self) -> usize {
+        self.ring.records()
     }
 
     fn contains(&self, number: u64) -> bool {

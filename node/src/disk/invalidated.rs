@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rumour_crdt::{Hlc, Stamp};
 
 use super::record::Record;
-use crate::invalidations::{Invalidation, Invalidations, Scope};
+use crate::invalidations::{Hidden, Invalidation, Invalidations, Scope};
 
 /// What prefixes and patterns may weigh together. Each read is tested against each pattern, so these weigh more than their bytes.
 const WEIGHT_LIMIT: usize = 16 << 20;
@@ -49,7 +49,13 @@ impl Invalidated {
         self.table.floor(key)
     }
 
-    pub(super) fn hides(&self, Record { key, entry, outlived }: &Record) -> bool {
+    /// Why a record is hidden for certain.
+    pub(super) fn hides(&self, Record { key, entry, outlived }: &Record) -> Option<Hidden> {
+        self.table.hides(key, entry.stamp().max(*outlived), entry.tags())
+    }
+
+    /// Whether it may be, also by tags that are not told apart any more.
+    pub(super) fn may_hide(&self, Record { key, entry, outlived }: &Record) -> bool {
         self.table.hides_incoming(key, entry.stamp().max(*outlived), entry.tags()).is_some()
     }
 }

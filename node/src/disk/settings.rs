@@ -42,8 +42,8 @@ impl DiskSettings {
         Self { place: Place::Given(storage), max_bytes: 0, write_rate: WRITE_RATE }
     }
 
-    /// Sets how many bytes may be written in a second, on the average of a minute, as flash wears out. Beyond half of that only keys
-    /// that were read go to disk. Default 100,000,000.
+    /// Sets how many bytes may be written in a second, on the average of a minute, as flash wears out. Keys beyond that are
+    /// dropped, first those that were never used. Default 100,000,000.
     pub fn write_rate(mut self, bytes_a_second: u64) -> Self {
         self.write_rate = bytes_a_second;
         self

@@ -8,6 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use rumour_crdt::Entry;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -16,10 +17,12 @@ use super::invalidated::Invalidated;
 use super::record::Record;
 use super::write_queue::WriteQueue;
 use crate::counters::Counter;
-use crate::invalidations::{Invalidation, Invalidations};
+use crate::invalidations::{Hidden, Invalidation, Invalidations};
 
 /// After so long peers are asked instead.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// A snapshot has nobody else to ask.
+const COPY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one who fills memory waits for the disk at a time.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(1);
 /// Evictions come one by one, and are written together.
@@ -43,6 +46,14 @@ pub struct DiskStatus {
     pub dropped: u64,
     /// Reads and writes that failed or took too long, and records that were damaged.
     pub errors: u64,
+}
+
+/// An entry that was read back.
+pub(crate) struct Stored {
+    pub(crate) key: Bytes,
+    pub(crate) entry: Entry,
+    /// By what it was invalidated while it lay there.
+    pub(crate) hidden: Option<Hidden>,
 }
 
 /// Called under a shard's lock; nothing is locked under its own locks but the table of invalidations.
@@ -106,37 +117,73 @@ impl DiskTier {
         self.invalidated.write().note(invalidations);
     }
 
-    /// This very version of the key with this hash.
-    pub(crate) async fn read(&self, hash: u64, version: u64) -> Option<(Bytes, Entry)> {
-        let number = number_of(hash, version, self.invalidated.read().generation);
-        let queued = self.queue.lock().get(number);
-        let record = match queued {
-            Some(record) => Some(Arc::unwrap_or_clone(record)),
-            None => self.read_stored(number).await,
-        };
-        let invalidated = self.invalidated.read();
-        let record = record.filter(|record| {
-            number == number_of(hash, record.entry.version(), invalidated.generation)
-                && !invalidated.hides(record)
-        });
-        (if record.is_some() { &self.counts.hits } else { &self.counts.misses }).add(1);
-        record.map(|record| (record.key, record.entry))
+    /// Whether this very version of the key with this hash is there, as far as is known without reading it.
+    pub(crate) fn has(&self, hash: u64, version: u64) -> bool {
+        let number = self.number(hash, version);
+        let is_queued = self.queue.lock().get(number).is_some();
+        is_queued || self.storage.contains(number)
     }
 
-    async fn read_stored(&self, number: u64) -> Option<Record> {
-        let error = match timeout(READ_TIMEOUT, self.storage.read(number)).await {
-            Ok(Ok(bytes)) => match Record::decode(&bytes?, number) {
-                Some(record) => return Some(record),
-                None => {
-                    self.storage.remove(number);
-                    "a record is damaged".to_owned()
-                }
-            },
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "a read took too long".to_owned(),
+    pub(crate) fn forget(&self, hash: u64, version: u64) {
+        self.storage.remove(self.number(hash, version));
+    }
+
+    /// How many records there are, also of versions that were replaced since.
+    pub(crate) fn records(&self) -> usize {
+        self.storage.records()
+    }
+
+    /// Reads it to bring it back into memory.
+    pub(crate) async fn read(&self, hash: u64, version: u64) -> Option<Stored> {
+        let stored = timeout(READ_TIMEOUT, self.find(hash, version, true)).await;
+        let stored = stored.inspect_err(|_| self.failed("a read took too long")).ok().flatten();
+        let is_hit = stored.as_ref().is_some_and(|stored| stored.hidden.is_none());
+        (if is_hit { &self.counts.hits } else { &self.counts.misses }).add(1);
+        // A part has the version of the whole that it may become in memory, which would then never be written.
+        if stored.as_ref().is_some_and(|stored| stored.entry.is_delta()) {
+            self.forget(hash, version);
+        }
+        stored
+    }
+
+    /// Reads it for a snapshot, unless it is hidden. That does not count as an access.
+    pub(crate) async fn copy(&self, hash: u64, version: u64) -> Result<Option<(Bytes, Entry)>, Elapsed> {
+        let stored = timeout(COPY_TIMEOUT, self.find(hash, version, false)).await?;
+        Ok(stored.filter(|stored| stored.hidden.is_none()).map(|stored| (stored.key, stored.entry)))
+    }
+
+    async fn find(&self, hash: u64, version: u64, is_use: bool) -> Option<Stored> {
+        let number = self.number(hash, version);
+        let queued = self.queue.lock().get(number);
+        let record = match queued {
+            Some(record) => Arc::unwrap_or_clone(record),
+            None => self.read_stored(number, is_use).await?,
         };
+        let invalidated = self.invalidated.read();
+        let hidden = invalidated.hides(&record);
+        let is_it = number == number_of(hash, record.entry.version(), invalidated.generation);
+        if !is_it || hidden.is_none() && invalidated.may_hide(&record) {
+            self.storage.remove(number);
+            return None;
+        }
+        Some(Stored { key: record.key, entry: record.entry, hidden })
+    }
+
+    async fn read_stored(&self, number: u64, is_use: bool) -> Option<Record> {
+        let error = match self.storage.read(number, is_use).await {
+            Ok(bytes) => match Record::decode(&bytes?, number) {
+                Some(record) => return Some(record),
+                None => "a record is damaged".to_owned(),
+            },
+            Err(error) => error.to_string(),
+        };
+        self.storage.remove(number);
         self.failed(&error);
         None
+    }
+
+    fn number(&self, hash: u64, version: u64) -> u64 {
+        number_of(hash, version, self.invalidated.read().generation)
     }
 
     pub(crate) async fn write_loop(self: Arc<Self>) {

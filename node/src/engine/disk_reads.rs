@@ -10,15 +10,18 @@ use tokio::time::Instant;
 
 use super::{Engine, EngineState};
 use crate::cluster::slot::SLOTS;
+use crate::disk::Stored;
 use crate::source::journal;
 use crate::store::{Brought, Pinned};
 
 const READS_AT_ONCE: usize = 32;
-/// A peer is given about so much at a time.
-const GIVEN_BYTES: usize = 1024 * 1024;
-const GIVEN_TIME: Duration = Duration::from_millis(500);
-/// What a slow disk has not given by then is treated as evicted.
-const TIME_LIMIT: Duration = Duration::from_secs(2);
+
+/// How much is brought back in one go, about, and for how long.
+type Limit = (usize, Duration);
+/// A peer is given so much at a time.
+const GIVEN: Limit = (1 << 20, Duration::from_millis(500));
+/// For one operation or one batch. The rest is treated as evicted.
+const NEEDED: Limit = (64 << 20, Duration::from_secs(2));
 
 impl Engine {
     /// What one who writes should wait for, while memory evicts faster than the disk takes it.
@@ -34,7 +37,7 @@ impl EngineState {
         if self.store.disk().is_some() {
             let positions: Vec<Position> = keys.iter().map(|key| self.store.position(key)).collect();
             // In a box: futures of reads without a disk stay small.
-            Box::pin(self.read_from_disk(&positions)).await;
+            Box::pin(self.read_from_disk(&positions, NEEDED)).await;
         }
     }
 
@@ -47,9 +50,9 @@ impl EngineState {
             None => (self.store.epoch_of(key) >= Some(entry.stamp().time)).then(|| self.store.position(key)),
         };
         let positions: Vec<Position> = entries.iter().filter_map(meets).collect();
-        let mut pinned = Pinned::new(&self.store);
-        pinned.add(&positions);
-        self.read_from_disk(&positions).await;
+        let (mut pinned, read) = self.read_from_disk(&positions, NEEDED).await;
+        // So that no older value takes their place.
+        pinned.add(&positions[read..]);
         Some(pinned)
     }
 
@@ -60,33 +63,42 @@ impl EngineState {
         position: impl Fn(&T) -> Position,
     ) -> Option<Pinned<'_>> {
         self.store.disk()?;
-        let (mut pinned, began, mut ready, mut bytes) = (Pinned::new(&self.store), Instant::now(), 0, 0);
-        while ready < asked.len() && bytes < GIVEN_BYTES && began.elapsed() < GIVEN_TIME {
-            // Few at first: they may be large.
-            let next = ready..asked.len().min(ready + (ready + 1).min(READS_AT_ONCE));
-            ready = next.end;
-            let positions: Vec<Position> =
-                asked[next].iter().map(&position).filter(|at| usize::from(at.slot) < SLOTS).collect();
-            pinned.add(&positions);
-            self.read_from_disk(&positions).await;
-            bytes += positions.iter().map(|at| self.store.bytes_at(*at)).sum::<usize>();
-        }
-        asked.truncate(ready.max(1));
+        let positions: Vec<Position> = asked.iter().map(position).collect();
+        let (pinned, read) = self.read_from_disk(&positions, GIVEN).await;
+        asked.truncate(read.max(1));
         Some(pinned)
     }
 
-    async fn read_from_disk(&self, positions: &[Position]) {
-        let began = Instant::now();
-        for positions in positions.chunks(READS_AT_ONCE).take_while(|_| began.elapsed() < TIME_LIMIT) {
-            join_all(positions.iter().map(|at| self.bring_back(*at))).await;
+    /// Brings back and pins as many of these as the limit allows. Gives how many.
+    async fn read_from_disk(
+        &self,
+        positions: &[Position],
+        (bytes_limit, time_limit): Limit,
+    ) -> (Pinned<'_>, usize) {
+        let (mut pinned, began, mut read, mut bytes) = (Pinned::new(&self.store), Instant::now(), 0, 0);
+        while read < positions.len() && bytes < bytes_limit && began.elapsed() < time_limit {
+            // Few at first: they may be large.
+            let next = &positions[read..positions.len().min(read + (read + 1).min(READS_AT_ONCE))];
+            read += next.len();
+            pinned.add(next);
+            bytes += join_all(next.iter().map(|at| self.bring_back(*at)))
+                .await
+                .into_iter()
+                .flatten()
+                .sum::<usize>();
         }
+        (pinned, read)
     }
 
-    async fn bring_back(&self, at: Position) -> Option<()> {
-        let evicted = self.store.evicted_at(at, self.clock.due_ms())?;
-        let (key, entry) = self.store.disk()?.read(at.hash, evicted.item.version).await?;
-        self.store.apply(&key, entry, self.clock.due_ms(), Brought::FromDisk, |_| false);
+    /// Gives the memory that it takes.
+    async fn bring_back(&self, at: Position) -> Option<usize> {
+        // A peer may name any slot.
+        let evicted =
+            (usize::from(at.slot) < SLOTS).then(|| self.store.evicted_at(at, self.clock.due_ms()))??;
+        let Stored { key, entry, hidden } = self.store.disk()?.read(at.hash, evicted.item.version).await?;
+        let bytes = key.len() + entry.heap_bytes();
+        self.store.apply(&key, entry, self.clock.due_ms(), Brought::FromDisk(hidden), |_| false);
         self.follow_journal(&key);
-        Some(())
+        Some(bytes)
     }
 }

@@ -213,7 +213,7 @@ impl Runtime {
                 self.sync_pace.acquire(owed).await;
             }
             owed = 0;
-            let step = session.step(&self.engine, Instant::now())?;
+            let step = self.next_step(&mut session).await?;
             let must_wait = matches!(step, Step::Wait);
             match step {
                 Step::Working | Step::Wait => {}
@@ -232,6 +232,16 @@ impl Runtime {
                 else => return Err("nothing is under way".to_owned()),
             }
         }
+    }
+
+    async fn next_step(&self, session: &mut SyncSession) -> Result<Step, &'static str> {
+        let mut _pinned = None;
+        if self.engine.store.disk().is_some() {
+            let mut keys = session.about_to_give();
+            _pinned = self.engine.ready_to_give(&mut keys, |at| *at).await;
+            session.give_at_most(keys.len());
+        }
+        session.step(&self.engine, Instant::now())
     }
 
     /// Takes a reply in; gives the bytes that went both ways for it.

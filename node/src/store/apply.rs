@@ -6,6 +6,7 @@ use super::overwrite::Target;
 use super::record::Record;
 use super::{SLOTS_PER_SHARD, Store};
 use crate::database::database_of;
+use crate::invalidations::Hidden;
 
 /// How an entry came from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,8 +18,9 @@ pub(crate) enum Brought {
     AsHeld,
     /// As the peer held it when this was [left](Store::left_at) of the key here: it may lack what was held and evicted since.
     After(Option<u64>),
-    /// From this node's disk. It counts only as long as its very version is all that is left of the key.
-    FromDisk,
+    /// From this node's disk. It counts only as long as its very version is all that is left of the key, and becomes a tombstone
+    /// if it was hidden meanwhile.
+    FromDisk(Option<Hidden>),
 }
 
 /// What became of an entry that came from a peer.
@@ -65,17 +67,16 @@ impl Store {
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        if brought == Brought::FromDisk
-            && !shard
-                .slot(slot % SLOTS_PER_SHARD)
-                .evicted_version(hash)
-                .is_some_and(|left| left.stands_for(&incoming))
-        {
-            return Applied::Late;
+        if let Brought::FromDisk(hidden) = brought {
+            let left = shard.slot(slot % SLOTS_PER_SHARD).evicted_version(hash);
+            if !left.is_some_and(|left| left.stands_for(&incoming)) {
+                return Applied::Late;
+            }
+            self.bury(key, &mut incoming, (false, None), |_, _, _, _| hidden);
         }
         // Its writer has to know that it does not show.
         let was_hidden =
-            self.hide_incoming(key, &mut incoming, matches!(brought, Brought::AsHeld | Brought::FromDisk));
+            self.hide_incoming(key, &mut incoming, matches!(brought, Brought::AsHeld | Brought::FromDisk(_)));
         if incoming.stamp() < shard.flushed() && database_of(key) == 0 {
             return Applied::Flushed;
         }

@@ -170,11 +170,6 @@ impl Store {
         self.look_at(at, |place| place.evicted(now_ms))
     }
 
-    /// The memory of what is held there.
-    pub(crate) fn bytes_at(&self, at: Position) -> usize {
-        self.look_at(at, |place| place.records().map(Record::heap_bytes).sum())
-    }
-
     /// The version of the entry that lies there, if any is held.
     pub(crate) fn version_at(&self, at: Position) -> Option<u64> {
         self.look_at(at, |place| place.records().next().map(|record| record.version(place.actors)))

@@ -144,13 +144,20 @@ impl Store {
         }
     }
 
+    /// Whether what lies there was evicted, and can be read from disk.
+    pub(crate) fn is_on_disk(&self, at: Position, now_ms: u64) -> bool {
+        self.disk().is_some_and(|disk| {
+            self.evicted_at(at, now_ms).is_some_and(|evicted| disk.has(at.hash, evicted.item.version))
+        })
+    }
+
     /// Whether there ever were more evicted versions than had room.
     pub(crate) fn have_versions_overflowed(&self) -> bool {
         self.memory.versions_overflowed.load(Relaxed)
     }
 
     /// A peer lists this and cannot give it, because it was evicted there. Once every peer was asked in vain its version is taken over,
-    /// so that all agree that none has it. Does nothing where something is held of the key. Returns whether something is known of it
+    /// so that all agree that none has it. Does nothing where something is held of the key, in memory or on disk. Returns whether something is known of it
     /// now.
     ///
     /// `now` is this node's clock when it began to ask the peer; at `asked_all` by that clock, or later, it asked every peer for all
@@ -160,8 +167,15 @@ impl Store {
         let slot = usize::from(at.slot);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
-        let is_known = slot.slot().evicted_version(at.hash).is_some()
-            || slot.slot().find_hash(&self.digest_key, at.hash).next().is_some();
+        let own = slot.slot().evicted_version(at.hash).map(|evicted_version| evicted_version.version);
+        if let Some(disk) = self.disk().filter(|_| own != Some(version)) {
+            if own.is_some_and(|own| disk.has(at.hash, own)) {
+                return true;
+            }
+            // An earlier state may still lie there, and would pass for the latest.
+            disk.forget(at.hash, version);
+        }
+        let is_known = own.is_some() || slot.slot().find_hash(&self.digest_key, at.hash).next().is_some();
         if !is_known && !self.memory.evicted_by_peers.lock().hear(at.hash, now, asked_all) {
             return false;
         }

@@ -15,6 +15,7 @@ use super::MemoryStatus;
 use super::absent::Absent;
 use super::access::USES;
 use super::evicted_by_peers::EvictedByPeers;
+use super::evicted_versions::EvictedVersion;
 use super::memory::{EvictionPolicy, MemoryLimit};
 use super::newcomers::NewcomerCounts;
 use super::record::Held;
@@ -33,8 +34,10 @@ const LOOKS_A_SHARD: usize = 6;
 const SAMPLES_LIMIT: usize = 4;
 /// One record of so many may be a newcomer that nobody has used yet.
 const NEWCOMERS_SHARE: usize = 64;
-/// Evicted versions may take one part in this many of the limit; those beyond go first. With a disk they may take all but one part.
+/// Evicted versions may take one part in this many of the limit; those beyond go first. Those of keys on disk come on top, up to all but one part.
 const VERSIONS_SHARE: usize = 4;
+/// What one takes at most in a long list.
+const VERSION_BYTES: usize = size_of::<EvictedVersion>() * 5 / 4;
 
 /// The limit and how far it is used up.
 pub(super) struct Memory {
@@ -334,17 +337,24 @@ impl Store {
             || self.evict_one()
             || self.shrink_tombstone_queues()
             // Without its version a key on disk is lost, and what fills memory now is only pinned for a moment.
-            || self.disk().is_none() && self.drop_versions()
+            || self.disk().is_none() && self.drop_versions(|_| true)
     }
 
     /// Drops some evicted versions if they take more than their share of this limit.
     pub(super) fn drop_versions_beyond(&self, bytes_limit: usize) -> bool {
-        let parts = if self.disk().is_some() { VERSIONS_SHARE - 1 } else { 1 };
-        self.memory.version_bytes.load(Relaxed) > bytes_limit / VERSIONS_SHARE * parts && self.drop_versions()
+        let (bytes, share) = (self.memory.version_bytes.load(Relaxed), bytes_limit / VERSIONS_SHARE);
+        match self.disk() {
+            _ if bytes <= share => false,
+            Some(disk) if bytes <= share * (VERSIONS_SHARE - 1) => {
+                bytes > share + disk.records() * VERSION_BYTES
+                    && self.drop_versions(|left| !disk.has(left.hash, left.version))
+            }
+            _ => self.drop_versions(|_| true),
+        }
     }
 
-    /// Drops the evicted versions of one slot.
-    fn drop_versions(&self) -> bool {
+    /// Drops these evicted versions of the next slot that has any at all. Gives whether it did.
+    fn drop_versions(&self, which: impl FnMut(&EvictedVersion) -> bool) -> bool {
         for _ in 0..SHARDS {
             let index = self.memory.version_hand.fetch_add(1, Relaxed) % SHARDS;
             let mut shard = self.lock(index);
@@ -352,9 +362,11 @@ impl Store {
                 continue;
             }
             let Some(slot) = shard.next_slot_with_versions() else { continue };
-            shard.slot_mut(&self.digest_key, slot).drop_versions(|_| true);
-            self.memory.versions_overflowed.store(true, Relaxed);
-            return true;
+            let before = shard.counts().evicted_versions;
+            shard.slot_mut(&self.digest_key, slot).drop_versions(which);
+            let has_dropped = shard.counts().evicted_versions < before;
+            self.memory.versions_overflowed.fetch_or(has_dropped, Relaxed);
+            return has_dropped;
         }
         false
     }

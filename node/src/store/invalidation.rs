@@ -34,7 +34,7 @@ impl Store {
         self.invalidations.has_any() && self.bury(key, entry, (false, None), hides)
     }
 
-    fn bury(
+    pub(super) fn bury(
         &self,
         key: &[u8],
         entry: &mut Entry,

@@ -33,6 +33,8 @@ pub(super) struct Exchange {
     pub(super) began: Hlc,
     want: VecDeque<Position>,
     give: VecDeque<Position>,
+    /// How many of those may go with the next request.
+    pub(super) give_limit: usize,
     /// Requests that were not answered yet, by their numbers.
     asked: BTreeMap<u32, Asked>,
     /// Requests that may be under way: one, until a reply has shown that more are no harm.
@@ -75,6 +77,7 @@ impl Exchange {
             began: Hlc::ZERO,
             want: VecDeque::new(),
             give: VecDeque::new(),
+            give_limit: WANT_LIMIT,
             asked: BTreeMap::new(),
             limit: 1,
             is_slow: false,
@@ -119,7 +122,7 @@ impl Exchange {
                 self.report.left_out = true;
                 self.want(at);
             }
-            None if newest.is_empty() => return false,
+            None if newest.is_empty() && !engine.store.is_on_disk(at, engine.clock.due_ms()) => return false,
             None => self.give.push_back(at),
         }
         true
@@ -130,12 +133,19 @@ impl Exchange {
         self.want.len().max(self.give.len())
     }
 
-    /// The next request, if there is anything to exchange and the latest ones have been taken in.
-    pub(super) fn request(&mut self, engine: &EngineState, number: u32, now: Instant) -> Option<SyncRequest> {
-        if self.waiting() == 0 || self.asked.len() + self.arrived.len() >= self.limit {
-            return None;
-        }
-        let count = self.give.len().min(WANT_LIMIT);
+    /// Whether there is anything to exchange, and the latest requests have been taken in.
+    pub(super) fn may_ask(&self) -> bool {
+        self.waiting() > 0 && self.asked.len() + self.arrived.len() < self.limit
+    }
+
+    /// What the next request would give.
+    pub(super) fn to_give(&self) -> Vec<Position> {
+        self.give.iter().take(WANT_LIMIT).copied().collect()
+    }
+
+    /// The next request.
+    pub(super) fn request(&mut self, engine: &EngineState, number: u32, now: Instant) -> SyncRequest {
+        let count = self.give.len().min(self.give_limit);
         let give = &self.give.make_contiguous()[..count];
         // What is given comes back if it is merged. From now on nothing that is evicted is among it.
         let both = self.want.iter().take(WANT_LIMIT).chain(give);
@@ -157,7 +167,7 @@ impl Exchange {
         let want: Vec<_> = self.want.drain(..self.want.len().min(WANT_LIMIT)).collect();
         self.asked.insert(number, Asked { at: now, want: want.clone(), given, left });
         let gone = std::mem::take(&mut self.gone);
-        Some(SyncRequest::Exchange { clock, entries, again, want, gone })
+        SyncRequest::Exchange { clock, entries, again, want, gone }
     }
 
     /// Takes the reply to a request in, or says what is wrong with it. What it brings is to be [merged](Self::merge).

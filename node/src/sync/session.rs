@@ -132,10 +132,8 @@ impl SyncSession {
             Latest::Done => return self.end(engine),
             _ => {}
         }
-        // A few keys are not worth a request while more are to come.
-        let is_worth_it = self.exchange.waiting() >= WANT_LIMIT
-            || self.found.is_empty() && !self.listing.as_ref().is_some_and(Listing::goes_on);
-        if is_worth_it && let Some(request) = self.exchange.request(engine, self.next_number, now) {
+        if self.is_exchange_due() {
+            let request = self.exchange.request(engine, self.next_number, now);
             return Ok(self.send(Latest::Exchange, request));
         }
         if !self.found.is_empty() {
@@ -176,6 +174,23 @@ impl SyncSession {
                 Step::Working
             }
         })
+    }
+
+    fn is_exchange_due(&self) -> bool {
+        // A few keys are not worth a request while more are to come.
+        let is_worth_it = self.exchange.waiting() >= WANT_LIMIT
+            || self.found.is_empty() && !self.listing.as_ref().is_some_and(Listing::goes_on);
+        is_worth_it && self.exchange.may_ask()
+    }
+
+    /// The keys that the next step gives. Those that lie on disk have to be brought back first.
+    pub(crate) fn about_to_give(&self) -> Vec<Position> {
+        if self.is_exchange_due() { self.exchange.to_give() } else { Vec::new() }
+    }
+
+    /// Only so many of those are ready.
+    pub(crate) fn give_at_most(&mut self, keys: usize) {
+        self.exchange.give_limit = keys;
     }
 
     /// From now on only one exchange is under way at a time.

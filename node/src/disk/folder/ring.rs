@@ -84,13 +84,13 @@ impl Ring {
         Ok(())
     }
 
-    pub(super) fn read(&self, number: u64) -> io::Result<Option<Bytes>> {
+    pub(super) fn read(&self, number: u64, is_use: bool) -> io::Result<Option<Bytes>> {
         loop {
             let mut index = self.index.lock();
             let Some(place) = index.places.get_mut(&number) else {
                 return Ok(index.moving.get(&number).cloned());
             };
-            place.was_read = true;
+            place.was_read |= is_use;
             let place = *place;
             drop(index);
             let record = self.read_at(place)?;
@@ -103,6 +103,10 @@ impl Ring {
     pub(super) fn contains(&self, number: u64) -> bool {
         let index = self.index.lock();
         index.places.contains_key(&number) || index.moving.contains_key(&number)
+    }
+
+    pub(super) fn records(&self) -> usize {
+        self.index.lock().places.len()
     }
 
     pub(super) fn remove(&self, number: u64) {

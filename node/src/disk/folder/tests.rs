@@ -51,9 +51,9 @@ async fn a_start_removes_only_the_records_of_a_node_that_ended() {
     dir.refuses("another running node").await;
     folder.remove(0);
     assert!(!folder.contains(0));
-    assert_eq!(folder.read(1).await.unwrap(), Some(record(1)));
+    assert_eq!(folder.read(1, true).await.unwrap(), Some(record(1)));
     drop(folder);
-    assert_eq!(dir.open().await.unwrap().read(1).await.unwrap(), None);
+    assert_eq!(dir.open().await.unwrap().read(1, true).await.unwrap(), None);
     for (name, content) in [(MARKER, "rumour-disk 1\n"), (RECORDS, ""), ("notes", "mine")] {
         assert_eq!(fs::read_to_string(dir.0.join(name)).unwrap(), content);
     }
@@ -83,7 +83,7 @@ async fn the_least_size_takes_the_largest_record() {
     for number in 1..3 {
         let large = Bytes::from([number as u8, 7, 9].repeat(3 << 20));
         folder.write(vec![(number, large.clone())]).await.unwrap();
-        assert!(folder.read(number).await.unwrap() == Some(large));
+        assert!(folder.read(number, true).await.unwrap() == Some(large));
     }
     folder.write(vec![(3, vec![0; 16 << 20].into())]).await.unwrap_err();
     assert_eq!([1, 2, 3].map(|number| folder.contains(number)), [false, true, false]);
@@ -97,7 +97,7 @@ fn records_stay_for_as_long_as_they_are_read() {
     for first in (0..600).step_by(20) {
         ring.write(&records(first..first + 20)).unwrap();
         if first < 300 {
-            assert!((0..20).all(|number| ring.read(number).unwrap() == Some(record(number))));
+            assert!((0..20).all(|number| ring.read(number, true).unwrap() == Some(record(number))));
         }
     }
     assert!((0..490).all(|number| !ring.contains(number)));
@@ -130,7 +130,7 @@ fn a_reader_never_gets_what_overwrote_its_record() {
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| (0..10_000).try_for_each(|n| ring.write(&records(n % 9..n % 9 + 2))));
         for number in (0..10).cycle().take_while(|_| !writer.is_finished()) {
-            assert!(ring.read(number).unwrap().is_none_or(|found| found == record(number)));
+            assert!(ring.read(number, true).unwrap().is_none_or(|found| found == record(number)));
         }
         writer.join().unwrap().unwrap();
     });

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use rumour_crdt::{ActorId, Entry, Hlc};
 use tokio::time::{Instant, sleep};
 
@@ -21,6 +22,8 @@ const PART_BYTES: usize = 8 * 1024 * 1024;
 const CHUNK_BYTES: usize = 64 * 1024;
 /// Entries copied before other tasks get their turn: some 100 microseconds.
 const COPIED_AT_ONCE: usize = 256;
+/// Keys that are read from disk side by side, and are in memory together.
+const READS_AT_ONCE: usize = 16;
 /// How long it may take to get what the others held when the round began.
 const SYNC_LIMIT: Duration = Duration::from_secs(120);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -109,19 +112,40 @@ impl PortionWriter {
         if !items.is_empty() && store.invalidations().is_unswept() {
             store.sweep(usize::from(slot), now_ms);
         }
+        let mut reads = Vec::new();
         for item in items {
-            let entries = match (store.entries_at(item.at, usize::MAX, now_ms, copies), store.disk()) {
-                (Found::Entries(entries), _) => entries,
+            match (store.entries_at(item.at, usize::MAX, now_ms, copies), store.disk()) {
+                (Found::Entries(entries), _) => self.add_of_slot(runtime, (slot, now_ms), entries).await?,
                 (Found::Evicted(evicted), Some(disk)) => {
-                    Vec::from_iter(disk.read(item.at.hash, evicted.item.version).await)
+                    reads.push(disk.copy(item.at.hash, evicted.item.version));
                 }
-                _ => continue,
-            };
-            for (key, entry) in entries {
-                self.keys += u64::from(entry.kind(now_ms).is_some() && database_of(&key) != JOURNAL);
-                self.part_slots.get_or_insert((slot, slot)).1 = slot;
-                self.add(runtime, key, entry).await?;
+                _ => {}
             }
+        }
+        let too_slow =
+            |_| SnapshotError::Unavailable(format!("the disk of {} does not answer", runtime.me.node));
+        while !reads.is_empty() {
+            let read = try_join_all(reads.split_off(reads.len().saturating_sub(READS_AT_ONCE))).await;
+            self.add_of_slot(
+                runtime,
+                (slot, now_ms),
+                read.map_err(too_slow)?.into_iter().flatten().collect(),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn add_of_slot(
+        &mut self,
+        runtime: &Runtime,
+        (slot, now_ms): (u16, u64),
+        entries: Vec<(Bytes, Entry)>,
+    ) -> Outcome<()> {
+        for (key, entry) in entries {
+            self.keys += u64::from(entry.kind(now_ms).is_some() && database_of(&key) != JOURNAL);
+            self.part_slots.get_or_insert((slot, slot)).1 = slot;
+            self.add(runtime, key, entry).await?;
         }
         Ok(())
     }
