@@ -29,6 +29,8 @@ pub(crate) struct NearCopies {
     bytes: usize,
     bytes_limit: usize,
     fetched: Box<[u64]>,
+    /// Keys that were tracked for a copy and may have none.
+    dropped: Vec<Bytes>,
     /// When the latest poll was sent that each incarnation has answered; `None`: what it changes is not told.
     heard: BTreeMap<u64, Option<Instant>>,
 }
@@ -43,8 +45,8 @@ struct NearCopy {
 
 impl NearCopies {
     pub(crate) fn new(bytes_limit: usize) -> Self {
-        let (copies, by_use, heard) = Default::default();
-        Self { copies, by_use, uses: 0, bytes: 0, bytes_limit, fetched: vec![0; FETCHED_LIMIT].into(), heard }
+        let ((copies, by_use, dropped, heard), fetched) = (Default::default(), vec![0; FETCHED_LIMIT].into());
+        Self { copies, by_use, uses: 0, bytes: 0, bytes_limit, fetched, dropped, heard }
     }
 
     pub(crate) fn get(&mut self, key: &Bytes, now: Instant) -> Option<Entry> {
@@ -89,15 +91,28 @@ impl NearCopies {
     pub(crate) fn drop_changed(&mut self, changed: Changed) {
         match changed {
             Changed::Keys(keys) => keys.iter().for_each(|key| self.remove(key)),
-            Changed::Everything => (self.copies, self.by_use, self.bytes) = Default::default(),
+            Changed::Everything => {
+                self.dropped.extend(std::mem::take(&mut self.copies).into_keys());
+                (self.by_use, self.bytes) = Default::default();
+            }
         }
     }
 
     fn remove(&mut self, key: &[u8]) {
-        if let Some(copy) = self.copies.remove(key) {
+        if let Some((key, copy)) = self.copies.remove_entry(key) {
             self.by_use.remove(&copy.number);
-            self.bytes -= weight(key, &copy.entry);
+            self.bytes -= weight(&key, &copy.entry);
+            self.dropped.push(key);
         }
+    }
+
+    /// The keys whose copies went since this was asked last: nobody needs to hear of their changes.
+    pub(crate) fn take_dropped(&mut self) -> impl Iterator<Item = Bytes> {
+        std::mem::take(&mut self.dropped).into_iter().filter(|key| !self.copies.contains_key(key))
+    }
+
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+        self.copies.contains_key(key)
     }
 
     /// These incarnations are connected. Copies from others were dropped when they went.
@@ -137,6 +152,7 @@ mod tests {
         near.get(&a, now);
         near.insert(&c, &entry, now);
         assert_eq!([&a, &b, &c].map(|key| near.get(key, now).is_some()), [true, false, true]);
+        assert_eq!(Vec::from_iter(near.take_dropped()), [b]);
         assert_eq!(near.get(&a, now + SILENCE_LIMIT), None);
         near.trim(now + IDLE_LIMIT);
         assert_eq!((near.len(), near.bytes), (0, 0));

@@ -193,6 +193,16 @@ impl Listening {
         }
     }
 
+    /// It is told no more of a key that it has tracked.
+    pub(crate) fn untrack(&self, key: &[u8]) {
+        let mut part = self.keys.part(key).lock();
+        let Some(ids) = part.keys.get_mut(key) else { return };
+        ids.retain(|id| *id != self.id);
+        if ids.is_empty() {
+            part.remove(key);
+        }
+    }
+
     /// A peer hears of other prefixes from now on, and of all that it has tracked.
     pub(crate) fn change_for_peer(&self, inbox: Arc<Inbox>, prefixes: Vec<Bytes>) {
         self.keys.insert(self.id, Listener::peer(inbox, prefixes));

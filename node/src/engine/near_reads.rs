@@ -30,6 +30,7 @@ impl Near {
     pub(crate) fn copies(&self) -> MutexGuard<'_, NearCopies> {
         let mut copies = self.copies.lock();
         self.inbox.take().into_iter().for_each(|changed| copies.drop_changed(changed));
+        copies.take_dropped().for_each(|key| self.listening.untrack(&key));
         copies
     }
 }
@@ -67,5 +68,8 @@ impl EngineState {
                 copies.insert(key, entry, Instant::now());
             }
         });
+        if !copies.contains(key) {
+            near.listening.untrack(key);
+        }
     }
 }

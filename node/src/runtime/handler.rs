@@ -109,6 +109,7 @@ impl Handler for Inbox {
                 kind::SNAPSHOT => runtime.snapshot_asked(&from, &body).await,
                 kind::READ => runtime.recalled(&from, &body).await,
                 kind::SYNC => runtime.synced(&from, &body).await,
+                kind::HOT_KEYS => runtime.hot_keys_asked(&from, &body).await,
                 kind::LOAD => runtime.loads(&from, &body).await,
                 kind::CHANGES => runtime.polled(&from, &body).await,
                 kind::INVALIDATED => runtime.hears(&from, &body),
@@ -213,6 +214,11 @@ impl Runtime {
     async fn snapshot_asked(self: &Arc<Self>, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
         self.check_met(from)?;
         encode(&self.answer_snapshot(from.incarnation, decode(body)?).await)
+    }
+
+    async fn hot_keys_asked(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
+        self.check_met(from)?;
+        encode(&self.hot_keys(decode(body)?).await)
     }
 
     async fn polled(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {

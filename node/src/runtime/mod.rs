@@ -8,6 +8,7 @@ mod clocks;
 mod configuration;
 mod forget;
 mod handler;
+mod hot_keys;
 mod housekeeping;
 mod invalidations;
 mod join;

@@ -157,6 +157,7 @@ impl Runtime {
         runtime.spawn(runtime.clone().sweep_loop());
         runtime.spawn(runtime.clone().herald_loop());
         runtime.spawn(runtime.clone().join_task());
+        runtime.spawn(runtime.clone().warm_task());
         runtime.open_sources();
         runtime.open_snapshots();
         if runtime.certificate.lock().is_some() {

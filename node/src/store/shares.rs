@@ -136,12 +136,12 @@ impl Shares {
     }
 }
 
-fn weight(record: &Record) -> u64 {
+pub(super) fn weight(record: &Record) -> u64 {
     (size_of::<Record>() + record.heap_bytes()) as u64
 }
 
 /// The lower, the sooner a value goes, whatever the policy of the store: what was not used for longest, or is used least.
-fn rank(shard: &Shard, record: &Record, now_ms: u64) -> u64 {
+pub(super) fn rank(shard: &Shard, record: &Record, now_ms: u64) -> u64 {
     let changed_ms = record.stamp(shard.actors()).time.millis();
     match shard.usage().told(record.access(), changed_ms, now_ms) {
         KeyUse::Idle(idle) => now_ms.saturating_sub(u64::try_from(idle.as_millis()).unwrap_or(u64::MAX)),

@@ -8,11 +8,12 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use rumour::disk::DiskSettings;
+use rumour::internals::Access;
 use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
 use super::common::{all_settled, eventually, skew_clocks, start};
-use super::history::History;
+use super::history::{History, name};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::disk::{SimDisk, WriteFault};
@@ -54,6 +55,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.start_all().await;
     all_settled(&cluster, &cluster.running()).await;
     let history = History::new(&cluster, nodes, KEYS, VALUE_BYTES);
+    count_at(&cluster, 1).await;
     history.change_some(3 * KEYS, 10, &mut rng).await;
     let check = async |rule| {
         let now = history.now();
@@ -62,7 +64,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
     };
 
-    let trial = ["alone", "cut", "restarts", "time", "faults"][rng.random_range(0..5)];
+    let trial = ["alone", "cut", "only copy", "restarts", "hot", "time", "faults"][rng.random_range(0..7)];
     world.parameter("trial", trial);
     sleep(Duration::from_secs(2)).await;
     match trial {
@@ -72,8 +74,13 @@ async fn script(world: World, nodes: usize) -> Figures {
                 world.violation("a key on disk counts in quorums", failed);
             }
             history.change_some(KEYS, 10, &mut rng).await;
+            count_at(&cluster, 2).await;
             sleep(Duration::from_secs(2)).await;
             cluster.crash(2);
+            let counted = count_at(&cluster, 0).await;
+            if counted != Some(3) {
+                world.violation("a delta does not replace a counter on disk", format!("{counted:?} of 3"));
+            }
             check("what arrives is merged with what lies on disk").await;
         }
         "cut" => {
@@ -81,6 +88,24 @@ async fn script(world: World, nodes: usize) -> Figures {
             history.change_some(KEYS, 200, &mut rng).await;
             cluster.join_sides();
             check("what lies on disk takes part in sync").await;
+        }
+        "only copy" => {
+            cluster.cut(Cut::BothWays, &[0], &cluster.running()[1..]);
+            for key in history.keys().filter(|key| history.writer(*key) == 0) {
+                history.change(key, false).await;
+            }
+            // Reading all has it evict what it wrote.
+            history.older_than(0, &[0; KEYS]).await;
+            sleep(Duration::from_secs(15)).await;
+            disks.lock()[1..].iter().for_each(SimDisk::clear);
+            cluster.join_sides();
+            sleep(Duration::from_secs(30)).await;
+            check("what lies on one disk alone does not give way to what peers have lost").await;
+        }
+        "hot" => {
+            if let Some(cold) = cold_after_restart(&cluster, &history).await {
+                world.violation("a started node has the hot keys in memory", cold);
+            }
         }
         "restarts" => {
             for node in 0..nodes {
@@ -117,12 +142,30 @@ async fn script(world: World, nodes: usize) -> Figures {
 async fn without_quorum(cluster: &Cluster, history: &History) -> Option<String> {
     let cache = cluster.cache(0)?;
     for key in history.keys() {
-        // Of what was invalidated on disk nothing is left that could count.
-        if history.is_there(key)
-            && let Err(error) = History::read(&cache.with(Consistency::Quorum), key).await
-        {
+        if let Err(error) = History::read(&cache.with(Consistency::Quorum), key).await {
             return Some(format!("key {key}: {error}"));
         }
     }
     None
+}
+
+/// Adds to a counter that all nodes write, so that a delta is less than the whole.
+async fn count_at(cluster: &Cluster, node: usize) -> Option<i64> {
+    cluster.cache(node)?.counter("shared").add(1).await.ok()
+}
+
+/// Names a key that clients of the others read again and again, and that a node has only on disk after its restart.
+async fn cold_after_restart(cluster: &Cluster, history: &History) -> Option<String> {
+    let hot: Vec<usize> = history.keys().step_by(7).filter(|key| history.is_there(*key)).take(5).collect();
+    for cache in (1..cluster.len()).filter_map(|node| cluster.cache(node)) {
+        for key in hot.iter().cycle().take(50 * hot.len()) {
+            let _ = History::read(&cache, *key).await;
+        }
+    }
+    cluster.crash(0);
+    start(cluster, 0).await;
+    all_settled(cluster, &cluster.running()).await;
+    sleep(Duration::from_secs(2)).await;
+    let engine = cluster.engine(0)?;
+    hot.into_iter().map(name).find(|key| engine.lacks(key.as_bytes(), Access::Read))
 }

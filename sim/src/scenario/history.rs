@@ -36,7 +36,7 @@ fn kind(key: usize) -> Kind {
     [Kind::Value, Kind::Value, Kind::Value, Kind::Tagged, Kind::Tagged, Kind::Counter, Kind::Set][key % 7]
 }
 
-fn name(key: usize) -> String {
+pub(super) fn name(key: usize) -> String {
     format!("key:{key}")
 }
 

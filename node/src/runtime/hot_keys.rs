@@ -1,0 +1,66 @@
+//! Warming a started node that has less memory than keys. Its fill goes by slots, so what stays in memory is chance: peers know what is used.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rumour_transport::{Peer, Transport, codec};
+use tokio::time::sleep;
+
+use super::Runtime;
+use crate::engine::{Access, Engine};
+use crate::message::{VERSION_2, kind};
+use crate::store::HotKeys;
+use crate::worker;
+
+const PEERS_ASKED: usize = 3;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const KEYS_AT_ONCE: usize = 32;
+
+impl Runtime {
+    pub(super) async fn warm_task(self: Arc<Self>) {
+        let (engine, store) = (Engine::new(self.engine.clone()), &self.engine.store);
+        let room_bytes = store.memory_use().max_bytes / 2;
+        if room_bytes == 0 {
+            return;
+        }
+        while !self.has_tried_seeds() {
+            sleep(LOOK_AGAIN).await;
+        }
+        // Before the fill: what a peer reads from its disk for that pushes its own hot keys out.
+        let peers = self.transport().map(Transport::peers).unwrap_or_default();
+        let peers = peers.iter().filter(|peer| peer.protocol_version() >= VERSION_2).take(PEERS_ASKED);
+        let named = join_all(peers.map(|peer| ask_for_hot_keys(peer, room_bytes))).await;
+        while engine.check_ready().is_err() {
+            sleep(LOOK_AGAIN).await;
+        }
+        for mut keys in named.into_iter().flatten().filter(|_| store.has_evicted_keys()) {
+            keys.retain(|key| store.serves(key));
+            // The hottest last, so that they are the latest to be used.
+            for keys in keys.chunks(KEYS_AT_ONCE).rev() {
+                let pinned = engine.recall(keys.iter().map(|key| &key[..]), Access::Read).await;
+                keys.iter().for_each(|key| _ = store.look(key, || self.engine.clock.due_ms(), |_, _| ()));
+                drop(pinned);
+                worker::give_way().await;
+            }
+        }
+    }
+
+    /// The keys that are used most here, as far as they fit into so much memory.
+    pub(super) async fn hot_keys(&self, room_bytes: u64) -> Vec<Bytes> {
+        let (mut hot, mut next, now_ms) = (HotKeys::new(room_bytes), 0, self.engine.clock.now_ms());
+        while let Some(slot) = self.engine.store.find_hot(next, &mut hot, now_ms) {
+            next = slot;
+            tokio::task::consume_budget().await;
+        }
+        hot.into_keys()
+    }
+}
+
+/// Without an answer the first read of each key brings it in.
+async fn ask_for_hot_keys(peer: &Peer, room_bytes: u64) -> Option<Vec<Bytes>> {
+    let reply = peer.request(kind::HOT_KEYS, codec::encode(&room_bytes).ok()?, ANSWER_TIMEOUT).await;
+    codec::decode(&reply.ok()?).ok()
+}
