@@ -73,6 +73,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Kills the node that was started last, and starts it again under its name.
+    pub(crate) fn restart_last(&mut self, args: &[&str]) -> Result<()> {
+        self.members.pop().context("there is no node")?.kill();
+        self.started -= 1;
+        self.join(args)
+    }
+
     /// Waits until `holds` is said by every node's status; gives how long that took.
     pub(crate) fn wait_until(&self, limit: Duration, holds: impl Fn(&Value) -> bool) -> Result<Duration> {
         let started = Instant::now();

@@ -8,7 +8,7 @@ pub(crate) mod process;
 
 use std::io::{BufRead, BufReader, BufWriter, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ const PIPELINE: usize = 1_000;
 pub(crate) struct Server {
     pub(crate) name: &'static str,
     pub(crate) addr: SocketAddr,
+    command: Command,
     process: Child,
     dir: Option<PathBuf>,
 }
@@ -81,7 +82,7 @@ impl Server {
     ) -> Result<Self> {
         let process =
             command.stdout(Stdio::null()).spawn().with_context(|| format!("{name} does not start"))?;
-        let server = Self { name, addr, process, dir };
+        let server = Self { name, addr, command, process, dir };
         let started = Instant::now();
         // memcached knows no PING, and says so.
         let serves = |reply: &str| ["+PONG", "ERROR"].contains(&reply);
@@ -94,6 +95,20 @@ impl Server {
             std::thread::sleep(Duration::from_millis(50));
         }
         Ok(server)
+    }
+
+    /// Kills it and starts it again, without waiting until it serves. Gives when it had ended.
+    pub(crate) fn restart(&mut self) -> Result<Instant> {
+        self.process.kill()?;
+        self.process.wait()?;
+        let ended = Instant::now();
+        self.process = self.command.spawn()?;
+        Ok(ended)
+    }
+
+    /// Where it has its files.
+    pub(crate) fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref()
     }
 
     pub(crate) fn client(&self) -> Result<Client> {

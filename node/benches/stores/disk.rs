@@ -1,0 +1,85 @@
+//! Reads of a node in this process that holds fifty times its memory. The page cache has what was written, so the device is not measured.
+
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use rumour::disk::{DiskFolder, DiskSettings, DiskStorage};
+use rumour::{ClusterKey, Node};
+
+use crate::{Row, key, random, value};
+
+const MEMORY_BYTES: u64 = 20_000_000;
+const DISK_BYTES: u64 = 60 * MEMORY_BYTES;
+const VALUE_BYTES: usize = 4096;
+const KEYS: u64 = 50 * MEMORY_BYTES / VALUE_BYTES as u64;
+const HOT_KEYS: u64 = 500;
+const READS: u64 = 50_000;
+
+pub(crate) fn measure() -> Result<Vec<Row>> {
+    let dir = tempfile::tempdir()?;
+    tokio::runtime::Runtime::new()?.block_on(async {
+        let (cold, hot) = of_node(Some(&dir.path().join("node"))).await?;
+        Ok(vec![
+            Row {
+                what: "a read from disk, µs",
+                rumour: cold,
+                peer: "its storage alone",
+                of_peer: of_storage(dir.path()).await?,
+            },
+            Row {
+                what: "a hot key between those, µs",
+                rumour: hot,
+                peer: "all in memory",
+                of_peer: of_node(None).await?.1,
+            },
+        ])
+    })
+}
+
+/// Median microseconds for any key and for a hot one, which are read in turns.
+async fn of_node(disk: Option<&Path>) -> Result<(f64, f64)> {
+    let node = Node::builder().name("bench").cluster_key(ClusterKey::generate()?).listen("127.0.0.1:0");
+    let node = disk
+        .into_iter()
+        .fold(node, |node, dir| node.max_memory(MEMORY_BYTES).disk(DiskSettings::new(dir, DISK_BYTES)));
+    let node = node.start().await?;
+    let cache = node.cache();
+    for number in 0..KEYS {
+        cache.set(key(number), value(number, VALUE_BYTES)).await?;
+    }
+    let (mut cold, mut hot) = (Vec::new(), Vec::new());
+    for read in 0..10 * READS {
+        let (keys, times) = if read % 10 == 0 { (KEYS, &mut cold) } else { (HOT_KEYS, &mut hot) };
+        let (key, began) = (key(random(read, 2) % keys), Instant::now());
+        ensure!(cache.get(key).await?.is_some(), "a key is lost: {:?}", node.status().disk);
+        times.push(began.elapsed().as_nanos());
+    }
+    Ok((median_us(cold), median_us(hot)))
+}
+
+async fn of_storage(dir: &Path) -> Result<f64> {
+    let storage = DiskFolder::open(&dir.join("storage"), DISK_BYTES).await?;
+    for numbers in (0..KEYS).collect::<Vec<_>>().chunks(200) {
+        storage
+            .write(
+                numbers
+                    .iter()
+                    .map(|number| (random(*number, 3), value(*number, VALUE_BYTES).into()))
+                    .collect(),
+            )
+            .await?;
+    }
+    let mut times = Vec::new();
+    for read in 0..READS {
+        let began = Instant::now();
+        ensure!(storage.read(random(random(read, 2) % KEYS, 3), true).await?.is_some(), "a record is lost");
+        times.push(began.elapsed().as_nanos());
+    }
+    Ok(median_us(times))
+}
+
+fn median_us(mut nanos: Vec<u128>) -> f64 {
+    nanos.sort_unstable();
+    nanos[nanos.len() / 2] as f64 / 1e3
+}
