@@ -1,5 +1,6 @@
 //! Warming a started node that has less memory than keys. Its fill goes by slots, so what stays in memory is chance: peers know what is used.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::worker;
 const PEERS_ASKED: usize = 3;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-const KEYS_AT_ONCE: usize = 32;
+const KEYS_AT_ONCE: usize = 8;
 
 impl Runtime {
     pub(super) async fn warm_task(self: Arc<Self>) {
@@ -36,15 +37,17 @@ impl Runtime {
         while engine.check_ready().is_err() {
             sleep(LOOK_AGAIN).await;
         }
-        for mut keys in named.into_iter().flatten().filter(|_| store.has_evicted_keys()) {
-            keys.retain(|key| store.serves(key));
-            // The hottest last, so that they are the latest to be used.
-            for keys in keys.chunks(KEYS_AT_ONCE).rev() {
-                let pinned = engine.recall(keys.iter().map(|key| &key[..]), Access::Read).await;
-                keys.iter().for_each(|key| _ = store.look(key, || self.engine.clock.due_ms(), |_, _| ()));
-                drop(pinned);
-                worker::give_way().await;
-            }
+        let mut keys: Vec<_> =
+            named.into_iter().flatten().flat_map(|keys| keys.into_iter().enumerate()).collect();
+        keys.retain(|(_, key)| store.has_evicted_keys() && store.serves(key));
+        // The hottest of all peers last, so that no others push them out.
+        keys.sort_by_key(|(place, _)| Reverse(*place));
+        for keys in keys.chunks(KEYS_AT_ONCE) {
+            let keys = || keys.iter().map(|(_, key)| &key[..]);
+            let pinned = engine.recall(keys().collect::<Vec<_>>(), Access::Read).await;
+            keys().for_each(|key| _ = store.look(key, || self.engine.clock.due_ms(), |_, _| ()));
+            drop(pinned);
+            worker::give_way().await;
         }
     }
 

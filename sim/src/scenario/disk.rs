@@ -49,7 +49,11 @@ async fn script(world: World, nodes: usize) -> Figures {
         made.lock().push(disk.clone());
         builder.disk(DiskSettings::in_storage(Arc::new(disk)))
     });
-    let policy = if rng.random() { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::AllKeysLru };
+    let trial = ["alone", "cut", "only copy", "restarts", "hot", "time", "faults"][rng.random_range(0..7)];
+    world.parameter("trial", trial);
+    // What a peer reads for one message is more than this memory, and leaves nothing of what was used last.
+    let policy =
+        if rng.random() || trial == "hot" { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::AllKeysLru };
     (0..nodes).for_each(|node| cluster.limit_memory(node, MemoryLimit { bytes: Some(MEMORY_BYTES), policy }));
     skew_clocks(&cluster, &mut rng);
     cluster.start_all().await;
@@ -64,8 +68,6 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
     };
 
-    let trial = ["alone", "cut", "only copy", "restarts", "hot", "time", "faults"][rng.random_range(0..7)];
-    world.parameter("trial", trial);
     sleep(Duration::from_secs(2)).await;
     match trial {
         "alone" => {
