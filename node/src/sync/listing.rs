@@ -73,7 +73,9 @@ impl Listing {
         let covered = |at: Position| at >= from && next.is_none_or(|next| at < next);
         let now_ms = engine.clock.due_ms();
         let mut theirs = theirs.into_iter().filter(|item| covered(item.at)).peekable();
-        for slot in slots.iter().copied().filter(|slot| *slot >= from.slot) {
+        // Only those that the reply reaches: with many keys it has a few slots of a thousand.
+        let reached = from.slot..=next.map_or(u16::MAX, |next| next.slot);
+        for slot in slots.iter().copied().filter(|slot| reached.contains(slot)) {
             let first = if slot == from.slot { from.hash } else { 0 };
             for mine in engine.store.versions(slot, first, now_ms).into_iter().filter(|item| covered(item.at))
             {
