@@ -56,6 +56,7 @@ impl Runtime {
     async fn outgrown(&self, snapshots: &Snapshots) {
         loop {
             sleep(PATIENCE).await;
+            snapshots.round_ended().await;
             let Some(latest) = snapshots.status.lock().latest.clone() else { continue };
             let cluster = self.engine.cluster.lock();
             let members = cluster.configuration().map(Configuration::members).unwrap_or_default();

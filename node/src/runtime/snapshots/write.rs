@@ -11,16 +11,17 @@ use tokio::time::{Instant, sleep};
 use super::Outcome;
 use crate::cluster::slot_set::SlotSet;
 use crate::database::{JOURNAL, database_of};
+use crate::engine::EngineState;
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::Reply;
 use crate::snapshot::{Activity, Part, PartFile, Portion, SnapshotError, SnapshotId};
-use crate::store::{Copies, Found};
+use crate::store::{Copies, Found, VersionItem};
 use crate::worker;
 
 /// A part is closed once its entries take this much memory.
 const PART_BYTES: usize = 8 * 1024 * 1024;
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Entries copied before other tasks get their turn: some 100 microseconds.
+/// Foreign copies taken before other tasks get their turn: some 100 microseconds.
 const COPIED_AT_ONCE: usize = 256;
 /// Keys that are read from disk side by side, and are in memory together.
 const READS_AT_ONCE: usize = 16;
@@ -38,6 +39,22 @@ pub(super) struct PortionWriter {
     part_bytes: usize,
     part_slots: Option<(u16, u16)>,
     keys: u64,
+}
+
+/// How far a writer has come through its slots.
+struct Walk {
+    slots: Vec<u16>,
+    /// The place of the first one that was not listed yet.
+    next: usize,
+    /// What is left of the one before.
+    items: Vec<VersionItem>,
+    copies: Copies,
+}
+
+impl Walk {
+    fn is_done(&self) -> bool {
+        self.next == self.slots.len() && self.items.is_empty()
+    }
 }
 
 impl PortionWriter {
@@ -61,9 +78,11 @@ impl PortionWriter {
             (keys, next) = store.foreign_copies(from, COPIED_AT_ONCE);
             for key in keys {
                 if let Some(entry) = store.copy(&key, clock.due_ms(), Bytes::copy_from_slice) {
-                    writer.add(runtime, key, entry).await?;
+                    writer.add(key, entry);
+                    writer.close_if_full(runtime).await?;
                 }
             }
+            worker::give_way().await;
         }
         if !writer.part.entries.is_empty() {
             writer.close_part(runtime).await?;
@@ -81,14 +100,23 @@ impl PortionWriter {
         if !slots.is_empty() {
             runtime.get_all_until(&clocks).await?;
         }
-        let (mut copies, total) = (Copies::new(CHUNK_BYTES), slots.len());
-        for (done, slot) in slots.iter().enumerate() {
+        let mut walk = Walk {
+            slots: slots.iter().collect(),
+            next: 0,
+            items: Vec::new(),
+            copies: Copies::new(CHUNK_BYTES),
+        };
+        while !walk.is_done() {
             runtime.check_round(self.id)?;
-            snapshots.show(Activity::Writing, done, total);
-            self.copy_slot(&runtime, slot, &mut copies).await?;
-            if !store.serves_slot(usize::from(slot)) {
+            snapshots.show(Activity::Writing, walk.next, walk.slots.len());
+            let first = walk.next.saturating_sub(1);
+            // Off the runtime's threads: even short steps there keep clients waiting.
+            let evicted = worker::occupy(|| self.copy_from_memory(&runtime.engine, &mut walk));
+            self.copy_from_disk(&runtime, &evicted).await?;
+            if !walk.slots[first..walk.next].iter().all(|slot| store.serves_slot(usize::from(*slot))) {
                 return Err(SnapshotError::unavailable("slots have moved while it was written"));
             }
+            self.close_if_full(&runtime).await?;
         }
         if !self.part.entries.is_empty() {
             self.close_part(&runtime).await?;
@@ -106,59 +134,57 @@ impl PortionWriter {
         }))
     }
 
-    async fn copy_slot(&mut self, runtime: &Runtime, slot: u16, copies: &mut Copies) -> Outcome<()> {
-        let (store, now_ms) = (&runtime.engine.store, runtime.engine.clock.due_ms());
-        let items = store.versions(slot, 0, now_ms);
-        if !items.is_empty() && store.invalidations().is_unswept() {
-            store.sweep(usize::from(slot), now_ms);
-        }
-        let mut reads = Vec::new();
-        for item in items {
-            match (store.entries_at(item.at, usize::MAX, now_ms, copies), store.disk()) {
-                (Found::Entries(entries), _) => self.add_of_slot(runtime, (slot, now_ms), entries).await?,
-                (Found::Evicted(evicted), Some(disk)) => {
-                    reads.push(disk.copy(item.at.hash, evicted.item.version));
+    /// Copies until the part is full. Gives the keys on disk that it has met, and ends sooner if they are enough to read.
+    fn copy_from_memory(&mut self, engine: &EngineState, walk: &mut Walk) -> Vec<VersionItem> {
+        let (store, now_ms, mut on_disk) = (&engine.store, engine.clock.due_ms(), Vec::new());
+        while !walk.is_done() && self.part_bytes < PART_BYTES && on_disk.len() < READS_AT_ONCE {
+            let Some(item) = walk.items.pop() else {
+                let slot = walk.slots[walk.next];
+                (walk.items, walk.next) = (store.versions(slot, 0, now_ms), walk.next + 1);
+                if !walk.items.is_empty() && store.invalidations().is_unswept() {
+                    store.sweep(usize::from(slot), now_ms);
                 }
-                _ => {}
+                continue;
+            };
+            match store.entries_at(item.at, usize::MAX, now_ms, &mut walk.copies) {
+                Found::Entries(entries) => {
+                    entries.into_iter().for_each(|one| self.add_owned(item.at.slot, one, now_ms))
+                }
+                Found::Evicted(evicted) if store.disk().is_some() => on_disk.push(evicted.item),
+                Found::Evicted(_) | Found::TooLarge(_) => {}
             }
         }
-        let too_slow =
-            |_| SnapshotError::Unavailable(format!("the disk of {} does not answer", runtime.me.node));
-        while !reads.is_empty() {
-            let read = try_join_all(reads.split_off(reads.len().saturating_sub(READS_AT_ONCE))).await;
-            self.add_of_slot(
-                runtime,
-                (slot, now_ms),
-                read.map_err(too_slow)?.into_iter().flatten().collect(),
-            )
-            .await?;
+        on_disk
+    }
+
+    async fn copy_from_disk(&mut self, runtime: &Runtime, items: &[VersionItem]) -> Outcome<()> {
+        let Some(disk) = runtime.engine.store.disk() else { return Ok(()) };
+        let read = try_join_all(items.iter().map(|item| disk.copy(item.at.hash, item.version))).await;
+        let read = read.map_err(|_| {
+            SnapshotError::Unavailable(format!("the disk of {} does not answer", runtime.me.node))
+        })?;
+        for (item, found) in items.iter().zip(read) {
+            found
+                .into_iter()
+                .for_each(|one| self.add_owned(item.at.slot, one, runtime.engine.clock.due_ms()));
         }
         Ok(())
     }
 
-    async fn add_of_slot(
-        &mut self,
-        runtime: &Runtime,
-        (slot, now_ms): (u16, u64),
-        entries: Vec<(Bytes, Entry)>,
-    ) -> Outcome<()> {
-        for (key, entry) in entries {
-            self.keys += u64::from(entry.kind(now_ms).is_some() && database_of(&key) != JOURNAL);
-            self.part_slots.get_or_insert((slot, slot)).1 = slot;
-            self.add(runtime, key, entry).await?;
-        }
-        Ok(())
+    fn add_owned(&mut self, slot: u16, (key, entry): (Bytes, Entry), now_ms: u64) {
+        self.keys += u64::from(entry.kind(now_ms).is_some() && database_of(&key) != JOURNAL);
+        let (first, last) = self.part_slots.unwrap_or((slot, slot));
+        self.part_slots = Some((first.min(slot), last.max(slot)));
+        self.add(key, entry);
     }
 
-    async fn add(&mut self, runtime: &Runtime, key: Bytes, entry: Entry) -> Outcome<()> {
+    fn add(&mut self, key: Bytes, entry: Entry) {
         self.part_bytes += key.len() + entry.heap_bytes() + size_of::<(Bytes, Entry)>();
         self.part.entries.push((key, entry));
-        if self.part_bytes >= PART_BYTES {
-            self.close_part(runtime).await?;
-        } else if self.part.entries.len().is_multiple_of(COPIED_AT_ONCE) {
-            worker::give_way().await;
-        }
-        Ok(())
+    }
+
+    async fn close_if_full(&mut self, runtime: &Runtime) -> Outcome<()> {
+        if self.part_bytes >= PART_BYTES { self.close_part(runtime).await } else { Ok(()) }
     }
 
     async fn close_part(&mut self, runtime: &Runtime) -> Outcome<()> {
