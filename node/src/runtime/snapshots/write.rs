@@ -148,7 +148,7 @@ impl PortionWriter {
             };
             match store.entries_at(item.at, usize::MAX, now_ms, &mut walk.copies) {
                 Found::Entries(entries) => {
-                    entries.into_iter().for_each(|one| self.add_owned(item.at.slot, one, now_ms))
+                    entries.into_iter().for_each(|one| self.add_owned(item.at.slot, one, now_ms));
                 }
                 Found::Evicted(evicted) if store.disk().is_some() => on_disk.push(evicted.item),
                 Found::Evicted(_) | Found::TooLarge(_) => {}
