@@ -68,7 +68,7 @@ pub(crate) mod kind {
     pub(crate) const GOT: u8 = 19;
     /// Request: [`crate::snapshot::protocol::Request`]. From version 2 of the protocol on.
     pub(crate) const SNAPSHOT: u8 = 20;
-    /// Request: bytes of memory, answered with the keys that are used most and fit into that. From version 2 of the protocol on.
+    /// Request: a limit of memory, answered with the keys that are used most. From version 2 of the protocol on.
     pub(crate) const HOT_KEYS: u8 = 21;
 }
 

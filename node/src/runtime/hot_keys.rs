@@ -23,8 +23,8 @@ const KEYS_AT_ONCE: usize = 8;
 impl Runtime {
     pub(super) async fn warm_task(self: Arc<Self>) {
         let (engine, store) = (Engine::new(self.engine.clone()), &self.engine.store);
-        let room_bytes = store.memory_use().max_bytes / 2;
-        if room_bytes == 0 {
+        let max_bytes = store.memory_use().max_bytes;
+        if max_bytes == 0 {
             return;
         }
         while !self.has_tried_seeds() {
@@ -33,7 +33,7 @@ impl Runtime {
         // Before the fill: what a peer reads from its disk for that pushes its own hot keys out.
         let peers = self.transport().map(Transport::peers).unwrap_or_default();
         let peers = peers.iter().filter(|peer| peer.protocol_version() >= VERSION_2).take(PEERS_ASKED);
-        let named = join_all(peers.map(|peer| ask_for_hot_keys(peer, room_bytes))).await;
+        let named = join_all(peers.map(|peer| ask_for_hot_keys(peer, max_bytes))).await;
         while engine.check_ready().is_err() {
             sleep(LOOK_AGAIN).await;
         }
@@ -51,19 +51,22 @@ impl Runtime {
         }
     }
 
-    /// The keys that are used most here, as far as they fit into so much memory.
-    pub(super) async fn hot_keys(&self, room_bytes: u64) -> Vec<Bytes> {
-        let (mut hot, mut next, now_ms) = (HotKeys::new(room_bytes), 0, self.engine.clock.now_ms());
+    /// The keys that are used most here, as far as they fit into half of so much memory. None if all keys fit into it.
+    pub(super) async fn hot_keys(&self, max_bytes: u64) -> Vec<Bytes> {
+        if !self.engine.store.has_evicted_keys() && self.engine.store.memory_use().used_bytes <= max_bytes {
+            return Vec::new();
+        }
+        let (mut hot, mut next, now_ms) = (HotKeys::new(max_bytes / 2), 0, self.engine.clock.now_ms());
         while let Some(slot) = self.engine.store.find_hot(next, &mut hot, now_ms) {
             next = slot;
-            tokio::task::consume_budget().await;
+            worker::give_way().await;
         }
         hot.into_keys()
     }
 }
 
 /// Without an answer the first read of each key brings it in.
-async fn ask_for_hot_keys(peer: &Peer, room_bytes: u64) -> Option<Vec<Bytes>> {
-    let reply = peer.request(kind::HOT_KEYS, codec::encode(&room_bytes).ok()?, ANSWER_TIMEOUT).await;
+async fn ask_for_hot_keys(peer: &Peer, max_bytes: u64) -> Option<Vec<Bytes>> {
+    let reply = peer.request(kind::HOT_KEYS, codec::encode(&max_bytes).ok()?, ANSWER_TIMEOUT).await;
     codec::decode(&reply.ok()?).ok()
 }
