@@ -1,5 +1,6 @@
 //! Evicted entries on their way to the disk and back.
 
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,6 @@ use parking_lot::{Mutex, RwLock};
 use rumour_crdt::Entry;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -135,8 +135,13 @@ impl DiskTier {
 
     /// Reads it to bring it back into memory.
     pub(crate) async fn read(&self, hash: u64, version: u64) -> Option<Stored> {
-        let stored = timeout(READ_TIMEOUT, self.find(hash, version, true)).await;
-        let stored = stored.inspect_err(|_| self.failed("a read took too long")).ok().flatten();
+        let stored = self.find(hash, version, true, READ_TIMEOUT).await.unwrap_or_else(|error| {
+            // Else it would count as there for ever.
+            if error.kind() != ErrorKind::TimedOut {
+                self.forget(hash, version);
+            }
+            None
+        });
         let is_hit = stored.as_ref().is_some_and(|stored| stored.hidden.is_none());
         (if is_hit { &self.counts.hits } else { &self.counts.misses }).add(1);
         // A part has the version of the whole that it may become in memory, which would then never be written.
@@ -147,39 +152,45 @@ impl DiskTier {
     }
 
     /// Reads it for a snapshot, unless it is hidden. That does not count as an access.
-    pub(crate) async fn copy(&self, hash: u64, version: u64) -> Result<Option<(Bytes, Entry)>, Elapsed> {
-        let stored = timeout(COPY_TIMEOUT, self.find(hash, version, false)).await?;
+    pub(crate) async fn copy(&self, hash: u64, version: u64) -> io::Result<Option<(Bytes, Entry)>> {
+        let stored = self.find(hash, version, false, COPY_TIMEOUT).await?;
         Ok(stored.filter(|stored| stored.hidden.is_none()).map(|stored| (stored.key, stored.entry)))
     }
 
-    async fn find(&self, hash: u64, version: u64, is_use: bool) -> Option<Stored> {
+    async fn find(
+        &self,
+        hash: u64,
+        version: u64,
+        is_use: bool,
+        limit: Duration,
+    ) -> io::Result<Option<Stored>> {
         let number = self.number(hash, version);
         let queued = self.queue.lock().get(number);
         let record = match queued {
-            Some(record) => Arc::unwrap_or_clone(record),
-            None => self.read_stored(number, is_use).await?,
+            Some(record) => Some(Arc::unwrap_or_clone(record)),
+            None => self.read_stored(number, is_use, limit).await?,
         };
+        let Some(record) = record else { return Ok(None) };
         let invalidated = self.invalidated.read();
         let hidden = invalidated.hides(&record);
         let is_it = number == number_of(hash, record.entry.version(), invalidated.generation);
         if !is_it || hidden.is_none() && invalidated.may_hide(&record) {
             self.storage.remove(number);
-            return None;
+            return Ok(None);
         }
-        Some(Stored { key: record.key, entry: record.entry, hidden })
+        Ok(Some(Stored { key: record.key, entry: record.entry, hidden }))
     }
 
-    async fn read_stored(&self, number: u64, is_use: bool) -> Option<Record> {
-        let error = match self.storage.read(number, is_use).await {
-            Ok(bytes) => match Record::decode(&bytes?, number) {
-                Some(record) => return Some(record),
-                None => "a record is damaged".to_owned(),
-            },
-            Err(error) => error.to_string(),
-        };
-        self.storage.remove(number);
-        self.failed(&error);
-        None
+    async fn read_stored(&self, number: u64, is_use: bool, limit: Duration) -> io::Result<Option<Record>> {
+        let read = timeout(limit, self.storage.read(number, is_use)).await;
+        let read = read.unwrap_or_else(|_| Err(io::Error::new(ErrorKind::TimedOut, "a read took too long")));
+        let Some(bytes) = read.inspect_err(|error| self.failed(&error.to_string()))? else { return Ok(None) };
+        let record = Record::decode(&bytes, number);
+        if record.is_none() {
+            self.storage.remove(number);
+            self.failed("a record is damaged");
+        }
+        Ok(record)
     }
 
     fn number(&self, hash: u64, version: u64) -> u64 {

@@ -125,6 +125,12 @@ impl Gathering {
             return Next::Wait(format!("waiting for {undecided} to finish starting or stopping"));
         }
         let Some(manifest) = latest(states) else { return Next::StartEmpty };
+        if let Some(other) = manifests(states).find(|other| other.origin != manifest.origin) {
+            return Next::Wait(format!(
+                "snapshots {} and {} are of clusters that began apart: choose by `rumour snapshot restore NUMBER` at a node that has it",
+                other.id.number, manifest.id.number
+            ));
+        }
         let waits = |node: &NodeId| matches!(states.get(node), Some(State::Waits(_)));
         let away: Vec<&NodeId> =
             manifest.members.iter().map(|(node, _)| node).filter(|node| !waits(node)).collect();
@@ -146,11 +152,14 @@ impl Gathering {
 
 /// The latest snapshot that any of them has. Not by number: a node that ran on by itself may have counted further.
 pub(crate) fn latest(states: &BTreeMap<NodeId, State>) -> Option<&Manifest> {
-    let manifests = states.values().filter_map(|state| match state {
+    manifests(states).max_by_key(|manifest| (manifest.until(), manifest.id))
+}
+
+fn manifests(states: &BTreeMap<NodeId, State>) -> impl Iterator<Item = &Manifest> {
+    states.values().filter_map(|state| match state {
         State::Waits(manifest) => manifest.as_deref(),
         _ => None,
-    });
-    manifests.max_by_key(|manifest| (manifest.until(), manifest.id))
+    })
 }
 
 fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {

@@ -18,6 +18,8 @@ pub(crate) enum Request {
     Round(u64, Step),
     /// Is there a cluster, as far as you know?
     State,
+    /// When did the latest snapshot of your cluster begin?
+    Latest,
     /// Whose parts of this snapshot do you have?
     Writers(SnapshotId),
     /// Give me a piece of a file.
@@ -62,6 +64,8 @@ pub(crate) enum Reply {
     },
     Written(Portion),
     State(State),
+    /// Unix milliseconds.
+    Latest(Option<u64>),
     Writers(BTreeSet<NodeId>),
     Read(Bytes),
 }

@@ -97,6 +97,15 @@ fn the_latest_snapshot_is_loaded_whatever_its_number() {
 }
 
 #[test]
+fn an_operator_chooses_between_snapshots_of_clusters_that_began_apart() {
+    let of_new_disk = Manifest { origin: 2, members: vec![(name(1), None)], ..manifest(1, 2_000) };
+    let waits = |node, manifest| (name(node), State::Waits(Some(Box::new(manifest))));
+    let states = BTreeMap::from([waits(1, of_new_disk), waits(2, manifest(57, 1_000))]);
+    let next = Gathering::default().next(&name(1), &states, Instant::now());
+    assert!(matches!(&next, Next::Wait(reason) if reason.contains("57 and 1")), "{next:?}");
+}
+
+#[test]
 fn nobody_starts_empty_beside_a_cluster_that_lives() {
     let lives = State::Lives { lineage: Lineage { founded_ms: 1, founder: 1, alone: true }, origin: None };
     let states = BTreeMap::from([(name(1), State::Waits(None)), (name(2), lives)]);

@@ -21,7 +21,7 @@ fn users(settings: &str) -> (TempDir, Postgres) {
 }
 
 fn change_settings(dir: &TempDir, from: &str, to: &str) {
-    let settings = std::fs::read_to_string(dir.path().join("rumour.toml")).unwrap();
+    let settings = std::fs::read_to_string(dir.path().join("rumour.toml")).expect("it was written");
     dir.write("rumour.toml", &settings.replace(from, to));
 }
 

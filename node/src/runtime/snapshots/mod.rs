@@ -235,6 +235,9 @@ impl Runtime {
         match request {
             Request::Round(round, step) => self.take_step(from, round, step).await,
             Request::State => Ok(Reply::State(self.start_state())),
+            Request::Latest => Ok(Reply::Latest(
+                self.snapshots()?.status.lock().latest.as_ref().map(|latest| latest.began_ms),
+            )),
             Request::Writers(id) => self.snapshots()?.archive.writers(id).await.map(Reply::Writers),
             Request::Read { id, writer, number, offset } => {
                 let range = offset..offset.saturating_add(load::PIECE_BYTES);

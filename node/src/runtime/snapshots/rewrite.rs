@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::Outcome;
@@ -14,7 +15,8 @@ use crate::engine::{Access, Engine};
 use crate::error::CacheError;
 use crate::invalidations::Invalidations;
 use crate::runtime::Runtime;
-use crate::snapshot::{Activity, RestoreOptions, Restored, SnapshotError, plan};
+use crate::snapshot::protocol::{Reply, Request};
+use crate::snapshot::{Activity, Manifest, RestoreOptions, Restored, SnapshotError, plan};
 use crate::source::{BATCH_LIMIT, journal};
 use crate::worker;
 
@@ -24,14 +26,12 @@ impl Runtime {
     pub(super) async fn rewrite(self: &Arc<Self>, options: &RestoreOptions) -> Outcome<Restored> {
         let snapshots = self.snapshots()?;
         let manifest = snapshots.archive.find(options.number).await?;
-        let is_latest = options.number.is_none()
-            || snapshots.archive.find(None).await.is_ok_and(|latest| latest.id == manifest.id);
         let located = self.locate(&manifest, &self.parties()).await?;
         let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
         let mut rewriter = Rewriter {
             engine: Engine::new(self.engine.clone()),
             overwrites: options.overwrites,
-            is_latest,
+            is_latest: self.is_latest(&manifest).await?,
             flushed: manifest.flushed(),
             invalidations: Invalidations::default(),
             restored: Restored { number: manifest.id.number, founded: false, written: 0, skipped: 0 },
@@ -63,6 +63,16 @@ impl Runtime {
         );
         Ok(rewriter.restored)
     }
+
+    /// Whether no node knows of a later snapshot. This node's folder may lack some.
+    async fn is_latest(self: &Arc<Self>, manifest: &Manifest) -> Outcome<bool> {
+        let parties = self.parties();
+        let replies =
+            try_join_all(parties.iter().map(|party| self.ask_party(party, Request::Latest))).await?;
+        Ok(replies
+            .iter()
+            .all(|reply| matches!(reply, Reply::Latest(began_ms) if *began_ms <= Some(manifest.began_ms))))
+    }
 }
 
 struct Rewriter {
@@ -92,6 +102,12 @@ impl Rewriter {
                 }
                 false => 0,
             };
+            if taken < waiting.len() {
+                tracing::warn!(
+                    writes = waiting.len() - taken,
+                    "writes that wait in the snapshot did not reach their source: it refused them, or there is a later snapshot"
+                );
+            }
             self.restored.written += taken as u64;
             self.restored.skipped += (waiting.len() - taken) as u64;
         }

@@ -81,10 +81,12 @@ impl Runtime {
     fn join_round(self: &Arc<Self>, leader: u64, round: u64) -> Outcome<()> {
         let snapshots = self.snapshots()?;
         let (mut present, now) = (snapshots.round.lock(), Instant::now());
-        if present.as_ref().is_some_and(|present| present.leader != leader)
-            || snapshots.restoring.available_permits() == 0
-        {
+        if present.as_ref().is_some_and(|present| present.leader != leader) {
             return Err(SnapshotError::Busy);
+        }
+        // Not `Busy`: a node that stops would wait for all of it.
+        if snapshots.restoring.available_permits() == 0 {
+            return Err(SnapshotError::Unavailable(format!("{} is restoring a snapshot", self.me.node)));
         }
         *present = Some(Round {
             id: SnapshotId { number: 0, round },

@@ -304,13 +304,14 @@ impl Runtime {
         match snapshots.archive.find(None).await {
             Ok(latest) => {
                 let founder = self.engine.cluster.lock().configuration().map(|known| known.lineage().founder);
-                if origin.or(founder) != Some(latest.origin) {
+                if origin.or(founder) == Some(latest.origin) {
+                    snapshots.status.lock().latest.get_or_insert(latest.info());
+                } else {
                     tracing::warn!(
                         "this node joined a cluster that began without its latest snapshot: `rumour snapshot restore {}` brings its keys",
                         latest.id.number
                     );
                 }
-                snapshots.status.lock().latest.get_or_insert(latest.info());
             }
             Err(SnapshotError::NotFound { .. }) => {}
             Err(error) => tracing::warn!(%error, "the latest snapshot cannot be read"),

@@ -160,8 +160,8 @@ impl PortionWriter {
     async fn copy_from_disk(&mut self, runtime: &Runtime, items: &[VersionItem]) -> Outcome<()> {
         let Some(disk) = runtime.engine.store.disk() else { return Ok(()) };
         let read = try_join_all(items.iter().map(|item| disk.copy(item.at.hash, item.version))).await;
-        let read = read.map_err(|_| {
-            SnapshotError::Unavailable(format!("the disk of {} does not answer", runtime.me.node))
+        let read = read.map_err(|error| {
+            SnapshotError::Unavailable(format!("the disk tier of {} fails: {error}", runtime.me.node))
         })?;
         for (item, found) in items.iter().zip(read) {
             found
