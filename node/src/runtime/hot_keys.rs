@@ -18,6 +18,8 @@ use crate::worker;
 const PEERS_ASKED: usize = 3;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The hottest keys count as used so often. The fill has counted as a use or two of all others.
+const USES_MAX: usize = 7;
 const KEYS_AT_ONCE: usize = 8;
 
 impl Runtime {
@@ -42,10 +44,13 @@ impl Runtime {
         keys.retain(|(_, key)| store.has_evicted_keys() && store.serves(key));
         // The hottest of all peers last, so that no others push them out.
         keys.sort_by_key(|(place, _)| Reverse(*place));
-        for keys in keys.chunks(KEYS_AT_ONCE) {
+        let chunks = keys.len().div_ceil(KEYS_AT_ONCE);
+        for (done, keys) in keys.chunks(KEYS_AT_ONCE).enumerate() {
             let keys = || keys.iter().map(|(_, key)| &key[..]);
             let pinned = engine.recall(keys().collect::<Vec<_>>(), Access::Read).await;
-            keys().for_each(|key| _ = store.look(key, || self.engine.clock.due_ms(), |_, _| ()));
+            for _ in 0..(USES_MAX * (done + 1)).div_ceil(chunks) {
+                keys().for_each(|key| _ = store.look(key, || self.engine.clock.due_ms(), |_, _| ()));
+            }
             drop(pinned);
             worker::give_way().await;
         }
