@@ -20,6 +20,8 @@ const READS_AT_ONCE: usize = 32;
 type Limit = (usize, Duration);
 /// A peer is given so much at a time.
 const GIVEN: Limit = (1 << 20, Duration::from_millis(500));
+/// And one part in so many of a small memory, whose hot keys have to stay.
+const GIVEN_SHARE: u64 = 16;
 /// For one operation or one batch. The rest is treated as evicted.
 const NEEDED: Limit = (64 << 20, Duration::from_secs(2));
 
@@ -64,7 +66,10 @@ impl EngineState {
     ) -> Option<Pinned<'_>> {
         self.store.disk()?;
         let positions: Vec<Position> = asked.iter().map(position).collect();
-        let (pinned, read) = self.read_from_disk(&positions, GIVEN).await;
+        let share =
+            usize::try_from(self.store.memory_use().max_bytes / GIVEN_SHARE).ok().filter(|bytes| *bytes > 0);
+        let bytes_limit = share.map_or(GIVEN.0, |share| share.min(GIVEN.0));
+        let (pinned, read) = self.read_from_disk(&positions, (bytes_limit, GIVEN.1)).await;
         asked.truncate(read.max(1));
         Some(pinned)
     }

@@ -51,7 +51,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     });
     let trial = ["alone", "cut", "only copy", "restarts", "hot", "time", "faults"][rng.random_range(0..7)];
     world.parameter("trial", trial);
-    // What a peer reads for one message is more than this memory, and leaves nothing of what was used last.
+    // Where what was used last stays, that is what a peer has read for the fill.
     let policy =
         if rng.random() || trial == "hot" { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::AllKeysLru };
     (0..nodes).for_each(|node| cluster.limit_memory(node, MemoryLimit { bytes: Some(MEMORY_BYTES), policy }));
