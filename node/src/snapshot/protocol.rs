@@ -33,6 +33,8 @@ pub(crate) enum Request {
 pub(crate) enum Step {
     /// Take part in no other round, and let no tombstone go.
     Join,
+    /// Which numbers are taken in your place?
+    Count,
     /// This is the snapshot's number: write what you have of others' keys.
     Prepare(u64),
     /// Which slots could you write?
@@ -50,7 +52,7 @@ pub(crate) enum Reply {
     Done,
     /// Ask again.
     Working,
-    Joined {
+    Counted {
         highest_number: u64,
         /// The same of those with a manifest.
         highest_finished: u64,

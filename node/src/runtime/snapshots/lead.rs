@@ -195,11 +195,15 @@ impl Leader<'_> {
     }
 
     async fn join(&mut self) -> Outcome<SnapshotId> {
-        let mut highest = 0;
-        // In the order of their names, so that of two leaders one gets all of them.
+        // In the order of their names, so that of two leaders one gets all of them. No storage is asked yet: a node that stops waits
+        // only for a moment.
         for party in &self.parties {
-            let Reply::Joined { highest_number, highest_finished } = self.ask(party, Step::Join).await?
-            else {
+            self.ask(party, Step::Join).await?;
+        }
+        let counted = try_join_all(self.parties.iter().map(|party| self.ask(party, Step::Count))).await?;
+        let mut highest = 0;
+        for (party, reply) in self.parties.iter().zip(counted) {
+            let Reply::Counted { highest_number, highest_finished } = reply else {
                 return Err(party.out_of_turn());
             };
             highest = highest_number.max(highest);

@@ -34,11 +34,11 @@ impl Runtime {
     pub(super) async fn take_step(self: &Arc<Self>, leader: u64, round: u64, step: Step) -> Outcome<Reply> {
         let archive = &self.snapshots()?.archive;
         match step {
-            Step::Join => {
-                self.join_round(leader, round)?;
+            Step::Join => self.join_round(leader, round).map(|()| Reply::Done),
+            Step::Count => {
                 let folders = archive.folders().await?;
                 let finished = folders.iter().rfind(|(_, folder)| folder.has_manifest);
-                Ok(Reply::Joined {
+                Ok(Reply::Counted {
                     highest_number: folders.keys().next_back().map_or(0, |id| id.number),
                     highest_finished: finished.map_or(0, |(id, _)| id.number),
                 })
