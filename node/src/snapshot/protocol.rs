@@ -43,8 +43,8 @@ pub(crate) enum Step {
     Write { slots: SlotSet, clocks: Vec<(u64, Hlc)> },
     /// All is written.
     Commit(Box<Manifest>),
-    /// It has failed. Its files go, with those of unfinished rounds from this number on; `None` if there may be a manifest.
-    Abort { removes_from: Option<u64> },
+    /// It is over for all. If it has failed its files go, with those of unfinished rounds from this number on; `None` if there may be a manifest.
+    End { removes_from: Option<u64> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

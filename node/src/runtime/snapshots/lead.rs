@@ -82,6 +82,7 @@ impl Runtime {
         let saved = self.detached(async move { runtime.snapshot_after(closed).await }).await;
         // One that was stopped a moment later needs another round, and this node for that.
         if self.parties().len() > 1 {
+            self.snapshots()?.round_ended().await;
             sleep(2 * TICK).await;
             self.snapshots()?.round_ended().await;
         }
@@ -122,20 +123,17 @@ impl Runtime {
         }
         let round = self.rng.lock().random();
         let mut leader = Leader { runtime: self, round, parties: self.parties(), highest_finished: 0 };
-        let (error, removes_from) = match leader.write().await {
-            Ok(manifest) => match leader.commit(&manifest).await {
-                Ok(()) => return Ok(manifest.info()),
-                // A manifest that seems to have failed may be there all the same.
-                Err(error) => (error, None),
-            },
+        let (outcome, removes_from) = match leader.write().await {
+            // A manifest that seems to have failed may be there all the same.
+            Ok(manifest) => (leader.commit(&manifest).await.map(|()| manifest.info()), None),
             // What rounds have left that were killed midway may be what fills the place.
             Err(error @ SnapshotError::Storage(_)) => {
-                (error, Some(leader.highest_finished.saturating_add(1)))
+                (Err(error), Some(leader.highest_finished.saturating_add(1)))
             }
-            Err(error) => (error, Some(u64::MAX)),
+            Err(error) => (Err(error), Some(u64::MAX)),
         };
-        join_all(leader.parties.iter().map(|party| leader.ask(party, Step::Abort { removes_from }))).await;
-        Err(error)
+        join_all(leader.parties.iter().map(|party| leader.ask(party, Step::End { removes_from }))).await;
+        outcome
     }
 }
 

@@ -67,7 +67,7 @@ impl Runtime {
                 polled.ok_or_else(|| self.left_round())?.await
             }
             Step::Commit(manifest) => self.commit_round(round, &manifest).await.map(|()| Reply::Done),
-            Step::Abort { removes_from } => {
+            Step::End { removes_from } => {
                 let id = self.in_round(round, |present| present.id)?;
                 self.leave_round(round);
                 if let Some(from) = removes_from.filter(|_| id.number > 0) {
@@ -163,7 +163,6 @@ impl Runtime {
             status.taken += 1;
         }
         *snapshots.latest_round.lock() = Some((joined, Instant::now()));
-        self.leave_round(round);
         Ok(())
     }
 
