@@ -80,9 +80,11 @@ impl Runtime {
                         tracing::warn!(namespace, queued, %error, "writes wait for a source that fails");
                         self.emit(Event::SourceFailing { namespace, queued, reason: error.to_string() });
                     }
-                    sleep(PAUSE).await;
-                    // The rest comes again, after the keys that are due by then.
-                    break;
+                    // Each key has its first try at once. The rest comes again, after the keys that are due by then.
+                    if first.failures > 0 || !is_checked {
+                        sleep(PAUSE).await;
+                        break;
+                    }
                 }
                 worker::give_way().await;
             }
