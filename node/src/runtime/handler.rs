@@ -338,7 +338,7 @@ impl Runtime {
             }
             kind::GOODBYE => {
                 let for_good: bool = decode(body)?;
-                self.engine.cluster.lock().left(from.incarnation, for_good);
+                self.member_left(from.incarnation, for_good);
                 self.serving_peers.lock().remove(&from.node);
                 let reported = if for_good { Reported::Leaving } else { Reported::Stopping };
                 let events = self.view.lock().reported(from, reported, Instant::now());

@@ -100,7 +100,7 @@ impl Runtime {
                 }
                 ViewEvent::Left { node, incarnation, for_good } => {
                     tracing::info!(peer = %node, "member left");
-                    self.engine.cluster.lock().left(incarnation, for_good);
+                    self.member_left(incarnation, for_good);
                     self.member_gone(node, incarnation);
                 }
                 ViewEvent::Dismissed { node, incarnation } => {
@@ -113,6 +113,13 @@ impl Runtime {
             }
         }
         self.progress.notify_one();
+    }
+
+    pub(super) fn member_left(&self, incarnation: u64, for_good: bool) {
+        self.engine.cluster.lock().left(incarnation, for_good);
+        if !for_good {
+            self.note_lost_slots();
+        }
     }
 
     fn member_gone(&self, node: NodeId, incarnation: u64) {

@@ -69,7 +69,8 @@ async fn script(world: World, nodes: usize) -> Figures {
             world.violation("a cluster that is well takes a snapshot", error);
         }
     }
-    let ending = ["cut", "disk", "midway", "stopped", "one by one", "lives"][run.rng.random_range(0..6)];
+    let endings = ["cut", "disk", "midway", "stopped", "stopped in turn", "one by one", "lives"];
+    let ending = endings[run.rng.random_range(0..endings.len())];
     world.parameter("ending", ending);
     match ending {
         "cut" => _ = run.snapshot(Some(nodes - 1)).await,
@@ -78,6 +79,7 @@ async fn script(world: World, nodes: usize) -> Figures {
             _ = timeout(Duration::from_millis(run.rng.random_range(0..12_000)), run.snapshot(None)).await;
         }
         "stopped" => run.restart_together().await,
+        "stopped in turn" => run.stop_in_turn().await,
         "one by one" => run.crash_while_others_start().await,
         _ => run.restart_one().await,
     }
@@ -138,6 +140,14 @@ impl Run {
         join_all((0..cluster.len()).map(restart)).await;
         self.supervise().await;
         self.check("nodes that are stopped together lose nothing", &self.history.now()).await;
+    }
+
+    /// The last ones may go on without the keys of the first ones.
+    async fn stop_in_turn(&mut self) {
+        for node in 0..self.cluster.len() {
+            let _ = self.cluster.stop(node).await;
+            sleep(Duration::from_millis(self.rng.random_range(0..6_000))).await;
+        }
     }
 
     /// The last node that has the data dies while the others, started anew, hear of the cluster from it.

@@ -193,6 +193,13 @@ impl ClusterConfig {
         members.iter().filter(|member| self.is_dead(member)).map(|member| member.incarnation).collect()
     }
 
+    /// Whether all owners of some slot are.
+    pub(crate) fn has_lost_slots(&self) -> bool {
+        let Some(owners) = &self.owners else { return false };
+        let dead: Vec<bool> = owners.configuration().members().iter().map(|one| self.is_dead(one)).collect();
+        owners.slots().any(|slot| owners.now(slot).iter().all(|owner| dead[usize::from(*owner)]))
+    }
+
     /// Whether a peer is, be it a member or not.
     pub(crate) fn has_ended(&self, incarnation: u64) -> bool {
         self.ended.contains(incarnation)

@@ -25,6 +25,8 @@ const BUSY_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const TICK: Duration = Duration::from_millis(250);
 /// A scheduled snapshot that failed is tried again after this, unless the schedule is shorter.
 const RETRY: Duration = Duration::from_secs(60);
+/// A cluster that goes on for longer without some slots is not being stopped node by node.
+const STOPPING_IN_TURN: Duration = Duration::from_secs(600);
 
 impl Runtime {
     pub(super) async fn schedule_loop(self: Arc<Self>) {
@@ -87,6 +89,27 @@ impl Runtime {
             self.snapshots()?.round_ended().await;
         }
         saved.map(drop)
+    }
+
+    /// Call it when a member was stopped.
+    pub(in crate::runtime) fn note_lost_slots(&self) {
+        let Ok(snapshots) = self.snapshots() else { return };
+        if self.engine.cluster.lock().has_lost_slots() {
+            *snapshots.slots_lost.lock() = Some(Instant::now());
+        }
+    }
+
+    /// Those who remain take over lost slots, empty. Their snapshots at a stop would soon replace all that have the keys.
+    fn check_no_slots_lost(&self, snapshots: &Snapshots) -> Outcome<()> {
+        let lost = snapshots.slots_lost.lock().filter(|lost| lost.elapsed() < STOPPING_IN_TURN);
+        let saved = snapshots.latest_round.lock().map(|(joined, _)| joined);
+        let latest = snapshots.status.lock().latest.as_ref().map(|latest| latest.number);
+        match latest.filter(|_| lost > saved && !self.engine.phase.is_serving()) {
+            Some(number) => Err(SnapshotError::Unavailable(format!(
+                "all owners of some keys were stopped before this node, so snapshot {number} stays the latest: stop all nodes at once next time"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Gives a snapshot that began after `since`, whoever has led its round.
@@ -157,6 +180,7 @@ impl Leader<'_> {
         let owners = engine.cluster.lock().owners().cloned();
         let owners = owners.ok_or_else(|| SnapshotError::unavailable(NotReady::NoCluster))?;
         let dead = engine.cluster.lock().dead_members();
+        self.runtime.check_no_slots_lost(snapshots)?;
         let id = self.join().await?;
         snapshots.archive.mark(id).await?;
         let prepared =

@@ -45,6 +45,8 @@ pub(super) struct Snapshots {
     status: Mutex<SnapshotStatus>,
     /// When this node joined the latest round that ended well, and when that ended.
     latest_round: Mutex<Option<(Instant, Instant)>>,
+    /// When a member was last stopped while no owner of some slot lived.
+    slots_lost: Mutex<Option<Instant>>,
     round: Mutex<Option<round::Round>>,
     /// Held while this node leads a round. Each caller that waits for one has a clone.
     leading: Arc<tokio::sync::Mutex<()>>,
@@ -67,6 +69,7 @@ impl Snapshots {
             archive: Archive::new(settings),
             cluster,
             latest_round: Mutex::default(),
+            slots_lost: Mutex::default(),
             round: Mutex::default(),
             leading: Arc::default(),
             restoring: Semaphore::new(1),
