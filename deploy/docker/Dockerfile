@@ -1,0 +1,28 @@
+# From the root of the repository: docker build -f deploy/docker/Dockerfile -t rumour:0.1.0 .
+
+# Both stages are of one Debian release, so that the binary finds the glibc it was linked against.
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry \
+    --mount=type=cache,target=/src/target \
+    cargo build --locked --profile dist -p rumour \
+    && mkdir -p /out/state \
+    && strip --strip-debug -o /out/rumour target/dist/rumour
+
+FROM gcr.io/distroless/cc-debian12:nonroot
+LABEL org.opencontainers.image.title="rumour" \
+      org.opencontainers.image.description="A peer-to-peer cache for Redis clients" \
+      org.opencontainers.image.licenses="MIT OR Apache-2.0"
+COPY --from=build /out/rumour /usr/bin/rumour
+COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/rumour/
+# A new volume takes its owner from the folder that it covers.
+COPY --from=build --chown=65532:65532 /out/state /var/lib/rumour
+# A number, as Kubernetes cannot tell from a name that it is not root.
+USER 65532:65532
+# A rumour.toml mounted here is read. The image sets no variable, which would override it, so its doors stay on loopback until told.
+WORKDIR /etc/rumour
+EXPOSE 7400/udp 6379/tcp
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["/usr/bin/rumour", "health"]
+ENTRYPOINT ["/usr/bin/rumour"]
+CMD ["run"]

@@ -1,0 +1,72 @@
+# How many pods. Lower it by one at a time, each after `rumour leave` in the last pod.
+nodes: 3
+
+image:
+  # Built from deploy/docker/Dockerfile, and pushed to a registry of yours.
+  repository: rumour
+  # Empty: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# A Secret of yours with cluster.key and users.acl. All its files are in /etc/rumour/secrets, for `settings` to name.
+secretName: rumour
+
+# TLS for Redis clients. Peers always use it.
+tls:
+  enabled: true
+  # A Secret of yours with tls.crt and tls.key. For a release named rumour the certificate needs the names
+  # rumour.NAMESPACE.svc and, for cluster-aware clients, *.rumour-peers.NAMESPACE.svc.
+  secretName: rumour-tls
+  # Whether clients must show a certificate of the authority in that Secret's ca.crt.
+  clientCertificates: false
+
+# Health and metrics on port 7490 of each pod. Off, as whoever reaches the pod can read them without a token.
+metrics:
+  enabled: false
+
+# For entries: a size, or a share of the memory limit below. Connections and queues come on top.
+maxMemory: 60%
+
+# Equal request and limit: a pod that takes more than it asked for is the first to be evicted.
+resources:
+  requests:
+    cpu: 250m
+    memory: 1Gi
+  limits:
+    memory: 1Gi
+
+# A volume for each pod, with its snapshots. Without snapshots the data is gone when all pods are down at once.
+snapshots:
+  enabled: false
+  # Room for four of them: three are kept while the next is written.
+  size: 4Gi
+  # Empty: the default class.
+  storageClassName: ""
+
+# More of rumour.toml, as text. A change restarts the pods one by one.
+settings: ""
+# settings: |
+#   replicas = 2
+#   [[namespaces]]
+#   name = "sessions"
+#   prefix = "session:"
+
+# Whether the pods' first address is one of IPv6.
+ipv6: false
+
+# A pod pauses for 5 s, stops within 10 s, and takes a snapshot if it has a place for one. It is killed only after this time.
+terminationGracePeriodSeconds: 300
+
+# For a bucket: the account that may use it, and variables such as AWS_REGION.
+serviceAccountName: ""
+extraEnv: []
+
+podAnnotations: {}
+podLabels: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+# Empty: spread over machines and zones where that is possible.
+topologySpreadConstraints: []
