@@ -16,6 +16,9 @@ pub enum KeyError {
     /// The operating system has no random numbers to give.
     #[error("the operating system gave no random numbers: try again")]
     NoRandomness,
+    /// Two keys are not of one cluster.
+    #[error("the keys are not of one cluster: make the new one with `rumour keygen --after FILE`")]
+    Unrelated,
 }
 
 /// An identity could not be made.

@@ -43,9 +43,17 @@ impl Identity {
     /// # Errors
     /// [`IdentityError::Issue`] when a certificate cannot be made, for want of random numbers.
     pub fn from_cluster_key(key: &ClusterKey, node: &NodeId, serial: u64) -> Result<Identity, IdentityError> {
-        let authority = ed25519_from_seed(key.derive(&[b"certificate authority"]))?;
         let authority_params = authority_params();
-        let root = authority_params.self_signed(&authority).map_err(issue)?;
+        let authority_of = |key: &ClusterKey| {
+            let authority = ed25519_from_seed(key.derive(&[b"certificate authority"]))?;
+            let root = authority_params.self_signed(&authority).map_err(issue)?;
+            Ok::<_, IdentityError>((root.der().clone(), authority))
+        };
+        let (root, authority) = authority_of(key)?;
+        let mut roots = vec![root];
+        for accepted in key.accepted() {
+            roots.push(authority_of(&accepted)?.0);
+        }
         let issuer = Issuer::from_params(&authority_params, &authority);
 
         let leaf_key = KeyPair::generate_for(&PKCS_ED25519).map_err(issue)?;
@@ -54,8 +62,8 @@ impl Identity {
             node: node.clone(),
             chain: vec![leaf.der().clone()],
             key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(leaf_key.serialize_der())),
-            roots: vec![root.der().clone()],
-            digest_secret: key.derive(&[b"digest"]),
+            roots,
+            digest_secret: key.digest_secret(),
             reset_secret: key.derive(&[b"stateless reset", node.as_str().as_bytes()]),
         })))
     }

@@ -10,9 +10,15 @@ use std::str::FromStr;
 
 /// The secret that all nodes of a cluster share; whoever holds it can join and can read everything.
 ///
-/// Its text form is one line, `rumour-key-` and 64 hexadecimal digits. `Debug` never shows it.
+/// Its text form is one line, `rumour-key-` and 64 hexadecimal digits, or 128 for a [successor](Self::successor). `Debug` never shows it.
 #[derive(Clone, PartialEq, Eq)]
-pub struct ClusterKey([u8; ClusterKey::BYTES]);
+pub struct ClusterKey {
+    bytes: [u8; ClusterKey::BYTES],
+    /// The digest secret of the cluster's first key: with another one, nodes would find all their data different.
+    inherited: Option<[u8; 32]>,
+    /// Keys with which peers are let in as well.
+    accepted: Vec<[u8; ClusterKey::BYTES]>,
+}
 
 const PREFIX: &str = "rumour-key-";
 /// Binds every derived secret to this use of the key and to this way of deriving.
@@ -29,18 +35,48 @@ impl ClusterKey {
     pub fn generate() -> Result<ClusterKey, KeyError> {
         let mut bytes = [0; Self::BYTES];
         SystemRandom::new().fill(&mut bytes).map_err(|_| KeyError::NoRandomness)?;
-        Ok(ClusterKey(bytes))
+        Ok(Self::from_bytes(bytes))
+    }
+
+    /// A new key that can take the place of this one while the cluster runs; see [`accepting`](Self::accepting).
+    ///
+    /// # Errors
+    /// [`KeyError::NoRandomness`] when the system has none to give.
+    pub fn successor(&self) -> Result<ClusterKey, KeyError> {
+        Ok(Self { inherited: Some(self.digest_secret()), ..Self::generate()? })
+    }
+
+    /// This key for a node that also lets in peers with the `other` one. The text form does not have that.
+    ///
+    /// To change the key, have all nodes accept its successor, then use the successor and accept the former key, then drop that.
+    ///
+    /// # Errors
+    /// [`KeyError::Unrelated`] unless both go back to the same first key.
+    pub fn accepting(mut self, other: &ClusterKey) -> Result<ClusterKey, KeyError> {
+        if self.digest_secret() != other.digest_secret() {
+            return Err(KeyError::Unrelated);
+        }
+        self.accepted.push(other.bytes);
+        Ok(self)
+    }
+
+    pub(crate) fn accepted(&self) -> impl Iterator<Item = ClusterKey> {
+        self.accepted.iter().copied().map(Self::from_bytes)
+    }
+
+    pub(crate) fn digest_secret(&self) -> [u8; 32] {
+        self.inherited.unwrap_or_else(|| self.derive(&[b"digest"]))
     }
 
     /// The key made of these bytes. They must come from a good source of random numbers.
     #[must_use]
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> ClusterKey {
-        ClusterKey(bytes)
+        ClusterKey { bytes, inherited: None, accepted: Vec::new() }
     }
 
     /// 32 bytes that depend on the key and on `purpose`, and tell nothing about the key.
     pub(crate) fn derive(&self, purpose: &[&[u8]]) -> [u8; 32] {
-        derive(SALT, &self.0, purpose)
+        derive(SALT, &self.bytes, purpose)
     }
 }
 
@@ -56,7 +92,12 @@ pub(crate) fn derive(salt: &[u8], secret: &[u8], purpose: &[&[u8]]) -> [u8; 32] 
 
 impl fmt::Display for ClusterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{PREFIX}{}", hex::encode(self.0))
+        write!(
+            f,
+            "{PREFIX}{}{}",
+            hex::encode(self.bytes),
+            self.inherited.map(hex::encode).unwrap_or_default()
+        )
     }
 }
 
@@ -75,9 +116,11 @@ impl FromStr for ClusterKey {
         if !prefix.eq_ignore_ascii_case(PREFIX) {
             return Err(KeyError::NotAKey);
         }
-        let mut bytes = [0; Self::BYTES];
-        hex::decode_to_slice(digits, &mut bytes).map_err(|_| KeyError::NotAKey)?;
-        Ok(ClusterKey(bytes))
+        match hex::decode(digits).map_err(|_| KeyError::NotAKey)?.as_chunks() {
+            ([bytes], []) => Ok(Self::from_bytes(*bytes)),
+            ([bytes, inherited], []) => Ok(Self { inherited: Some(*inherited), ..Self::from_bytes(*bytes) }),
+            _ => Err(KeyError::NotAKey),
+        }
     }
 }
 
@@ -92,6 +135,16 @@ mod tests {
         assert_eq!(key.to_string().to_uppercase().parse::<ClusterKey>().unwrap(), key);
         assert_ne!(key, ClusterKey::generate().unwrap());
         assert_eq!(key.to_string().len(), PREFIX.len() + 64);
+    }
+
+    #[test]
+    fn successors_keep_the_digest_secret_and_go_with_no_stranger() {
+        let first = ClusterKey::generate().unwrap();
+        let third: ClusterKey = first.successor().unwrap().successor().unwrap().to_string().parse().unwrap();
+        assert_eq!(third.digest_secret(), first.digest_secret());
+        assert_ne!(third.derive(&[b"a"]), first.derive(&[b"a"]));
+        assert!(third.accepting(&first).is_ok());
+        assert_eq!(first.accepting(&ClusterKey::generate().unwrap()), Err(KeyError::Unrelated));
     }
 
     #[test]

@@ -81,6 +81,25 @@ impl Tls {
         Ok(())
     }
 
+    /// Whether the peer's certificate is of an authority that is not trusted any more. One that has only expired is not.
+    pub(crate) fn distrusts(&self, connection: &quinn::Connection) -> bool {
+        let verifier = client_verifier(&self.configs.read().identity);
+        let chain = connection
+            .peer_identity()
+            .and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
+        let (Ok(verifier), Some([leaf, between @ ..]), Some(now)) =
+            (verifier, chain.as_deref().map(Vec::as_slice), self.time.current_time())
+        else {
+            return false;
+        };
+        matches!(
+            verifier.verify_client_cert(leaf, between, now),
+            Err(rustls::Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature
+            ))
+        )
+    }
+
     pub(crate) fn client(&self) -> Arc<QuicClientConfig> {
         self.configs.read().client.clone()
     }

@@ -103,12 +103,17 @@ impl Transport {
         dial(self.shared(), addr).await
     }
 
-    /// From now on new connections are made with `identity`; those that stand stay as they are.
+    /// From now on new connections are made with `identity`; those that stand stay, unless it does not trust the peer's authority.
     ///
     /// # Errors
     /// The identity must be this node's, with the digest secret that it opened with; else the former one stays.
     pub fn renew(&self, identity: &Identity) -> Result<(), IdentityError> {
-        self.shared().tls.renew(identity)
+        let tls = &self.shared().tls;
+        tls.renew(identity)?;
+        for peer in self.peers().iter().filter(|peer| tls.distrusts(peer.connection())) {
+            peer.close("its key or its authority is not accepted any more");
+        }
+        Ok(())
     }
 
     /// The open connection with `node`, if there is one.
