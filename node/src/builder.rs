@@ -222,6 +222,15 @@ impl NodeBuilder {
         Ok(node)
     }
 
+    /// Tries the settings and the credentials, and starts nothing.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`] and [`NodeError::NoIdentity`], as [`launch`](Self::launch) would give them.
+    pub fn check(self) -> Result<(), NodeError> {
+        let (config, _) = self.finish()?;
+        crate::runtime::identity(&config.credentials, &config.name, 0).map(drop)
+    }
+
     pub(crate) fn finish(mut self) -> Result<(Config, Environment), NodeError> {
         let invalid = |what: &str, value: &str, why: &dyn std::fmt::Display| {
             NodeError::Config(format!("{what} {value:?}: {why}"))

@@ -1,7 +1,7 @@
 //! When the node's own certificate expires, and when to say so.
 
 /// Time before the end from which on an operator is warned.
-const NOTICE_MS: i64 = 7 * DAY_MS;
+pub(crate) const NOTICE_MS: i64 = 7 * DAY_MS;
 const DAY_MS: i64 = 86_400_000;
 
 /// The end of a certificate that somebody has to renew.

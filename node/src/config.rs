@@ -19,7 +19,7 @@ use crate::source::AttachedSource;
 pub use crate::store::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 
 /// How a node proves that it belongs to the cluster. [`NodeBuilder::credentials`](crate::NodeBuilder::credentials) takes them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Credentials {
     /// The cluster's key, which all nodes share. Each node issues itself a certificate with it.
     ClusterKey(ClusterKey),
@@ -32,6 +32,16 @@ pub enum Credentials {
         /// The authorities that the certificates of peers must come from.
         ca: String,
     },
+}
+
+/// Without the private key.
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::ClusterKey(key) => key.fmt(f),
+            Self::Certificates { .. } => f.debug_struct("Certificates").finish_non_exhaustive(),
+        }
+    }
 }
 
 /// How many keys can be queued for one peer in addition to [`Tuning::outbox_keys_limit`]: those that sync has found too large for its own messages.

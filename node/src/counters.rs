@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use crate::operations::Operations;
+
 /// A count that only grows.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
@@ -59,6 +61,7 @@ impl Lookups {
 /// All counts of one node.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
+    pub(crate) operations: Operations,
     /// Entries sent to peers in replication batches and acknowledged by them.
     pub(crate) replication_sent: Counter,
     /// Entries received in replication batches and merged.

@@ -17,6 +17,7 @@ mod limits;
 mod load_turn;
 mod loading;
 mod near_reads;
+mod operator;
 mod options;
 mod phase;
 mod placement;
@@ -55,6 +56,9 @@ pub(crate) use limits::{check_name, check_value};
 pub(crate) use load_turn::{LoadTurn, Wanted};
 pub(crate) use loading::{Asked, Grant, Loader};
 pub(crate) use near_reads::Near;
+pub(crate) use operator::Operator;
+#[cfg(feature = "admin")]
+pub(crate) use operator::Place;
 pub use options::{Condition, SetExpiry, SetOptions, Ttl, Version};
 pub(crate) use phase::Phase;
 pub(crate) use placement::Departing;

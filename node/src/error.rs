@@ -58,6 +58,27 @@ pub enum ForgetError {
     Stopped,
 }
 
+/// Why a member's place is not kept.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MaintenanceError {
+    /// The time is over a day. Nothing has changed.
+    #[error("a place is kept for a day at most; for longer have the node leave")]
+    TooLong,
+    /// It has no place. Nothing has changed.
+    #[error("{0} owns no slots any more, or is no member; `rumour members` lists them")]
+    Unknown(NodeId),
+    /// This member would not keep it. Nothing has changed.
+    #[error("{0} runs the former release, which knows no maintenance: upgrade it first")]
+    FormerRelease(NodeId),
+    /// This member did not answer, and may take the other one out. Some know of it.
+    #[error("{0} could not be told: say it again")]
+    Untold(NodeId),
+    /// This node has stopped.
+    #[error("this node has stopped")]
+    Stopped,
+}
+
 /// Why a read or a write of the cache failed.
 ///
 /// The data is as it was before the operation, except after [`Unconfirmed`](Self::Unconfirmed): that write is stored on this node, and it may still

@@ -49,6 +49,8 @@ mod counters;
 mod database;
 mod deprecated;
 pub mod disk;
+#[cfg(feature = "door")]
+pub mod door;
 mod engine;
 mod env;
 pub mod error;
@@ -64,7 +66,9 @@ mod near_copies;
 mod node;
 #[cfg(feature = "objects")]
 mod object_location;
+mod operations;
 mod outbox;
+mod process;
 #[cfg(feature = "redis")]
 pub mod redis;
 mod replication;
@@ -150,6 +154,6 @@ pub mod internals {
         View, Writer, element_bytes,
     };
     pub use crate::env::{Environment, Observer, Removal, SystemClock, WallClock};
-    pub use crate::status::resident_bytes;
+    pub use crate::process::{memory_limit_bytes, resident_bytes};
     pub use crate::store::KeyUse;
 }

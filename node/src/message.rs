@@ -70,6 +70,10 @@ pub(crate) mod kind {
     pub(crate) const SNAPSHOT: u8 = 20;
     /// Request: a limit of memory, answered with the keys that are used most. From version 2 of the protocol on.
     pub(crate) const HOT_KEYS: u8 = 21;
+    /// Request: empty, answered with [`crate::status::Figures`] as JSON. From version 2 of the protocol on.
+    pub(crate) const FIGURES: u8 = 22;
+    /// Request: [`crate::cluster::configuration::Maintenance`], answered with an empty body. From version 2 of the protocol on.
+    pub(crate) const MAINTENANCE: u8 = 23;
 }
 
 /// First thing two nodes exchange: their clocks, and whom else the sender knows to be alive.

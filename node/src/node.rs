@@ -165,9 +165,9 @@ impl Node {
         self.runtime.engine.store.stale_cells()
     }
 
-    /// Replaces the node's credentials, for instance by a renewed certificate. New connections to peers use them, and existing connections stay open.
+    /// Replaces the node's credentials, for instance by a renewed certificate. New connections to peers use them, and existing ones stay open unless the peer's key or authority is not accepted any more.
     ///
-    /// They must name this node, and contain the cluster key that the node was started with, or begin with the same authority.
+    /// They must name this node, and contain the cluster key that the node was started with or a [successor](crate::ClusterKey::successor), or begin with the same authority.
     ///
     /// # Errors
     /// [`NodeError::Config`] if they cannot be used. The node keeps the former ones then.

@@ -1,25 +1,24 @@
 //! What a node reports of itself. The admin door and the command line show the same.
 
+mod figures;
+pub(crate) mod warnings;
+
 use std::collections::BTreeMap;
 
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
+pub use crate::cluster::configuration::Coverage;
 use crate::cluster::membership::MemberState;
 use crate::disk::DiskStatus;
 pub use crate::namespace::NamespaceStats;
+pub use crate::operations::{BUCKET_BOUNDS_US, Durations, Fault, OperationGroup, OperationsStatus};
+pub use crate::process::resident_bytes;
 use crate::snapshot::SnapshotStatus;
 use crate::source::SourceStatus;
 pub use crate::store::{ExpiryStatus, MemoryStatus};
-
-/// Returns the memory that this process uses, in bytes. Works on Linux only.
-#[must_use]
-pub fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    let kib: u64 = line.trim().strip_suffix(" kB")?.parse().ok()?;
-    Some(kib * 1024)
-}
+pub(crate) use figures::Figures;
+pub use warnings::Warning;
 
 /// A node's report of itself and of how it sees its cluster. [`Node::status`](crate::Node::status) returns it.
 ///
@@ -86,6 +85,29 @@ pub struct Status {
     pub snapshots: Option<SnapshotStatus>,
     /// What was turned away, by reason.
     pub refused: BTreeMap<String, u64>,
+    /// Commands at the Redis door.
+    #[serde(default)]
+    pub operations: Vec<OperationsStatus>,
+    /// The doors that are open: `redis` and `admin`.
+    #[serde(default)]
+    pub doors: BTreeMap<String, DoorStatus>,
+    /// What an operator should see to at this node.
+    #[serde(default)]
+    pub warnings: Vec<Warning>,
+}
+
+/// A TCP port of the node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DoorStatus {
+    /// Where it listens.
+    pub addr: String,
+    /// Connections that are open.
+    pub connections: u64,
+    /// Whether it serves other machines without a password, a token or a certificate of theirs.
+    pub is_unprotected: bool,
+    /// Its certificate, if it speaks TLS.
+    pub certificate: Option<CertificateStatus>,
 }
 
 /// The slots of one node in numbers.
@@ -141,6 +163,9 @@ pub struct MemberStatus {
     /// Where Redis clients reach it; on loopback those of its own machine do.
     #[serde(default)]
     pub redis: Option<String>,
+    /// Until when it keeps its slots while it is away, in milliseconds since the Unix epoch; `None` without maintenance.
+    #[serde(default)]
+    pub maintenance_until_ms: Option<u64>,
 }
 
 /// Who belongs to the cluster, as a majority of its members agreed.
@@ -182,6 +207,9 @@ pub struct SeedStatus {
 pub struct ReplicationStatus {
     /// Keys queued for peers and not acknowledged.
     pub queued: u64,
+    /// For how long the oldest of them has waited for a peer that is connected, in milliseconds.
+    #[serde(default)]
+    pub lag_ms: u64,
     /// Entries that peers have acknowledged.
     pub sent: u64,
     /// Entries from peers that were merged.

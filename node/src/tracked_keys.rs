@@ -57,7 +57,8 @@ impl Inbox {
         self.arrive();
     }
 
-    fn arrive(&self) {
+    /// Wakes who waits for [news](Self::news).
+    pub(crate) fn arrive(&self) {
         self.has_any.store(true, SeqCst);
         self.arrived.notify_one();
     }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 /// From the bottom up, a layer a line: its modules may import those of the lines above, and none beside them. What is inside a module goes with it.
 const LAYERS: &[&str] = &[
-    "certificate consistency counters database env glob handed_keys large object_location worker",
+    "certificate consistency database env glob handed_keys large object_location process worker",
+    "operations",
+    "counters",
     "cluster::slot",
     "cluster::slot_set invalidations stale_values tracked_keys",
     "disk loads near_copies subscriptions",
@@ -15,9 +17,10 @@ const LAYERS: &[&str] = &[
     "cluster::configuration snapshot",
     "cluster error store",
     "clock config events message status",
-    "conflicts outbox tombstone_watermarks",
+    "conflicts door outbox tombstone_watermarks",
     "change_detector engine",
     "redis::config redis::protocol",
+    "redis::acl",
     "redis::server_state",
     "redis::session",
     "redis::command",

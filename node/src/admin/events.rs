@@ -2,21 +2,26 @@
 
 use std::convert::Infallible;
 
-use axum::Json;
 use axum::extract::State;
 use axum::response::Sse;
 use axum::response::sse::{Event as Sent, KeepAlive};
+use axum::{Extension, Json};
 use futures_util::Stream;
 use futures_util::stream::unfold;
 
+use super::access::Right;
 use crate::engine::Engine;
 use crate::events::{Event, Events, RememberedEvent};
 
-/// Every event as JSON, from now on.
+/// Every event as JSON, from now on; conflicts only for who may see values.
 pub(super) async fn events(
     State(engine): State<Engine>,
+    Extension(right): Extension<Right>,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>>> {
-    told(&engine, |_| true)
+    told(
+        &engine,
+        if right == Right::Change { |_| true } else { |event| !matches!(event, Event::Conflict(_)) },
+    )
 }
 
 /// Conflicts alone; what a slow reader missed is told as well.

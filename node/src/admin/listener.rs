@@ -9,24 +9,41 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+
+use super::access::Refusals;
+use crate::door::{Admission, DoorTls, Seat};
 
 /// Connections at a time; more are closed at once.
-const CONNECTIONS_LIMIT: usize = 128;
+pub(super) const CONNECTIONS_LIMIT: usize = 128;
 /// After so much silence a connection is closed. Those that watch events hear something four times a minute.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 /// Pause after a failed accept: the usual cause is a lack of file descriptors, which passes.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) struct Listener {
-    tcp: TcpListener,
-    room: Arc<Semaphore>,
+    pub(super) tcp: TcpListener,
+    pub(super) tls: Option<DoorTls>,
+    pub(super) admission: Arc<Admission>,
+    pub(super) refused: Arc<Refusals>,
+    /// They go on side by side, so that a slow one holds up no other.
+    pub(super) handshakes: JoinSet<io::Result<(Connection, SocketAddr)>>,
 }
 
 impl Listener {
-    pub(super) fn new(tcp: TcpListener) -> Self {
-        Self { tcp, room: Arc::new(Semaphore::new(CONNECTIONS_LIMIT)) }
+    fn admit(&mut self, stream: TcpStream, addr: SocketAddr) {
+        let Some(seat) = self.admission.admit(addr.ip()) else { return self.refused.connections.add(1) };
+        let tls = self.tls.clone();
+        self.handshakes.spawn(async move {
+            let stream = match tls {
+                Some(tls) => Either::Right(tls.accept(stream).await?),
+                None => Either::Left(stream),
+            };
+            Ok((Connection { stream, silence: Box::pin(sleep(SILENCE_LIMIT)), _seat: seat }, addr))
+        });
     }
 }
 
@@ -36,19 +53,19 @@ impl axum::serve::Listener for Listener {
 
     async fn accept(&mut self) -> (Connection, SocketAddr) {
         loop {
-            match self.tcp.accept().await {
-                Ok((stream, addr)) => {
-                    if let Ok(room) = Arc::clone(&self.room).try_acquire_owned() {
-                        return (
-                            Connection { stream, silence: Box::pin(sleep(SILENCE_LIMIT)), _room: room },
-                            addr,
-                        );
+            tokio::select! {
+                biased;
+                Some(shaken) = self.handshakes.join_next() => match shaken {
+                    Ok(Ok(accepted)) => return accepted,
+                    _ => self.refused.handshakes.add(1),
+                },
+                accepted = self.tcp.accept() => match accepted {
+                    Ok((stream, addr)) => self.admit(stream, addr),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot accept a connection to the admin door");
+                        sleep(ACCEPT_PAUSE).await;
                     }
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection to the admin door");
-                    sleep(ACCEPT_PAUSE).await;
-                }
+                },
             }
         }
     }
@@ -59,9 +76,9 @@ impl axum::serve::Listener for Listener {
 }
 
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Either<TcpStream, TlsStream<TcpStream>>,
     silence: Pin<Box<Sleep>>,
-    _room: OwnedSemaphorePermit,
+    _seat: Seat,
 }
 
 impl Connection {

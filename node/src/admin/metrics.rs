@@ -1,5 +1,8 @@
 //! The node's numbers in the text format that Prometheus reads.
 
+mod health;
+mod operations;
+
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::atomic::AtomicU64;
@@ -12,7 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::cluster::membership::MemberState;
-use crate::status::{NamespaceStats, Status};
+use crate::status::{Coverage, NamespaceStats, Status};
 
 /// What stands in a label. The library writes it as it is, and one quote or line end would make all metrics unreadable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -104,8 +107,12 @@ fn register_sources(registry: &mut Registry, status: &Status) {
 }
 
 /// Renders one status. The registry is made anew each time: the counts live in the node.
-pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
-    let mut registry = Registry::with_prefix("rumour");
+pub(super) fn render(status: &Status, coverage: Option<Coverage>) -> Result<String, std::fmt::Error> {
+    let mut all = Registry::default();
+    health::register_process(all.sub_registry_with_prefix("process"));
+    let registry = all.sub_registry_with_prefix("rumour");
+    health::register(registry, status, coverage);
+    operations::register(registry, status);
     let mut counter = |name: &str, help: &str, value: u64| {
         let metric: Counter = Counter::default();
         metric.inc_by(value);
@@ -237,7 +244,7 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
         gauge("certificate_expires_ms", help, certificate.expires_ms);
     }
 
-    register_sources(&mut registry, status);
+    register_sources(registry, status);
 
     let offsets = Family::<Of, Gauge<f64, AtomicU64>>::default();
     for member in &status.members {
@@ -291,7 +298,7 @@ pub(super) fn render(status: &Status) -> Result<String, std::fmt::Error> {
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
 
     let mut text = String::new();
-    encode(&mut text, &registry)?;
+    encode(&mut text, &all)?;
     Ok(text)
 }
 

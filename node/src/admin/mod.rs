@@ -1,35 +1,46 @@
 //! The admin door: health, metrics and status over HTTP, for operators and their tools.
 //!
-//! It changes who belongs to the cluster and restores snapshots, and shows no data but what conflicting writes held. Keep it on loopback or on
-//! a network of your own: it is not encrypted.
+//! It changes who belongs to the cluster and restores snapshots, and shows no data but what conflicting writes held. Without
+//! [tokens](AdminDoor::asking_for) and [TLS](AdminDoor::encrypted), keep it on loopback or on a network of your own.
 
+mod access;
 mod events;
 mod leave;
 mod listener;
+mod maintenance;
 mod metrics;
-mod pages;
+mod overview;
+mod page;
 mod snapshots;
 
 use std::future::IntoFuture;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::{Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::from_fn;
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, put};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rumour_transport::NodeId;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::door::{self, Admission, ClientLimits, DoorTls};
 use crate::engine::Engine;
 use crate::error::ForgetError;
+pub use access::AdminTokens;
+use access::{Access, Refusals};
 pub use leave::{LeaveDesk, LeaveProgress};
-use listener::Listener;
+use listener::{CONNECTIONS_LIMIT, Listener};
+use overview::History;
+pub use overview::{Health, MemberFigures, MemberOverview, Overview, Sample, Verdict};
 
 /// How long those who ask may take to hear the rest when the door closes.
 const CLOSING_LIMIT: Duration = Duration::from_millis(500);
@@ -54,6 +65,9 @@ pub struct AdminDoor {
     listener: TcpListener,
     local_addr: SocketAddr,
     leaving: Option<LeaveDesk>,
+    tls: Option<DoorTls>,
+    access: Access,
+    is_for_monitoring: bool,
 }
 
 impl AdminDoor {
@@ -65,7 +79,35 @@ impl AdminDoor {
         let failed = |source| AdminError::Listen { addr, source };
         let listener = TcpListener::bind(addr).await.map_err(failed)?;
         let local_addr = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, local_addr, leaving: None })
+        let access =
+            Access { is_on_loopback: local_addr.ip().to_canonical().is_loopback(), ..Access::default() };
+        Ok(Self { listener, local_addr, leaving: None, tls: None, access, is_for_monitoring: false })
+    }
+
+    /// Has it speak HTTPS, and nothing else.
+    #[must_use]
+    pub fn encrypted(self, tls: DoorTls) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
+    /// Has it ask for one of these tokens, but for `/healthz`, `/readyz` and the files of the page.
+    #[must_use]
+    pub fn asking_for(mut self, tokens: AdminTokens) -> Self {
+        self.access.tokens = tokens;
+        self
+    }
+
+    /// Has it answer under these names, addresses and `localhost`, and under no other.
+    #[must_use]
+    pub fn named(mut self, hosts: Vec<String>) -> Self {
+        self.access.hosts = hosts;
+        self
+    }
+
+    /// Has it answer `/healthz`, `/readyz` and `/metrics` to anybody, and nothing else: for a second address beside the admin door.
+    #[must_use]
+    pub fn for_monitoring(self) -> Self {
+        Self { is_for_monitoring: true, ..self }
     }
 
     /// Lets operators have the node leave: who runs it learns of that at the desk. Without one the door offers no such thing.
@@ -87,16 +129,39 @@ impl AdminDoor {
     }
 
     async fn serve(self, engine: Engine, stop: CancellationToken) {
-        if !self.local_addr.ip().is_loopback() {
-            tracing::warn!(addr = %self.local_addr, "whoever reaches the admin door may have this node leave");
-        }
-        tracing::info!(addr = %self.local_addr, "serving the admin door");
-        let mut routes = routes(engine, self.leaving);
-        if pages::is_for_its_host(self.local_addr) {
-            routes = routes.layer(from_fn(pages::keep_from_looking));
-        }
-        let serving = axum::serve(Listener::new(self.listener), routes)
-            .with_graceful_shutdown(stop.clone().cancelled_owned());
+        let Self { listener: tcp, local_addr, leaving, tls, access, is_for_monitoring } = self;
+        // A monitor needs few, and the files that are open are for Redis clients.
+        let admission = Admission::new(ClientLimits::new(if is_for_monitoring {
+            CONNECTIONS_LIMIT / 4
+        } else {
+            CONNECTIONS_LIMIT
+        }));
+        let refused = Arc::clone(&access.refused);
+        let mut sampling = JoinSet::new();
+        let routes = if is_for_monitoring {
+            tracing::info!(addr = %local_addr, "serving health and metrics");
+            let refused = Arc::clone(&refused);
+            engine.extend_status(move |status| {
+                _ = status.refused.insert("metrics_connections".to_owned(), refused.connections.get());
+            });
+            monitoring().with_state(engine)
+        } else {
+            tracing::info!(addr = %local_addr, "serving the admin door");
+            let (tokens, history) = (access.tokens.clone(), Arc::default());
+            engine.extend_status(door::in_status(
+                "admin",
+                local_addr,
+                Arc::clone(&admission),
+                tls.clone(),
+                move || tokens.has_any(),
+            ));
+            count_refusals(&engine, Arc::clone(&refused));
+            sampling.spawn(overview::sample_loop(engine.clone(), Arc::clone(&history)));
+            routes(engine, leaving, history).layer(from_fn_with_state(Arc::new(access), access::guard))
+        };
+        let serving =
+            axum::serve(Listener { tcp, tls, admission, refused, handshakes: JoinSet::new() }, routes)
+                .with_graceful_shutdown(stop.clone().cancelled_owned());
         let late = async {
             stop.cancelled().await;
             sleep(CLOSING_LIMIT).await;
@@ -112,7 +177,31 @@ impl AdminDoor {
     }
 }
 
-fn routes(engine: Engine, leaving: Option<LeaveDesk>) -> Router {
+fn count_refusals(engine: &Engine, refused: Arc<Refusals>) {
+    engine.extend_status(move |status| {
+        let Refusals { tokens, hosts, origins, handshakes, connections } = &*refused;
+        let counts = [
+            ("tokens", tokens),
+            ("hosts", hosts),
+            ("origins", origins),
+            ("handshakes", handshakes),
+            ("connections", connections),
+        ];
+        status.refused.extend(counts.map(|(reason, count)| (format!("admin_{reason}"), count.get())));
+    });
+}
+
+fn monitoring() -> Router<Engine> {
+    Router::new()
+        .route("/healthz", get(healthz))
+        .route("/readyz", get(readyz))
+        .route("/metrics", get(metrics))
+}
+
+fn routes(engine: Engine, leaving: Option<LeaveDesk>, history: Arc<Mutex<History>>) -> Router {
+    let overview = async move |State(engine): State<Engine>| {
+        ([(header::CACHE_CONTROL, "no-store")], Json(overview::overview(&engine, &history)))
+    };
     let routes = match leaving {
         Some(desk) => {
             let leave = async move |State(engine): State<Engine>| leave::leave(engine, &desk);
@@ -121,9 +210,9 @@ fn routes(engine: Engine, leaving: Option<LeaveDesk>) -> Router {
         None => Router::new(),
     };
     routes
-        .route("/healthz", get(healthz))
-        .route("/readyz", get(readyz))
-        .route("/metrics", get(metrics))
+        .merge(monitoring())
+        .route("/api/v1/overview", get(overview))
+        .route("/api/v1/maintenance", put(maintenance::maintain))
         .route("/api/v1/status", get(status))
         .route("/api/v1/members", get(members))
         .route("/api/v1/members/{name}", delete(forget))
@@ -134,8 +223,8 @@ fn routes(engine: Engine, leaving: Option<LeaveDesk>) -> Router {
         .route("/api/v1/conflicts", get(events::conflicts))
         .route("/api/v1/events", get(events::events))
         .route("/api/v1/events/recent", get(events::recent))
-        .layer(from_fn(pages::keep_from_changing))
         .with_state(engine)
+        .merge(page::routes())
 }
 
 /// The process runs.
@@ -143,9 +232,10 @@ async fn healthz() -> &'static str {
     "ok\n"
 }
 
-/// The node serves as a member of its cluster and is not shutting down.
-async fn readyz(State(engine): State<Engine>) -> Response {
-    match engine.check_ready() {
+/// The node serves as a member of its cluster and is not shutting down. With `?caught-up` it also has all that it owns now.
+async fn readyz(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Response {
+    let is_strict = query.is_some_and(|query| query.split(['&', '=']).any(|word| word == "caught-up"));
+    match if is_strict { engine.check_caught_up() } else { engine.check_ready() } {
         Ok(()) => "ok\n".into_response(),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
     }
@@ -156,7 +246,7 @@ async fn metrics(State(engine): State<Engine>, headers: HeaderMap) -> Response {
     const OLD_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or("*/*");
     let takes_new = accept.contains("openmetrics") || !accept.contains("text/plain");
-    match metrics::render(&engine.status()) {
+    match metrics::render(&engine.status(), engine.coverage()) {
         Ok(text) if takes_new => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
         Ok(text) => ([(header::CONTENT_TYPE, OLD_FORMAT)], metrics::in_old_format(&text)).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),

@@ -1,16 +1,19 @@
 //! What can be typed.
 
-use std::num::{NonZeroU16, NonZeroUsize};
+use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::builder::BoolishValueParser;
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use rumour::EvictionPolicy;
+use rumour::internals::memory_limit_bytes;
 use rumour::membership::RedisAddr;
 use rumour::placement::Replicas;
-use serde::Deserialize;
+use rumour::{EvictionPolicy, NodeId};
 
+use super::bench::BenchArgs;
+use super::client_tls::ClientCertificate;
 use super::import::ImportArgs;
 
 /// A peer-to-peer cache: peers take writes everywhere and end up equal.
@@ -31,12 +34,24 @@ pub(crate) enum Command {
     Demo(DemoArgs),
     /// Ask a running node how it and its cluster are
     Status(AskArgs),
+    /// Watch the whole cluster in this terminal; into a pipe it is printed once
+    Top(AskArgs),
+    /// End with 0 if a node answers, and else with 1: for containers and scripts
+    Health {
+        /// Only if it serves as a member of its cluster
+        #[arg(long)]
+        ready: bool,
+        #[command(flatten)]
+        door: AdminArgs,
+    },
     /// Ask a running node who the members of its cluster are, and what each of them takes
     Members(AskArgs),
     /// Ask a running node which members own which slots of the key space
     Slots(AskArgs),
     /// Have a running node hand its slots over to the others and leave its cluster for good
     Leave(AskArgs),
+    /// Have a node keep its slots while it is away for some time, so that no data moves
+    Maintenance(MaintenanceArgs),
     /// Ask a running node which configurations its cluster went through: who belonged to it when
     ConfigHistory(AskArgs),
     /// Have the cluster forget a member that is down and will not come back
@@ -50,6 +65,33 @@ pub(crate) enum Command {
     Snapshot(SnapshotCommand),
     /// Write the keys of an RDB file of Redis or Valkey to a running node
     Import(ImportArgs),
+    /// Measure throughput and latency of a cluster, or of any other Redis address
+    Bench(BenchArgs),
+    /// Write what a node knows of itself and its cluster to a file, without secrets, keys or values
+    Debug(DebugArgs),
+    /// Check or print the settings that `run` would have
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Print a script that has a shell complete these commands
+    Completions { shell: clap_complete::Shell },
+    /// Write manual pages to a folder
+    Man { folder: PathBuf },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Read the settings and every file that they name, and start nothing
+    Check(Box<RunArgs>),
+    /// Print every setting, and where it is from
+    Print {
+        #[command(flatten)]
+        run: Box<RunArgs>,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Print a JSON Schema of the configuration file, for editors
+    Schema,
 }
 
 #[derive(Debug, Args)]
@@ -57,6 +99,9 @@ pub(crate) struct KeygenArgs {
     /// Write the key to this new file, readable by its owner alone, instead of to standard output
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
+    /// Make a key that can take the place of the one in this file while the cluster runs
+    #[arg(long, value_name = "FILE")]
+    pub(crate) after: Option<PathBuf>,
 }
 
 /// Flags override the environment, which overrides the configuration file, which overrides the defaults.
@@ -101,6 +146,30 @@ pub(crate) struct RunArgs {
     /// File with the password that Redis clients must give [default: none]
     #[arg(long, env = "RUMOUR_REDIS_PASSWORD_FILE", value_name = "FILE")]
     pub(crate) redis_password_file: Option<PathBuf>,
+    /// File with users and their permissions, in the ACL syntax of Redis, instead of one password
+    #[arg(long, env = "RUMOUR_REDIS_USERS_FILE", value_name = "FILE")]
+    pub(crate) redis_users_file: Option<PathBuf>,
+    /// Certificate (PEM) with which Redis clients are served by TLS [default: no TLS]
+    #[arg(long, env = "RUMOUR_REDIS_CERT_FILE", value_name = "FILE")]
+    pub(crate) redis_cert_file: Option<PathBuf>,
+    /// Private key (PEM) of that certificate
+    #[arg(long, env = "RUMOUR_REDIS_CERT_KEY_FILE", value_name = "FILE")]
+    pub(crate) redis_cert_key_file: Option<PathBuf>,
+    /// Authorities (PEM) of which Redis clients must show a certificate [default: they need none]
+    #[arg(long, env = "RUMOUR_REDIS_CA_FILE", value_name = "FILE")]
+    pub(crate) redis_ca_file: Option<PathBuf>,
+    /// Redis connections at a time [default: 10000]
+    #[arg(long, env = "RUMOUR_REDIS_MAX_CLIENTS", value_name = "N")]
+    pub(crate) redis_max_clients: Option<NonZeroUsize>,
+    /// The same of one address [default: nine tenths of all]
+    #[arg(long, env = "RUMOUR_REDIS_MAX_CLIENTS_PER_ADDRESS", value_name = "N")]
+    pub(crate) redis_max_clients_per_address: Option<NonZeroUsize>,
+    /// Requests a second, beyond which Redis clients are slowed down [default: no limit]
+    #[arg(long, env = "RUMOUR_REDIS_RATE", value_name = "N")]
+    pub(crate) redis_rate: Option<NonZeroU32>,
+    /// The same of one address [default: no limit]
+    #[arg(long, env = "RUMOUR_REDIS_RATE_PER_ADDRESS", value_name = "N")]
+    pub(crate) redis_rate_per_address: Option<NonZeroU32>,
     /// What SCAN, KEYS and RANDOMKEY tell of: the keys of the cluster, or those of this node for clients that ask each node by itself
     /// [default: cluster]
     #[arg(long, env = "RUMOUR_REDIS_KEYS", value_name = "cluster|node")]
@@ -108,7 +177,28 @@ pub(crate) struct RunArgs {
     /// TCP address of the admin door, or "off" [default: 127.0.0.1:7480]
     #[arg(long, env = "RUMOUR_ADMIN", value_name = "ADDR")]
     pub(crate) admin: Option<String>,
-    /// File with the cluster key, as `rumour keygen` makes it
+    /// File with the token that may do everything at the admin door; several: one a line [default: none is asked for]
+    #[arg(long, env = "RUMOUR_ADMIN_TOKEN_FILE", value_name = "FILE")]
+    pub(crate) admin_token_file: Option<PathBuf>,
+    /// The same for looking only, at all but values
+    #[arg(long, env = "RUMOUR_ADMIN_READ_TOKEN_FILE", value_name = "FILE")]
+    pub(crate) admin_read_token_file: Option<PathBuf>,
+    /// The names under which the admin door answers, besides addresses and localhost
+    #[arg(long, env = "RUMOUR_ADMIN_HOSTS", value_name = "NAME", value_delimiter = ',')]
+    pub(crate) admin_hosts: Vec<String>,
+    /// Certificate (PEM) with which the admin door speaks HTTPS [default: no TLS]
+    #[arg(long, env = "RUMOUR_ADMIN_CERT_FILE", value_name = "FILE")]
+    pub(crate) admin_cert_file: Option<PathBuf>,
+    /// Private key (PEM) of that certificate
+    #[arg(long, env = "RUMOUR_ADMIN_CERT_KEY_FILE", value_name = "FILE")]
+    pub(crate) admin_cert_key_file: Option<PathBuf>,
+    /// Authorities (PEM) of which its clients must show a certificate [default: they need none]
+    #[arg(long, env = "RUMOUR_ADMIN_CA_FILE", value_name = "FILE")]
+    pub(crate) admin_ca_file: Option<PathBuf>,
+    /// TCP address at which anybody gets /healthz, /readyz and /metrics, and nothing else [default: off]
+    #[arg(long, env = "RUMOUR_METRICS", value_name = "ADDR")]
+    pub(crate) metrics: Option<String>,
+    /// File with the cluster key, as `rumour keygen` makes it; peers may also have a key in a further line
     #[arg(long, env = "RUMOUR_KEY_FILE", value_name = "FILE")]
     pub(crate) key_file: Option<PathBuf>,
     /// Certificate (PEM) of this node from an authority of your own, instead of a cluster key
@@ -120,9 +210,9 @@ pub(crate) struct RunArgs {
     /// Authorities (PEM) that peers' certificates must come from
     #[arg(long, env = "RUMOUR_CA_FILE", value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
-    /// The most memory that entries may take, such as 512mb (decimal) or 2gib (binary); what connections and queues need comes on top
+    /// The most memory that entries may take, such as 512mb (decimal), 2gib (binary) or 60% of the cgroup or machine; what connections and queues need comes on top
     /// [default: no limit]
-    #[arg(long, env = "RUMOUR_MAX_MEMORY", value_name = "SIZE", value_parser = size)]
+    #[arg(long, env = "RUMOUR_MAX_MEMORY", value_name = "SIZE", value_parser = size_or_share)]
     pub(crate) max_memory: Option<ByteSize>,
     /// What goes when that is used up: noeviction, allkeys-lru, allkeys-lfu or volatile-ttl [default: allkeys-lfu]
     #[arg(long, env = "RUMOUR_EVICTION", value_name = "POLICY")]
@@ -160,6 +250,12 @@ pub(crate) struct RunArgs {
     /// Whether a snapshot is taken before this node stops [default: true]
     #[arg(long, env = "RUMOUR_SNAPSHOT_AT_STOP", value_name = "true|false", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
     pub(crate) snapshot_at_stop: Option<bool>,
+    /// After `rumour leave`, wait for SIGTERM instead of ending: for where an ended process is started again
+    #[arg(long, env = "RUMOUR_STAY_AFTER_LEAVE", value_parser = BoolishValueParser::new())]
+    pub(crate) stay_after_leave: bool,
+    /// What is logged: a level, or a filter such as info,rumour=debug [default: info]
+    #[arg(long, env = "RUMOUR_LOG", value_name = "FILTER")]
+    pub(crate) log: Option<String>,
     /// Write log lines as JSON
     #[arg(long, env = "RUMOUR_LOG_JSON", value_parser = BoolishValueParser::new())]
     pub(crate) log_json: bool,
@@ -172,8 +268,7 @@ pub(crate) struct RunArgs {
 }
 
 /// Whose keys a node tells of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum RedisKeys {
     Cluster,
     Node,
@@ -196,12 +291,48 @@ pub(crate) struct DemoArgs {
     pub(crate) base_port: u16,
 }
 
-/// Whom to ask, and how to print the answer.
+/// Whom to ask.
 #[derive(Debug, Args)]
-pub(crate) struct AskArgs {
+pub(crate) struct AdminArgs {
     /// The node's admin door
     #[arg(long, env = "RUMOUR_ADMIN_URL", default_value = "http://127.0.0.1:7480", value_name = "URL")]
     pub(crate) admin: String,
+    /// File with a token, if it asks for one
+    #[arg(long, env = "RUMOUR_TOKEN_FILE", value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Authorities (PEM) that its certificate comes from [default: those of the system]
+    #[arg(long, env = "RUMOUR_ADMIN_TRUST_FILE", value_name = "FILE")]
+    pub(crate) admin_ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) client: ClientCertificate,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MaintenanceArgs {
+    /// For how long from now on, such as 15m, and a day at most; "off" ends it
+    #[arg(value_parser = time_or_off)]
+    pub(crate) time: Duration,
+    /// The member [default: the one that is asked]
+    #[arg(long)]
+    pub(crate) node: Option<NodeId>,
+    #[command(flatten)]
+    pub(crate) ask: AskArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DebugArgs {
+    /// The new file
+    #[arg(long, default_value = "rumour-debug.json", value_name = "FILE")]
+    pub(crate) out: PathBuf,
+    #[command(flatten)]
+    pub(crate) door: AdminArgs,
+}
+
+/// Whom to ask, and how to print the answer.
+#[derive(Debug, Args)]
+pub(crate) struct AskArgs {
+    #[command(flatten)]
+    pub(crate) door: AdminArgs,
     /// Print JSON; what is followed comes as one object a line
     #[arg(long)]
     pub(crate) json: bool,
@@ -280,10 +411,27 @@ pub(crate) struct RestoreArgs {
     pub(crate) ask: AskArgs,
 }
 
-fn size(text: &str) -> Result<ByteSize, String> {
+pub(super) fn size(text: &str) -> Result<ByteSize, String> {
     text.parse().map_err(|_| "give a number of bytes, or one with a unit such as 512mb or 2gib".to_owned())
 }
 
 fn weight(text: &str) -> Result<NonZeroU16, String> {
     text.parse().map_err(|_| format!("give a whole number from 1 to {}", u16::MAX))
+}
+
+fn size_or_share(text: &str) -> Result<ByteSize, String> {
+    let Some(percent) = text.trim().strip_suffix('%') else { return size(text) };
+    let percent = percent.trim().parse::<u64>().ok().filter(|percent| (1..=100).contains(percent));
+    let all = memory_limit_bytes()
+        .ok_or("this system does not tell how much memory there is: give a size such as 512mb")?;
+    Ok(ByteSize(all / 100 * percent.ok_or("give a share from 1% to 100%")?))
+}
+
+fn time_or_off(text: &str) -> Result<Duration, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "off" => Ok(Duration::ZERO),
+        time => {
+            humantime::parse_duration(time).map_err(|_| "give a time such as 15m or 2h, or off".to_owned())
+        }
+    }
 }

@@ -2,14 +2,15 @@
 
 use rumour::NodeId;
 use rumour::membership::ConfigurationChange;
+use ureq::http::Method;
 
 use super::Failure;
+use super::admin_client::AdminClient;
 use super::args::{AskArgs, ForgetArgs};
-use super::output::{say, time_text};
-use super::status::{agent, failed_call, fetch_from, print_json};
+use super::output::{print_json, say, time_text};
 
 pub(super) fn history(args: &AskArgs) -> Result<(), Failure> {
-    let changes: Vec<ConfigurationChange> = fetch_from(&args.admin, "config-history")?;
+    let changes: Vec<ConfigurationChange> = AdminClient::new(&args.door)?.get("config-history")?;
     if args.json {
         return print_json(&changes);
     }
@@ -45,15 +46,7 @@ fn describe(change: &ConfigurationChange) -> String {
 pub(super) fn forget(args: &ForgetArgs) -> Result<(), Failure> {
     let node: NodeId =
         args.node.parse().map_err(|error| Failure::usage(format!("{:?}: {error}", args.node)))?;
-    let url = format!("{}/api/v1/members/{node}", args.ask.admin.trim_end_matches('/'));
-    // The door says in its body why it does not.
-    let request = agent().delete(&url).config().http_status_as_error(false).build();
-    let mut response = request.call().map_err(|error| failed_call(&args.ask.admin, &url, &error))?;
-    let text = response.body_mut().read_to_string().map_err(Failure::failed)?;
-    if response.status().is_success() {
-        say!("{}", if args.ask.json { text } else { format!("{node} is forgotten") })?;
-        Ok(())
-    } else {
-        Err(Failure::failed(text.trim_end()))
-    }
+    let said: serde_json::Value =
+        AdminClient::new(&args.ask.door)?.json(Method::DELETE, &format!("members/{node}"))?;
+    if args.ask.json { say!("{said}") } else { say!("{node} is forgotten") }
 }

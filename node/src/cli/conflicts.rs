@@ -3,17 +3,17 @@
 use serde_json::Value;
 
 use super::Failure;
+use super::admin_client::AdminClient;
 use super::args::ConflictsArgs;
 use super::events::follow_events;
 use super::output::say;
-use super::status::fetch;
 
 pub(super) fn conflicts(args: &ConflictsArgs) -> Result<(), Failure> {
     if args.follow { follow(args) } else { count(args) }
 }
 
 fn count(args: &ConflictsArgs) -> Result<(), Failure> {
-    let status = fetch(&args.ask.admin)?;
+    let status: rumour::Status = AdminClient::new(&args.ask.door)?.get("status")?;
     if args.ask.json {
         say!("{}", serde_json::to_string(&status.conflicts_by_namespace).map_err(Failure::failed)?)?;
         return Ok(());
@@ -26,7 +26,7 @@ fn count(args: &ConflictsArgs) -> Result<(), Failure> {
 }
 
 fn follow(args: &ConflictsArgs) -> Result<(), Failure> {
-    follow_events(&args.ask.admin, "conflicts", args.ask.json, describe)
+    follow_events(&args.ask, "conflicts", describe)
 }
 
 /// One conflict in words.

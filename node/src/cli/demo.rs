@@ -3,15 +3,17 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use rumour::redis::{RedisConfig, Shutdown};
+use rumour::redis::Shutdown;
 use rumour::{ClusterKey, MemberState, Node};
 use tokio::time::{Instant, sleep};
 
-use super::args::{DemoArgs, RedisKeys};
+use super::args::DemoArgs;
+use super::doors::{AdminSetup, Doors, RedisSetup};
 use super::output::say;
-use super::server::{Server, told_to_stop};
+use super::server::Server;
+use super::signals::told_to_stop;
 use super::status::print_members;
-use super::{Failure, run_nodes, start_logging};
+use super::{Failure, logging, run_nodes};
 
 /// How long all nodes may take to see each other healthy.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -40,7 +42,8 @@ impl Ports {
 pub(super) fn demo(args: &DemoArgs) -> Result<(), Failure> {
     let ports: Vec<Ports> =
         (0..args.nodes).map(|node| Ports::of(node, args.base_port)).collect::<Result<_, _>>()?;
-    start_logging("warn", false)?;
+    let filter = std::env::var("RUMOUR_LOG").ok().filter(|filter| !filter.is_empty());
+    logging::start(filter.as_deref().unwrap_or("warn"), false)?;
     run_nodes(async {
         let mut servers = Vec::new();
         // A signal while the nodes start ends the demo as well.
@@ -77,8 +80,12 @@ async fn bring_up(ports: &[Ports], servers: &mut Vec<Server>) -> Result<(), Fail
         if index > 0 {
             node = node.seed(ports[0].peers.to_string());
         }
-        let redis = RedisConfig { addr: port.redis, ..RedisConfig::default() };
-        servers.push(Server::launch(node, Some((redis, RedisKeys::Cluster)), Some(port.admin), None).await?);
+        let doors = Doors {
+            redis: Some(RedisSetup::at(port.redis)),
+            admin: Some(AdminSetup::at(port.admin)),
+            metrics: None,
+        };
+        servers.push(Server::launch(node, doors, |door| door).await?);
     }
     while !servers.iter().all(|server| sees_all_healthy(&server.node, ports.len())) {
         if started.elapsed() > PATIENCE {
@@ -121,5 +128,6 @@ fn introduce(ports: &[Ports], servers: &[Server], took: Duration) -> Result<(), 
     say!("  redis-cli -p {} SET greeting hello EX 60", ports[0].redis.port())?;
     say!("  redis-cli -p {} GET greeting", last.redis.port())?;
     say!("  rumour status --admin http://{}", last.admin)?;
+    say!("  rumour top --admin http://{0}, or open http://{0} in a browser", last.admin)?;
     say!("\nCtrl-C stops them all.")
 }

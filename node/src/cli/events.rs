@@ -1,20 +1,18 @@
 //! `rumour events`: what has happened in the cluster lately, and what happens while one watches.
 
-use std::io::{BufRead, BufReader};
-
 use serde_json::Value;
+use ureq::http::Method;
 
-use super::Failure;
-use super::args::EventsArgs;
-use super::conflicts;
-use super::output::{say, time_text};
-use super::status::{failed_call, fetch_from, print_json};
+use super::admin_client::AdminClient;
+use super::args::{AskArgs, EventsArgs};
+use super::output::{print_json, say, time_text};
+use super::{Failure, conflicts};
 
 pub(super) fn events(args: &EventsArgs) -> Result<(), Failure> {
     if args.follow {
-        return follow_events(&args.ask.admin, "events", args.ask.json, describe);
+        return follow_events(&args.ask, "events", describe);
     }
-    let events: Vec<Value> = fetch_from(&args.ask.admin, "events/recent")?;
+    let events: Vec<Value> = AdminClient::new(&args.ask.door)?.get("events/recent")?;
     if args.ask.json {
         return print_json(&events);
     }
@@ -26,28 +24,24 @@ pub(super) fn events(args: &EventsArgs) -> Result<(), Failure> {
 
 /// Prints what an admin door sends at a path below `/api/v1/` as it happens, until it is interrupted or the node goes away.
 pub(super) fn follow_events(
-    admin: &str,
+    ask: &AskArgs,
     path: &str,
-    json: bool,
     describe: fn(&Value) -> String,
 ) -> Result<(), Failure> {
-    let url = format!("{}/api/v1/{path}", admin.trim_end_matches('/'));
-    let agent: ureq::Agent = ureq::Agent::config_builder().build().into();
-    let response = agent.get(&url).call().map_err(|error| failed_call(admin, &url, &error))?;
-    for line in BufReader::new(response.into_body().into_reader()).lines() {
-        let line = line.map_err(|error| Failure::failed(format!("{url} broke off: {error}")))?;
-        let Some(data) = line.strip_prefix("data: ") else { continue };
-        let text = match json {
-            true => data.to_owned(),
-            false => describe(&serde_json::from_str(data).map_err(Failure::failed)?),
-        };
-        say!("{text}")?;
+    for data in AdminClient::new(&ask.door)?.events(Method::GET, path)? {
+        say!(
+            "{}",
+            if ask.json { data } else { describe(&serde_json::from_str(&data).map_err(Failure::failed)?) }
+        )?;
     }
-    Err(Failure::failed(format!("{url} has ended: the node has stopped")))
+    Err(Failure::failed(format!(
+        "{}/api/v1/{path} has ended: the node has stopped",
+        ask.door.admin.trim_end_matches('/')
+    )))
 }
 
 /// When, what, and the rest as it is.
-fn describe(event: &Value) -> String {
+pub(super) fn describe(event: &Value) -> String {
     let at = time_text(event["at_ms"].as_u64().unwrap_or_default());
     let what = event["event"].as_str().unwrap_or("?").replace('_', " ");
     if what == "conflict" {

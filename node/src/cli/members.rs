@@ -7,15 +7,15 @@ use rumour::internals::SlotRange;
 use rumour::status::MemberStatus;
 
 use super::Failure;
+use super::admin_client::AdminClient;
 use super::args::AskArgs;
-use super::output::say;
-use super::status::{fetch_from, print_json};
+use super::output::{print_json, say};
 
 /// How much of a list of slots a line shows.
 const LIST_CHARS_LIMIT: usize = 60;
 
 pub(super) fn members(args: &AskArgs) -> Result<(), Failure> {
-    let members: Vec<MemberStatus> = fetch_from(&args.admin, "members")?;
+    let members: Vec<MemberStatus> = AdminClient::new(&args.door)?.get("members")?;
     if args.json {
         return print_json(&members);
     }
@@ -44,7 +44,7 @@ pub(super) fn members(args: &AskArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn slots(args: &AskArgs) -> Result<(), Failure> {
-    let ranges: Vec<SlotRange> = fetch_from(&args.admin, "slots")?;
+    let ranges: Vec<SlotRange> = AdminClient::new(&args.door)?.get("slots")?;
     if args.json {
         // One to a line: there may be thousands.
         let lines: Result<Vec<String>, _> = ranges.iter().map(serde_json::to_string).collect();

@@ -1,35 +1,49 @@
 //! The command line. Exit codes: 0 done, 1 failed, 2 wrong usage; errors are one line on standard error.
 
+mod admin_client;
 mod args;
-mod certificates;
+mod bench;
+mod client_tls;
+mod config;
 mod config_file;
 mod configuration;
 mod conflicts;
+mod credentials;
+mod debug;
 mod demo;
+mod doors;
 mod events;
 mod files;
 mod import;
 mod keygen;
 mod leave;
+mod logging;
+mod maintenance;
 mod malloc_trim;
+mod manual;
 mod members;
 mod output;
+mod redis_client;
+mod reload;
 mod run;
 mod server;
+mod settings;
+mod signals;
 mod snapshot;
 mod sources;
 mod status;
 mod text_file;
+mod top;
+mod watched_files;
 
-use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches};
-use tracing_subscriber::EnvFilter;
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use args::{Cli, Command};
+use settings::Written;
 
 /// Why a command did not end well.
 enum Failure {
@@ -68,10 +82,9 @@ impl From<rumour::NodeError> for Failure {
 }
 
 pub(crate) fn main() -> ExitCode {
-    let parsed =
-        settings_in(Cli::command()).try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches));
-    let code = match parsed {
-        Ok(cli) => execute(cli.command),
+    let parsed = settings_in(Cli::command()).try_get_matches();
+    let code = match parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
+        Ok((cli, matches)) => execute(cli.command, &Written::by(innermost(&matches))),
         Err(error) => wrong_usage(&error),
     };
     output::finish();
@@ -86,7 +99,12 @@ fn settings_in(command: clap::Command) -> clap::Command {
     command.mut_subcommands(settings_in)
 }
 
-fn execute(command: Command) -> ExitCode {
+fn innermost(matches: &ArgMatches) -> &ArgMatches {
+    matches.subcommand().map_or(matches, |(_, matches)| innermost(matches))
+}
+
+/// `written` are the settings of a node among the command's flags.
+fn execute(command: Command, written: &Written) -> ExitCode {
     let outcome = match command {
         Command::Keygen(args) => keygen::keygen(&args),
         Command::Status(args) => status::status(&args),
@@ -97,9 +115,17 @@ fn execute(command: Command) -> ExitCode {
         Command::Forget(args) => configuration::forget(&args),
         Command::Events(args) => events::events(&args),
         Command::Conflicts(args) => conflicts::conflicts(&args),
-        Command::Snapshot(command) => snapshot::snapshot(command),
+        Command::Snapshot(command) => snapshot::snapshot(command, written),
         Command::Import(args) => import::run(&args),
-        Command::Run(args) => run::run(*args),
+        Command::Run(_) => run::run(written),
+        Command::Config(command) => config::config(&command, written),
+        Command::Top(args) => top::top(&args),
+        Command::Health { door, ready } => status::health(&door, ready),
+        Command::Maintenance(args) => maintenance::maintenance(&args),
+        Command::Debug(args) => debug::debug(&args),
+        Command::Bench(args) => bench::bench(&args),
+        Command::Completions { shell } => manual::completions(shell),
+        Command::Man { folder } => manual::man(&folder),
         Command::Demo(args) => demo::demo(&args),
     };
     let (code, message) = match outcome {
@@ -141,21 +167,6 @@ fn wrong_usage(error: &clap::Error) -> ExitCode {
             ExitCode::from(2)
         }
     }
-}
-
-/// Log lines go to standard error; `RUMOUR_LOG` overrides the level, in the syntax of `RUST_LOG`.
-fn start_logging(default_level: &str, json: bool) -> Result<(), Failure> {
-    let filter = match std::env::var("RUMOUR_LOG") {
-        Ok(text) if !text.is_empty() => EnvFilter::try_new(&text)
-            .map_err(|error| Failure::usage(format!("RUMOUR_LOG {text:?}: {error}")))?,
-        _ => EnvFilter::new(default_level),
-    };
-    // Files and pipes get no colours.
-    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let subscriber =
-        tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| output::Log).with_ansi(colours);
-    let started = if json { subscriber.json().try_init() } else { subscriber.try_init() };
-    started.map_err(Failure::failed)
 }
 
 /// Runs nodes, and ends with `task`: not with a name server that does not answer, for which a thread may wait.

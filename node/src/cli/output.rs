@@ -60,6 +60,10 @@ pub(super) fn print_line(line: Arguments<'_>) -> Result<(), Failure> {
     })
 }
 
+pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {
+    say!("{}", serde_json::to_string_pretty(value).map_err(Failure::failed)?)
+}
+
 /// A time as people read it, from milliseconds since the Unix epoch.
 pub(super) fn time_text(at_ms: u64) -> String {
     let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(at_ms) * 1_000_000);

@@ -1,46 +1,65 @@
 //! `rumour run`.
 
-use std::convert::Infallible;
-use std::net::SocketAddr;
-use std::path::Path;
-
 use rumour::disk::DiskSettings;
-use rumour::redis::{Password, RedisConfig, Shutdown};
+use rumour::redis::{RedisDoor, Shutdown};
 use rumour::{Credentials, Node, NodeBuilder, NodeError, Tuning};
 
-use super::args::{RedisKeys, RunArgs};
-use super::certificates::CertificateFiles;
-use super::server::{Server, told_to_stop};
-use super::{Failure, config_file, files, run_nodes, snapshot, start_logging, text_file};
+use super::args::RunArgs;
+use super::credentials::CredentialFiles;
+use super::doors::{self, Doors};
+use super::reload::Reloader;
+use super::server::Server;
+use super::settings::Written;
+use super::signals::{self, Hangups, told_to_stop};
+use super::watched_files::WatchedFiles;
+use super::{Failure, logging, run_nodes, snapshot, text_file};
 
-const DEFAULT_REDIS: &str = "127.0.0.1:6379";
-const DEFAULT_ADMIN: &str = "127.0.0.1:7480";
 /// Who gives less has forgotten the unit.
 const MEMORY_MIN: u64 = 100_000;
 
-pub(super) fn run(args: RunArgs) -> Result<(), Failure> {
-    let args = config_file::complete(args)?;
-    let redis = door("redis", args.redis.as_deref().unwrap_or(DEFAULT_REDIS))?;
-    let admin = door("admin", args.admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
-    let max_clients = files::room_for_clients();
-    let redis = match redis {
-        Some(addr) => {
-            let password = args.redis_password_file.as_deref().map(read_password).transpose()?;
-            let advertise = args.redis_advertise.clone();
-            let keys = args.redis_keys.unwrap_or(RedisKeys::Cluster);
-            Some((RedisConfig { addr, advertise, password, max_clients }, keys))
-        }
-        None => None,
-    };
-    let node = builder(&args)?;
-    let credentials = credentials(&args)?;
-    let node = node.credentials(credentials.clone());
-    start_logging("info", args.log_json)?;
+/// A node before anything listens, with all files read.
+pub(super) struct Prepared {
+    pub(super) node: NodeBuilder,
+    doors: Doors,
+    watched: WatchedFiles<'static>,
+    credentials: (CredentialFiles, Credentials),
+}
+
+pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
+    let mut watched = WatchedFiles::default();
+    let (doors, node, files) = (Doors::of(args, &mut watched)?, builder(args)?, CredentialFiles::of(args)?);
+    let credentials = files.read()?;
+    logging::parse(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER))?;
+    Ok(Prepared {
+        node: node.credentials(credentials.clone()),
+        doors,
+        watched,
+        credentials: (files, credentials),
+    })
+}
+
+pub(super) fn run(given: &Written) -> Result<(), Failure> {
+    signals::forbid_core_dumps();
+    let settings = given.complete()?;
+    let args = &settings.args;
+    let Prepared { node, doors, watched, credentials: (files, credentials) } = prepare(args)?;
+    let log = logging::start(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER), args.log_json)?;
     run_nodes(async {
-        let (shutdown, mut shutdowns) = tokio::sync::mpsc::channel(1);
-        let mut server = Server::launch(node, redis, admin, Some(shutdown)).await?;
-        warn_of(&args, max_clients);
+        let ((shutdown, mut shutdowns), hangups) = (tokio::sync::mpsc::channel(1), Hangups::new()?);
+        let mut server =
+            Server::launch(node, doors, |door: RedisDoor| door.stopping(shutdown).logging(log.clone()))
+                .await?;
+        signals::tell_started();
+        warn_of(args);
         args.replicas.into_iter().for_each(|replicas| server.compare_replicas(replicas));
+        let (mut watched, node): (WatchedFiles<'_>, _) = (watched, &server.node);
+        watched.watch(
+            files.what(),
+            credentials,
+            move || files.read(),
+            |found| node.renew(found).map_err(|error| error.to_string()),
+        );
+        let reloader = Reloader { given, at_start: &settings, server: &server, log: &log };
         let (mut failed, mut how) = (None, Shutdown::AsConfigured);
         let leaves = tokio::select! {
             told = told_to_stop() => told.map(|()| false)?,
@@ -49,7 +68,7 @@ pub(super) fn run(args: RunArgs) -> Result<(), Failure> {
                 false
             }
             () = server.leave.asked() => true,
-            never = follow_certificate(&args, &server.node, credentials) => match never {},
+            never = reloader.follow(watched, hangups) => match never {},
             error = server.node.failed() => {
                 failed = Some(error);
                 false
@@ -62,7 +81,7 @@ pub(super) fn run(args: RunArgs) -> Result<(), Failure> {
                     told_to_stop().await?;
                     told_to_stop().await
                 };
-                in_time(server.leave(), impatient).await?
+                in_time(server.leave(args.stay_after_leave), impatient).await?
             }
             false => {
                 if failed.is_none() {
@@ -153,51 +172,18 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
     Ok(args.seeds.iter().fold(node, NodeBuilder::seed))
 }
 
-fn credentials(args: &RunArgs) -> Result<Credentials, Failure> {
-    let some_file = args.cert_file.is_some() || args.cert_key_file.is_some() || args.ca_file.is_some();
-    match (&args.key_file, certificate_files(args)) {
-        (Some(path), None) if !some_file => {
-            text_file::read_key(path, "the cluster key").map(Credentials::ClusterKey)
-        }
-        (None, Some(files)) => files.read(),
-        (None, None) if !some_file => Err(Failure::usage(
-            "no cluster key: make one with `rumour keygen --out cluster.key` and give it to every node with --key-file cluster.key",
-        )),
-        _ => Err(Failure::usage(
-            "give either --key-file, or all of --cert-file, --cert-key-file and --ca-file",
-        )),
-    }
-}
-
-fn certificate_files(args: &RunArgs) -> Option<CertificateFiles<'_>> {
-    let (certificate, key) = (args.cert_file.as_deref()?, args.cert_key_file.as_deref()?);
-    Some(CertificateFiles { certificate, key, ca: args.ca_file.as_deref()? })
-}
-
-/// Keeps the node's certificate as its files have it, if there are any.
-async fn follow_certificate(args: &RunArgs, node: &Node, used: Credentials) -> Infallible {
-    match certificate_files(args) {
-        Some(files) => files.follow(node, used).await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Quotes and spaces around a password may be meant or not: it is taken with them and without.
-fn read_password(path: &Path) -> Result<Password, Failure> {
-    let text = text_file::read(path, "the Redis password")?;
-    match text_file::word(&text) {
-        "" => Err(Failure::failed(format!("the Redis password in {} is empty", path.display()))),
-        password => Ok(Password::new(password).or(text.trim_end_matches(['\r', '\n']))),
-    }
-}
-
 /// Says in the log what works and is hardly meant: secrets that others may read, next to no memory, few open files.
-fn warn_of(args: &RunArgs, max_clients: usize) {
+fn warn_of(args: &RunArgs) {
     let secrets = [
         (&args.key_file, "the cluster key"),
         (&args.cert_key_file, "the certificate's key"),
         (&args.snapshot_key_file, "the key of the snapshots"),
         (&args.redis_password_file, "the Redis password"),
+        (&args.redis_users_file, "the users"),
+        (&args.redis_cert_key_file, "the key of the Redis certificate"),
+        (&args.admin_cert_key_file, "the key of the admin certificate"),
+        (&args.admin_token_file, "the tokens"),
+        (&args.admin_read_token_file, "the tokens for reading"),
     ];
     for (path, what) in
         secrets.into_iter().chain(args.sources.iter().map(|source| (&source.url_file, "the URL of a source")))
@@ -207,23 +193,11 @@ fn warn_of(args: &RunArgs, max_clients: usize) {
     if let Some(limit) = args.max_memory.filter(|limit| limit.as_u64() < MEMORY_MIN) {
         tracing::warn!(max_memory = %limit, "so little memory holds hardly a key: a unit may be missing, as in 512mb");
     }
-    if max_clients < RedisConfig::default().max_clients {
+    let max_clients = doors::limits(args).connections;
+    if max_clients < doors::wanted_clients(args) {
         tracing::warn!(
             max_clients,
             "few files may be open at a time (`ulimit -Hn`): so many Redis clients are served"
         );
     }
-}
-
-/// The address of a door, or `None` when it is off.
-fn door(name: &str, text: &str) -> Result<Option<SocketAddr>, Failure> {
-    if text == "off" {
-        return Ok(None);
-    }
-    let wrong = |_| {
-        Failure::usage(format!(
-            "--{name} {text:?}: an address looks like 127.0.0.1:6379 or [::1]:6379; \"off\" closes the door"
-        ))
-    };
-    text.parse().map(Some).map_err(wrong)
 }

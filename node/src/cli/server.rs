@@ -1,20 +1,21 @@
 //! A node with its doors: what `run` has one of and `demo` several.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rumour::admin::{AdminDoor, LeaveDesk};
 use rumour::internals::Engine;
 use rumour::placement::Replicas;
-use rumour::redis::{RedisConfig, RedisDoor, RedisStats, Shutdown};
+use rumour::redis::{LimitsHandle, RedisDoor, RedisStats, Shutdown};
 use rumour::{Node, NodeBuilder, NodeError};
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::args::RedisKeys;
+use super::doors::{AdminSetup, Doors, RedisSetup};
+use super::signals::told_to_stop;
 use super::{Failure, malloc_trim, output};
 
 /// How long doors may take to close after the node has left.
@@ -25,30 +26,36 @@ pub(super) struct Server {
     pub(super) node: Node,
     /// Where an operator's word to leave comes in.
     pub(super) leave: LeaveDesk,
+    pub(super) redis_limits: Option<LimitsHandle>,
     doors: JoinSet<()>,
     stop: CancellationToken,
 }
 
 impl Server {
     /// Takes all ports first, so that one that is in use is reported before anything runs; then launches the node.
+    /// `empower` lets the Redis door do what concerns the whole process.
     pub(super) async fn launch(
         node: NodeBuilder,
-        redis: Option<(RedisConfig, RedisKeys)>,
-        admin: Option<SocketAddr>,
-        shutdown: Option<mpsc::Sender<Shutdown>>,
+        doors: Doors,
+        empower: impl FnOnce(RedisDoor) -> RedisDoor,
     ) -> Result<Self, Failure> {
-        let redis = match redis {
-            Some((config, keys)) => {
-                let door = RedisDoor::bind(config).await.map_err(Failure::failed)?;
-                let door = shutdown.into_iter().fold(door, RedisDoor::stopping);
-                Some(if keys == RedisKeys::Node { door.telling_own_keys() } else { door })
-            }
-            None => None,
-        };
-        let admin = match admin {
-            Some(addr) => Some(AdminDoor::bind(addr).await.map_err(Failure::failed)?),
-            None => None,
-        };
+        let (mut redis, mut admin, mut metrics) = (None, None, None);
+        if let Some(RedisSetup { config, keys, users, tls, limits }) = doors.redis {
+            let door = empower(RedisDoor::bind(config).await.map_err(Failure::failed)?);
+            door.limits().set(limits);
+            let door = tls
+                .into_iter()
+                .fold(users.into_iter().fold(door, RedisDoor::for_users), RedisDoor::encrypted);
+            redis = Some(if keys == RedisKeys::Node { door.telling_own_keys() } else { door });
+        }
+        if let Some(AdminSetup { addr, tokens, hosts, tls }) = doors.admin {
+            let door = AdminDoor::bind(addr).await.map_err(Failure::failed)?.asking_for(tokens).named(hosts);
+            admin = Some(tls.into_iter().fold(door, AdminDoor::encrypted));
+        }
+        if let Some(addr) = doors.metrics {
+            metrics = Some(AdminDoor::bind(addr).await.map_err(Failure::failed)?.for_monitoring());
+        }
+        let redis_limits = redis.as_ref().map(RedisDoor::limits);
         let node = node.launch().await?;
         node.engine()
             .extend_status(|status| _ = status.refused.insert("log_lines".to_owned(), output::lost()));
@@ -63,10 +70,10 @@ impl Server {
         doors.spawn(async move {
             stopped.run_until_cancelled(malloc_trim::give_back(engine)).await;
         });
-        if let Some(door) = admin {
+        for door in admin.into_iter().chain(metrics) {
             doors.spawn(door.leaving(leave.clone()).run(node.engine(), stop.clone()));
         }
-        Ok(Self { node, leave, doors, stop })
+        Ok(Self { node, leave, redis_limits, doors, stop })
     }
 
     /// Says so in the log if the cluster turns out to have another number of owners than this node was given: who founded it decided.
@@ -102,8 +109,8 @@ impl Server {
         left
     }
 
-    /// Has the node leave for good, in a hurry once a signal comes, tells whoever asked for it, and closes the doors.
-    pub(super) async fn leave(self) -> Result<(), NodeError> {
+    /// Has the node leave for good, in a hurry once a signal comes, tells whoever asked for it, and closes the doors: if it `stays`, not before a signal.
+    pub(super) async fn leave(self, stays: bool) -> Result<(), NodeError> {
         let signal = async {
             // Without signals there is all the time that it takes.
             if told_to_stop().await.is_err() {
@@ -111,8 +118,13 @@ impl Server {
             }
             tracing::info!("leaving in a hurry; a second signal stops at once");
         };
-        let left = self.node.leave_before(signal).await;
+        let signal = signal.boxed().shared();
+        let left = self.node.leave_before(signal.clone()).await;
         self.leave.ended(left.as_ref().err().map(ToString::to_string)).await;
+        if stays {
+            tracing::info!("the node has left, and the process waits for a signal");
+            signal.await;
+        }
         close(self.doors, &self.stop).await;
         left
     }
@@ -134,24 +146,12 @@ fn count_refusals(engine: &Engine, stats: Arc<RedisStats>) {
             ("redis_rejected_connections", &stats.rejected_connections),
             ("redis_memory", &stats.refused_for_memory),
             ("redis_wrong_passwords", &stats.wrong_passwords),
+            ("redis_denied", &stats.denied),
+            ("redis_handshakes", &stats.failed_handshakes),
+            ("redis_slowed", &stats.slowed),
         ];
         for (reason, count) in counts {
             status.refused.insert(reason.to_owned(), count.load(Relaxed));
         }
     });
-}
-
-/// Waits for Ctrl-C or SIGTERM.
-pub(super) async fn told_to_stop() -> Result<(), Failure> {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        let mut terminate = signal(SignalKind::terminate()).map_err(Failure::failed)?;
-        tokio::select! {
-            interrupted = tokio::signal::ctrl_c() => interrupted.map_err(Failure::failed),
-            _ = terminate.recv() => Ok(()),
-        }
-    }
-    #[cfg(not(unix))]
-    tokio::signal::ctrl_c().await.map_err(Failure::failed)
 }

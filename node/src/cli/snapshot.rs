@@ -1,25 +1,27 @@
 //! `rumour snapshot`: has a running node take or restore one, or looks at them where they lie.
 
-use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use rumour::snapshot::{Archive, Progress, Restored, SnapshotInfo, SnapshotSettings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use ureq::http::Method;
 
-use super::args::{ArchiveArgs, AskArgs, RestoreArgs, RunArgs, SnapshotCommand};
-use super::output::{complain, say};
-use super::status::{describe_snapshot, failed_call, print_json};
-use super::{Failure, config_file, run_nodes, text_file};
+use super::admin_client::AdminClient;
+use super::args::{AskArgs, RestoreArgs, RunArgs, SnapshotCommand};
+use super::output::{complain, print_json, say};
+use super::settings::Written;
+use super::status::describe_snapshot;
+use super::{Failure, run_nodes, text_file};
 
-pub(super) fn snapshot(command: SnapshotCommand) -> Result<(), Failure> {
+pub(super) fn snapshot(command: SnapshotCommand, written: &Written) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Create(ask) => {
-            let snapshot: SnapshotInfo = have_done(&ask, "snapshots", Vec::new())?;
+            let snapshot: SnapshotInfo = have_done(&ask, "snapshots")?;
             if ask.json { print_json(&snapshot) } else { say!("{}", describe_snapshot(&snapshot)) }
         }
-        SnapshotCommand::List(archive) => run_nodes(list(archive)),
-        SnapshotCommand::Check { number, archive } => run_nodes(check(archive, number)),
+        SnapshotCommand::List(archive) => run_nodes(list(written, archive.json)),
+        SnapshotCommand::Check { number, archive } => run_nodes(check(written, number, archive.json)),
         SnapshotCommand::Restore(args) => restore(args),
     }
 }
@@ -48,8 +50,8 @@ fn nowhere() -> Failure {
     Failure::usage("say where snapshots lie: --snapshots FOLDER, or --snapshots s3://bucket/prefix")
 }
 
-fn open(ArchiveArgs { snapshots, snapshot_key_file, config, .. }: ArchiveArgs) -> Result<Archive, Failure> {
-    let args = config_file::complete(RunArgs { snapshots, snapshot_key_file, config, ..RunArgs::default() })?;
+fn open(written: &Written) -> Result<Archive, Failure> {
+    let args = written.complete()?.args;
     // A node would make it.
     if let Some(folder) =
         args.snapshots.as_ref().filter(|place| !place.contains("://") && !Path::new(place).exists())
@@ -59,8 +61,8 @@ fn open(ArchiveArgs { snapshots, snapshot_key_file, config, .. }: ArchiveArgs) -
     settings(&args)?.map(Archive::new).ok_or_else(nowhere)
 }
 
-async fn list(args: ArchiveArgs) -> Result<(), Failure> {
-    let (json, listed) = (args.json, open(args)?.list().await.map_err(Failure::failed)?);
+async fn list(written: &Written, json: bool) -> Result<(), Failure> {
+    let listed = open(written)?.list().await.map_err(Failure::failed)?;
     if json {
         return print_json(&listed);
     }
@@ -77,15 +79,15 @@ async fn list(args: ArchiveArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn check(args: ArchiveArgs, number: Option<u64>) -> Result<(), Failure> {
-    let (json, mut told) = (args.json, tokio::time::Instant::now());
+async fn check(written: &Written, number: Option<u64>, json: bool) -> Result<(), Failure> {
+    let mut told = tokio::time::Instant::now();
     let tell = |progress: Progress| {
         if told.elapsed().as_secs() > 0 {
             told = tokio::time::Instant::now();
             complain(&progress.to_string());
         }
     };
-    let snapshot = open(args)?.check(number, tell).await.map_err(Failure::failed)?;
+    let snapshot = open(written)?.check(number, tell).await.map_err(Failure::failed)?;
     if json { print_json(&snapshot) } else { say!("whole: {}", describe_snapshot(&snapshot)) }
 }
 
@@ -93,7 +95,8 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     let mut query = vec![("overwrite", args.overwrite.to_string())];
     query.extend(args.number.map(|number| ("number", number.to_string())));
     query.extend(args.prefix.map(|prefix| ("prefix", prefix)));
-    let restored: Restored = have_done(&args.ask, "snapshots/restore", query)?;
+    let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
+    let restored: Restored = have_done(&args.ask, &format!("snapshots/restore?{query}"))?;
     let Restored { number, written, skipped, .. } = restored;
     match restored.founded {
         _ if args.ask.json => print_json(&restored),
@@ -111,19 +114,9 @@ enum Said<T> {
     Error(String),
 }
 
-fn have_done<T: DeserializeOwned>(
-    ask: &AskArgs,
-    path: &str,
-    query: Vec<(&str, String)>,
-) -> Result<T, Failure> {
-    let url = format!("{}/api/v1/{path}", ask.admin.trim_end_matches('/'));
-    let response = ureq::put(&url)
-        .query_pairs(query)
-        .send_empty()
-        .map_err(|error| failed_call(&ask.admin, &url, &error))?;
-    for line in BufReader::new(response.into_body().into_reader()).lines().map_while(Result::ok) {
-        let Some(data) = line.strip_prefix("data: ") else { continue };
-        match serde_json::from_str(data).map_err(Failure::failed)? {
+fn have_done<T: DeserializeOwned>(ask: &AskArgs, path: &str) -> Result<T, Failure> {
+    for data in AdminClient::new(&ask.door)?.events(Method::PUT, path)? {
+        match serde_json::from_str(&data).map_err(Failure::failed)? {
             Said::Progress(progress) => progress.iter().for_each(|progress| complain(&progress.to_string())),
             Said::Done(done) => return Ok(done),
             Said::Error(error) => return Err(Failure::Failed(error)),

@@ -12,7 +12,7 @@ use super::{Failure, text_file};
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 const DELAY: Duration = Duration::from_secs(1);
 
-#[derive(Deserialize)]
+#[derive(PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SourceTable {
     pub(super) namespace: String,

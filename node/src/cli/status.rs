@@ -1,59 +1,24 @@
-//! `rumour status`: asks a node's admin door and prints what it says.
-
-use std::time::Duration;
+//! `rumour status` and `rumour health`: asks a node's admin door and prints what it says.
 
 use bytesize::ByteSize;
 use rumour::Status;
 use rumour::snapshot::SnapshotInfo;
 use rumour::status::MemberStatus;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 use super::Failure;
-use super::args::AskArgs;
-use super::output::{say, time_text};
-
-const TIMEOUT: Duration = Duration::from_secs(5);
+use super::admin_client::AdminClient;
+use super::args::{AdminArgs, AskArgs};
+use super::output::{print_json, say, time_text};
 
 pub(super) fn status(args: &AskArgs) -> Result<(), Failure> {
-    let status = fetch(&args.admin)?;
+    let status = AdminClient::new(&args.door)?.get("status")?;
     if args.json { print_json(&status) } else { print(&status) }
 }
 
-pub(super) fn print_json(value: &impl Serialize) -> Result<(), Failure> {
-    say!("{}", serde_json::to_string_pretty(value).map_err(Failure::failed)?)?;
-    Ok(())
-}
-
-pub(super) fn fetch(admin: &str) -> Result<Status, Failure> {
-    fetch_from(admin, "status")
-}
-
-/// What an admin door answers at a path below `/api/v1/`.
-pub(super) fn fetch_from<T: DeserializeOwned>(admin: &str, path: &str) -> Result<T, Failure> {
-    let url = format!("{}/api/v1/{path}", admin.trim_end_matches('/'));
-    match agent().get(&url).call() {
-        Ok(mut response) => response
-            .body_mut()
-            .read_json()
-            .map_err(|error| Failure::failed(format!("{url} does not answer like a rumour node: {error}"))),
-        Err(error) => Err(failed_call(admin, &url, &error)),
-    }
-}
-
-pub(super) fn agent() -> ureq::Agent {
-    ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).build().into()
-}
-
-/// Why a call to an admin door failed, and what to do about it.
-pub(super) fn failed_call(admin: &str, url: &str, error: &ureq::Error) -> Failure {
-    match error {
-        ureq::Error::BadUri(_) | ureq::Error::Http(_) => {
-            Failure::usage(format!("--admin {admin:?}: {error}; it looks like http://127.0.0.1:7480"))
-        }
-        _ => Failure::failed(format!(
-            "no answer from {url}: {error}; is the node running, and is this its admin address?"
-        )),
+pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {
+    match AdminClient::new(door)?.text(if ready { "readyz" } else { "healthz" })?.as_str() {
+        "ok\n" => say!("ok"),
+        _ => Err(Failure::failed(format!("{} does not answer like a rumour node", door.admin))),
     }
 }
 
@@ -138,12 +103,13 @@ fn print(status: &Status) -> Result<(), Failure> {
     }
     let (replication, sync) = (&status.replication, &status.sync);
     say!(
-        "replication: {} queued, {} sent, {} applied, {} overflowed, {} refused",
+        "replication: {} queued, {} sent, {} applied, {} overflowed, {} refused, {} ms behind",
         replication.queued,
         replication.sent,
         replication.applied,
         replication.overflowed,
-        replication.refused
+        replication.refused,
+        replication.lag_ms
     )?;
     say!(
         "quorums: {} reads repaired, {} not reached, {} writes unconfirmed",
@@ -206,6 +172,14 @@ fn print(status: &Status) -> Result<(), Failure> {
         .collect();
     if !refused.is_empty() {
         say!("refused: {}", refused.join(", "))?;
+    }
+    for (member, until_ms) in
+        status.members.iter().filter_map(|member| Some((&member.node, member.maintenance_until_ms?)))
+    {
+        say!("{member} is in maintenance until {}", time_text(until_ms))?;
+    }
+    for warning in &status.warnings {
+        say!("warning: {}. {}", warning.cause.replace(char::is_control, " "), warning.action)?;
     }
     Ok(())
 }

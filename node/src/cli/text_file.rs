@@ -1,5 +1,6 @@
 //! Files that people wrote: in UTF-8 or UTF-16, with a byte-order mark or without, perhaps with quotes around what was meant.
 
+use std::fs::OpenOptions;
 use std::path::Path;
 
 use super::Failure;
@@ -16,6 +17,25 @@ pub(super) fn read(path: &Path, what: &str) -> Result<String, Failure> {
 /// A key as `rumour keygen` makes it.
 pub(super) fn read_key(path: &Path, what: &str) -> Result<rumour::ClusterKey, Failure> {
     word(&read(path, what)?).parse().map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
+}
+
+/// Tokens, one a line.
+pub(super) fn read_tokens(path: &Path) -> Result<Vec<String>, Failure> {
+    let tokens: Vec<String> = words(&read(path, "the tokens")?).map(str::to_owned).collect();
+    match !tokens.is_empty() && tokens.iter().all(|token| token.bytes().all(|byte| byte.is_ascii_graphic())) {
+        true => Ok(tokens),
+        false => Err(Failure::failed(format!(
+            "{} must hold tokens of ASCII without spaces, one a line: `rumour keygen` makes one",
+            path.display()
+        ))),
+    }
+}
+
+/// Has a file that is made so be readable by its owner alone.
+pub(super) fn private(options: &mut OpenOptions) -> &mut OpenOptions {
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(options, 0o600);
+    options
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Option<String> {
@@ -38,6 +58,11 @@ pub(super) fn word(text: &str) -> &str {
     let text = text.trim();
     let quoted = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
     quoted('"').or_else(|| quoted('\'')).map_or(text, str::trim)
+}
+
+/// The same for a file with a word in each line.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(['\r', '\n']).map(word).filter(|word| !word.is_empty())
 }
 
 /// Says so in the log if others than its owner may read a secret.

@@ -83,6 +83,12 @@ impl Engine {
         self.tracker.is_some() != self.asks_others()
     }
 
+    /// Whether other owners could take part when this handle was made; quicker than [`asks_others`](Self::asks_others).
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_tracked(&self) -> bool {
+        self.tracker.is_some()
+    }
+
     fn with_tracker(mut self) -> Self {
         self.tracker = self.asks_others().then(Arc::default);
         self

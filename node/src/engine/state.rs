@@ -13,7 +13,7 @@ use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
 use super::status::StatusSource;
-use super::{Departing, Herald, Loader, Near, Phase, RemoteReader, Snapshotter};
+use super::{Departing, Herald, Loader, Near, Operator, Phase, RemoteReader, Snapshotter};
 use crate::clock::NodeClock;
 use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
@@ -52,6 +52,8 @@ pub(crate) struct EngineState {
     pub(crate) loader: OnceLock<Box<dyn Loader>>,
     /// Set when the node is put together.
     pub(crate) herald: OnceLock<Box<dyn Herald>>,
+    /// Set when the node is put together.
+    pub(crate) operator: OnceLock<Box<dyn Operator>>,
     /// Set when the node is put together, if it has snapshots.
     pub(crate) snapshotter: OnceLock<Box<dyn Snapshotter>>,
     /// Told when something was invalidated.

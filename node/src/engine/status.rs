@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::OnceLock;
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::EngineState;
 use crate::cluster::membership::{Member, RedisAddr};
@@ -78,6 +79,7 @@ impl StatusSource {
             seeds: Vec::new(),
             replication: ReplicationStatus {
                 queued: engine.fanout.queued() as u64,
+                lag_ms: engine.fanout.lag(Instant::now()).as_millis() as u64,
                 sent: counters.replication_sent.get(),
                 applied: counters.replication_applied.get(),
                 overflowed: counters.replication_overflowed.get(),
@@ -117,6 +119,9 @@ impl StatusSource {
             namespaces: engine.namespaces.now().all_stats(),
             configuration: configuration(engine),
             slots: engine.slots_status(),
+            operations: counters.operations.status(),
+            doors: BTreeMap::new(),
+            warnings: Vec::new(),
             refused: BTreeMap::from([
                 ("clusters".to_owned(), counters.refused_clusters.get()),
                 ("clock_fault_writes".to_owned(), counters.refused_clock.get()),
@@ -129,6 +134,7 @@ impl StatusSource {
         for read in &*self.parts.lock() {
             read(&mut status);
         }
+        status.warnings = status.find_warnings(engine.clock.wall_ms());
         status
     }
 }

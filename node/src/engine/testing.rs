@@ -89,6 +89,7 @@ fn engine_of(
         loader: std::sync::OnceLock::new(),
         herald: std::sync::OnceLock::new(),
         snapshotter: std::sync::OnceLock::new(),
+        operator: std::sync::OnceLock::new(),
         invalidated: tokio::sync::Notify::new(),
         unswept: Mutex::default(),
         watermarks: Arc::new(Mutex::new(Watermarks::new(name, ActorId::new(actor)))),

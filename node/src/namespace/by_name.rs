@@ -100,8 +100,21 @@ impl NamespaceSettings {
             .map_err(|problem| InvalidRule(format!("{name} {value:?} is not understood: {problem}")))
     }
 
+    /// The namespace's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// How its keys begin.
+    #[must_use]
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// The rules that were set, each with its value.
-    pub(crate) fn rules(&self) -> Vec<(&'static str, String)> {
+    #[must_use]
+    pub fn rules(&self) -> Vec<(&'static str, String)> {
         RULES.iter().filter_map(|(rule, _, get)| Some((*rule, get(self)?))).collect()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -223,6 +224,22 @@ impl Fanout {
                 queue.wake.notify_one();
             }
         }
+    }
+
+    /// Call it regularly, for [`lag`](Self::lag).
+    pub(crate) fn note_lag(&self, now: Instant) {
+        self.queues.read().by_node.values().for_each(|queue| queue.outbox.lock().note_lag(now));
+    }
+
+    /// For how long the oldest key has waited that a connected peer lacks.
+    pub(crate) fn lag(&self, now: Instant) -> Duration {
+        self.queues
+            .read()
+            .by_node
+            .values()
+            .filter_map(|queue| queue.outbox.lock().lag(now))
+            .max()
+            .unwrap_or_default()
     }
 
     /// Whether a peer's queue has overflowed since the last sync session with it: only sync can bring it what it lacks.

@@ -8,6 +8,7 @@ mod change;
 mod changes;
 mod fanout;
 mod flight;
+mod lag;
 mod resend_queue;
 mod routing;
 mod waiters;

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::ValueRef;
@@ -16,6 +17,7 @@ use super::ack_tracker::AckTracker;
 use super::change::{Change, WrittenValue};
 use super::changes::Changes;
 use super::flight::Flight;
+use super::lag::Lag;
 use super::waiters::Waiters;
 use crate::cluster::slot::slot_of;
 use crate::config::HANDED_KEYS_LIMIT;
@@ -54,6 +56,7 @@ pub(crate) struct Outbox {
     /// The incarnation at the other end of the link, while there is one.
     linked: Option<u64>,
     bytes: usize,
+    lag: Lag,
 }
 
 /// What a peer has not taken in of all that changed here.
@@ -140,6 +143,7 @@ impl Outbox {
             link: 0,
             linked: None,
             bytes: 0,
+            lag: Lag::default(),
         }
     }
 
@@ -296,6 +300,7 @@ impl Outbox {
         }
         let flight = self.in_flight.pop_front()?;
         self.bytes -= flight.bytes();
+        self.lag.acknowledge(flight.keys.len());
         let trackers = match self.waiters.is_empty() {
             true => Vec::new(),
             false => flight.keys.iter().flat_map(|(key, _)| self.waiters.take(key, batch)).collect(),
@@ -332,6 +337,17 @@ impl Outbox {
             *again > now
         });
         self.waiting.len() > before
+    }
+
+    /// Call it regularly, for [`lag`](Self::lag).
+    pub(crate) fn note_lag(&mut self, now: Instant) {
+        self.lag.look(self.len(), self.overflowed(), now);
+    }
+
+    /// For how long the oldest key has waited that the peer lacks, if that is connected.
+    pub(crate) fn lag(&self, now: Instant) -> Option<Duration> {
+        self.linked
+            .map(|_| if self.len() > 0 || self.overflowed() { self.lag.at(now) } else { Duration::ZERO })
     }
 
     /// Whether no other link has taken over from this one.

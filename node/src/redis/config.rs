@@ -3,14 +3,13 @@
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use ring::hmac;
-
 use crate::cluster::membership::RedisAddr;
+use crate::door::SecretDigest;
 
 /// Settings of the Redis door.
 #[derive(Debug, Clone)]
 pub struct RedisConfig {
-    /// Where to listen, TCP. Port 0 takes any free one. Traffic is not encrypted: keep it on loopback or on a
+    /// Where to listen, TCP. Port 0 takes any free one. Without [TLS](super::RedisDoor::encrypted), keep it on loopback or on a
     /// network of your own.
     pub addr: SocketAddr,
     /// Where clients reach this node, if that is not where it listens: cluster-aware clients learn it from any node.
@@ -18,7 +17,7 @@ pub struct RedisConfig {
     pub advertise: Option<RedisAddr>,
     /// The password that clients must give by `AUTH` or `HELLO`. `None`: everybody who can connect is served.
     pub password: Option<Password>,
-    /// Connections that may be open at a time. Further ones get an error and are closed.
+    /// Connections that may be open at a time. Further ones get an error and are closed. One address may have nine tenths of them.
     pub max_clients: usize,
 }
 
@@ -32,35 +31,26 @@ impl Default for RedisConfig {
 
 /// A password that is not shown in logs. The time of a comparison does not depend on where a candidate differs.
 #[derive(Clone)]
-pub struct Password {
-    /// Digests are compared in place of passwords, and any key will do for them.
-    key: hmac::Key,
-    tag: hmac::Tag,
-    /// The digest of another form of the password.
-    other: Option<hmac::Tag>,
-}
+pub struct Password(Vec<SecretDigest>);
 
 impl Password {
     /// A password as its owner has written it.
     #[must_use]
     pub fn new(password: impl AsRef<[u8]>) -> Self {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, b"rumour redis password");
-        let tag = hmac::sign(&key, password.as_ref());
-        Self { key, tag, other: None }
+        Self(vec![SecretDigest::of(password)])
     }
 
     /// Accepts another form of the password as well, where clients may give either.
     #[must_use]
     pub fn or(mut self, password: impl AsRef<[u8]>) -> Self {
-        self.other = Some(hmac::sign(&self.key, password.as_ref()));
+        self.0.truncate(1);
+        self.0.push(SecretDigest::of(password));
+        self.0.dedup();
         self
     }
 
-    /// Whether a candidate is the password. The time depends on the length of the candidate alone.
-    pub(super) fn is(&self, candidate: &[u8]) -> bool {
-        let is = |tag: &hmac::Tag| hmac::verify(&self.key, candidate, tag.as_ref()).is_ok();
-        let (one, other) = (is(&self.tag), is(self.other.as_ref().unwrap_or(&self.tag)));
-        one | other
+    pub(super) fn digests(&self) -> &[SecretDigest] {
+        &self.0
     }
 }
 
@@ -70,9 +60,27 @@ impl fmt::Debug for Password {
     }
 }
 
+/// What the process logs, for `CONFIG GET loglevel` and `CONFIG SET loglevel`.
+pub trait LogFilter: fmt::Debug + Send + Sync + 'static {
+    /// The filter as text, such as `info` or `rumour=debug`.
+    fn get(&self) -> String;
+
+    /// Replaces it.
+    ///
+    /// # Errors
+    /// What is wrong with the text; the filter stays then.
+    fn set(&self, filter: &str) -> Result<(), String>;
+}
+
 #[cfg(test)]
 mod tests {
-    use super::Password;
+    use super::*;
+
+    impl Password {
+        fn is(&self, candidate: &[u8]) -> bool {
+            self.digests().contains(&SecretDigest::of(candidate))
+        }
+    }
 
     #[test]
     fn only_the_very_password_passes_and_debug_hides_it() {

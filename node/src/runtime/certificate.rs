@@ -49,7 +49,7 @@ impl Runtime {
 }
 
 /// Who this start of `node` is by its credentials.
-pub(super) fn identity(
+pub(crate) fn identity(
     credentials: &Credentials,
     node: &NodeId,
     incarnation: u64,

@@ -33,6 +33,7 @@ impl Runtime {
             tick.tick().await;
             self.judge_clock();
             self.engine.fanout.offer_refused(Instant::now());
+            self.engine.fanout.note_lag(Instant::now());
             until_round -= 1;
             if until_round == 0 || self.engine.clock.is_in_doubt() {
                 until_round = JUDGEMENTS_PER_ROUND;

@@ -56,6 +56,7 @@ impl Runtime {
             if ticks % TICKS_TO_REMIND == 0 {
                 let peers = self.transport().map(Transport::peers).unwrap_or_default();
                 if let Some(peer) = peers.into_iter().choose(&mut *self.rng.lock()) {
+                    self.pass_maintenance_on(&peer);
                     self.tell_standing(peer);
                 }
             }
@@ -257,7 +258,11 @@ impl Runtime {
     }
 }
 
-async fn ask<M: Serialize, R: DeserializeOwned>(peer: &Peer, kind: u8, message: &M) -> Result<R, String> {
+pub(super) async fn ask<M: Serialize, R: DeserializeOwned>(
+    peer: &Peer,
+    kind: u8,
+    message: &M,
+) -> Result<R, String> {
     let body = codec::encode(message).map_err(|error| error.to_string())?;
     let reply = peer.request(kind, body, REQUEST_TIMEOUT).await.map_err(|error| error.to_string())?;
     codec::decode(&reply).map_err(|error| error.to_string())

@@ -23,6 +23,7 @@ use crate::message::{
     ClockReading, Greeting, KeysRequest, ReadRequest, SyncReply, SyncRequest, Wanted, kind, suit,
 };
 use crate::replication;
+use crate::status::Figures;
 use crate::sync::{Answer, respond};
 use crate::worker;
 
@@ -334,6 +335,16 @@ impl Runtime {
             kind::QUERY => Err(not_now("no commands are executed here")),
             kind::FORGET => {
                 self.told_to_forget(decode(body)?);
+                Ok(Bytes::new())
+            }
+            kind::FIGURES => {
+                self.check_met(from)?;
+                let figures = serde_json::to_vec(&Figures::from(self.engine.status.read(&self.engine)));
+                figures.map(Bytes::from).map_err(|error| not_now(&error.to_string()))
+            }
+            kind::MAINTENANCE => {
+                self.check_met(from)?;
+                self.hear_maintenance(decode(body)?);
                 Ok(Bytes::new())
             }
             kind::GOODBYE => {

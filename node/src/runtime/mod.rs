@@ -16,6 +16,7 @@ mod loading;
 mod members;
 mod notices;
 mod open;
+mod operator;
 mod peers;
 mod remote_read;
 mod report;
@@ -43,6 +44,7 @@ use tokio::sync::{Notify, Semaphore, broadcast, mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::certificate::identity;
 use crate::certificate::Expiry;
 use crate::cluster::membership::{DialPlan, Joining, Member, MembershipView};
 use crate::config::Tuning;

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::handler::Inbox;
 use super::invalidations::Telling;
 use super::loading::{Loading, WAITING_LIMIT};
+use super::operator::Desk;
 use super::remote_read::Recall;
 use super::snapshots::Snapshots;
 use super::sync::{self, SESSIONS_LIMIT};
@@ -136,6 +137,7 @@ impl Runtime {
         let _ = runtime.engine.remote_reader.set(Box::new(Recall(Arc::downgrade(&runtime))));
         let _ = runtime.engine.loader.set(Box::new(Loading(Arc::downgrade(&runtime))));
         let _ = runtime.engine.herald.set(Box::new(Telling(Arc::downgrade(&runtime))));
+        let _ = runtime.engine.operator.set(Box::new(Desk(Arc::downgrade(&runtime))));
         let weak = Arc::downgrade(&runtime);
         let _ = runtime
             .engine
@@ -229,6 +231,7 @@ fn engine(
         remote_reader: OnceLock::new(),
         loader: OnceLock::new(),
         herald: OnceLock::new(),
+        operator: OnceLock::new(),
         snapshotter: OnceLock::new(),
         invalidated: Notify::new(),
         unswept: Mutex::default(),

@@ -209,7 +209,10 @@ impl Runtime {
         self.spawn(async move {
             match runtime.meet(&link).await {
                 Ok(Heard::Foreign) => runtime.turn_away(&link),
-                Ok(Heard::News | Heard::Nothing) => runtime.replicate_to(&link).await,
+                Ok(Heard::News | Heard::Nothing) => {
+                    runtime.pass_maintenance_on(&link);
+                    runtime.replicate_to(&link).await;
+                }
                 Ok(Heard::Forgotten) => {}
                 Err(error) => {
                     tracing::debug!(peer = %link.node(), error, "a peer did not say where it stands");

@@ -51,10 +51,11 @@ impl Runtime {
     }
 
     fn member_status(&self, member: &Member, clock: Option<&(i64, bool)>) -> MemberStatus {
-        let (share, slots) = {
+        let now_ms = self.engine.clock.wall_ms();
+        let (share, slots, maintenance_until_ms) = {
             let cluster = self.engine.cluster.lock();
             let slots = cluster.owners().map_or(0, |owners| owners.slots_of(member.incarnation).len());
-            (cluster.share(&member.node).cloned(), slots)
+            (cluster.share(&member.node).cloned(), slots, cluster.maintenance.until_ms(&member.node, now_ms))
         };
         MemberStatus {
             node: member.node.clone(),
@@ -67,6 +68,7 @@ impl Runtime {
             weight: share.as_ref().map(|share| share.weight.get()),
             zone: share.map(|share| share.zone).unwrap_or_default(),
             slots: slots as u64,
+            maintenance_until_ms,
             redis: member.redis.as_ref().map(ToString::to_string),
         }
     }

@@ -26,6 +26,13 @@ pub enum EvictionPolicy {
     VolatileTtl,
 }
 
+impl EvictionPolicy {
+    /// Whether any key may go, so that no write is refused for want of memory.
+    pub(crate) fn evicts_any(self) -> bool {
+        matches!(self, Self::AllKeysLru | Self::AllKeysLfu)
+    }
+}
+
 /// No such policy.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown eviction policy {0:?}: it is noeviction, allkeys-lru, allkeys-lfu or volatile-ttl")]

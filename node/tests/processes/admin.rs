@@ -13,15 +13,15 @@ use crate::support::{
 
 /// Status code and body of a GET.
 fn get(node: &Node, path: &str) -> Result<(u16, String), String> {
-    get_as(node, path, "localhost")
+    request(node.spec.admin(), &format!("GET {path}"), "Host: localhost")
 }
 
-/// The same under another name of the node's.
-fn get_as(node: &Node, path: &str, host: &str) -> Result<(u16, String), String> {
+/// The same of any method and path, with these lines of headers.
+pub(crate) fn request(port: u16, line: &str, headers: &str) -> Result<(u16, String), String> {
     let why = |error: std::io::Error| error.to_string();
-    let mut stream = TcpStream::connect(local(node.spec.admin())).map_err(why)?;
+    let mut stream = TcpStream::connect(local(port)).map_err(why)?;
     stream.set_read_timeout(Some(PATIENCE)).map_err(why)?;
-    let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
+    let request = format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).map_err(why)?;
     let mut response = String::new();
     stream.read_to_string(&mut response).map_err(why)?;
@@ -53,8 +53,15 @@ fn a_node_is_healthy_at_once_and_ready_once_it_serves() {
     assert_eq!(node.client().say("SET k v"), Reply::ok(), "it serves all the same");
     ready(&Spec::new(&dir, "b", &key).start(), 200);
     assert_eq!(get(&node, "/api/v2").expect("an answer").0, 404);
-    // A web page may have its own name lead here.
-    assert_eq!(get_as(&node, "/api/v1/status", "example.com").expect("an answer").0, 403);
+    // Proxies ask by name, but a web page may have its own lead here.
+    for (line, agent, code) in [
+        ("GET /api/v1/status", "proxy", 200),
+        ("GET /api/v1/status", "Mozilla/5.0", 403),
+        ("GET /", "proxy", 403),
+    ] {
+        let answer = request(node.spec.admin(), line, &format!("Host: example.com\r\nUser-Agent: {agent}"));
+        assert_eq!(answer.expect("an answer").0, code, "{line} by {agent}");
+    }
 }
 
 #[test]

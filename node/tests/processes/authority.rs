@@ -10,13 +10,13 @@ use crate::support::{
 };
 
 /// An authority, with its certificate in a file.
-struct Authority {
+pub(crate) struct Authority {
     issuer: Issuer<'static, KeyPair>,
     name: &'static str,
 }
 
 impl Authority {
-    fn new(dir: &TempDir, name: &'static str) -> Self {
+    pub(crate) fn new(dir: &TempDir, name: &'static str) -> Self {
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -27,12 +27,12 @@ impl Authority {
     }
 
     /// Issues a certificate for `named`, in files named after it.
-    fn issue(&self, dir: &TempDir, named: &str) {
+    pub(crate) fn issue(&self, dir: &TempDir, named: &str) {
         self.issue_until(dir, named, 2999);
     }
 
     /// The same, to expire when that year begins.
-    fn issue_until(&self, dir: &TempDir, named: &str, year: i32) {
+    pub(crate) fn issue_until(&self, dir: &TempDir, named: &str, year: i32) {
         let mut params = CertificateParams::new([named.to_owned()]).expect("a DNS name");
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
         params.extended_key_usages =

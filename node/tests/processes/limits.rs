@@ -8,7 +8,8 @@ use crate::support::{PATIENCE, Reply, Spec, TempDir, keygen, run_by};
 #[test]
 fn clients_have_room_up_to_the_hard_limit_of_files_and_more_are_told_so() {
     let dir = TempDir::new();
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"));
+    let spec =
+        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-max-clients-per-address", "1000");
     // It may raise the first limit up to the second one.
     let node = spec.start_as(|command| {
         let rumour = command.get_program().to_owned();

@@ -19,10 +19,12 @@ mod large;
 mod limits;
 mod memory;
 mod names;
+mod operating;
 mod output;
 #[path = "../support/postgres.rs"]
 mod postgres;
 mod replication;
+mod security;
 mod seeds;
 mod slots;
 mod snapshots;

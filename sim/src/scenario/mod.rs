@@ -23,6 +23,7 @@ mod late;
 mod leave;
 mod loading;
 mod lone_writer;
+mod maintenance;
 mod minority;
 mod moving;
 mod near_copies;
@@ -177,6 +178,7 @@ pub fn all() -> &'static [Scenario] {
         unsynced::SCENARIO,
         join::SCENARIO,
         leave::SCENARIO,
+        maintenance::SCENARIO,
         rewind::SCENARIO,
         skew::SCENARIO,
         eviction::SCENARIO,

@@ -261,6 +261,11 @@ fn skew() {
 }
 
 #[test]
+fn maintenance() {
+    assert_passes("maintenance");
+}
+
+#[test]
 fn leave() {
     assert_passes("leave");
 }
@@ -520,6 +525,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "large",
         "join",
         "leave",
+        "maintenance",
         "rewind",
         "skew",
         "deletes",

@@ -2,7 +2,6 @@
 //!
 //! The file is read twice: its checksum comes last, and nothing of a damaged file is to be written.
 
-mod connection;
 mod entry;
 mod rdb;
 mod report;
@@ -16,9 +15,9 @@ use std::path::{Path, PathBuf};
 
 use rumour::internals::{SystemClock, WallClock};
 
+use super::Failure;
 use super::output::{complain, say};
-use super::{Failure, text_file};
-use connection::Connection;
+use super::redis_client::{Connection, RedisAccess, host_and_port};
 use entry::Entry;
 use report::{Report, Tally};
 use writer::Writer;
@@ -33,9 +32,8 @@ pub(crate) struct ImportArgs {
     /// The Redis port of any node
     #[arg(long, default_value = "127.0.0.1:6379", value_name = "HOST:PORT", value_parser = host_and_port)]
     redis: String,
-    /// File with the password that this port asks for
-    #[arg(long, env = "RUMOUR_REDIS_PASSWORD_FILE", value_name = "FILE")]
-    redis_password_file: Option<PathBuf>,
+    #[command(flatten)]
+    access: RedisAccess,
     /// Replace keys that exist, instead of leaving them as they are
     #[arg(long)]
     overwrite: bool,
@@ -57,7 +55,8 @@ struct Dump<'a> {
 pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let dump = Dump::open(&args.file)?;
     // A wrong address or password is told before a long check.
-    let connection = (!args.dry_run).then(|| connect(args)).transpose()?;
+    let connection =
+        (!args.dry_run).then(|| Connection::to_node(&args.redis, &args.access.login()?)).transpose()?;
     let mut tally = Tally::default();
     let checked = dump.read("checked", |entry| {
         tally.count(&entry.key, entry.value.as_ref().map_err(|reason| *reason));
@@ -73,11 +72,6 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     } else {
         say!("{report}")
     }
-}
-
-fn connect(args: &ImportArgs) -> Result<Connection, Failure> {
-    let text = args.redis_password_file.as_deref().map(|path| text_file::read(path, "the Redis password"));
-    Connection::open(&args.redis, text.transpose()?.as_deref().map(text_file::word))
 }
 
 fn write(dump: &Dump<'_>, mut connection: Connection, overwrite: bool) -> Result<Tally, Failure> {
@@ -138,13 +132,4 @@ fn unreadable(path: &Path, why: impl Display) -> Failure {
 
 fn followed_by(failure: Failure, sentence: &str) -> Failure {
     Failure::failed(format!("{}. {sentence}", failure.into_text().trim_end_matches('.')))
-}
-
-fn host_and_port(text: &str) -> Result<String, &'static str> {
-    match text.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
-            Ok(text.to_owned())
-        }
-        _ => Err("give a host and a port, such as 127.0.0.1:6379"),
-    }
 }

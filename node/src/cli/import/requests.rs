@@ -2,8 +2,8 @@
 
 use std::iter;
 
-use super::connection::encode;
 use super::entry::{Element, Key, Kind, Value};
+use crate::cli::redis_client::encode;
 
 /// The memory that the elements of one request take, unless it has only one. A node that does not own the key fetches all of it for
 /// each request or transaction, so these are few and large.

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::connection::{Connection, Reply, code};
 use super::entry::{Entry, Key, Reason, Value};
 use super::report::Tally;
 use super::requests::{self, Request, Step};
 use crate::cli::Failure;
 use crate::cli::output::complain;
+use crate::cli::redis_client::{Connection, Reply, code};
 
 const BATCH_KEYS: usize = 1024;
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -216,7 +216,8 @@ mod tests {
                 .collect::<Vec<_>>()
                 .join(" ")
         });
-        let mut connection = Connection::open(&addr, None).map_err(Failure::into_text).unwrap();
+        let mut connection =
+            Connection::to_node(&addr, &Default::default()).map_err(Failure::into_text).unwrap();
         let mut tally = Tally::default();
         let mut writer = Writer::new(&mut connection, &mut tally, false);
         let field = |name| Element {

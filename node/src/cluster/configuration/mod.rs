@@ -9,9 +9,11 @@
 //! after a while, if a majority agrees.
 
 mod catch_up;
+mod coverage;
 mod ended;
 mod founding;
 mod history;
+mod maintenance;
 mod proposals;
 mod slot_state;
 mod tally;
@@ -32,10 +34,12 @@ use crate::cluster::agreement::{Acceptor, Learned, Progress, Proposal, Reply, Re
 use crate::cluster::placement::{Configuration, Owners, Replicas, RingEpoch, Share};
 pub(crate) use catch_up::ConfigProgress;
 use catch_up::ProgressTable;
+pub use coverage::Coverage;
 use ended::{End, Ended};
 pub(crate) use founding::{Campaign, Candidacy, Founding};
 pub use history::ConfigurationChange;
 use history::History;
+pub(crate) use maintenance::{MAINTENANCE_LIMIT, Maintenance};
 pub(crate) use slot_state::{Common, Routes, SlotState};
 
 /// How long an attempt waits before it asks again who has not answered.
@@ -109,6 +113,7 @@ pub(crate) struct ClusterConfig {
     ended: Ended,
     /// Since when members have been out of reach.
     away: BTreeMap<u64, Instant>,
+    pub(crate) maintenance: Maintenance,
     /// Since when those have been here that are no members.
     on_trial: BTreeMap<u64, Instant>,
     /// What this node would have agreed on, and since when.
@@ -153,6 +158,7 @@ impl ClusterConfig {
             peers: BTreeMap::new(),
             ended: Ended::default(),
             away: BTreeMap::new(),
+            maintenance: Maintenance::default(),
             on_trial: BTreeMap::new(),
             wished: None,
             attempt: None,
@@ -389,7 +395,7 @@ impl ClusterConfig {
         if self.attempt.is_some() || self.paused_until.is_some_and(|until| now < until) {
             return (Vec::new(), Heard::Nothing);
         }
-        let Some(wish) = self.due_wish(now) else { return (Vec::new(), Heard::Nothing) };
+        let Some(wish) = self.due_wish(now, now_ms) else { return (Vec::new(), Heard::Nothing) };
         let Some(proposal) = Proposal::new(&mut self.acceptor, wish) else {
             return (Vec::new(), Heard::Nothing);
         };

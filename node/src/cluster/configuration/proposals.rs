@@ -14,8 +14,8 @@ const TURN: Duration = Duration::from_millis(1500);
 
 impl ClusterConfig {
     /// What this node proposes now, if anything.
-    pub(super) fn due_wish(&mut self, now: Instant) -> Option<Configuration> {
-        let wish = self.wish(now);
+    pub(super) fn due_wish(&mut self, now: Instant, now_ms: u64) -> Option<Configuration> {
+        let wish = self.wish(now, now_ms);
         let since = match (&self.wished, &wish) {
             (Some((wished, since)), Some(wish)) if wished == wish => *since,
             _ => now,
@@ -37,7 +37,7 @@ impl ClusterConfig {
         before.filter(is_here).count() as u32
     }
 
-    fn wish(&self, now: Instant) -> Option<Configuration> {
+    fn wish(&self, now: Instant, now_ms: u64) -> Option<Configuration> {
         let base = self.configuration()?;
         if !base.names(self.me.incarnation) {
             return self.succession(base);
@@ -98,7 +98,8 @@ impl ClusterConfig {
         if let Some(newcomer) = newcomer.filter(|_| members.len() < MEMBERS_LIMIT) {
             return changed(&newcomer, Some(newcomer.clone()));
         }
-        members.iter().find(silent).and_then(|member| changed(member, None))
+        let is_kept = |member: &Share| self.maintenance.until_ms(&member.node, now_ms).is_some();
+        members.iter().filter(silent).find(|member| !is_kept(member)).and_then(|member| changed(member, None))
     }
 
     /// Survivors go on alone only when all others are dead for certain, and those that bear their names now, who might know

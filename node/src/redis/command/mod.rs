@@ -7,6 +7,7 @@ mod table;
 use std::ops::Range;
 
 use crate::engine::Access;
+use crate::operations::OperationGroup;
 use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
 use crate::redis::session::Session;
 
@@ -285,6 +286,20 @@ impl Command {
         named.into_iter().flatten().chain(counted).filter(move |at| *at < len)
     }
 
+    /// Whether its arguments may have a password, or what else no other client is to see.
+    pub(crate) fn is_confidential(&self) -> bool {
+        self.has(flag::NO_AUTH) || ["acl|setuser", "config|set"].contains(&self.name)
+    }
+
+    #[inline]
+    pub(crate) fn operation_group(&self) -> OperationGroup {
+        match (self.has(flag::READONLY), self.has(flag::WRITE)) {
+            (true, _) => OperationGroup::Read,
+            (_, true) => OperationGroup::Write,
+            _ => OperationGroup::Other,
+        }
+    }
+
     /// Whether it may read each element of its keys.
     pub(crate) fn may_walk(&self) -> bool {
         const COLLECTIONS: u16 = category::SET | category::SORTED_SET | category::HASH;
@@ -306,7 +321,7 @@ impl Command {
     }
 
     /// The names of its access categories.
-    pub(crate) fn category_names(&self) -> Vec<&'static str> {
+    pub(crate) fn category_names(&self) -> impl Iterator<Item = &'static str> + use<> {
         let listed = |category: u16| self.categories & category != 0;
         [
             (listed(category::KEYSPACE), "@keyspace"),
@@ -327,6 +342,5 @@ impl Command {
         ]
         .into_iter()
         .filter_map(|(holds, name)| holds.then_some(name))
-        .collect()
     }
 }

@@ -8,7 +8,7 @@ use crate::redis::commands::connection::{auth, client, consistency, ping, quit, 
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("auth", -2, GREETING, CONNECTION)
-        .doc("connection", "1.0.0", "O(1)", "Authenticates the connection by the password of this server.")
+        .doc("connection", "1.0.0", "O(1)", "Authenticates the connection as a user.")
         .run(auth::auth),
     Command::new("client", -2, 0, 0)
         .doc("connection", "2.4.0", "Depends on subcommand.", "A container for client connection commands.")
@@ -92,6 +92,9 @@ const CLIENT: &[Command] = &[
         .doc("connection", "6.2.0", "O(1)", "Describes the connection.")
         .tips(&[UNSTABLE])
         .run(client::info),
+    Command::new("client|kill", -3, ADMIN | ANYWHERE, CONNECTION)
+        .doc("connection", "2.4.0", "O(N) where N is the number of connections.", "Closes connections.")
+        .run(client::kill),
     Command::new("client|list", -2, ADMIN | ANYWHERE, CONNECTION)
         .doc(
             "connection",

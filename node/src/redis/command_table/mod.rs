@@ -2,6 +2,7 @@
 //!
 //! Arity, flags, keys, categories and tips are those of Redis.
 
+mod administration;
 mod cluster;
 mod common;
 mod connection;
@@ -19,7 +20,8 @@ use std::sync::LazyLock;
 use crate::redis::command::{Command, CommandTable};
 
 /// The commands by group.
-static GROUPS: [&[Command]; 10] = [
+static GROUPS: [&[Command]; 11] = [
+    administration::COMMANDS,
     cluster::COMMANDS,
     connection::COMMANDS,
     generic::COMMANDS,

@@ -105,6 +105,10 @@ const CONFIG: &[Command] = &[
         )
         .run(config::get),
     help("config|help", 0),
+    Command::new("config|set", -4, ADMIN | ANYWHERE, 0)
+        .doc("server", "2.0.0", "O(N) where N is the number of settings.", "Changes settings of this node.")
+        .tips(&[ALL_NODES, ALL_SUCCEED])
+        .run(config::set),
     Command::new("config|resetstat", 2, ADMIN | ANYWHERE, 0)
         .doc("server", "2.0.0", "O(1)", "Has INFO count from now on.")
         .run(config::reset_stat),

@@ -4,7 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
+use crate::consistency::Consistency;
 use crate::counters::Lookups;
+use crate::engine::Engine;
+use crate::operations::{Fault, OperationGroup};
 use crate::redis::command::Command;
 use crate::redis::protocol::Args;
 use crate::redis::server_state::{Calls, RedisStats, ServerState};
@@ -21,6 +26,13 @@ pub(crate) struct ConnectionStats {
     /// The time in which requests were executed.
     busy: Duration,
     lookups: Arc<Lookups>,
+    /// Requests that have no reply yet, by their kind.
+    unanswered: Vec<(OperationGroup, Consistency, u64)>,
+    /// Of the latest request: errors are counted for it.
+    group: OperationGroup,
+    faults: Vec<(OperationGroup, Fault)>,
+    /// When work began on what was received last, and when it paused last.
+    worked: Option<(Instant, Instant)>,
 }
 
 #[derive(Debug)]
@@ -39,8 +51,19 @@ impl ConnectionStats {
 
     /// Call this before a command runs.
     #[inline]
-    pub(crate) fn begin(&self, command: &Command, args: Args<'_>) {
+    pub(crate) fn begin(&mut self, engine: &Engine, command: &Command, args: Args<'_>) {
         self.lookups.count_next(command.keys_read(args));
+        let level = || command.key_args(args).map(|key| engine.level(key, command.access())).max();
+        self.arrive(command.operation_group(), engine.is_tracked().then(level).flatten().unwrap_or_default());
+    }
+
+    #[inline]
+    fn arrive(&mut self, group: OperationGroup, level: Consistency) {
+        self.group = group;
+        match self.unanswered.iter_mut().find(|(one, other, _)| (*one, *other) == (group, level)) {
+            Some((.., count)) => *count += 1,
+            None => self.unanswered.push((group, level, 1)),
+        }
     }
 
     /// Call this after a command has run.
@@ -52,8 +75,9 @@ impl ConnectionStats {
     }
 
     /// Counts a command that was refused before it ran.
-    pub(crate) fn reject(&mut self, server: &ServerState, command: &'static Command) {
-        self.of(server, command).rejected += 1;
+    pub(crate) fn reject(&mut self, server: &ServerState, command: Option<&'static Command>) {
+        self.arrive(command.map(Command::operation_group).unwrap_or_default(), Consistency::One);
+        command.into_iter().for_each(|command| self.of(server, command).rejected += 1);
     }
 
     #[inline]
@@ -74,16 +98,31 @@ impl ConnectionStats {
     pub(crate) fn error(&mut self, text: Option<&str>) {
         if let Some((code, _)) = text.and_then(|text| text.split_once(' ')) {
             *self.errors.entry(code.to_owned()).or_default() += 1;
+            self.faults.push((self.group, fault_of(code)));
         }
     }
 
     pub(crate) fn received(&mut self, bytes: usize) {
         self.input_bytes += bytes as u64;
+        self.worked = None;
     }
 
     /// Counts time in which requests were executed.
-    pub(crate) fn worked(&mut self, time: Duration) {
-        self.busy += time;
+    pub(crate) fn worked(&mut self, began: Instant, ended: Instant) {
+        self.busy += ended - began;
+        self.worked = Some((self.worked.map_or(began, |(first, _)| first), ended));
+    }
+
+    /// Counts the requests so far as answered, with the time since they were received.
+    pub(crate) fn answered(&mut self, server: &ServerState) {
+        let (operations, took) =
+            (server.engine.operations(), self.worked.map(|(began, ended)| ended - began));
+        while let Some((group, level, count)) = self.unanswered.pop() {
+            operations.observe(group, level, count, took.unwrap_or_default());
+        }
+        while let Some((group, fault)) = self.faults.pop() {
+            operations.fail(group, fault);
+        }
     }
 
     /// Adds all counts to the statistics of the server, with the bytes of the replies that are about to be written. Commands that were
@@ -106,12 +145,19 @@ impl ConnectionStats {
         let share = busy.checked_div(executed).unwrap_or(0);
         for Counted { place, calls, .. } in &mut self.commands {
             if *calls != Calls::default() {
-                let calls = std::mem::take(calls);
-                server.command_stats.add(*place, Calls { nanos: share * calls.calls, ..calls });
+                server.command_stats.add(*place, std::mem::take(calls), share);
             }
         }
         if !self.errors.is_empty() {
             server.command_stats.add_errors(&mut self.errors);
         }
+    }
+}
+
+fn fault_of(code: &str) -> Fault {
+    match code {
+        "CLOCKSKEW" | "LOADING" | "NOQUORUM" | "TRYAGAIN" | "UNCONFIRMED" => Fault::Unavailable,
+        "OOM" => Fault::Memory,
+        _ => Fault::Request,
     }
 }

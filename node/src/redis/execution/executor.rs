@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
+use super::authorization::authorize;
 use super::connection_stats::ConnectionStats;
 use super::sources;
 use super::transaction::{Queued, Transaction, TransactionState};
@@ -97,6 +98,7 @@ impl Executor {
         if !self.session.authenticated && !command.has(flag::NO_AUTH) {
             return Err(CommandError::AuthRequired);
         }
+        self.check_user(command, args)?;
         if self.transaction.open().is_some() && command.has(flag::NO_MULTI) {
             return Err(CommandError::InsideMulti);
         }
@@ -105,6 +107,11 @@ impl Executor {
             self.session.engine.check_memory()?;
         }
         Ok(Some(command))
+    }
+
+    #[inline]
+    fn check_user(&self, command: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
+        if self.session.user.allows_all() { Ok(()) } else { authorize(&self.session, command, args) }
     }
 
     /// Refuses commands that read data while the node is still loading it: keys would seem to be missing.
@@ -118,9 +125,7 @@ impl Executor {
 
     /// Counts a refused request. It makes an open transaction fail, and a refused `EXEC` discards the transaction.
     pub(crate) fn refuse(&mut self, args: Args<'_>, error: CommandError) -> CommandError {
-        if let Some(command) = COMMANDS.named(args) {
-            self.stats.reject(&self.session.server, command);
-        }
+        self.stats.reject(&self.session.server, COMMANDS.named(args));
         if args.at(0).eq_ignore_ascii_case(b"exec") {
             self.transaction.reset();
             return CommandError::ExecRefused(Box::new(error));
@@ -188,7 +193,11 @@ impl Executor {
             // Before it is read, so that no change is missed.
             self.session.track(command.key_args(args), answer.is_some());
         }
-        self.stats.begin(command, args);
+        let Session { server, client, engine, database, .. } = &self.session;
+        if server.monitors.has_any() && !command.has(flag::ADMIN) && !command.is_confidential() {
+            server.monitors.show(args, (client, *database), engine.now_ms());
+        }
+        self.stats.begin(engine, command, args);
         let result = match answer {
             Some(answer) => self.pass_on(&answer, command.key_args(args).next(), reply),
             None if self.session.engine.has_sources() => sources::defer(&self.session, command, args)
@@ -314,6 +323,8 @@ impl Executor {
     fn run_queued(&mut self, queued: &Queued, reply: Reply<'_>) {
         self.session.in_transaction = true;
         let error = reply.in_protocol(self.session.protocol).complete(|reply| {
+            // The user may have changed since it was queued.
+            self.check_user(queued.command, queued.args.args())?;
             self.check_loading(queued.command)?;
             self.run(queued.command, queued.args.args(), reply)
         });

@@ -3,6 +3,7 @@
 //! A `Pipeline` has the requests of one connection in their order, and hands each to its `Executor`.
 
 mod answerer;
+mod authorization;
 mod connection_stats;
 mod databases;
 mod executor;

@@ -20,7 +20,7 @@ use crate::loads::Outcome;
 use crate::redis::command::flag;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, ProtocolError, Reply};
-use crate::redis::server_state::{Client, ExecutionGuard, RedisStats, SLOW, ServerState};
+use crate::redis::server_state::{Client, ExecutionGuard, RedisStats, ServerState};
 use crate::redis::session::{DeferredReply, KeySearch, finish_long_change};
 use crate::worker;
 
@@ -61,6 +61,8 @@ pub(crate) struct Pipeline {
     /// The keys of the present request and of those that follow it.
     fetched: FetchedKeys,
     unconfirmed: Unconfirmed,
+    /// Those that were executed and not yet [counted](Self::take_requests).
+    requests: u64,
 }
 
 impl Pipeline {
@@ -70,6 +72,7 @@ impl Pipeline {
             pending: None,
             fetched: FetchedKeys::default(),
             unconfirmed: Unconfirmed::default(),
+            requests: 0,
         }
     }
 
@@ -82,10 +85,11 @@ impl Pipeline {
     ) -> Batch {
         let server = Arc::clone(&self.executor.session.server);
         self.executor.session.follow_namespaces();
+        self.executor.session.follow_users();
         let mut guard = server.execution_lock.shared();
         let (began, mut ended) = (Instant::now(), None);
         let mut commands = 0;
-        if let Some(pending) = self.pending.take() {
+        if let Some(pending) = self.pending.take().filter(|_| !self.executor.session.closing) {
             commands += 1;
             self.execute_pending(pending, output, &mut guard, began);
         }
@@ -176,7 +180,8 @@ impl Pipeline {
         self.executor.session.engine.let_time_go();
         parser.discard(input);
         let now = ended.filter(|_| commands == 1).unwrap_or_else(Instant::now);
-        self.executor.stats.worked(now - began);
+        self.executor.stats.worked(began, now);
+        self.requests += commands;
         if commands > 0 {
             RedisStats::add(&server.stats.commands, commands);
             self.executor.publish(now);
@@ -256,8 +261,10 @@ impl Pipeline {
 
     /// Adds a request that took long to the slow log, unless it may have a password among its arguments.
     fn log_if_slow(&self, args: Args<'_>, took: Duration) {
-        if took >= SLOW && COMMANDS.named(args).is_some_and(|command| !command.has(flag::NO_AUTH)) {
-            let session = &self.executor.session;
+        let session = &self.executor.session;
+        if session.server.is_slow(took)
+            && COMMANDS.named(args).is_some_and(|command| !command.is_confidential())
+        {
             let client = (session.client.peer, session.client.update(|details| details.name.clone()));
             session.server.slow_log().add(args, took, session.engine.now_ms(), client);
         }
@@ -388,7 +395,16 @@ impl Pipeline {
 
     /// Adds the counts of this connection to the statistics of the server, with the bytes of the replies that are about to be written.
     pub(crate) fn settle_stats(&mut self, output_bytes: usize) {
-        self.executor.stats.settle(&self.executor.session.server, output_bytes);
+        let Executor { session, stats, .. } = &mut self.executor;
+        stats.settle(&session.server, output_bytes);
+        if session.deferred.is_none() {
+            stats.answered(&session.server);
+        }
+    }
+
+    /// How many requests were executed since this was last asked.
+    pub(crate) fn take_requests(&mut self) -> u64 {
+        std::mem::take(&mut self.requests)
     }
 
     /// Sets how many bytes of replies the client has not taken yet. Returns whether it may go on asking.

@@ -30,6 +30,13 @@ pub(crate) enum CommandError {
          configuration is correct?"
     )]
     NoPasswordConfigured,
+    #[error("NOPERM User {user} has no permissions to run the '{command}' command")]
+    CommandDenied { user: String, command: &'static str },
+    #[error("NOPERM No permissions to access a {0}")]
+    Denied(&'static str),
+    /// Of commands for operators, whose errors nothing else has.
+    #[error("ERR {0}")]
+    Other(String),
     #[error("NOPROTO unsupported protocol version")]
     UnsupportedProtocol,
     #[error("ERR Protocol version is not an integer or out of range")]

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +13,12 @@ use bytes::BytesMut;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
-use tokio::time::{Instant, sleep, timeout};
-use tokio_util::sync::CancellationToken;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::WaitForCancellationFuture;
 
+use super::encryption::Encryption;
 use super::unsent::{BUFFER_BYTES_KEPT, Unsent};
+use crate::door::{DoorTls, Seat};
 use crate::redis::execution::{Batch, Pipeline};
 use crate::redis::protocol::Parser;
 use crate::redis::server_state::{Client, RedisStats, ServerState, TCP_KEEPALIVE};
@@ -36,15 +39,16 @@ pub(super) fn turn_away(stream: &TcpStream) {
 pub(super) struct Admitted {
     server: Arc<ServerState>,
     client: Arc<Client>,
+    seat: Seat,
 }
 
 impl Admitted {
-    pub(super) fn new(server: &Arc<ServerState>, stream: &TcpStream, peer: SocketAddr) -> Self {
+    pub(super) fn new(server: &Arc<ServerState>, stream: &TcpStream, peer: SocketAddr, seat: Seat) -> Self {
         let local = stream.local_addr().unwrap_or(server.local_addr);
         let client = server.clients.add(peer, local, Instant::now());
         RedisStats::add(&server.stats.connections, 1);
         RedisStats::add(&server.stats.connections_open, 1);
-        Self { server: Arc::clone(server), client }
+        Self { server: Arc::clone(server), client, seat }
     }
 }
 
@@ -52,97 +56,189 @@ impl Drop for Admitted {
     fn drop(&mut self) {
         self.server.clients.remove(self.client.id);
         self.server.load_turns.closed(self.client.id);
+        self.server.monitors.remove(self.client.id);
         self.server.stats.close_one();
     }
 }
 
 /// Serves one connection to its end.
-pub(super) async fn serve(admitted: Admitted, stream: TcpStream, stop: CancellationToken) {
-    if let Err(error) = converse(&admitted, stream, &stop).await {
+pub(super) async fn serve(admitted: Admitted, stream: TcpStream, tls: Option<DoorTls>) {
+    if let Err(error) = open_and_converse(&admitted, stream, tls).await {
         tracing::trace!(client = admitted.client.id, %error, "a Redis connection broke");
     }
 }
 
-async fn converse(admitted: &Admitted, mut stream: TcpStream, stop: &CancellationToken) -> io::Result<()> {
-    let mut pipeline = Pipeline::new(Arc::clone(&admitted.server), Arc::clone(&admitted.client));
+async fn open_and_converse(admitted: &Admitted, stream: TcpStream, tls: Option<DoorTls>) -> io::Result<()> {
     stream.set_nodelay(true)?;
     SockRef::from(&stream).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE))?;
-    let stopped = stop.cancelled();
-    tokio::pin!(stopped);
-    let (mut parser, mut input, mut output) =
-        (Parser::new(&admitted.server.buffer_budget), BytesMut::new(), BytesMut::new());
-    let (mut read_bytes, mut unsent) = (READ_BYTES_SMALL, Unsent::default());
-    loop {
-        // Small reads reuse the buffer. A long request gets all its room at once.
-        input.reserve(parser.lacks(&input).max(read_bytes));
-        let room = input.capacity() - input.len();
-        let read = match unsent.is_empty() {
-            true => tokio::select! {
-                biased;
-                () = &mut stopped => return Ok(()),
-                read = stream.read_buf(&mut input) => read?,
-                () = admitted.client.inbox.news() => {
-                    pipeline.write_news(&mut output);
-                    unsent.send(&stream, &mut output)?;
-                    continue;
-                }
-            },
-            false => tokio::select! {
-                biased;
-                () = &mut stopped => return unsent.flush(&stream).await,
-                written = unsent.write(&stream) => {
-                    written?;
-                    pipeline.set_backlog(unsent.len());
-                    continue;
-                }
-                read = read(&stream, &mut input) => read?,
-            },
-        };
-        if read == 0 {
-            return unsent.flush(&stream).await;
+    let (stream, encryption) = match tls {
+        None => (stream, None),
+        Some(tls) => {
+            // In a box, or every connection would carry the room for it.
+            let Some(accepted) =
+                Box::pin(admitted.client.closed.run_until_cancelled(tls.accept(stream))).await
+            else {
+                return Ok(());
+            };
+            let accepted = accepted.inspect_err(|error| {
+                RedisStats::add(&admitted.server.stats.failed_handshakes, 1);
+                tracing::debug!(peer = %admitted.client.peer, %error, "the TLS handshake of a Redis client failed");
+            });
+            let (stream, session) = accepted?.into_inner();
+            (stream, Some(Encryption::new(session)))
         }
-        pipeline.count_received(read);
-        if read == room {
-            read_bytes = READ_BYTES;
-        }
+    };
+    let mut connection = Connection {
+        pipeline: Pipeline::new(Arc::clone(&admitted.server), Arc::clone(&admitted.client)),
+        parser: Parser::new(&admitted.server.buffer_budget),
+        admitted,
+        stream,
+        encryption,
+        input: BytesMut::new(),
+        output: BytesMut::new(),
+        unsent: Unsent::default(),
+        read_bytes: READ_BYTES_SMALL,
+    };
+    connection.converse().await
+}
+
+struct Connection<'a> {
+    admitted: &'a Admitted,
+    stream: TcpStream,
+    encryption: Option<Box<Encryption>>,
+    pipeline: Pipeline,
+    parser: Parser,
+    input: BytesMut,
+    output: BytesMut,
+    unsent: Unsent,
+    read_bytes: usize,
+}
+
+impl Connection<'_> {
+    async fn converse(&mut self) -> io::Result<()> {
+        let mut closed = pin!(self.admitted.client.closed.cancelled());
         loop {
-            let batch = pipeline.answer(&mut parser, &mut input, &mut output);
+            if let Some(encryption) = &mut self.encryption {
+                let before = self.input.len();
+                encryption.decrypt(&mut self.input)?;
+                self.pipeline.count_received(self.input.len() - before);
+            }
+            if !self.input.is_empty() && !self.answer(closed.as_mut()).await?
+                || !self.receive(closed.as_mut()).await?
+            {
+                return self.close().await;
+            }
+        }
+    }
+
+    /// Waits for more of the client's requests. Gives whether any have come.
+    #[inline]
+    async fn receive(&mut self, mut closed: Pin<&mut WaitForCancellationFuture<'_>>) -> io::Result<bool> {
+        // The buffer may have grown for a long request. Its memory is given back once that is answered.
+        if self.input.is_empty() && self.input.try_reclaim(BUFFER_BYTES_KEPT + 1) {
+            self.input = BytesMut::new();
+        }
+        // Small reads reuse the buffer. A long request gets all its room at once.
+        self.input.reserve(self.parser.lacks(&self.input).max(self.read_bytes));
+        loop {
+            let Self { admitted, stream, encryption, pipeline, input, unsent, .. } = self;
+            let buffer = encryption.as_mut().map_or(input, |encryption| {
+                encryption.received.reserve(self.read_bytes);
+                &mut encryption.received
+            });
+            let room = buffer.capacity() - buffer.len();
+            let read = match unsent.is_empty() {
+                true => tokio::select! {
+                    biased;
+                    () = &mut closed => 0,
+                    read = stream.read_buf(buffer) => read?,
+                    () = admitted.client.inbox.news() => {
+                        pipeline.write_news(&mut self.output);
+                        self.send(false)?;
+                        continue;
+                    }
+                },
+                false => tokio::select! {
+                    biased;
+                    () = &mut closed => 0,
+                    written = unsent.write(stream) => {
+                        written?;
+                        pipeline.set_backlog(unsent.len());
+                        continue;
+                    }
+                    read = read(stream, buffer) => read?,
+                },
+            };
+            if self.encryption.is_none() {
+                self.pipeline.count_received(read);
+            }
+            if read == room {
+                self.read_bytes = READ_BYTES;
+            }
+            return Ok(read > 0);
+        }
+    }
+
+    /// Answers the requests that have arrived whole. Gives whether the connection goes on.
+    #[inline]
+    async fn answer(&mut self, mut closed: Pin<&mut WaitForCancellationFuture<'_>>) -> io::Result<bool> {
+        loop {
+            if let Some(until) = self.admitted.seat.spend(0) {
+                RedisStats::add(&self.admitted.server.stats.slowed, 1);
+                tokio::select! {
+                    biased;
+                    () = &mut closed => return Ok(false),
+                    waited = self.unsent.write_during(&self.stream, sleep_until(until)) => waited?,
+                }
+            }
+            let batch = self.pipeline.answer(&mut self.parser, &mut self.input, &mut self.output);
+            self.admitted.seat.spend(self.pipeline.take_requests());
             if batch == Batch::Unconfirmed {
-                let confirmed = pipeline.confirm(&mut output);
-                unsent.write_during(&stream, confirmed).await?;
+                self.unsent.write_during(&self.stream, self.pipeline.confirm(&mut self.output)).await?;
                 continue;
             }
-            pipeline.write_news(&mut output);
-            pipeline.settle_stats(output.len());
-            unsent.send(&stream, &mut output)?;
+            self.pipeline.write_news(&mut self.output);
+            self.pipeline.settle_stats(self.output.len());
+            self.send(false)?;
+            let Self { stream, pipeline, output, unsent, .. } = self;
             while !pipeline.set_backlog(unsent.len()) || unsent.len() >= UNSENT_BYTES_LIMIT {
-                unsent.write(&stream).await?;
+                unsent.write(stream).await?;
             }
             match batch {
-                Batch::Drained => break,
+                Batch::Drained => return Ok(true),
+                Batch::Closing => return Ok(false),
                 Batch::Full | Batch::Unconfirmed => {}
-                Batch::LacksKeys => unsent.write_during(&stream, pipeline.fetch()).await?,
+                Batch::LacksKeys => unsent.write_during(stream, pipeline.fetch()).await?,
                 // A client may have closed its sending side and still read replies.
                 Batch::Deferred if !pipeline.awaits_members() => {
-                    unsent.write_during(&stream, pipeline.finish_deferred(&mut output)).await?;
+                    unsent.write_during(stream, pipeline.finish_deferred(output)).await?;
                 }
-                Batch::Deferred => {
-                    tokio::select! {
-                        biased;
-                        () = &mut stopped => return unsent.flush(&stream).await,
-                        waited = unsent.write_during(&stream, pipeline.finish_deferred(&mut output)) => waited?,
-                        () = gone(&stream) => return Ok(()),
-                    }
-                }
-                Batch::Closing => {
-                    unsent.flush(&stream).await?;
-                    return close(stream).await;
-                }
+                Batch::Deferred => tokio::select! {
+                    biased;
+                    () = &mut closed => return Ok(false),
+                    waited = unsent.write_during(stream, pipeline.finish_deferred(output)) => waited?,
+                    () = gone(stream) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                },
             }
         }
-        // The buffer may have grown for a long request. Its memory is given back once that is answered.
-        if input.is_empty() && input.try_reclaim(BUFFER_BYTES_KEPT + 1) {
-            input = BytesMut::new();
+    }
+
+    #[inline]
+    fn send(&mut self, is_last: bool) -> io::Result<()> {
+        if let Some(encryption) = &mut self.encryption {
+            encryption.encrypt(&mut self.output, is_last)?;
+        }
+        self.unsent.send(&self.stream, &mut self.output)
+    }
+
+    async fn close(&mut self) -> io::Result<()> {
+        self.send(true)?;
+        self.unsent.flush(&self.stream).await?;
+        // Whoever was told to go has nothing more to hear, and may not notice soon.
+        if self.admitted.client.closed.is_cancelled() {
+            Ok(())
+        } else {
+            Box::pin(linger(&mut self.stream)).await
         }
     }
 }
@@ -168,7 +264,7 @@ async fn gone(stream: &TcpStream) {
 }
 
 /// Closes a connection so that the last reply arrives: closing it with unread bytes would reset it.
-async fn close(mut stream: TcpStream) -> io::Result<()> {
+async fn linger(stream: &mut TcpStream) -> io::Result<()> {
     const LINGER: Duration = Duration::from_secs(1);
     const LINGER_BYTES: usize = 1024 * 1024;
     stream.shutdown().await?;

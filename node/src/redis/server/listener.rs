@@ -13,9 +13,11 @@ use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::connection::{self, Admitted};
+use crate::door::{self, Admission, ClientLimits, DoorTls};
 use crate::engine::Engine;
+use crate::redis::acl::Users;
 use crate::redis::command_table::COMMANDS;
-use crate::redis::config::RedisConfig;
+use crate::redis::config::{LogFilter, RedisConfig};
 use crate::redis::server_state::{RedisStats, SAMPLE_EVERY, ServerState, Shutdown};
 use crate::worker;
 
@@ -47,6 +49,21 @@ pub struct RedisDoor {
     config: RedisConfig,
     lists_own_keys: bool,
     shutdown: Option<mpsc::Sender<Shutdown>>,
+    users: Users,
+    tls: Option<DoorTls>,
+    admission: Arc<Admission>,
+    log_filter: Option<Arc<dyn LogFilter>>,
+}
+
+/// Changes the limits of a Redis door, also while it serves.
+#[derive(Debug, Clone)]
+pub struct LimitsHandle(Arc<Admission>);
+
+impl LimitsHandle {
+    /// Replaces them, `max_clients` of the configuration too. Connections that are open stay.
+    pub fn set(&self, limits: ClientLimits) {
+        self.0.set_limits(limits);
+    }
 }
 
 impl RedisDoor {
@@ -58,7 +75,41 @@ impl RedisDoor {
         let failed = |source| RedisError::Listen { addr: config.addr, source };
         let listener = TcpListener::bind(config.addr).await.map_err(failed)?;
         let local_addr = listener.local_addr().map_err(failed)?;
-        Ok(Self { listener, local_addr, config, lists_own_keys: false, shutdown: None })
+        Ok(Self {
+            listener,
+            local_addr,
+            lists_own_keys: false,
+            shutdown: None,
+            users: Users::with_password(config.password.as_ref()),
+            tls: None,
+            admission: Admission::new(ClientLimits::new(config.max_clients)),
+            log_filter: None,
+            config,
+        })
+    }
+
+    /// Has it speak TLS, and nothing else.
+    #[must_use]
+    pub fn encrypted(self, tls: DoorTls) -> Self {
+        Self { tls: Some(tls), ..self }
+    }
+
+    /// Has it serve these users, whatever password the configuration has.
+    #[must_use]
+    pub fn for_users(self, users: Users) -> Self {
+        Self { users, ..self }
+    }
+
+    /// Lets clients change what is logged, by `CONFIG SET loglevel`.
+    #[must_use]
+    pub fn logging(self, filter: Arc<dyn LogFilter>) -> Self {
+        Self { log_filter: Some(filter), ..self }
+    }
+
+    /// The way to its limits on connections and rates.
+    #[must_use]
+    pub fn limits(&self) -> LimitsHandle {
+        LimitsHandle(Arc::clone(&self.admission))
     }
 
     /// Has `SCAN`, `KEYS` and `RANDOMKEY` return only keys that this node holds, for clients that ask every node.
@@ -90,20 +141,33 @@ impl RedisDoor {
         Box::pin(self.serve(engine, stop, stats))
     }
 
+    fn show_in_status(&self, engine: &Engine) {
+        let (addr, users, tls, admission) =
+            (self.local_addr, self.users.clone(), self.tls.clone(), Arc::clone(&self.admission));
+        engine.extend_status(door::in_status("redis", addr, admission, tls, move || !users.has_open_user()));
+    }
+
     async fn serve(self, engine: Engine, stop: CancellationToken, stats: Arc<RedisStats>) {
-        let Self { listener, local_addr, config, lists_own_keys, shutdown } = self;
-        if !local_addr.ip().is_loopback() && config.password.is_none() {
-            tracing::warn!(addr = %local_addr, "Redis clients from other machines are served without a password");
-        }
+        self.show_in_status(&engine);
+        let Self {
+            listener,
+            local_addr,
+            config,
+            lists_own_keys,
+            shutdown,
+            users,
+            tls,
+            admission,
+            log_filter,
+        } = self;
         tracing::info!(addr = %local_addr, "serving Redis clients");
         engine.announce_redis(local_addr, config.advertise);
         let mut server = ServerState::new(engine, local_addr, stats, COMMANDS.names());
-        server.password = config.password;
-        server.max_clients = config.max_clients;
+        (server.users, server.admission, server.log_filter) = (users, admission, log_filter);
         server.lists_own_keys = lists_own_keys;
         server.shutdown = shutdown;
         let server = Arc::new(server);
-        let mut connections = JoinSet::new();
+        let (mut connections, mut user_changes) = (JoinSet::new(), 0);
         let mut tick = interval(SAMPLE_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -113,9 +177,13 @@ impl RedisDoor {
                 now = tick.tick() => {
                     server.sample(now);
                     server.load_turns.drop_late();
+                    let changes = server.users.changes();
+                    if std::mem::replace(&mut user_changes, changes) != changes {
+                        server.close_revoked();
+                    }
                 }
                 accepted = listener.accept() => match accepted {
-                    Ok((stream, peer)) => admit(&server, stream, peer, &stop, &mut connections),
+                    Ok((stream, peer)) => admit(&server, stream, peer, tls.as_ref(), &mut connections),
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a Redis connection");
                         sleep(ACCEPT_PAUSE).await;
@@ -126,6 +194,7 @@ impl RedisDoor {
             }
         }
         drop(listener);
+        server.clients.list().iter().for_each(|client| client.closed.cancel());
         let ended = async { while connections.join_next().await.is_some() {} };
         if timeout(CLOSING_LIMIT, ended).await.is_err() {
             tracing::debug!("Redis connections that do not take their replies are cut");
@@ -139,17 +208,20 @@ fn admit(
     server: &Arc<ServerState>,
     stream: TcpStream,
     peer: SocketAddr,
-    stop: &CancellationToken,
+    tls: Option<&DoorTls>,
     connections: &mut JoinSet<()>,
 ) {
     while connections.try_join_next().is_some() {}
-    if connections.len() >= server.max_clients {
+    let Some(seat) = server.admission.admit(peer.ip()) else {
         RedisStats::add(&server.stats.rejected_connections, 1);
-        connection::turn_away(&stream);
+        // With TLS the error would take a handshake, which is what the limit is to spare.
+        if tls.is_none() {
+            connection::turn_away(&stream);
+        }
         return;
-    }
-    let admitted = Admitted::new(server, &stream, peer);
-    connections.spawn(worker::spawned(connection::serve(admitted, stream, stop.clone())));
+    };
+    let admitted = Admitted::new(server, &stream, peer, seat);
+    connections.spawn(worker::spawned(connection::serve(admitted, stream, tls.cloned())));
 }
 
 /// Binds and runs a Redis server.

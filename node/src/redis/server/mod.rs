@@ -1,7 +1,8 @@
 //! The TCP side: the listener and its connections.
 
 mod connection;
+mod encryption;
 mod listener;
 mod unsent;
 
-pub use listener::{RedisDoor, RedisError, serve};
+pub use listener::{LimitsHandle, RedisDoor, RedisError, serve};

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
+use crate::redis::acl::{DEFAULT_USER, User};
 use crate::redis::protocol::Protocol;
 use crate::tracked_keys::Inbox;
 
@@ -36,10 +38,12 @@ impl Clients {
             local,
             since: now,
             inbox: Arc::default(),
+            closed: CancellationToken::new(),
             details: Mutex::new(Details {
                 name: String::new(),
                 library: String::new(),
                 library_version: String::new(),
+                user: None,
                 no_evict: false,
                 no_touch: false,
                 database: 0,
@@ -71,9 +75,11 @@ pub(crate) struct Client {
     pub(crate) id: u64,
     pub(crate) peer: SocketAddr,
     local: SocketAddr,
-    since: Instant,
+    pub(crate) since: Instant,
     /// What it is to hear of keys that changed.
     pub(crate) inbox: Arc<Inbox>,
+    /// Cancelled to have it closed, once what it has asked is answered.
+    pub(crate) closed: CancellationToken,
     details: Mutex<Details>,
 }
 
@@ -86,6 +92,8 @@ pub(crate) struct Details {
     pub(crate) library: String,
     /// `CLIENT SETINFO LIB-VER`.
     pub(crate) library_version: String,
+    /// `None` until it is authenticated.
+    pub(crate) user: Option<Arc<User>>,
     pub(crate) no_evict: bool,
     pub(crate) no_touch: bool,
     pub(crate) database: u8,
@@ -94,6 +102,12 @@ pub(crate) struct Details {
     pub(crate) queued: Option<usize>,
     pub(crate) last_command: &'static str,
     pub(crate) last_at: Instant,
+}
+
+impl Details {
+    pub(crate) fn user_name(&self) -> &str {
+        self.user.as_ref().map_or(DEFAULT_USER, |user| &user.name)
+    }
 }
 
 impl Client {
@@ -131,13 +145,14 @@ impl Client {
         let _ = writeln!(
             text,
             "id={} addr={} laddr={} name={} age={age} idle={idle} flags={flags} db={} sub=0 psub=0 ssub=0 multi={queued} \
-             events=r cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}",
+             events=r cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
             self.id,
             self.peer,
             self.local,
             details.name,
             details.database,
             details.last_command,
+            details.user_name(),
             details.protocol.number(),
             details.library,
             details.library_version,

@@ -21,7 +21,32 @@ pub(crate) struct Calls {
     pub(crate) failed: u64,
 }
 
-/// The counters behind [`Calls`].
+/// Powers of two of microseconds, up to 16 s.
+const LATENCY_BUCKETS: usize = 25;
+
+/// How many calls of one command were executed within each power of two of microseconds, and not within the one before.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Latencies([u64; LATENCY_BUCKETS]);
+
+impl Latencies {
+    /// The bounds that any call has, in microseconds, each with the calls up to it.
+    pub(crate) fn cumulative(&self) -> Vec<(u64, u64)> {
+        let buckets = self.0.iter().enumerate().filter(|(_, calls)| **calls > 0);
+        let add = |sum: &mut u64, (power, calls): (usize, &u64)| {
+            *sum += calls;
+            Some((1 << power, *sum))
+        };
+        buckets.scan(0, add).collect()
+    }
+
+    /// The bound in microseconds up to which this share of the calls is.
+    pub(crate) fn quantile(&self, share: f64) -> u64 {
+        let (buckets, all) = (self.cumulative(), self.0.iter().sum::<u64>() as f64);
+        buckets.iter().find(|(_, calls)| *calls as f64 >= share * all).map_or(0, |(micros, _)| *micros)
+    }
+}
+
+/// The counters behind [`Calls`] and [`Latencies`].
 #[derive(Debug)]
 struct Row {
     command: &'static str,
@@ -29,6 +54,7 @@ struct Row {
     nanos: AtomicU64,
     rejected: AtomicU64,
     failed: AtomicU64,
+    latencies: [AtomicU64; LATENCY_BUCKETS],
 }
 
 /// Counters by command, and errors by their code.
@@ -47,6 +73,7 @@ impl CommandStats {
             nanos: AtomicU64::default(),
             rejected: AtomicU64::default(),
             failed: AtomicU64::default(),
+            latencies: Default::default(),
         };
         Self { rows: commands.map(row).collect(), errors: Mutex::default() }
     }
@@ -57,11 +84,14 @@ impl CommandStats {
         place.unwrap_or_else(|| unreachable!("every command is in the table"))
     }
 
-    pub(crate) fn add(&self, place: usize, calls: Calls) {
+    /// Counts calls that have taken so long each.
+    pub(crate) fn add(&self, place: usize, calls: Calls, nanos_each: u64) {
         let row = &self.rows[place];
+        let power = nanos_each.div_ceil(1_000).next_power_of_two().trailing_zeros() as usize;
         for (counter, count) in [
             (&row.calls, calls.calls),
-            (&row.nanos, calls.nanos),
+            (&row.latencies[power.min(LATENCY_BUCKETS - 1)], calls.calls),
+            (&row.nanos, nanos_each * calls.calls),
             (&row.rejected, calls.rejected),
             (&row.failed, calls.failed),
         ] {
@@ -86,6 +116,7 @@ pub(crate) struct Totals {
     pub(crate) counts: BTreeMap<&'static str, u64>,
     /// By command.
     pub(crate) calls: BTreeMap<&'static str, Calls>,
+    pub(crate) latencies: BTreeMap<&'static str, Latencies>,
     /// Errors by their code.
     pub(crate) errors: BTreeMap<String, u64>,
 }
@@ -112,7 +143,11 @@ impl Totals {
                 [&row.calls, &row.nanos, &row.rejected, &row.failed].map(RedisStats::read);
             (row.command, Calls { calls, nanos, rejected, failed })
         });
-        Self { counts: counts.into(), calls: calls.collect(), errors }
+        let latencies = commands
+            .rows
+            .iter()
+            .map(|row| (row.command, Latencies(row.latencies.each_ref().map(RedisStats::read))));
+        Self { counts: counts.into(), calls: calls.collect(), latencies: latencies.collect(), errors }
     }
 
     /// What was counted after `earlier`.
@@ -132,6 +167,11 @@ impl Totals {
         for (code, count) in &mut self.errors {
             *count -= earlier.errors.get(code).unwrap_or(&0);
         }
+        for (name, Latencies(now)) in &mut self.latencies {
+            let before = earlier.latencies.get(name).copied().unwrap_or_default();
+            now.iter_mut().zip(before.0).for_each(|(now, before)| *now -= before);
+        }
+        self.latencies.retain(|_, latencies| latencies.0.iter().any(|calls| *calls > 0));
         self.calls.retain(|_, calls| calls.calls + calls.rejected + calls.failed > 0);
         self.errors.retain(|_, count| *count > 0);
         self

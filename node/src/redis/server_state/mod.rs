@@ -4,12 +4,14 @@ mod clients;
 mod command_stats;
 mod execution_lock;
 mod load_turns;
+mod monitors;
 mod samples;
 mod slow_log;
 mod stats;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
@@ -21,12 +23,16 @@ pub(crate) use clients::{Client, Clients};
 pub(crate) use command_stats::{Calls, Totals};
 pub(crate) use execution_lock::{ExecutionGuard, ExecutionLock};
 use load_turns::LoadTurns;
+use monitors::Monitors;
 pub(crate) use samples::SAMPLE_EVERY;
-pub(crate) use slow_log::{SLOW, SLOW_LIMIT, SlowLog};
+use slow_log::SLOW;
+pub(crate) use slow_log::{SLOW_LIMIT, SlowLog};
 pub use stats::RedisStats;
 
+use crate::door::{Admission, ClientLimits};
 use crate::engine::Engine;
-use crate::redis::config::Password;
+use crate::redis::acl::{DenialLog, Users};
+use crate::redis::config::LogFilter;
 use crate::redis::protocol::BufferBudget;
 use crate::status::Status;
 use command_stats::CommandStats;
@@ -52,8 +58,13 @@ pub enum Shutdown {
 /// The state of one server.
 pub(crate) struct ServerState {
     pub(crate) engine: Engine,
-    pub(crate) password: Option<Password>,
-    pub(crate) max_clients: usize,
+    pub(crate) users: Users,
+    pub(crate) denials: Mutex<DenialLog>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) log_filter: Option<Arc<dyn LogFilter>>,
+    pub(crate) monitors: Monitors,
+    /// From how many microseconds on a request goes into the slow log; negative: never.
+    pub(crate) slow_us: AtomicI64,
     /// `SCAN`, `KEYS` and `RANDOMKEY` return the keys that this node holds, and no others.
     pub(crate) lists_own_keys: bool,
     /// Who stops the node when a client says so.
@@ -84,8 +95,12 @@ impl ServerState {
     ) -> Self {
         Self {
             engine,
-            password: None,
-            max_clients: 0,
+            users: Users::with_password(None),
+            denials: Mutex::default(),
+            admission: Admission::new(ClientLimits::new(0)),
+            log_filter: None,
+            monitors: Monitors::default(),
+            slow_us: AtomicI64::new(SLOW.as_micros() as i64),
             lists_own_keys: false,
             shutdown: None,
             local_addr,
@@ -121,6 +136,19 @@ impl ServerState {
     /// The peak of the memory that entries take, `now_bytes` included.
     pub(crate) fn peak_bytes(&self, now_bytes: u64) -> u64 {
         self.samples.lock().peak(now_bytes)
+    }
+
+    #[inline]
+    pub(crate) fn is_slow(&self, took: Duration) -> bool {
+        u64::try_from(self.slow_us.load(Relaxed)).is_ok_and(|slow_us| took >= Duration::from_micros(slow_us))
+    }
+
+    /// Closes the connections of users that were removed or replaced.
+    pub(crate) fn close_revoked(&self) {
+        let is_revoked = |client: &&Arc<Client>| {
+            client.update(|details| details.user.as_ref().is_some_and(|user| user.is_revoked()))
+        };
+        self.clients.list().iter().filter(is_revoked).for_each(|client| client.closed.cancel());
     }
 
     pub(crate) fn slow_log(&self) -> MutexGuard<'_, SlowLog> {

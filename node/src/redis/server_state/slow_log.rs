@@ -72,7 +72,7 @@ impl SlowLog {
     }
 }
 
-fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
+pub(super) fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
     let kept = if args.len() > ARGS_LIMIT { ARGS_LIMIT - 1 } else { args.len() };
     let kept_of = |arg: &[u8]| match arg.len().checked_sub(ARG_BYTES_LIMIT) {
         None | Some(0) => arg.to_vec(),

@@ -22,6 +22,12 @@ pub struct RedisStats {
     pub refused_for_memory: AtomicU64,
     /// Attempts to authenticate with a wrong password.
     pub wrong_passwords: AtomicU64,
+    /// Requests that their user may not make.
+    pub denied: AtomicU64,
+    /// Connections whose TLS handshake failed.
+    pub failed_handshakes: AtomicU64,
+    /// How often a connection had to wait because of a limit on rates.
+    pub slowed: AtomicU64,
     /// Keys that were read and existed.
     pub keyspace_hits: AtomicU64,
     /// Keys that were read and did not exist.

@@ -1,5 +1,6 @@
 //! The state of one connection, as far as commands may use it.
 
+mod identity;
 mod key_search;
 mod long_change;
 mod tracking;
@@ -18,6 +19,7 @@ use crate::counters::Lookups;
 use crate::engine::{Built, Engine, KeyChange, Levels, LoadTurn};
 use crate::invalidations::Scope;
 use crate::loads::{Keep, Outcome};
+use crate::redis::acl::User;
 use crate::redis::protocol::{CommandError, Protocol, Reply};
 use crate::redis::server_state::{Client, ServerState};
 use long_change::FIRST_STEP;
@@ -70,6 +72,12 @@ pub(crate) struct Session {
     pub(crate) client: Arc<Client>,
     pub(crate) protocol: Protocol,
     pub(crate) authenticated: bool,
+    /// Who the client is, if it is authenticated.
+    pub(crate) user: Arc<User>,
+    /// How many changes of users that has behind it.
+    user_changes: u64,
+    /// It has said `MONITOR`.
+    pub(crate) is_monitor: bool,
     /// The connection is closed after the reply to the present request.
     pub(crate) closing: bool,
     /// The present command is one that `EXEC` executes.
@@ -92,9 +100,12 @@ pub(crate) struct Session {
 impl Session {
     /// `lookups` counts the keys that commands read.
     pub(crate) fn new(server: Arc<ServerState>, client: Arc<Client>, lookups: &Arc<Lookups>) -> Self {
-        Self {
+        let mut session = Self {
             engine: server.engine.remembering().counting(lookups).at(Levels::default()),
-            authenticated: server.password.is_none(),
+            authenticated: false,
+            user_changes: server.users.changes(),
+            user: server.users.default_user(),
+            is_monitor: false,
             server,
             client,
             protocol: Protocol::default(),
@@ -107,7 +118,9 @@ impl Session {
             deferred: None,
             prepared_rename: None,
             last_command: "NULL",
-        }
+        };
+        session.log_out();
+        session
     }
 
     /// Makes the connection as if it were new, for `RESET`.
@@ -118,7 +131,10 @@ impl Session {
         self.stop_tracking();
         self.subscribed = false;
         self.set_consistency(Levels::default());
-        self.authenticated = self.server.password.is_none();
+        self.log_out();
+        if std::mem::take(&mut self.is_monitor) {
+            self.server.monitors.remove(self.client.id);
+        }
         self.client.update(|details| {
             details.name.clear();
             details.no_evict = false;

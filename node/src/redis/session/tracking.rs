@@ -121,7 +121,12 @@ impl Session {
     /// Writes what has changed since the last time, if the client can read that beside replies.
     pub(crate) fn write_news(&mut self, reply: &mut Reply<'_>) {
         self.write_broken_redirection(reply);
-        let Some(changed) = self.client.inbox.take() else { return };
+        let changed = self.client.inbox.take();
+        // After the inbox: what comes later wakes the connection again.
+        if self.is_monitor {
+            reply.written(self.server.monitors.take(self.client.id).as_bytes());
+        }
+        let Some(changed) = changed else { return };
         if self.protocol == Protocol::Resp3 {
             reply.push(2);
             reply.bulk("invalidate");

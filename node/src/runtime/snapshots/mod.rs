@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rumour_transport::{NodeId, Peer, PeerInfo, Transport, codec};
+use rumour_transport::{NodeId, Peer, PeerInfo, codec};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -218,9 +218,8 @@ impl Runtime {
     fn parties(&self) -> Vec<Party> {
         let party =
             |info: &PeerInfo, peer| Party { node: info.node.clone(), incarnation: info.incarnation, peer };
-        let peers = self.transport().map(Transport::peers).unwrap_or_default();
-        let peers = peers.iter().filter(|peer| self.is_met(peer.node()));
-        let mut parties: Vec<Party> = peers.map(|peer| party(peer.info(), Some(peer.clone()))).collect();
+        let mut parties: Vec<Party> =
+            self.met_peers().iter().map(|peer| party(peer.info(), Some(peer.clone()))).collect();
         parties.push(party(&self.me, None));
         parties.sort_by(|one, other| one.node.cmp(&other.node));
         parties

@@ -48,7 +48,10 @@ pub(crate) struct Client(BufReader<TcpStream>);
 impl Client {
     #[track_caller]
     pub(crate) fn connect(addr: SocketAddr) -> Self {
-        let stream = TcpStream::connect(addr).expect("the Redis door is open");
+        Self::over(TcpStream::connect(addr).expect("the Redis door is open"))
+    }
+
+    pub(crate) fn over(stream: TcpStream) -> Self {
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
         stream.set_nodelay(true).expect("a socket");
         Self(BufReader::with_capacity(64 * 1024, stream))
@@ -70,6 +73,11 @@ impl Client {
     #[track_caller]
     pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.0.get_mut().write_all(bytes).expect("the door takes requests");
+    }
+
+    /// Waits until the node closes the connection; gives whether it has.
+    pub(crate) fn is_closed(&mut self) -> bool {
+        self.0.read(&mut [0]).is_ok_and(|read| read == 0)
     }
 
     /// The next reply.

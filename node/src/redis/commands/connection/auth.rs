@@ -1,18 +1,16 @@
 //! `AUTH` and `HELLO`.
 
+use crate::redis::acl::DEFAULT_USER;
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::connection::client::name_connection;
 use crate::redis::protocol::{Args, CommandError, Protocol, Reply, parse_i64};
 use crate::redis::server_state::{REDIS_VERSION, RedisStats};
 use crate::redis::session::Session;
 
-/// The only user.
-const USER: &[u8] = b"default";
-
 pub(crate) fn auth(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     match args.len() {
-        2 if session.server.password.is_none() => return Err(CommandError::NoPasswordConfigured),
-        2 => authenticate(session, USER, args.at(1))?,
+        2 if session.server.users.default_user().is_open => return Err(CommandError::NoPasswordConfigured),
+        2 => authenticate(session, DEFAULT_USER.as_bytes(), args.at(1))?,
         3 => authenticate(session, args.at(1), args.at(2))?,
         _ => return Err(CommandError::Syntax),
     }
@@ -20,15 +18,15 @@ pub(crate) fn auth(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-/// If no password is configured, any password is accepted. A wrong one changes nothing.
-fn authenticate(session: &mut Session, user: &[u8], password: &[u8]) -> Result<(), CommandError> {
-    let right = session.server.password.as_ref().is_none_or(|expected| expected.is(password));
-    if user != USER || !right {
+/// A wrong password changes nothing.
+fn authenticate(session: &mut Session, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
+    let Some(user) = session.server.users.get(name).filter(|user| user.accepts(password)) else {
         RedisStats::add(&session.server.stats.wrong_passwords, 1);
         tracing::debug!(client = session.client.id, "wrong password on a Redis connection");
+        session.log_denial("auth", b"AUTH", name);
         return Err(CommandError::WrongPassword);
-    }
-    session.authenticated = true;
+    };
+    session.log_in(user);
     Ok(())
 }
 

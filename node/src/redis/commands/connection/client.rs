@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 
-use crate::redis::commands::arguments::text;
+use crate::redis::commands::arguments::{integer, text};
 use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
 use crate::redis::server_state::Client;
 use crate::redis::session::Session;
@@ -111,13 +111,7 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let chosen = match (args.get(2), args.get(3)) {
         (None, _) => clients.list(),
         (Some(option), Some(kind)) if option.eq_ignore_ascii_case(b"type") && args.len() == 4 => {
-            let is = |name: &str| kind.eq_ignore_ascii_case(name.as_bytes());
-            match is("normal") {
-                true => clients.list(),
-                // This server has no connections of these types.
-                false if ["master", "slave", "replica", "pubsub"].into_iter().any(is) => Vec::new(),
-                false => return Err(CommandError::ClientType(text(kind))),
-            }
+            if is_normal(kind)? { clients.list() } else { Vec::new() }
         }
         (Some(option), Some(_)) if option.eq_ignore_ascii_case(b"id") => {
             let mut chosen = Vec::new();
@@ -130,6 +124,58 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         _ => return Err(CommandError::Syntax),
     };
     describe(session, &chosen, reply);
+    Ok(())
+}
+
+/// This server has no connections of the other types.
+fn is_normal(kind: &[u8]) -> Result<bool, CommandError> {
+    match kind.to_ascii_lowercase().as_slice() {
+        b"normal" => Ok(true),
+        b"master" | b"slave" | b"replica" | b"pubsub" => Ok(false),
+        _ => Err(CommandError::ClientType(text(kind))),
+    }
+}
+
+/// `CLIENT KILL address`, or `CLIENT KILL filter value ...`, which replies how many were closed.
+pub(crate) fn kill(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let mut chosen = session.server.clients.list();
+    let is_by_address = args.len() == 3;
+    let mut skips_me = !is_by_address;
+    let words: Vec<&[u8]> = is_by_address.then_some(&b"addr"[..]).into_iter().chain(args.from(2)).collect();
+    let (filters, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
+    for [filter, value] in filters {
+        match (filter.to_ascii_lowercase().as_slice(), value.to_ascii_lowercase().as_slice()) {
+            (b"id", _) => {
+                let id = parse_i64(value).filter(|id| *id > 0);
+                let id =
+                    id.ok_or_else(|| CommandError::Other("client-id should be greater than 0".to_owned()))?;
+                chosen.retain(|client| client.number() == id);
+            }
+            (b"addr", _) => chosen.retain(|client| client.peer.to_string().as_bytes() == *value),
+            (b"laddr", _) => chosen.retain(|client| client.local().to_string().as_bytes() == *value),
+            (b"user", _) => {
+                let user = session.server.users.get(value);
+                let user =
+                    user.ok_or_else(|| CommandError::Other(format!("No such user '{}'", text(value))))?;
+                chosen.retain(|client| client.update(|details| details.user_name() == user.name));
+            }
+            (b"type", _) if is_normal(value)? => {}
+            (b"type", _) => chosen.clear(),
+            (b"maxage", _) => {
+                let seconds = integer(value)?;
+                chosen.retain(|client| client.since.elapsed().as_secs().cast_signed() >= seconds);
+            }
+            (b"skipme", answer @ (b"yes" | b"no")) => skips_me = answer == b"yes",
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    chosen.retain(|client| !skips_me || client.id != session.client.id);
+    chosen.iter().for_each(|client| client.closed.cancel());
+    match (is_by_address, chosen.len()) {
+        (true, 0) => return Err(CommandError::Other("No such client".to_owned())),
+        (true, _) => reply.ok(),
+        (false, closed) => reply.count(closed),
+    }
     Ok(())
 }
 

@@ -74,7 +74,7 @@ fn describe(command: &Command, reply: &mut Reply<'_>) {
     reply.integer(command.keys.first.into());
     reply.integer(command.keys.last.into());
     reply.integer(command.keys.step.into());
-    statuses(&command.category_names(), reply);
+    statuses(&command.category_names().collect::<Vec<_>>(), reply);
     reply.set(command.tips.len());
     for tip in command.tips {
         reply.bulk(tip);

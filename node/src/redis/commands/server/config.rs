@@ -1,17 +1,21 @@
-//! `CONFIG GET`, for the settings that clients ask for, and `CONFIG RESETSTAT`.
+//! `CONFIG GET`, for the settings that clients ask for, `CONFIG SET` and `CONFIG RESETSTAT`.
+
+use std::num::{NonZeroU32, NonZeroUsize};
+use std::sync::atomic::Ordering::Relaxed;
 
 use crate::database::DATABASES;
 use crate::glob;
+use crate::redis::commands::arguments::text;
 use crate::redis::commands::value_encoding::{COMPACT_BYTES_LIMIT, COMPACT_ELEMENTS_LIMIT, INTEGERS_LIMIT};
 use crate::redis::protocol::{Args, BULK_BYTES_LIMIT, CommandError, REQUEST_BYTES_LIMIT, Reply};
-use crate::redis::server_state::{SLOW, SLOW_LIMIT, TCP_KEEPALIVE};
+use crate::redis::server_state::{SLOW_LIMIT, TCP_KEEPALIVE};
 use crate::redis::session::Session;
 
 /// The settings with their values. The password is left out, because a client that may ask for it has already given it.
-fn settings(session: &Session) -> [(&'static str, String); 21] {
+fn settings(session: &Session) -> Vec<(&'static str, String)> {
     let addr = session.server.local_addr;
-    let memory = session.engine.memory();
-    [
+    let (memory, limits) = (session.engine.memory(), session.server.admission.limits());
+    let mut settings = vec![
         ("appendonly", "no".into()),
         ("bind", addr.ip().to_string()),
         ("client-query-buffer-limit", REQUEST_BYTES_LIMIT.to_string()),
@@ -19,21 +23,80 @@ fn settings(session: &Session) -> [(&'static str, String); 21] {
         ("databases", DATABASES.to_string()),
         ("hash-max-listpack-entries", COMPACT_ELEMENTS_LIMIT.to_string()),
         ("hash-max-listpack-value", COMPACT_BYTES_LIMIT.to_string()),
-        ("maxclients", session.server.max_clients.to_string()),
+        ("maxclients", limits.connections.to_string()),
+        ("maxclients-per-address", limits.connections_per_address.map_or(0, NonZeroUsize::get).to_string()),
         ("maxmemory", memory.max_bytes.to_string()),
         ("maxmemory-policy", memory.policy.to_string()),
         ("notify-keyspace-events", String::new()),
         ("port", addr.port().to_string()),
         ("proto-max-bulk-len", BULK_BYTES_LIMIT.to_string()),
+        ("rate", limits.rate.map_or(0, NonZeroU32::get).to_string()),
+        ("rate-per-address", limits.rate_per_address.map_or(0, NonZeroU32::get).to_string()),
         ("replica-read-only", "no".into()),
         ("save", String::new()),
         ("set-max-intset-entries", INTEGERS_LIMIT.to_string()),
         ("slave-read-only", "no".into()),
-        ("slowlog-log-slower-than", SLOW.as_micros().to_string()),
+        ("slowlog-log-slower-than", session.server.slow_us.load(Relaxed).to_string()),
         ("slowlog-max-len", SLOW_LIMIT.to_string()),
         ("tcp-keepalive", TCP_KEEPALIVE.as_secs().to_string()),
         ("timeout", "0".into()),
-    ]
+    ];
+    settings.extend(session.server.log_filter.as_ref().map(|filter| ("loglevel", filter.get())));
+    settings
+}
+
+/// `CONFIG SET name value ...` changes all or none, at this node and until it stops or reads its settings again.
+pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    let words: Vec<String> = args.from(2).map(|word| text(word).to_ascii_lowercase()).collect();
+    let (pairs, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
+    let failed = |name: &str, why: &str| {
+        CommandError::Other(format!("CONFIG SET failed (possibly related to argument '{name}') - {why}"))
+    };
+    let server = &session.server;
+    let (mut limits, mut slow_us, mut filter) =
+        (server.admission.limits(), server.slow_us.load(Relaxed), None);
+    for [name, value] in pairs {
+        let wrong = |_| failed(name, "argument couldn't be parsed into an integer");
+        match name.as_str() {
+            "maxclients" => limits.connections = value.parse::<NonZeroUsize>().map_err(wrong)?.get(),
+            "maxclients-per-address" => {
+                limits.connections_per_address = NonZeroUsize::new(value.parse().map_err(wrong)?);
+            }
+            "rate" => limits.rate = NonZeroU32::new(value.parse().map_err(wrong)?),
+            "rate-per-address" => limits.rate_per_address = NonZeroU32::new(value.parse().map_err(wrong)?),
+            "slowlog-log-slower-than" => slow_us = value.parse().map_err(wrong)?,
+            "loglevel" if server.log_filter.is_some() => filter = Some(level_of(value)),
+            _ if settings(session).iter().any(|(known, _)| known == name) => {
+                return Err(failed(
+                    name,
+                    "can't set immutable config: see `rumour run --help`, and restart the node",
+                ));
+            }
+            _ => {
+                return Err(CommandError::Other(format!(
+                    "Unknown option or number of arguments for CONFIG SET - '{name}'"
+                )));
+            }
+        }
+    }
+    if let Some((log, filter)) = server.log_filter.as_ref().zip(filter) {
+        log.set(filter).map_err(|why| failed("loglevel", &why))?;
+    }
+    server.admission.set_limits(limits);
+    server.slow_us.store(slow_us, Relaxed);
+    reply.ok();
+    Ok(())
+}
+
+/// The filter for a level of Redis. Any other text is one already.
+fn level_of(level: &str) -> &str {
+    match level {
+        "verbose" => "debug",
+        "notice" => "info",
+        "warning" => "warn",
+        "nothing" => "off",
+        filter => filter,
+    }
 }
 
 pub(crate) fn reset_stat(

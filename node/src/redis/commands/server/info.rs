@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write as _};
 
-use crate::redis::commands::server::processor_time::{ProcessorTime, processor_time};
+use crate::process::ProcessorTime;
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::server_state::{Calls, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
@@ -36,7 +36,7 @@ struct Facts<'a> {
 type Section = fn(&Facts<'_>, &mut Text);
 
 /// In the order in which Redis has them.
-const SECTIONS: [(&str, Section); 13] = [
+const SECTIONS: [(&str, Section); 14] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
@@ -46,6 +46,7 @@ const SECTIONS: [(&str, Section); 13] = [
     ("CPU", processor),
     (COMMANDS, commands),
     ("Errorstats", errors),
+    ("Latencystats", latencies),
     ("Cluster", cluster),
     ("Keyspace", keyspace),
     ("Rumour", rumour),
@@ -93,7 +94,7 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
 
 fn clients(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     text.field("connected_clients", RedisStats::read(&session.server.stats.connections_open));
-    text.field("maxclients", session.server.max_clients);
+    text.field("maxclients", session.server.admission.limits().connections);
     text.field("blocked_clients", 0);
 }
 
@@ -149,7 +150,8 @@ fn replication(_: &Facts<'_>, text: &mut Text) {
 }
 
 fn processor(_: &Facts<'_>, text: &mut Text) {
-    let Some(ProcessorTime { user, system, children_user, children_system }) = processor_time() else {
+    let Some(ProcessorTime { user, system, children_user, children_system, .. }) = ProcessorTime::so_far()
+    else {
         return;
     };
     for (name, time) in [
@@ -170,6 +172,16 @@ fn commands(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
             format_args!(
                 "calls={calls},usec={usec},usec_per_call={usec_per_call:.2},rejected_calls={rejected},failed_calls={failed}"
             ),
+        );
+    }
+}
+
+fn latencies(Facts { totals, .. }: &Facts<'_>, text: &mut Text) {
+    for (name, latencies) in &totals.latencies {
+        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| latencies.quantile(share));
+        text.field(
+            &format!("latency_percentiles_usec_{name}"),
+            format_args!("p50={p50}.000,p99={p99}.000,p99.9={p999}.000"),
         );
     }
 }

@@ -1,0 +1,192 @@
+//! Who may ask what of the admin door: by token, and by the name and the page that a browser comes with.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use arc_swap::ArcSwap;
+use axum::extract::{Request, State};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderName, Method, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+
+use crate::counters::Counter;
+use crate::door::SecretDigest;
+
+/// The tokens that an admin door asks for, as `Authorization: Bearer TOKEN`. Without any it asks for none. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct AdminTokens(Arc<ArcSwap<Vec<(SecretDigest, Right)>>>);
+
+impl AdminTokens {
+    /// Replaces them from the next request on: those that may do everything, and those that may look at all but values.
+    pub fn set(&self, changing: &[impl AsRef<str>], reading: &[impl AsRef<str>]) {
+        let changing = changing.iter().map(|token| (SecretDigest::of(token.as_ref()), Right::Change));
+        let reading = reading.iter().map(|token| (SecretDigest::of(token.as_ref()), Right::Read));
+        self.0.store(Arc::new(changing.chain(reading).collect()));
+    }
+
+    pub(super) fn has_any(&self) -> bool {
+        !self.0.load().is_empty()
+    }
+
+    fn right_of(&self, authorization: Option<&str>) -> Right {
+        let given = authorization
+            .and_then(|text| text.split_once(' '))
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+        let (given, tokens) = (given.map(|(_, token)| SecretDigest::of(token.trim())), self.0.load());
+        let right = tokens.iter().filter(|(token, _)| Some(*token) == given).map(|(_, right)| *right).max();
+        right.unwrap_or(if tokens.is_empty() { Right::Change } else { Right::None })
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Right {
+    /// Health, and the files of the page.
+    None,
+    Read,
+    /// Also to see values, as conflicts have them.
+    Change,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Access {
+    pub(super) tokens: AdminTokens,
+    /// The names under which the door answers, besides addresses and `localhost`.
+    pub(super) hosts: Vec<String>,
+    pub(super) is_on_loopback: bool,
+    pub(super) refused: Arc<Refusals>,
+    pub(super) has_warned: AtomicBool,
+}
+
+/// What the door has turned away.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    pub(super) tokens: Counter,
+    pub(super) hosts: Counter,
+    pub(super) origins: Counter,
+    pub(super) handshakes: Counter,
+    pub(super) connections: Counter,
+}
+
+/// Lets a request pass with its [`Right`], or refuses it.
+pub(super) async fn guard(State(access): State<Arc<Access>>, mut request: Request, next: Next) -> Response {
+    match access.check(request.method(), request.uri().path(), request.headers()) {
+        Ok(right) => {
+            request.extensions_mut().insert(right);
+            next.run(request).await
+        }
+        Err((code @ StatusCode::UNAUTHORIZED, why)) => {
+            (code, [(header::WWW_AUTHENTICATE, "Bearer")], why).into_response()
+        }
+        Err(refusal) => refusal.into_response(),
+    }
+}
+
+impl Access {
+    fn check(
+        &self,
+        method: &Method,
+        path: &str,
+        headers: &HeaderMap,
+    ) -> Result<Right, (StatusCode, &'static str)> {
+        let text = |name: HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+        let refuse = |counter: &Counter, code, why| {
+            counter.add(1);
+            Err((code, why))
+        };
+        let changes = !matches!(*method, Method::GET | Method::HEAD);
+        let is_file = matches!(path, "/" | "/page.css" | "/page.js");
+        let is_strict = !self.hosts.is_empty() || is_file || path == "/api/v1/overview";
+        // A page can have a name of its own lead here, and is then shown whatever is answered under that name.
+        if let Some(host) = text(header::HOST).filter(|host| !self.is_listed(host) && !is_local(host)) {
+            let is_browser = text(header::USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"));
+            if is_strict || self.is_on_loopback && is_browser {
+                return refuse(
+                    &self.refused.hosts,
+                    StatusCode::FORBIDDEN,
+                    "not under this name: ask for its address, or list the name in --admin-hosts\n",
+                );
+            }
+            if !self.has_warned.swap(true, Relaxed) {
+                tracing::warn!(
+                    ?host,
+                    "the admin door answers under any name, which a web page can misuse: list yours in --admin-hosts"
+                );
+            }
+        }
+        // Browsers send one, and tools do not.
+        if let Some(origin) =
+            text(header::ORIGIN).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host))
+        {
+            let is_own = !changes && text(header::HOST).is_some_and(|host| host.eq_ignore_ascii_case(origin));
+            if (changes || is_strict) && !is_own && !self.is_listed(origin) {
+                return refuse(
+                    &self.refused.origins,
+                    StatusCode::FORBIDDEN,
+                    "not for a browser on that page: use `rumour`, or a client without an Origin\n",
+                );
+            }
+        }
+        let needed = match path {
+            _ if changes || path == "/api/v1/conflicts" => Right::Change,
+            _ if is_file || path == "/healthz" || path == "/readyz" => Right::None,
+            _ => Right::Read,
+        };
+        match self.tokens.right_of(text(header::AUTHORIZATION)) {
+            right if right >= needed => Ok(right),
+            Right::None => refuse(
+                &self.refused.tokens,
+                StatusCode::UNAUTHORIZED,
+                "this takes one of the node's tokens: give it with --token-file, or as `Authorization: Bearer`\n",
+            ),
+            _ => refuse(
+                &self.refused.tokens,
+                StatusCode::FORBIDDEN,
+                "that token may only read: give one of the node's --admin-token-file\n",
+            ),
+        }
+    }
+
+    fn is_listed(&self, host: &str) -> bool {
+        name_of(host).is_some_and(|name| {
+            self.hosts.iter().any(|listed| name_of(listed.trim()).is_some_and(|listed| listed == name))
+        })
+    }
+}
+
+fn name_of(host: &str) -> Option<String> {
+    Some(host.parse::<Authority>().ok()?.host().trim_end_matches('.').to_ascii_lowercase())
+}
+
+/// Whether a `Host` is an address or `localhost`, which no page can have lead elsewhere.
+fn is_local(host: &str) -> bool {
+    let Some(name) = name_of(host) else { return false };
+    let address = name.trim_start_matches('[').trim_end_matches(']');
+    address.parse::<IpAddr>().is_ok() || name == "localhost" || name.ends_with(".localhost")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_and_localhost_are_local() {
+        for host in
+            ["localhost", "LocalHost:7480", "localhost.", "a.localhost:1", "127.0.0.1:7480", "[::1]:7480"]
+        {
+            assert!(is_local(host), "{host}");
+        }
+        for host in [
+            "",
+            "x",
+            "example.com:7480",
+            "localhost.example.com",
+            "127.0.0.1.example.com",
+            "notlocalhost",
+            "a b",
+        ] {
+            assert!(!is_local(host), "{host}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Metrics that alerts go by, in base units, and those that every process has.
+
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
+
+use super::Text;
+use crate::cluster::membership::MemberState;
+use crate::process::{self, ProcessorTime};
+use crate::status::{Coverage, Status};
+
+fn gauge(registry: &mut Registry, name: &str, help: &str, value: Option<f64>) {
+    if let Some(value) = value {
+        registry.register(name, help, ConstGauge::new(value));
+    }
+}
+
+fn gauges<'a>(
+    registry: &mut Registry,
+    (name, label): (&str, &'static str),
+    help: &str,
+    values: impl Iterator<Item = (&'a str, f64)>,
+) {
+    let (family, mut values) =
+        (Family::<[(&str, Text); 1], Gauge<f64, AtomicU64>>::default(), values.peekable());
+    if values.peek().is_some() {
+        values.for_each(|(of, value)| _ = family.get_or_create(&[(label, of.into())]).set(value));
+        registry.register(name, help, family);
+    }
+}
+
+fn seconds(ms: u64) -> f64 {
+    ms as f64 / 1e3
+}
+
+pub(super) fn register(registry: &mut Registry, status: &Status, coverage: Option<Coverage>) {
+    let snapshot_ms = status
+        .snapshots
+        .as_ref()
+        .map(|snapshots| snapshots.latest.as_ref().map_or(0, |latest| latest.began_ms));
+    for (name, help, value) in [
+        (
+            "replication_lag_seconds",
+            "Age of the oldest write that a connected peer has not acknowledged",
+            Some(seconds(status.replication.lag_ms)),
+        ),
+        (
+            "slots_short",
+            "Slots of which some owners are out of reach or not filled",
+            coverage.map(|slots| slots.short as f64),
+        ),
+        ("slots_ownerless", "Slots of which all are", coverage.map(|slots| slots.ownerless as f64)),
+        (
+            "memory_evicts",
+            "1 if any key may be evicted, so that full memory is normal",
+            Some(u8::from(status.memory.policy.evicts_any()).into()),
+        ),
+        (
+            "memory_limit_bytes",
+            "Memory of the cgroup, or else of the machine",
+            process::memory_limit_bytes().map(|bytes| bytes as f64),
+        ),
+        (
+            "snapshot_began_timestamp_seconds",
+            "When the latest snapshot began; 0 without any",
+            snapshot_ms.map(seconds),
+        ),
+    ] {
+        gauge(registry, name, help, value);
+    }
+    registry.register(
+        "expired_keys",
+        "Keys that have expired here",
+        ConstCounter::new(status.expiry.expired),
+    );
+    gauges(registry, ("build_info", "version"), "Always 1", [(status.version.as_str(), 1.0)].into_iter());
+    let doors = || status.doors.iter().map(|(name, door)| (name.as_str(), door));
+    let is_connected = |state| !matches!(state, MemberState::Suspect | MemberState::Down);
+    let peers = status
+        .members
+        .iter()
+        .filter(|member| member.node != status.node && is_connected(member.state))
+        .count();
+    let connections =
+        doors().map(|(name, door)| (name, door.connections as f64)).chain([("peers", peers as f64)]);
+    gauges(registry, ("connections", "door"), "Connections that are open", connections);
+    let unprotected = doors().map(|(name, door)| (name, u8::from(door.is_unprotected).into()));
+    gauges(
+        registry,
+        ("door_unprotected", "door"),
+        "1 if it serves other machines without asking who they are",
+        unprotected,
+    );
+    let certificates = status.certificates().map(|(door, expires_ms)| (door, seconds(expires_ms)));
+    gauges(
+        registry,
+        ("certificate_expiry_timestamp_seconds", "door"),
+        "When a certificate expires",
+        certificates,
+    );
+    let sources =
+        status.sources.iter().map(|(namespace, source)| (namespace.as_str(), seconds(source.oldest_ms)));
+    gauges(
+        registry,
+        ("source_oldest_seconds", "namespace"),
+        "Age of the oldest write that waits for a source",
+        sources,
+    );
+}
+
+pub(super) fn register_process(registry: &mut Registry) {
+    let (time, files) = (ProcessorTime::so_far(), process::open_files());
+    if let Some(time) = time {
+        let seconds = (time.user + time.system).as_secs_f64();
+        registry.register("cpu_seconds", "Processor time, in the kernel too", ConstCounter::new(seconds));
+    }
+    let started =
+        time.zip(process::booted_s()).map(|(time, booted_s)| booted_s as f64 + time.started.as_secs_f64());
+    gauge(registry, "start_time_seconds", "When the process started", started);
+    gauge(
+        registry,
+        "resident_memory_bytes",
+        "Memory that it uses",
+        process::resident_bytes().map(|bytes| bytes as f64),
+    );
+    gauge(registry, "open_fds", "Files that are open", files.map(|(open, _)| open as f64));
+    gauge(registry, "max_fds", "Files that may be", files.map(|(_, max)| max as f64));
+}

@@ -1,0 +1,232 @@
+//! Whether an operator has to act, why, and how.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rumour_transport::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::{History, MemberOverview, Sample};
+use crate::cluster::membership::MemberState;
+use crate::engine::Place;
+use crate::error::NotReady;
+use crate::status::{Coverage, Status, Warning};
+
+/// The same thresholds as those of the alerts.
+const LAG_S: f64 = 10.0;
+const FAILED_SHARE: f64 = 0.01;
+/// A sentence names so many nodes, and counts the others.
+const NAMES_LIMIT: usize = 3;
+
+/// How a cluster is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    /// There is nothing to do.
+    Healthy,
+    /// All keys are served, with less to spare or worse than usual.
+    Degraded,
+    /// Some keys or some operations are not served at the node that was asked.
+    Unavailable,
+}
+
+/// The answer to "must I act?".
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Verdict {
+    /// In a word.
+    pub health: Health,
+    /// How many more nodes may fail before some key has no copy left.
+    pub may_fail: u64,
+    /// The worst that is wrong.
+    pub cause: Option<String>,
+    /// What to do about that.
+    pub action: Option<String>,
+}
+
+/// What is wrong with a member, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Ailment {
+    Away,
+    Clock,
+    Lag,
+    Maintenance,
+    Joining,
+    Leaving,
+    None,
+}
+
+/// All that are listed or have a place. One that was stopped has only that.
+pub(super) fn members(
+    status: &Status,
+    history: &History,
+    place_of: impl Fn(&NodeId) -> Place,
+) -> Vec<(Ailment, MemberOverview)> {
+    let placed = status.configuration.iter().flat_map(|known| &known.members);
+    let names: BTreeSet<&NodeId> = status.members.iter().map(|member| &member.node).chain(placed).collect();
+    let member = |node: &NodeId| {
+        let (listed, place) = (status.members.iter().find(|member| member.node == *node), place_of(node));
+        let state = listed.map_or(MemberState::Down, |member| member.state);
+        let is_away = matches!(state, MemberState::Down | MemberState::Suspect);
+        let figures = history.of(node).filter(|_| !is_away);
+        let (ailment, problem) = match state {
+            _ if is_away && place.is_kept => (Ailment::Maintenance, "away for maintenance"),
+            _ if listed.is_none() => (Ailment::Away, "stopped, or not met yet"),
+            _ if is_away => (Ailment::Away, "out of reach"),
+            _ if listed.is_some_and(|member| member.clock_fault) => {
+                (Ailment::Clock, "its clock is wrong: it refuses writes")
+            }
+            _ if figures.as_ref().is_some_and(|figures| figures.lag_s > LAG_S) => {
+                (Ailment::Lag, "its writes reach the others late")
+            }
+            MemberState::Joining => (Ailment::Joining, "starting"),
+            MemberState::Leaving => (Ailment::Leaving, "stopping"),
+            _ => (Ailment::None, ""),
+        };
+        let overview = MemberOverview {
+            node: node.clone(),
+            state,
+            zone: listed.map_or(place.zone, |member| member.zone.clone()),
+            addr: listed.map(|member| member.addr.clone()).unwrap_or_default(),
+            slots: listed.map_or(place.slots, |member| member.slots),
+            clock_off_ms: listed.and_then(|member| member.clock_off_ms),
+            problem: (ailment != Ailment::None).then(|| problem.to_owned()),
+            figures,
+        };
+        (ailment, overview)
+    };
+    names.into_iter().map(member).collect()
+}
+
+pub(super) fn judge(
+    status: &Status,
+    not_ready: Option<NotReady>,
+    members: &[(Ailment, MemberOverview)],
+    slots: Coverage,
+    latest: Option<&Sample>,
+) -> Verdict {
+    let ailing = |wanted: &[Ailment]| -> Vec<&NodeId> {
+        members
+            .iter()
+            .filter(|(ailment, _)| wanted.contains(ailment))
+            .map(|(_, member)| &member.node)
+            .collect()
+    };
+    let some = |ailment| Some(ailing(&[ailment])).filter(|nodes| !nodes.is_empty());
+    let (me, gone) = (&status.node, ailing(&[Ailment::Away, Ailment::Maintenance]));
+    let placed = status.configuration.as_ref().map(|known| &known.members[..]).unwrap_or_default();
+    let has_majority = 2 * placed.iter().filter(|node| gone.contains(node)).count() < placed.len();
+    let bring_back = format!(
+        "Start {0} again, or mend the network between {me} and {0}. For a node that is lost for good: `rumour forget NAME`.",
+        if gone.len() == 1 { "it" } else { "them" }
+    );
+    let failing = latest.filter(|sample| sample.errors_per_s > FAILED_SHARE * sample.ops_per_s);
+    let (health, cause, action) = if slots.ownerless > 0 && !gone.is_empty() {
+        (
+            Health::Unavailable,
+            format!("{} out of reach, and {} slots have no other owner", are(&gone), slots.ownerless),
+            bring_back,
+        )
+    } else if let Some(why) = not_ready {
+        let why = status
+            .snapshots
+            .as_ref()
+            .and_then(|snapshots| snapshots.waiting.clone())
+            .unwrap_or_else(|| why.to_string());
+        (
+            Health::Unavailable,
+            format!("{me} is not ready: {why}"),
+            "Ask another node how the cluster is. If this lasts, see `rumour status` and the log here."
+                .into(),
+        )
+    } else if !has_majority {
+        (
+            Health::Degraded,
+            format!("{} out of reach: without a majority, quorums may fail and no slots move", are(&gone)),
+            bring_back,
+        )
+    } else if let Some(away) = some(Ailment::Away) {
+        (Health::Degraded, format!("{} out of reach", are(&away)), bring_back)
+    } else if let Some(wrong) = some(Ailment::Clock) {
+        (
+            Health::Degraded,
+            format!("{} refusing writes because of a wrong clock", are(&wrong)),
+            "Set the clock right there, by NTP. Do not restart the node.".into(),
+        )
+    } else if let Some(sample) = failing {
+        let cause = format!("{:.0} operations a second fail", sample.errors_per_s.ceil());
+        (Health::Degraded, cause, "`INFO errorstats` at the nodes says with which errors: see to memory, sources or owners by that.".into())
+    } else if let Some(late) = some(Ailment::Lag) {
+        (
+            Health::Degraded,
+            format!("{} over {LAG_S} s behind with replication", are(&late)),
+            "Look for a peer that is overloaded or a slow network: `rumour status` there has the queues."
+                .into(),
+        )
+    } else if let Some(away) = some(Ailment::Maintenance) {
+        (
+            Health::Degraded,
+            format!("{} away for maintenance", are(&away)),
+            "Nothing, while that is planned. `rumour maintenance off --node NAME` has its slots move.".into(),
+        )
+    } else if slots.short + slots.ownerless > 0 {
+        let health = if slots.ownerless > 0 { Health::Unavailable } else { Health::Degraded };
+        (
+            health,
+            format!("{} slots are being copied to their owners", slots.short + slots.ownerless),
+            "Wait, and stop no node meanwhile.".into(),
+        )
+    } else {
+        return Verdict {
+            health: Health::Healthy,
+            may_fail: slots.copies_min.saturating_sub(1),
+            cause: None,
+            action: None,
+        };
+    };
+    Verdict { health, may_fail: slots.copies_min.saturating_sub(1), cause: Some(cause), action: Some(action) }
+}
+
+/// What the nodes warn of, each thing once, and that they run different releases.
+pub(super) fn warnings(status: &Status, history: &History) -> Vec<Warning> {
+    let others = history.latest.iter().filter(|(node, _)| **node != status.node);
+    let all = others
+        .map(|(node, (figures, _))| (node, &figures.warnings))
+        .chain([(&status.node, &status.warnings)]);
+    let mut by_cause: BTreeMap<(&str, &str), BTreeSet<&NodeId>> = BTreeMap::new();
+    for (node, warning) in
+        all.flat_map(|(node, warnings)| warnings.iter().map(move |warning| (node, warning)))
+    {
+        by_cause.entry((&warning.cause, &warning.action)).or_default().insert(node);
+    }
+    let at = |((cause, action), nodes): ((&str, &str), BTreeSet<_>)| {
+        Warning::new(format!("At {} {cause}", names(&Vec::from_iter(nodes))), action)
+    };
+    let mut warnings: Vec<Warning> = by_cause.into_iter().map(at).collect();
+    let differ: Vec<&NodeId> = history
+        .latest
+        .iter()
+        .filter(|(_, (figures, _))| figures.version != status.version)
+        .map(|(node, _)| node)
+        .collect();
+    if !differ.is_empty() {
+        let cause = format!("{} on another release than {}", are(&differ), status.node);
+        warnings.push(Warning::new(cause, "Finish the upgrade node by node, or go back."));
+    }
+    warnings
+}
+
+fn are(nodes: &[&NodeId]) -> String {
+    format!("{} {}", names(nodes), if nodes.len() == 1 { "is" } else { "are" })
+}
+
+fn names(nodes: &[&NodeId]) -> String {
+    let mut names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    if names.len() > NAMES_LIMIT + 1 {
+        names.truncate(NAMES_LIMIT);
+        names.push(format!("{} more", nodes.len() - NAMES_LIMIT));
+    }
+    match names.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+        _ => names.concat(),
+    }
+}

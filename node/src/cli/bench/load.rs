@@ -1,0 +1,239 @@
+//! Sending requests, a thread for each connection.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use hdrhistogram::Histogram;
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+use rand_distr::{Distribution, Zipf};
+
+use super::{BenchArgs, Work};
+use crate::cli::Failure;
+use crate::cli::output::complain;
+use crate::cli::redis_client::{Connection, Reply, code, encode};
+
+const FILL_PIPELINE: u64 = 100;
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Pace {
+    /// Every key is written once.
+    Fill,
+    /// The next requests go when the replies have come.
+    Most,
+    /// So many a second in all.
+    Rate(f64),
+}
+
+/// What is asked.
+pub(super) struct Requests<'a> {
+    args: &'a BenchArgs,
+    zipf: Option<Zipf<f64>>,
+    value: Vec<u8>,
+}
+
+impl<'a> Requests<'a> {
+    pub(super) fn new(args: &'a BenchArgs) -> Result<Self, Failure> {
+        let zipf = args.zipf.map(|exponent| Zipf::new(args.keys.get() as f64, exponent)).transpose();
+        let zipf = zipf.map_err(|_| Failure::usage("--zipf takes a number from 0 on, such as 0.99"))?;
+        // Random, or compression would flatter a server.
+        let mut rng = SmallRng::seed_from_u64(0);
+        Ok(Self { args, zipf, value: (0..args.value_size.as_u64()).map(|_| rng.random()).collect() })
+    }
+
+    /// A request, and whether it reads.
+    fn about(&self, number: u64, reads: bool) -> (bool, Vec<u8>) {
+        let key = format!("{}{number}", self.args.prefix);
+        (
+            reads,
+            if reads {
+                encode(&[b"GET", key.as_bytes()])
+            } else {
+                encode(&[b"SET", key.as_bytes(), &self.value, b"EX", b"3600"])
+            },
+        )
+    }
+
+    fn any(&self, rng: &mut SmallRng) -> (bool, Vec<u8>) {
+        let number = match &self.zipf {
+            Some(zipf) => (zipf.sample(rng) as u64).saturating_sub(1),
+            None => rng.random_range(0..self.args.keys.get()),
+        };
+        self.about(
+            number,
+            self.args.work == Work::Read || self.args.work == Work::Mixed && rng.random_ratio(9, 10),
+        )
+    }
+}
+
+pub(super) struct Outcome {
+    pub(super) took: Duration,
+    pub(super) answered: u64,
+    pub(super) reads: u64,
+    pub(super) hits: u64,
+    pub(super) errors: u64,
+    pub(super) first_error: Option<String>,
+    /// Only at a rate.
+    pub(super) latency_us: Histogram<u64>,
+}
+
+impl Outcome {
+    fn new() -> Result<Self, Failure> {
+        let latency_us = Histogram::new(3).map_err(Failure::failed)?;
+        Ok(Self {
+            took: Duration::ZERO,
+            answered: 0,
+            reads: 0,
+            hits: 0,
+            errors: 0,
+            first_error: None,
+            latency_us,
+        })
+    }
+
+    pub(super) fn per_second(&self) -> f64 {
+        self.answered as f64 / self.took.as_secs_f64()
+    }
+
+    fn count(&mut self, reads: bool, reply: Reply) {
+        self.answered += 1;
+        self.reads += u64::from(reads);
+        self.hits += u64::from(reads && matches!(reply, Reply::Text(_)));
+        if let Reply::Error(error) = reply {
+            self.errors += 1;
+            self.first_error.get_or_insert(error);
+        }
+    }
+
+    fn record(&mut self, took: Duration, requests: u64) -> Result<(), Failure> {
+        self.latency_us.record_n(took.as_micros() as u64, requests).map_err(Failure::failed)
+    }
+}
+
+/// What the threads of one run share.
+struct Run<'a> {
+    requests: &'a Requests<'a>,
+    pace: Pace,
+    connections: usize,
+    began: Instant,
+    ends: Instant,
+    sent: AtomicU64,
+    has_failed: AtomicBool,
+}
+
+pub(super) fn run(
+    connections: &mut [Connection],
+    requests: &Requests<'_>,
+    pace: Pace,
+    time: Duration,
+) -> Result<Outcome, Failure> {
+    let (began, sent, has_failed) = (Instant::now(), AtomicU64::new(0), AtomicBool::new(false));
+    let run =
+        &Run { requests, pace, connections: connections.len(), began, ends: began + time, sent, has_failed };
+    let stop_all = |_: &Failure| run.has_failed.store(true, Relaxed);
+    thread::scope(|scope| {
+        let spawn = |(number, connection)| {
+            let spawned = thread::Builder::new()
+                .spawn_scoped(scope, move || run.send(number, connection).inspect_err(stop_all));
+            spawned
+                .map_err(|error| Failure::failed(format!("no thread for connection {number}: {error}")))
+                .inspect_err(stop_all)
+        };
+        let threads: Vec<_> = connections.iter_mut().enumerate().map(spawn).collect::<Result<_, _>>()?;
+        let mut told = began;
+        while !threads.iter().all(thread::ScopedJoinHandle::is_finished) {
+            thread::sleep(LOOK_AGAIN);
+            if told.elapsed() >= PROGRESS_EVERY {
+                told = Instant::now();
+                complain(&run.progress());
+            }
+        }
+        let mut all = Outcome::new()?;
+        for thread in threads {
+            let one = thread.join().map_err(|_| Failure::failed("a connection's thread has died"))??;
+            all.latency_us.add(one.latency_us).map_err(Failure::failed)?;
+            all = Outcome {
+                took: all.took.max(one.took),
+                answered: all.answered + one.answered,
+                reads: all.reads + one.reads,
+                hits: all.hits + one.hits,
+                errors: all.errors + one.errors,
+                first_error: all.first_error.or(one.first_error),
+                latency_us: all.latency_us,
+            };
+        }
+        Ok(all)
+    })
+}
+
+impl Run<'_> {
+    fn progress(&self) -> String {
+        let (sent, passed) = (self.sent.load(Relaxed), self.began.elapsed().as_secs_f64());
+        let what = match self.pace {
+            Pace::Fill => return format!("writing keys: {sent} of {}", self.requests.args.keys),
+            Pace::Most => "throughput",
+            Pace::Rate(_) => "latency",
+        };
+        format!(
+            "{what}: {passed:.0} s of {}, {:.0} requests a second",
+            self.requests.args.time,
+            sent as f64 / passed
+        )
+    }
+
+    fn send(&self, number: usize, connection: &mut Connection) -> Result<Outcome, Failure> {
+        let (mut outcome, mut rng) = (Outcome::new()?, rand::make_rng::<SmallRng>());
+        let (pipeline, keys) = (u64::from(self.requests.args.pipeline.get()), self.requests.args.keys.get());
+        for turn in (number..).step_by(self.connections).take_while(|_| !self.has_failed.load(Relaxed)) {
+            let batch: Vec<_> = match self.pace {
+                Pace::Fill => {
+                    let first = turn as u64 * FILL_PIPELINE;
+                    (first..keys.min(first + FILL_PIPELINE))
+                        .map(|key| self.requests.about(key, false))
+                        .collect()
+                }
+                _ => (0..pipeline).map(|_| self.requests.any(&mut rng)).collect(),
+            };
+            let Some(due) = self.wait_for(turn as u64 * pipeline).filter(|_| !batch.is_empty()) else {
+                break;
+            };
+            let is_scheduled = matches!(self.pace, Pace::Rate(_));
+            // What is still unsent at the end has waited at least so long.
+            if !is_scheduled || due >= self.ends || Instant::now() < self.ends {
+                self.sent.fetch_add(batch.len() as u64, Relaxed);
+                connection.pipeline(batch.into_iter(), |reads, reply| outcome.count(reads, reply))?;
+                outcome.took = self.began.elapsed();
+            }
+            if is_scheduled {
+                outcome.record(due.elapsed(), pipeline)?;
+            }
+            if let Some(error) = outcome
+                .first_error
+                .as_ref()
+                .filter(|error| ["NOAUTH", "NOPERM", "MOVED"].contains(&code(error)))
+            {
+                return Err(connection.refusal(error));
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// Waits until the request of this number is due, and gives since when it is. `None`: the run is over.
+    fn wait_for(&self, request: u64) -> Option<Instant> {
+        let now = Instant::now();
+        let Pace::Rate(rate) = self.pace else {
+            return (matches!(self.pace, Pace::Fill) || now < self.ends).then_some(now);
+        };
+        let due = Some(self.began + Duration::from_secs_f64(request as f64 / rate))
+            .filter(|due| *due < self.ends)?;
+        if due <= now {
+            return Some(due);
+        }
+        // To wake up late is no fault of the server's.
+        thread::sleep(due - now);
+        Some(Instant::now())
+    }
+}

@@ -1,0 +1,108 @@
+//! `rumour config`: tries the settings of a node, prints them, or describes which there are.
+
+use std::path::Path;
+
+use clap::Arg;
+use serde_json::{Map, Value, json};
+
+use super::args::ConfigCommand;
+use super::output::{print_json, say};
+use super::settings::{self, Settings, Source, Written};
+use super::{Failure, run, text_file};
+
+pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
+    match command {
+        ConfigCommand::Check(_) => check(written.complete()?),
+        ConfigCommand::Print { json: true, .. } => print_json(&as_json(&written.complete()?)),
+        ConfigCommand::Print { .. } => print(&written.complete()?),
+        ConfigCommand::Schema => print_json(&schema()),
+    }
+}
+
+fn check(Settings { mut args, .. }: Settings) -> Result<(), Failure> {
+    // The node would make the folder, and a check is to leave nothing behind.
+    if args.snapshots.as_ref().is_some_and(|place| !place.contains("://") && !Path::new(place).exists()) {
+        args.snapshot_key_file
+            .take()
+            .map(|path| text_file::read_key(&path, "the key of the snapshots"))
+            .transpose()?;
+        (args.snapshots, args.snapshot_every, args.snapshot_keep) = (None, None, None);
+    }
+    run::prepare(&args)?.node.check()?;
+    say!("the settings and the files that they name are in order")
+}
+
+fn value(arg: &Arg, written: &Written) -> Option<(Value, Source)> {
+    let (values, source) = written.0.get(arg.get_id().as_str())?;
+    let mut texts = values.iter().map(|value| Value::from(value.to_string_lossy()));
+    Some((if settings::is_list(arg) { texts.collect() } else { texts.next()? }, *source))
+}
+
+fn default(arg: &Arg) -> Option<String> {
+    Some(arg.get_help()?.to_string().rsplit_once("[default: ")?.1.trim_end_matches(']').to_owned())
+}
+
+/// As a file that says the same. Of sources only the namespaces, because a URL may have a password.
+fn print(Settings { args, written }: &Settings) -> Result<(), Failure> {
+    for arg in settings::keys(&settings::definitions()) {
+        match value(arg, written) {
+            Some((value, source)) => say!(
+                "{:<60} # {}",
+                format!("{} = {value}", arg.get_id()),
+                format!("{source:?}").to_lowercase()
+            )?,
+            None => say!("# {}: {}", arg.get_id(), default(arg).as_deref().unwrap_or("not set"))?,
+        }
+    }
+    for namespace in &args.namespaces {
+        say!("\n[[namespaces]]\nname = {}\nprefix = {}", json!(namespace.name()), json!(namespace.prefix()))?;
+        namespace.rules().into_iter().try_for_each(|(rule, value)| say!("{rule} = {}", json!(value)))?;
+    }
+    args.sources
+        .iter()
+        .try_for_each(|source| say!("\n# [[sources]] of {} is not shown", json!(source.namespace)))
+}
+
+fn as_json(Settings { args, written }: &Settings) -> Map<String, Value> {
+    let entry = |arg: &Arg| match value(arg, written) {
+        Some((value, source)) => (arg.get_id().to_string(), json!({ "value": value, "from": source })),
+        None => (arg.get_id().to_string(), json!({ "value": default(arg), "from": "default" })),
+    };
+    let namespaces = args.namespaces.iter().map(|namespace| {
+        let own = [("name", namespace.name().to_owned()), ("prefix", namespace.prefix().to_owned())];
+        own.into_iter().chain(namespace.rules()).collect::<Value>()
+    });
+    let sources = args.sources.iter().map(|source| json!({ "namespace": source.namespace }));
+    let tables = [("namespaces".to_owned(), namespaces.collect()), ("sources".to_owned(), sources.collect())];
+    settings::keys(&settings::definitions()).map(entry).chain(tables).collect()
+}
+
+/// A JSON Schema of the file, for editors.
+fn schema() -> Value {
+    let scalar = json!(["string", "number", "boolean"]);
+    let property = |arg: &Arg| {
+        let kind = if settings::is_list(arg) { json!(["array", "string"]) } else { scalar.clone() };
+        (
+            arg.get_id().to_string(),
+            json!({ "type": kind, "description": arg.get_help().map(ToString::to_string) }),
+        )
+    };
+    let table = |(key, description, required): (&str, &str, &[&str])| {
+        let items =
+            json!({ "type": "object", "required": required, "additionalProperties": { "type": scalar } });
+        (key.to_owned(), json!({ "type": "array", "description": description, "items": items }))
+    };
+    let tables = [
+        ("namespaces", "Keys with one prefix, and their rules", &["name", "prefix"][..]),
+        ("sources", "The table or bucket behind a namespace", &["namespace"]),
+    ];
+    let properties: Map<_, _> =
+        settings::keys(&settings::definitions()).map(property).chain(tables.map(table)).collect();
+    json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "rumour.toml",
+        "type": "object",
+        "additionalProperties": false,
+        "properties": properties,
+    })
+}

@@ -1,0 +1,52 @@
+//! The files by which a node proves that it belongs to its cluster.
+
+use std::path::{Path, PathBuf};
+
+use rumour::{ClusterKey, Credentials};
+
+use super::args::RunArgs;
+use super::{Failure, text_file};
+
+pub(super) enum CredentialFiles {
+    Key(PathBuf),
+    Certificates { certificate: PathBuf, key: PathBuf, ca: PathBuf },
+}
+
+impl CredentialFiles {
+    pub(super) fn of(args: &RunArgs) -> Result<Self, Failure> {
+        match [&args.key_file, &args.cert_file, &args.cert_key_file, &args.ca_file].map(Clone::clone) {
+            [Some(path), None, None, None] => Ok(Self::Key(path)),
+            [None, Some(certificate), Some(key), Some(ca)] => Ok(Self::Certificates { certificate, key, ca }),
+            [None, None, None, None] => Err(Failure::usage(
+                "no cluster key: make one with `rumour keygen --out cluster.key` and give it to every node with --key-file cluster.key",
+            )),
+            _ => Err(Failure::usage(
+                "give either --key-file, or all of --cert-file, --cert-key-file and --ca-file",
+            )),
+        }
+    }
+
+    pub(super) fn what(&self) -> &'static str {
+        if matches!(self, Self::Key(_)) { "cluster key" } else { "certificate" }
+    }
+
+    pub(super) fn read(&self) -> Result<Credentials, Failure> {
+        Ok(match self {
+            Self::Key(path) => Credentials::ClusterKey(read_keys(path)?),
+            Self::Certificates { certificate, key, ca } => Credentials::Certificates {
+                certificate: text_file::read(certificate, "the certificate")?,
+                key: text_file::read(key, "the certificate's key")?,
+                ca: text_file::read(ca, "the authorities")?,
+            },
+        })
+    }
+}
+
+/// The key in the first line, which accepts those in further ones.
+pub(super) fn read_keys(path: &Path) -> Result<ClusterKey, Failure> {
+    let text = text_file::read(path, "the cluster key")?;
+    let mut keys = text_file::words(&text).map(str::parse::<ClusterKey>);
+    let first = keys.next().unwrap_or_else(|| "".parse());
+    let key = first.and_then(|first| keys.try_fold(first, |key, other| key.accepting(&other?)));
+    key.map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
+}

@@ -1,0 +1,242 @@
+//! The doors that the settings ask for, with the secrets that their files hold.
+
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use rumour::admin::AdminTokens;
+use rumour::door::{ClientLimits, DoorTls, TlsPem};
+use rumour::redis::{Password, RedisConfig, Users, UsersFile};
+
+use super::args::{RedisKeys, RunArgs};
+use super::watched_files::WatchedFiles;
+use super::{Failure, files, text_file};
+
+const DEFAULT_REDIS: &str = "127.0.0.1:6379";
+const DEFAULT_ADMIN: &str = "127.0.0.1:7480";
+
+#[derive(Default)]
+pub(super) struct Doors {
+    pub(super) redis: Option<RedisSetup>,
+    pub(super) admin: Option<AdminSetup>,
+    pub(super) metrics: Option<SocketAddr>,
+}
+
+pub(super) struct RedisSetup {
+    pub(super) config: RedisConfig,
+    pub(super) keys: RedisKeys,
+    pub(super) users: Option<Users>,
+    pub(super) tls: Option<DoorTls>,
+    pub(super) limits: ClientLimits,
+}
+
+pub(super) struct AdminSetup {
+    pub(super) addr: SocketAddr,
+    pub(super) tokens: AdminTokens,
+    pub(super) hosts: Vec<String>,
+    pub(super) tls: Option<DoorTls>,
+}
+
+impl RedisSetup {
+    /// One that anybody may use.
+    pub(super) fn at(addr: SocketAddr) -> Self {
+        let config = RedisConfig { addr, ..RedisConfig::default() };
+        Self {
+            limits: ClientLimits::new(config.max_clients),
+            config,
+            keys: RedisKeys::Cluster,
+            users: None,
+            tls: None,
+        }
+    }
+
+    fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, Failure> {
+        Ok(Self {
+            config: RedisConfig { addr, advertise: args.redis_advertise.clone(), ..RedisConfig::default() },
+            keys: args.redis_keys.unwrap_or(RedisKeys::Cluster),
+            users: users(args, watched)?,
+            tls: tls(
+                ("redis", "Redis certificate"),
+                [&args.redis_cert_file, &args.redis_cert_key_file, &args.redis_ca_file],
+                watched,
+            )?,
+            limits: limits(args),
+        })
+    }
+}
+
+impl AdminSetup {
+    /// One that anybody may use.
+    pub(super) fn at(addr: SocketAddr) -> Self {
+        Self { addr, tokens: AdminTokens::default(), hosts: Vec::new(), tls: None }
+    }
+
+    fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, Failure> {
+        let files = [&args.admin_cert_file, &args.admin_cert_key_file, &args.admin_ca_file];
+        let tls = tls(("admin", "admin certificate"), files, watched)?;
+        Ok(Self { addr, tokens: tokens(args, watched)?, hosts: args.admin_hosts.clone(), tls })
+    }
+}
+
+impl Doors {
+    pub(super) fn of(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, Failure> {
+        let redis = address("redis", args.redis.as_deref().unwrap_or(DEFAULT_REDIS))?;
+        let admin = address("admin", args.admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
+        Ok(Self {
+            metrics: address("metrics", args.metrics.as_deref().unwrap_or("off"))?,
+            redis: redis.map(|addr| RedisSetup::of(addr, args, watched)).transpose()?,
+            admin: admin.map(|addr| AdminSetup::of(addr, args, watched)).transpose()?,
+        })
+    }
+}
+
+/// The address of a door, or `None` when it is off.
+fn address(name: &str, text: &str) -> Result<Option<SocketAddr>, Failure> {
+    if text == "off" {
+        return Ok(None);
+    }
+    let wrong = |_| {
+        Failure::usage(format!(
+            "--{name} {text:?}: an address looks like 127.0.0.1:6379 or [::1]:6379; \"off\" closes the door"
+        ))
+    };
+    text.parse().map(Some).map_err(wrong)
+}
+
+pub(super) fn wanted_clients(args: &RunArgs) -> usize {
+    args.redis_max_clients.map_or(RedisConfig::default().max_clients, Into::into)
+}
+
+pub(super) fn limits(args: &RunArgs) -> ClientLimits {
+    let mut limits = ClientLimits::new(files::room_for_clients(wanted_clients(args)));
+    limits.connections_per_address = args.redis_max_clients_per_address;
+    (limits.rate, limits.rate_per_address) = (args.redis_rate, args.redis_rate_per_address);
+    limits
+}
+
+fn tls(
+    (door, what): (&str, &'static str),
+    files: [&Option<PathBuf>; 3],
+    watched: &mut WatchedFiles<'_>,
+) -> Result<Option<DoorTls>, Failure> {
+    let (certificate, key, ca) = match files.map(Clone::clone) {
+        [None, None, None] => return Ok(None),
+        [Some(certificate), Some(key), ca] => (certificate, key, ca),
+        _ => {
+            return Err(Failure::usage(format!(
+                "TLS needs both --{door}-cert-file and --{door}-cert-key-file"
+            )));
+        }
+    };
+    let read = move || {
+        Ok(TlsPem {
+            certificate: text_file::read(&certificate, &format!("the {what}"))?,
+            key: text_file::read(&key, &format!("the key of the {what}"))?,
+            client_ca: ca.as_ref().map(|ca| text_file::read(ca, "the authorities of clients")).transpose()?,
+        })
+    };
+    let pem = read()?;
+    let tls = DoorTls::new(&pem).map_err(|error| Failure::usage(format!("TLS of --{door}: {error}")))?;
+    let renewed = tls.clone();
+    watched.watch(what, pem, read, move |pem| renewed.renew(pem).map_err(|error| error.to_string()));
+    Ok(Some(tls))
+}
+
+fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>, Failure> {
+    match (args.redis_users_file.clone(), args.redis_password_file.clone()) {
+        (None, None) => Ok(None),
+        (Some(path), None) => {
+            let text = UsersOnDisk::text(&path)?;
+            let users = Users::from_file(UsersOnDisk(path.clone()));
+            let users = users.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+            let loaded = users.clone();
+            let load = move |_: &String| loaded.load().map_err(|error| error.to_string());
+            watched.watch("list of users", text, move || UsersOnDisk::text(&path), load);
+            Ok(Some(users))
+        }
+        (None, Some(path)) => {
+            let text = read_password(&path)?;
+            let users = Users::with_password(Some(&password(&text)));
+            let changed = users.clone();
+            watched.watch(
+                "Redis password",
+                text,
+                move || read_password(&path),
+                move |text| {
+                    changed.set_password(&password(text));
+                    Ok(())
+                },
+            );
+            Ok(Some(users))
+        }
+        (Some(_), Some(_)) => Err(Failure::usage(
+            "give either --redis-users-file or --redis-password-file; in the former a password is `user default on >PASSWORD ~* &* +@all`",
+        )),
+    }
+}
+
+fn read_password(path: &Path) -> Result<String, Failure> {
+    let text = text_file::read(path, "the Redis password")?;
+    match text_file::word(&text) {
+        "" => Err(Failure::failed(format!("the Redis password in {} is empty", path.display()))),
+        _ => Ok(text),
+    }
+}
+
+/// Quotes and spaces around a password may be meant or not: it is taken with them and without.
+fn password(text: &str) -> Password {
+    Password::new(text_file::word(text)).or(text.trim_end_matches(['\r', '\n']))
+}
+
+fn tokens(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<AdminTokens, Failure> {
+    let (tokens, files) =
+        (AdminTokens::default(), [args.admin_token_file.clone(), args.admin_read_token_file.clone()]);
+    let read = move || {
+        let [changing, reading] =
+            files.each_ref().map(|path| path.as_deref().map_or(Ok(Vec::new()), text_file::read_tokens));
+        Ok((changing?, reading?))
+    };
+    let (used, changed) = (read()?, tokens.clone());
+    tokens.set(&used.0, &used.1);
+    watched.watch("list of tokens", used, read, move |(changing, reading)| {
+        changed.set(changing, reading);
+        Ok(())
+    });
+    Ok(tokens)
+}
+
+struct UsersOnDisk(PathBuf);
+
+impl UsersOnDisk {
+    fn text(path: &Path) -> Result<String, Failure> {
+        text_file::read(path, "the users")
+    }
+
+    /// Beside the file and then in its place, so that a full disk leaves it whole.
+    fn replace(&self, text: &str) -> std::io::Result<()> {
+        let path = fs::canonicalize(&self.0)?;
+        let new = path.with_added_extension("new");
+        let written = text_file::private(OpenOptions::new().write(true).create(true).truncate(true))
+            .open(&new)
+            .and_then(|mut file| {
+                file.write_all(text.as_bytes())?;
+                file.set_permissions(fs::metadata(&path)?.permissions())?;
+                file.sync_all()?;
+                fs::rename(&new, &path)
+            });
+        written.inspect_err(|_| _ = fs::remove_file(&new))
+    }
+}
+
+impl UsersFile for UsersOnDisk {
+    fn read(&self) -> Result<String, String> {
+        Self::text(&self.0).map_err(Failure::into_text)
+    }
+
+    fn write(&self, text: &str) -> Result<(), String> {
+        static WRITING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let _writing = WRITING.lock();
+        self.replace(text).map_err(|error| format!("cannot write the users to {}: {error}", self.0.display()))
+    }
+}

@@ -1,0 +1,52 @@
+//! The log, whose filter can be changed while the process runs.
+
+use std::io::IsTerminal;
+use std::sync::Arc;
+
+use rumour::redis::LogFilter;
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
+
+use super::{Failure, output};
+
+pub(super) const DEFAULT_FILTER: &str = "info";
+
+#[derive(Debug)]
+pub(super) struct Log(reload::Handle<EnvFilter, Registry>);
+
+/// Lines go to standard error.
+pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
+    let (filter, handle) = reload::Layer::new(parse(filter)?);
+    // Files and pipes get no colours.
+    let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
+    let (subscriber, lines) =
+        (Registry::default().with(filter), fmt::layer().with_writer(|| output::Log).with_ansi(colours));
+    let started =
+        if json { subscriber.with(lines.json()).try_init() } else { subscriber.with(lines).try_init() };
+    started.map(|()| Arc::new(Log(handle))).map_err(Failure::failed)
+}
+
+/// A filter in the syntax of `RUST_LOG`.
+pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
+    EnvFilter::try_new(text).map_err(|error| Failure::usage(format!("--log or RUMOUR_LOG {text:?}: {error}")))
+}
+
+impl LogFilter for Log {
+    fn get(&self) -> String {
+        self.0.with_current(ToString::to_string).unwrap_or_default()
+    }
+
+    fn set(&self, filter: &str) -> Result<(), String> {
+        // Any word passes for the name of a module, and a misspelt level would silence all others.
+        if !filter.contains(['=', ','])
+            && !filter.starts_with("rumour")
+            && filter.parse::<LevelFilter>().is_err()
+        {
+            return Err("give off, error, warn, info, debug or trace, or a filter such as info,rumour=debug"
+                .to_owned());
+        }
+        self.0.reload(parse(filter).map_err(Failure::into_text)?).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,25 @@
+//! `rumour maintenance`.
+
+use serde_json::Value;
+use ureq::http::Method;
+
+use super::Failure;
+use super::admin_client::AdminClient;
+use super::args::MaintenanceArgs;
+use super::output::{print_json, say, time_text};
+
+pub(super) fn maintenance(args: &MaintenanceArgs) -> Result<(), Failure> {
+    let seconds = args.time.as_secs_f64().ceil();
+    let node = args.node.as_ref().map(|node| format!("&node={node}")).unwrap_or_default();
+    let kept: Value = AdminClient::new(&args.ask.door)?
+        .json(Method::PUT, &format!("maintenance?seconds={seconds}{node}"))?;
+    let node = kept["node"].as_str().unwrap_or_default();
+    match kept["until_ms"].as_u64().filter(|_| seconds > 0.0) {
+        _ if args.ask.json => print_json(&kept),
+        Some(until_ms) => say!(
+            "{node} keeps its slots until {}, also while it is away; stop no other node meanwhile",
+            time_text(until_ms)
+        ),
+        None => say!("{node} is not in maintenance: its slots move when it is away"),
+    }
+}

@@ -1,0 +1,90 @@
+//! What a node takes over while it runs: files with secrets by itself, and its settings at `SIGHUP`.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use rumour::NamespaceSettings;
+use rumour::redis::LogFilter;
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::logging::{DEFAULT_FILTER, Log};
+use super::server::Server;
+use super::settings::{Settings, Written};
+use super::signals::Hangups;
+use super::watched_files::WatchedFiles;
+use super::{Failure, doors};
+
+/// Time between two looks at the files.
+const LOOK_TICK: Duration = Duration::from_secs(5);
+/// The settings that can change, besides namespaces.
+const CHANGEABLE: [&str; 5] =
+    ["log", "redis_max_clients", "redis_max_clients_per_address", "redis_rate", "redis_rate_per_address"];
+
+pub(super) struct Reloader<'a> {
+    /// By flags and environment.
+    pub(super) given: &'a Written,
+    pub(super) at_start: &'a Settings,
+    pub(super) server: &'a Server,
+    pub(super) log: &'a Log,
+}
+
+impl Reloader<'_> {
+    pub(super) async fn follow(&self, mut watched: WatchedFiles<'_>, mut hangups: Hangups) -> Infallible {
+        let mut tick = interval(LOOK_TICK);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut namespaces: Vec<String> =
+            self.at_start.args.namespaces.iter().map(|namespace| namespace.name().to_owned()).collect();
+        loop {
+            tokio::select! {
+                _ = tick.tick() => {}
+                () = hangups.next() => match self.given.complete().map_err(Failure::into_text) {
+                    Ok(settings) => self.apply(&settings, &mut namespaces),
+                    Err(why) => tracing::error!("the settings stay as they are: {why}"),
+                },
+            }
+            watched.look();
+        }
+    }
+
+    /// `namespaces` are those that the file had before.
+    fn apply(&self, Settings { args, written }: &Settings, namespaces: &mut Vec<String>) {
+        let mut problems = Vec::new();
+        problems.extend(
+            self.log
+                .set(args.log.as_deref().unwrap_or(DEFAULT_FILTER))
+                .err()
+                .map(|why| format!("log: {why}")),
+        );
+        self.server.redis_limits.iter().for_each(|limits| limits.set(doors::limits(args)));
+        let cache = self.server.node.cache();
+        for name in
+            namespaces.extract_if(.., |name| args.namespaces.iter().all(|namespace| namespace.name() != name))
+        {
+            problems
+                .extend(cache.remove_namespace(&name).err().map(|why| format!("namespace {name}: {why}")));
+        }
+        // The rules of one with a source are fixed, and it is no problem that they are said again.
+        let is_fixed = |namespace: &NamespaceSettings| {
+            self.at_start.args.namespaces.contains(namespace)
+                && args.sources.iter().any(|source| source.namespace == namespace.name())
+        };
+        for namespace in args.namespaces.iter().filter(|namespace| !is_fixed(namespace)) {
+            problems.extend(
+                cache
+                    .set_namespace(namespace.clone())
+                    .err()
+                    .map(|why| format!("namespace {}: {why}", namespace.name())),
+            );
+        }
+        *namespaces = args.namespaces.iter().map(|namespace| namespace.name().to_owned()).collect();
+        let mut fixed = self.at_start.written.differences(written);
+        fixed.retain(|key| !CHANGEABLE.contains(key));
+        fixed.extend((args.sources != self.at_start.args.sources).then_some("sources"));
+        problems
+            .extend((!fixed.is_empty()).then(|| format!("a change of {} takes a restart", fixed.join(", "))));
+        match problems.is_empty() {
+            true => tracing::info!("the settings were read again"),
+            false => tracing::warn!("the settings were read again, but {}", problems.join("; ")),
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! The settings of a node: flags over the environment over the file over the defaults.
+//!
+//! [`RunArgs`] alone says which there are. Whatever their source, clap reads them.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::builder::Resettable;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use serde::Serialize;
+
+use super::args::RunArgs;
+use super::config_file::{ConfigFile, TABLES};
+use super::{Failure, text_file};
+
+const DEFAULT_PATH: &str = "rumour.toml";
+
+/// Where a setting is from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Source {
+    Flag,
+    Environment,
+    File,
+}
+
+/// Settings as they were written, by their keys.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Written(pub(super) BTreeMap<String, (Vec<OsString>, Source)>);
+
+pub(super) struct Settings {
+    pub(super) args: RunArgs,
+    pub(super) written: Written,
+}
+
+/// The flags of `rumour run`, each with a value and deaf to the environment.
+pub(super) fn definitions() -> Command {
+    RunArgs::augment_args(Command::new("run").no_binary_name(true)).mut_args(|arg| match arg.get_action() {
+        ArgAction::SetTrue => arg.action(ArgAction::Set).default_value("false").env(Resettable::Reset),
+        _ => arg.env(Resettable::Reset),
+    })
+}
+
+impl Written {
+    /// What flags and environment have told a command, as far as that is of a node's settings.
+    pub(super) fn by(matches: &ArgMatches) -> Self {
+        let given = |arg: &Arg| {
+            let key = arg.get_id().as_str();
+            let values = matches.try_get_raw(key).ok()??.map(OsString::from).collect();
+            match matches.value_source(key)? {
+                ValueSource::CommandLine => Some((key.to_owned(), (values, Source::Flag))),
+                ValueSource::EnvVariable => Some((key.to_owned(), (values, Source::Environment))),
+                _ => None,
+            }
+        };
+        Self(definitions().get_arguments().filter_map(given).collect())
+    }
+
+    /// Adds what the file says now.
+    pub(super) fn complete(&self) -> Result<Settings, Failure> {
+        let named = self.0.get("config").and_then(|(values, _)| values.first()).map(PathBuf::from);
+        match named.or_else(|| Some(PathBuf::from(DEFAULT_PATH)).filter(|path| path.exists())) {
+            Some(path) => self.with_file(&text_file::read(&path, "the configuration")?, &path),
+            None => self.with_file("", Path::new(DEFAULT_PATH)),
+        }
+    }
+
+    fn with_file(&self, text: &str, path: &Path) -> Result<Settings, Failure> {
+        let wrong = |(line, problem)| Failure::usage(format!("{} line {line}: {problem}", path.display()));
+        let (file, mut written) = (ConfigFile::parse(text).map_err(wrong)?, self.clone());
+        for (key, value, line) in &file.entries {
+            let values = values_of(key, value).map_err(|problem| wrong((*line, problem)))?;
+            written.0.entry(key.clone()).or_insert((values, Source::File));
+        }
+        let args =
+            RunArgs::from_arg_matches(&written.parse().map_err(Failure::usage)?).map_err(Failure::usage)?;
+        Ok(Settings { args: RunArgs { namespaces: file.namespaces, sources: file.sources, ..args }, written })
+    }
+
+    fn parse(&self) -> Result<ArgMatches, String> {
+        let (command, mut words) = (definitions(), Vec::new());
+        for arg in command.get_arguments() {
+            let values = self.0.get(arg.get_id().as_str()).into_iter().flat_map(|(values, _)| values);
+            let flag = OsString::from(format!("--{}=", arg.get_long().unwrap_or_default()));
+            words.extend(values.map(|value| [flag.as_os_str(), value].join("".as_ref())));
+        }
+        command.try_get_matches_from(words).map_err(|error| match error.source() {
+            Some(why) => why.to_string(),
+            None => error
+                .to_string()
+                .split("\n\n")
+                .next()
+                .unwrap_or_default()
+                .split_whitespace()
+                .skip(1)
+                .collect::<Vec<_>>()
+                .join(" "),
+        })
+    }
+
+    /// The keys that have other values in `other`.
+    pub(super) fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
+        let values = |written: &'a Self, key: &str| written.0.get(key).map(|(values, _)| values);
+        let keys = self.0.keys().chain(other.0.keys().filter(|key| !self.0.contains_key(*key)));
+        keys.filter(|key| values(self, key) != values(other, key)).map(String::as_str).collect()
+    }
+}
+
+/// The settings that a file may have besides its tables.
+pub(super) fn keys(definitions: &Command) -> impl Iterator<Item = &Arg> {
+    definitions.get_arguments().filter(|arg| arg.get_id() != "config")
+}
+
+pub(super) fn is_list(arg: &Arg) -> bool {
+    matches!(arg.get_action(), ArgAction::Append)
+}
+
+/// What a line of the file says, as flags would have it. It is tried at once, so that an error can name the line.
+fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
+    let definitions = definitions();
+    let Some(arg) = keys(&definitions).find(|arg| arg.get_id() == key) else {
+        let known = keys(&definitions).map(|arg| arg.get_id().as_str()).chain(TABLES);
+        let likeness = |known: &str| strsim::normalized_damerau_levenshtein(&key.to_lowercase(), known);
+        return Err(
+            match known
+                .max_by(|one, other| likeness(one).total_cmp(&likeness(other)))
+                .filter(|known| likeness(known) >= 0.5)
+            {
+                Some(meant) => format!("unknown key {key:?}: is `{meant}` meant?"),
+                None => format!("unknown key {key:?}: `rumour config print` lists all"),
+            },
+        );
+    };
+    let text = |value: &toml::Value| match value {
+        toml::Value::String(text) => Ok(OsString::from(text.trim())),
+        toml::Value::Array(_) | toml::Value::Table(_) => {
+            Err(format!("{key} takes a number, a text, true or false"))
+        }
+        other => Ok(other.to_string().into()),
+    };
+    let values = match value.as_array().filter(|_| is_list(arg)) {
+        Some(values) => values.iter().map(text).collect::<Result<_, _>>()?,
+        None => vec![text(value)?],
+    };
+    let alone = Written([(key.to_owned(), (values.clone(), Source::File))].into());
+    alone.parse().map(|_| values).map_err(|why| format!("{key} is not understood: {why}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bytesize::ByteSize;
+    use rumour::{Consistency, NamespaceSettings};
+
+    use super::*;
+
+    fn merge(flags: &[&str], text: &str) -> Result<RunArgs, String> {
+        let written = Written::by(&definitions().get_matches_from(flags));
+        written.with_file(text, Path::new("r.toml")).map(|settings| settings.args).map_err(Failure::into_text)
+    }
+
+    #[test]
+    fn flags_come_before_the_file_and_the_file_before_the_defaults() {
+        let text = "name = 'file'\nredis = 'off'\nseeds = ['10.0.0.1:7400']\nlog_json = true\n";
+        let args = merge(&["--name", "flag"], text).unwrap();
+        assert_eq!((args.name.as_deref(), args.redis.as_deref()), (Some("flag"), Some("off")));
+        assert_eq!((args.seeds, args.admin, args.log_json), (vec!["10.0.0.1:7400".to_owned()], None, true));
+    }
+
+    #[test]
+    fn memory_is_given_as_text_or_in_bytes() {
+        for (text, bytes) in
+            [("'512mb'", 512_000_000), ("'2gib'", 2 << 30), ("4096", 4096), ("' 512MB '", 512_000_000)]
+        {
+            assert_eq!(
+                merge(&[], &format!("max_memory = {text}")).unwrap().max_memory,
+                Some(ByteSize(bytes))
+            );
+        }
+        let message = merge(&[], "eviction = 'lru'\n").unwrap_err();
+        assert!(message.starts_with("r.toml line 1: ") && message.contains("allkeys-lru"), "{message}");
+    }
+
+    #[test]
+    fn a_number_of_replicas_needs_no_quotes() {
+        for text in ["replicas = 3", "replicas = '3'"] {
+            assert_eq!(
+                merge(&[], text).unwrap().replicas.map(|replicas| replicas.to_string()).as_deref(),
+                Some("3")
+            );
+        }
+        for wrong in ["replicas = 0", "replicas = 'three'", "replicas = [1]"] {
+            let message = merge(&[], wrong).unwrap_err();
+            assert!(message.starts_with("r.toml line 1: ") && message.contains("number"), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_namespace_may_say_for_how_long_its_keys_live() {
+        let text = "[[namespaces]]\nname = 'sessions'\nprefix = 'session:'\nttl = '30m'\nwrite = 'quorum'\n";
+        let expected = NamespaceSettings::new("sessions", "session:")
+            .write(Consistency::Quorum)
+            .ttl(Duration::from_secs(1800));
+        assert_eq!(merge(&[], text).unwrap().namespaces, [expected]);
+        for wrong in [text.replace("30m", "soon"), text.replace("ttl", "tttl")] {
+            let message = merge(&[], &wrong).unwrap_err();
+            assert!(message.starts_with("r.toml line 4: "), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_misspelt_key_is_named_with_its_line_and_what_is_meant() {
+        for (wrong, meant) in [
+            ("lisen = 'x'", "`listen`"),
+            ("Max-Memory = 1", "`max_memory`"),
+            ("[[namespace]]", "`namespaces`"),
+        ] {
+            let message = merge(&[], &format!("name = 'a'\n{wrong}\n")).unwrap_err();
+            assert!(
+                message.starts_with("r.toml line 2: ") && message.contains(meant) && !message.contains('\n'),
+                "{message}"
+            );
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! What the Redis door and the admin door have in common: TLS, secrets, and limits on clients.
+
+mod admission;
+mod secret;
+mod tls;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::status::{DoorStatus, Status, warnings};
+pub use admission::ClientLimits;
+pub(crate) use admission::{Admission, Seat};
+pub(crate) use secret::SecretDigest;
+pub use tls::{DoorTls, TlsError, TlsPem};
+
+/// What adds a door to a status. It says so in the log now if the door is unprotected.
+pub(crate) fn in_status(
+    name: &'static str,
+    addr: SocketAddr,
+    admission: Arc<Admission>,
+    tls: Option<DoorTls>,
+    asks_for_secret: impl Fn() -> bool + Send + 'static,
+) -> impl Fn(&mut Status) + Send + 'static {
+    let door = move || DoorStatus {
+        addr: addr.to_string(),
+        connections: admission.connections(),
+        is_unprotected: !(addr.ip().to_canonical().is_loopback()
+            || asks_for_secret()
+            || tls.as_ref().is_some_and(DoorTls::checks_clients)),
+        certificate: tls.as_ref().map(DoorTls::certificate),
+    };
+    if door().is_unprotected {
+        let warning = warnings::unprotected(name);
+        tracing::warn!(%addr, "{}. {}", warning.cause, warning.action);
+    }
+    move |status| _ = status.doors.insert(name.to_owned(), door())
+}

@@ -1,0 +1,87 @@
+//! What an operator asks of the whole cluster at one node.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rumour_transport::NodeId;
+
+use super::Engine;
+use crate::cluster::configuration::Coverage;
+use crate::cluster::membership::MemberState;
+use crate::error::MaintenanceError;
+use crate::status::Figures;
+
+/// The engine's way to the other nodes for that.
+pub(crate) trait Operator: Send + Sync {
+    /// Of the peers that answer soon. A former release has empty ones.
+    #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "only the admin door shows them"))]
+    fn figures(&self) -> BoxFuture<'static, BTreeMap<NodeId, Figures>>;
+
+    fn maintain(&self, node: NodeId, time: Duration) -> BoxFuture<'static, Result<u64, MaintenanceError>>;
+}
+
+/// What the configuration has of a member.
+#[cfg(feature = "admin")]
+#[derive(Debug, Default)]
+pub(crate) struct Place {
+    pub(crate) zone: String,
+    pub(crate) slots: u64,
+    /// It is in maintenance.
+    pub(crate) is_kept: bool,
+}
+
+impl Engine {
+    /// Has a member keep its slots for so long from now on, should it be away; zero ends that. Gives until when, in milliseconds since
+    /// the Unix epoch.
+    ///
+    /// # Errors
+    /// See [`MaintenanceError`].
+    pub async fn maintain(&self, member: NodeId, time: Duration) -> Result<u64, MaintenanceError> {
+        self.inner.operator.get().ok_or(MaintenanceError::Stopped)?.maintain(member, time).await
+    }
+
+    /// How many copies of the slots are within reach; `None` while no cluster is known.
+    #[must_use]
+    pub fn coverage(&self) -> Option<Coverage> {
+        let mut up = self.members();
+        up.retain(|member| !matches!(member.state, MemberState::Suspect | MemberState::Down));
+        let is_up = |incarnation| up.iter().any(|member| member.incarnation == incarnation);
+        let holders = self.inner.cluster.lock().holders(is_up);
+        holders.map(|holders| holders.coverage())
+    }
+
+    #[cfg(feature = "admin")]
+    pub(crate) fn place_of(&self, node: &NodeId) -> Place {
+        let now_ms = self.inner.clock.wall_ms();
+        let cluster = self.inner.cluster.lock();
+        let (owners, is_kept) =
+            (cluster.owners().cloned(), cluster.maintenance.until_ms(node, now_ms).is_some());
+        drop(cluster);
+        let place = owners.and_then(|owners| {
+            let share = owners.configuration().members().iter().find(|member| member.node == *node)?;
+            Some(Place {
+                zone: share.zone.clone(),
+                slots: owners.slots_of(share.incarnation).len() as u64,
+                is_kept,
+            })
+        });
+        place.unwrap_or_default()
+    }
+
+    /// The figures of this node and of those that answer.
+    #[cfg(feature = "admin")]
+    pub(crate) async fn cluster_figures(&self) -> BTreeMap<NodeId, Figures> {
+        let mut figures = match self.inner.operator.get() {
+            Some(operator) => operator.figures().await,
+            None => BTreeMap::new(),
+        };
+        figures.insert(self.inner.node.clone(), self.status().into());
+        figures
+    }
+
+    #[cfg(feature = "redis")]
+    pub(crate) fn operations(&self) -> &crate::operations::Operations {
+        &self.inner.counters.operations
+    }
+}

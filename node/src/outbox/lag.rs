@@ -1,0 +1,63 @@
+//! How long the oldest key in a queue has waited, without a time for each key: keys are acknowledged in their order.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// With more marks than this, every other one goes.
+const MARKS_LIMIT: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct Lag {
+    acknowledged: u64,
+    /// Times at which keys waited, and how many must have been acknowledged until those are.
+    marks: VecDeque<(Instant, u64)>,
+}
+
+impl Lag {
+    pub(super) fn acknowledge(&mut self, keys: usize) {
+        self.acknowledged += keys as u64;
+    }
+
+    /// Call it regularly: the lag is as exact as that. What `has_overflowed` waits for sync, however much is acknowledged.
+    pub(super) fn look(&mut self, queued: usize, has_overflowed: bool, now: Instant) {
+        if !has_overflowed {
+            self.marks.retain(|(_, due)| queued > 0 && *due > self.acknowledged);
+        }
+        let due = self.acknowledged + queued as u64;
+        if (queued > 0 || has_overflowed) && self.marks.back().is_none_or(|(_, last)| *last < due) {
+            self.marks.push_back((now, due));
+        }
+        if self.marks.len() > MARKS_LIMIT {
+            self.marks = self.marks.iter().copied().step_by(2).collect();
+        }
+    }
+
+    pub(super) fn at(&self, now: Instant) -> Duration {
+        self.marks.front().map_or(Duration::ZERO, |(since, _)| now.saturating_duration_since(*since))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_that_is_never_empty_lags_by_its_oldest_key() {
+        let (mut lag, start) = (Lag::default(), Instant::now());
+        let at = |second: u64| start + Duration::from_secs(second);
+        for second in 0..100 {
+            lag.acknowledge(10);
+            lag.look(30, false, at(second));
+        }
+        assert_eq!(lag.at(at(99)).as_secs(), 2);
+        (100..1_000).for_each(|second| lag.look(second as usize, false, at(second)));
+        assert_eq!(lag.at(at(999)).as_secs(), 902);
+        lag.acknowledge(999);
+        lag.look(0, true, at(1_000));
+        assert_eq!(lag.at(at(1_000)).as_secs(), 903);
+        lag.look(0, false, at(1_001));
+        assert_eq!(lag.at(at(1_001)), Duration::ZERO);
+    }
+}

@@ -1,0 +1,129 @@
+//! What Linux tells of this process. Elsewhere all of it is unknown.
+
+use std::fs::read_to_string;
+use std::path::Path;
+#[cfg(feature = "door")]
+use std::time::Duration;
+
+/// Returns the memory that this process uses, in bytes. Works on Linux only.
+#[must_use]
+pub fn resident_bytes() -> Option<u64> {
+    Some(1024 * number_after("/proc/self/status", "VmRSS:")?)
+}
+
+/// Returns the memory that this process may use, in bytes: what its cgroup allows, or else the machine's. Works on Linux only.
+#[must_use]
+pub fn memory_limit_bytes() -> Option<u64> {
+    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let machine = number_after("/proc/meminfo", "MemTotal:").map(|kib| 1024 * kib);
+    cgroup_limit(Path::new("/sys/fs/cgroup"), &groups).into_iter().chain(machine).min()
+}
+
+/// The least of the limits of these cgroups and of those above them. In a container only the topmost is there.
+fn cgroup_limit(root: &Path, groups: &str) -> Option<u64> {
+    let limit = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => (root.to_owned(), "memory.max"),
+            _ if controllers.split(',').any(|name| name == "memory") => {
+                (root.join("memory"), "memory.limit_in_bytes")
+            }
+            _ => return None,
+        };
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        groups.filter_map(|group| read_to_string(root.join(group).join(file)).ok()?.trim().parse().ok()).min()
+    };
+    groups.lines().filter_map(limit).min()
+}
+
+fn number_after(file: &str, name: &str) -> Option<u64> {
+    let text = read_to_string(file).ok()?;
+    text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+}
+
+/// How many files are open, and how many may be.
+#[cfg(feature = "admin")]
+pub(crate) fn open_files() -> Option<(u64, u64)> {
+    Some((
+        std::fs::read_dir("/proc/self/fd").ok()?.count() as u64,
+        number_after("/proc/self/limits", "Max open files")?,
+    ))
+}
+
+/// When the machine was started, in seconds since the Unix epoch.
+#[cfg(feature = "admin")]
+pub(crate) fn booted_s() -> Option<u64> {
+    number_after("/proc/stat", "btime")
+}
+
+/// Processor time of this process in user mode and in the kernel, and that of its child processes that have ended.
+#[cfg(feature = "door")]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ProcessorTime {
+    pub(crate) user: Duration,
+    pub(crate) system: Duration,
+    pub(crate) children_user: Duration,
+    pub(crate) children_system: Duration,
+    /// How long after the machine the process was started.
+    pub(crate) started: Duration,
+}
+
+#[cfg(feature = "door")]
+impl ProcessorTime {
+    /// The unit in which Linux reports times to programs.
+    const TICK_MS: u64 = 10;
+
+    pub(crate) fn so_far() -> Option<Self> {
+        Self::parse(&read_to_string("/proc/self/stat").ok()?)
+    }
+
+    fn parse(stat: &str) -> Option<Self> {
+        // The name may contain anything, spaces and parentheses included.
+        let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
+        let time =
+            |at: usize| Some(Duration::from_millis(Self::TICK_MS * fields.get(at)?.parse::<u64>().ok()?));
+        Some(Self {
+            user: time(11)?,
+            system: time(12)?,
+            children_user: time(13)?,
+            children_system: time(14)?,
+            started: time(19)?,
+        })
+    }
+}
+
+#[cfg(all(test, feature = "door"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_found_whatever_the_program_is_called() {
+        let stat = "77 (a) b (c) S 1 77 77 0 -1 4194560 5204 0 12 0 250 75 3 1 20 0 9 0 1234 1 2 3";
+        let [user, system, children_user, children_system, started] =
+            [2500, 750, 30, 10, 12_340].map(Duration::from_millis);
+        assert_eq!(
+            ProcessorTime::parse(stat),
+            Some(ProcessorTime { user, system, children_user, children_system, started })
+        );
+        assert_eq!(ProcessorTime::parse("77 (a) S 1 77"), None);
+        #[cfg(target_os = "linux")]
+        assert!(ProcessorTime::so_far().is_some());
+    }
+
+    #[test]
+    fn the_least_limit_of_cgroups_holds_in_both_versions() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, limit) in [
+            ("a/b/memory.max", "max\n"),
+            ("a/memory.max", "700\n"),
+            ("memory/memory.limit_in_bytes", "900\n"),
+        ] {
+            let file = root.path().join(file);
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, limit).unwrap();
+        }
+        let limits = ["0::/a/b\n", "3:cpu:/a\n4:memory:/docker/unseen\n", "0::/\n"]
+            .map(|groups| cgroup_limit(root.path(), groups));
+        assert_eq!(limits, [Some(700), Some(900), None]);
+    }
+}

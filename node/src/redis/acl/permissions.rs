@@ -1,0 +1,254 @@
+//! One set of permissions: commands, keys and channels. Redis calls it a selector.
+
+use super::RuleError;
+use crate::glob;
+
+/// The categories of Redis, and those of the modules that come with it.
+pub(crate) const CATEGORIES: [&str; 21] = [
+    "keyspace",
+    "read",
+    "write",
+    "set",
+    "sortedset",
+    "list",
+    "hash",
+    "string",
+    "bitmap",
+    "hyperloglog",
+    "geo",
+    "stream",
+    "pubsub",
+    "admin",
+    "fast",
+    "slow",
+    "blocking",
+    "dangerous",
+    "connection",
+    "transaction",
+    "scripting",
+];
+const MODULE_CATEGORIES: [&str; 8] =
+    ["search", "json", "timeseries", "bloom", "cuckoo", "cms", "topk", "tdigest"];
+/// A file from Redis may name commands that rumour lacks. Other names are refused: a misspelt one would forbid nothing.
+const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
+
+/// What a request does with a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct KeyAccess {
+    pub(crate) reads: bool,
+    pub(crate) writes: bool,
+}
+
+impl KeyAccess {
+    const BOTH: Self = Self { reads: true, writes: true };
+
+    fn allows(self, wanted: Self) -> bool {
+        self.reads >= wanted.reads && self.writes >= wanted.writes
+    }
+}
+
+/// A request, as far as permissions are concerned.
+pub(crate) trait Request {
+    /// In lower case, as `get` or `client|id`.
+    fn command(&self) -> &str;
+
+    fn is_in(&self, category: &str) -> bool;
+
+    fn first_argument(&self) -> Option<&[u8]>;
+
+    fn keys(&self) -> impl Iterator<Item = (&[u8], KeyAccess)>;
+
+    /// It changes all keys that begin like this.
+    fn prefix(&self) -> Option<&[u8]>;
+
+    fn channels(&self) -> impl Iterator<Item = &[u8]>;
+}
+
+/// What a request lacks permission for. Of several sets the one counts with which it came furthest.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Refusal {
+    Command,
+    Key(Vec<u8>),
+    Channel(Vec<u8>),
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Permissions {
+    /// Whether commands are allowed that no rule names.
+    all_commands: bool,
+    /// Whether it allows, and `@category`, a command, or a command with its first argument. The last one that fits holds.
+    commands: Vec<(bool, String)>,
+    keys: Vec<(Vec<u8>, KeyAccess)>,
+    channels: Vec<Vec<u8>>,
+}
+
+impl Permissions {
+    pub(super) fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
+        let lower = String::from_utf8_lossy(rule).to_ascii_lowercase();
+        match (lower.as_str(), rule) {
+            ("allkeys", _) => self.add_keys(b"*", KeyAccess::BOTH)?,
+            ("resetkeys", _) => self.keys.clear(),
+            ("allchannels" | "&*", _) => self.channels = vec![b"*".into()],
+            ("resetchannels", _) => self.channels.clear(),
+            ("allcommands" | "+@all", _) => (self.all_commands, self.commands) = (true, Vec::new()),
+            ("nocommands" | "-@all", _) => (self.all_commands, self.commands) = (false, Vec::new()),
+            (_, [b'~', pattern @ ..]) => self.add_keys(pattern, KeyAccess::BOTH)?,
+            (_, [b'%', rest @ ..]) => {
+                let (letters, pattern) = rest.split_at(memchr::memchr(b'~', rest).ok_or(RuleError::Syntax)?);
+                let letters = letters.to_ascii_lowercase();
+                if letters.is_empty() || !letters.iter().all(|letter| b"rw".contains(letter)) {
+                    return Err(RuleError::Syntax);
+                }
+                self.add_keys(
+                    &pattern[1..],
+                    KeyAccess { reads: letters.contains(&b'r'), writes: letters.contains(&b'w') },
+                )?;
+            }
+            (_, [b'&', pattern @ ..]) => {
+                if !self.channels.iter().any(|known| known == pattern) {
+                    self.channels.push(word(pattern)?);
+                }
+            }
+            (_, [sign @ (b'+' | b'-'), name @ ..]) => {
+                word(name)?;
+                let name = &lower[1..];
+                if !is_known(name, *sign == b'+') {
+                    return Err(RuleError::UnknownCommand);
+                }
+                self.commands.retain(|(_, known)| known != name);
+                self.commands.push((*sign == b'+', name.to_owned()));
+            }
+            _ => return Err(RuleError::Syntax),
+        }
+        Ok(())
+    }
+
+    fn add_keys(&mut self, pattern: &[u8], access: KeyAccess) -> Result<(), RuleError> {
+        if (pattern, access) == (b"*", KeyAccess::BOTH) {
+            self.keys.clear();
+        } else if self.has_all_keys() {
+            // Else it would look like a limit.
+            return Err(RuleError::AfterAllKeys);
+        }
+        match self.keys.iter_mut().find(|(known, _)| known == pattern) {
+            Some((_, known)) => {
+                *known = KeyAccess { reads: known.reads | access.reads, writes: known.writes | access.writes }
+            }
+            None => self.keys.push((word(pattern)?, access)),
+        }
+        Ok(())
+    }
+
+    fn has_all_keys(&self) -> bool {
+        self.keys.iter().any(|(pattern, access)| pattern == b"*" && *access == KeyAccess::BOTH)
+    }
+
+    pub(super) fn allows_all(&self) -> bool {
+        self.all_commands && self.commands.is_empty() && self.has_all_keys() && self.channels == [b"*"]
+    }
+
+    pub(super) fn check(&self, request: &impl Request) -> Result<(), Refusal> {
+        let rule = self.commands.iter().rfind(|(_, name)| names(name, request));
+        if !rule.map_or(self.all_commands, |(allows, _)| *allows) {
+            return Err(Refusal::Command);
+        }
+        if !self.has_all_keys() {
+            let patterns = |wanted| {
+                self.keys.iter().filter(move |(_, access)| access.allows(wanted)).map(|(pattern, _)| pattern)
+            };
+            let is_denied = |(key, wanted): &(&[u8], KeyAccess)| {
+                !patterns(*wanted).any(|pattern| glob::matches(pattern, key, false))
+            };
+            // A pattern that ends in a wildcard and matches a prefix matches all that begins with it.
+            let is_uncovered = |prefix: &&[u8]| {
+                let mut open = patterns(KeyAccess { reads: false, writes: true })
+                    .filter(|pattern| pattern.ends_with(b"*") && !pattern.ends_with(b"\\*"));
+                !open.any(|pattern| {
+                    glob::matches(pattern, prefix, false)
+                        && glob::matches(pattern, &[prefix, &b"\0"[..]].concat(), false)
+                })
+            };
+            if let Some(key) =
+                request.keys().find(is_denied).map(|(key, _)| key).or(request.prefix().filter(is_uncovered))
+            {
+                return Err(Refusal::Key(key.into()));
+            }
+        }
+        let is_denied =
+            |channel: &&[u8]| !self.channels.iter().any(|pattern| glob::matches(pattern, channel, false));
+        request.channels().find(is_denied).map_or(Ok(()), |channel| Err(Refusal::Channel(channel.into())))
+    }
+
+    /// The rules for commands, for keys and for channels, each with spaces between them.
+    pub(crate) fn describe(&self) -> [Vec<u8>; 3] {
+        let rule = |allows: bool, name: &str| format!("{}{name}", if allows { '+' } else { '-' });
+        let commands = std::iter::once(rule(self.all_commands, "@all"));
+        let commands: Vec<String> =
+            commands.chain(self.commands.iter().map(|(allows, name)| rule(*allows, name))).collect();
+        let key = |(pattern, access): &(Vec<u8>, KeyAccess)| {
+            let sign: &[u8] = match (access.reads, access.writes) {
+                (true, false) => b"%R~",
+                (false, true) => b"%W~",
+                _ => b"~",
+            };
+            [sign, pattern].concat()
+        };
+        let keys: Vec<Vec<u8>> = self.keys.iter().map(key).collect();
+        let channels: Vec<Vec<u8>> =
+            self.channels.iter().map(|pattern| [b"&", &pattern[..]].concat()).collect();
+        [commands.join(" ").into_bytes(), keys.join(&b' '), channels.join(&b' ')]
+    }
+
+    /// The rules that make it.
+    pub(super) fn rules(&self) -> String {
+        let [commands, keys, channels] = self.describe();
+        let reset = if channels == b"&*" { Vec::new() } else { b"resetchannels".into() };
+        let parts: Vec<Vec<u8>> =
+            [keys, reset, channels, commands].into_iter().filter(|part| !part.is_empty()).collect();
+        String::from_utf8_lossy(&parts.join(&b' ')).into_owned()
+    }
+}
+
+/// What can stand in a line of a users file and be read back the same.
+pub(super) fn word(bytes: &[u8]) -> Result<Vec<u8>, RuleError> {
+    let is_plain = |text: &str| !text.contains(|c: char| c.is_whitespace() || c.is_control());
+    str::from_utf8(bytes).is_ok_and(is_plain).then(|| bytes.into()).ok_or(RuleError::Syntax)
+}
+
+fn names(rule: &str, request: &impl Request) -> bool {
+    if let Some(category) = rule.strip_prefix('@') {
+        return request.is_in(category);
+    }
+    let command = request.command();
+    let with_argument = |(name, argument): (&str, &str)| {
+        name == command
+            && request.first_argument().is_some_and(|first| first.eq_ignore_ascii_case(argument.as_bytes()))
+    };
+    rule == command
+        || command.split_once('|').is_some_and(|(container, _)| container == rule)
+        || rule.split_once('|').is_some_and(with_argument)
+}
+
+fn is_known(name: &str, allows: bool) -> bool {
+    if let Some(category) = name.strip_prefix('@') {
+        return CATEGORIES.contains(&category) || MODULE_CATEGORIES.contains(&category);
+    }
+    let known = || REDIS_COMMANDS.split_ascii_whitespace();
+    let is_listed = |name: &str| known().any(|known| known == name);
+    match name.split_once('|') {
+        Some((container, _))
+            if known().any(|known| known.split_once('|').is_some_and(|(other, _)| other == container)) =>
+        {
+            is_listed(name)
+        }
+        Some((command, argument)) if !command.contains('.') => {
+            // Redis has subcommands of these, and lets other commands be allowed with one first argument.
+            let has_subcommands =
+                ["function", "module", "pubsub", "script", "xgroup", "xinfo"].contains(&command);
+            is_listed(command) && !argument.is_empty() && (allows || has_subcommands)
+        }
+        _ if name.starts_with("rumour.") => is_listed(name),
+        // Modules name their commands like this.
+        _ => is_listed(name) || name.contains('.'),
+    }
+}

@@ -1,0 +1,169 @@
+//! One user: passwords and permissions.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::permissions::{Permissions, Refusal, Request};
+use crate::door::SecretDigest;
+
+/// Who a client is that names no user.
+pub(crate) const DEFAULT_USER: &str = "default";
+/// Bytes that the rules of a user may take as text.
+const RULES_BYTES_LIMIT: usize = 64 * 1024;
+
+/// Why a rule is not taken, in the words of Redis.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RuleError {
+    #[error("Syntax error")]
+    Syntax,
+    #[error("Unknown command or category name in ACL")]
+    UnknownCommand,
+    #[error(
+        "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
+    )]
+    Hash,
+    #[error("The password you are trying to remove from the user does not exist")]
+    NoSuchPassword,
+    #[error(
+        "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns"
+    )]
+    AfterAllKeys,
+    #[error("Unmatched parenthesis in acl selector")]
+    Unmatched,
+    #[error("The rules of a user may take {RULES_BYTES_LIMIT} bytes")]
+    TooMany,
+}
+
+/// A user as it was at one time. A change makes another one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    pub(crate) is_on: bool,
+    /// Any password will do.
+    pub(crate) is_open: bool,
+    pub(crate) passwords: Vec<SecretDigest>,
+    pub(crate) permissions: Permissions,
+    /// A request is allowed as well if one of these allows all of it.
+    pub(crate) selectors: Vec<Permissions>,
+    allows_all: bool,
+    /// Shared with its earlier states: those who are connected as any of them have to go.
+    is_revoked: Arc<AtomicBool>,
+}
+
+impl User {
+    /// One who is off and may do nothing.
+    pub(crate) fn new(name: &str) -> Self {
+        Self { name: name.to_owned(), ..Self::default() }
+    }
+
+    /// The user after these rules. The error has the place of the rule that is wrong.
+    pub(crate) fn with<'a>(
+        mut self,
+        rules: impl IntoIterator<Item = &'a [u8]>,
+    ) -> Result<Self, (usize, RuleError)> {
+        let (mut rules, mut bytes) = (rules.into_iter().enumerate(), self.rules().len());
+        while let Some((at, rule)) = rules.next() {
+            let mut rule = rule.to_vec();
+            // A selector may come word by word.
+            while rule.starts_with(b"(") && !rule.ends_with(b")") {
+                rule.push(b' ');
+                rule.extend(rules.next().ok_or((at, RuleError::Unmatched))?.1);
+            }
+            bytes += rule.len() + 1;
+            // One that has too many can still be given fewer.
+            if bytes > RULES_BYTES_LIMIT && !rule.to_ascii_lowercase().starts_with(b"reset") {
+                return Err((at, RuleError::TooMany));
+            }
+            self.apply(&rule).map_err(|error| (at, error))?;
+        }
+        self.allows_all = self.permissions.allows_all();
+        Ok(self)
+    }
+
+    fn apply(&mut self, rule: &[u8]) -> Result<(), RuleError> {
+        let digest = |sign: u8, secret: &[u8]| match sign {
+            b'>' | b'<' => Ok(SecretDigest::of(secret)),
+            _ => hex::FromHex::from_hex(secret).map(SecretDigest).map_err(|_| RuleError::Hash),
+        };
+        match (rule.to_ascii_lowercase().as_slice(), rule) {
+            (b"on", _) => self.is_on = true,
+            (b"off", _) => self.is_on = false,
+            (b"nopass", _) => (self.is_open, self.passwords) = (true, Vec::new()),
+            (b"resetpass", _) => (self.is_open, self.passwords) = (false, Vec::new()),
+            (b"reset", _) => *self = Self::new(&self.name).in_place_of(self),
+            (b"clearselectors", _) => self.selectors.clear(),
+            // These are about `RESTORE`, and Redis writes one into every line.
+            (b"sanitize-payload" | b"skip-sanitize-payload" | b"", _) => {}
+            (_, [sign @ (b'>' | b'#'), secret @ ..]) => {
+                let digest = digest(*sign, secret)?;
+                self.passwords.retain(|known| *known != digest);
+                self.passwords.push(digest);
+                self.is_open = false;
+            }
+            (_, [sign @ (b'<' | b'!'), secret @ ..]) => {
+                let digest = digest(*sign, secret)?;
+                let at = self.passwords.iter().position(|known| *known == digest);
+                self.passwords.remove(at.ok_or(RuleError::NoSuchPassword)?);
+            }
+            (_, [b'(', rules @ .., b')']) => {
+                let mut selector = Permissions::default();
+                rules
+                    .split(|byte| *byte == b' ')
+                    .filter(|rule| !rule.is_empty())
+                    .try_for_each(|rule| selector.apply(rule))?;
+                self.selectors.push(selector);
+            }
+            _ => self.permissions.apply(rule)?,
+        }
+        Ok(())
+    }
+
+    pub(crate) fn accepts(&self, password: &[u8]) -> bool {
+        self.is_on && (self.is_open | self.passwords.contains(&SecretDigest::of(password)))
+    }
+
+    /// Whether there is nothing to check.
+    #[inline]
+    pub(crate) fn allows_all(&self) -> bool {
+        self.allows_all
+    }
+
+    pub(crate) fn check(&self, request: &impl Request) -> Result<(), Refusal> {
+        let Err(mut furthest) = self.permissions.check(request) else { return Ok(()) };
+        for selector in &self.selectors {
+            let Err(refusal) = selector.check(request) else { return Ok(()) };
+            furthest = furthest.max(refusal);
+        }
+        Err(furthest)
+    }
+
+    /// The rules that make it, with digests for passwords.
+    pub(crate) fn rules(&self) -> String {
+        let mut rules = vec![if self.is_on { "on" } else { "off" }.to_owned()];
+        rules.extend(self.is_open.then(|| "nopass".to_owned()));
+        rules.extend(self.passwords.iter().map(|digest| format!("#{}", hex::encode(digest.0))));
+        rules.push(self.permissions.rules());
+        rules.extend(self.selectors.iter().map(|selector| format!("({})", selector.rules())));
+        rules.join(" ")
+    }
+
+    /// Whether it is the `former` one, perhaps with more passwords.
+    pub(super) fn continues(&self, former: &Self) -> bool {
+        let same = |user: &Self| (user.is_on, user.is_open, user.permissions.clone(), user.selectors.clone());
+        same(self) == same(former)
+            && former.passwords.iter().all(|password| self.passwords.contains(password))
+    }
+
+    /// The same user, whose clients are those of the `former` one.
+    pub(super) fn in_place_of(self, former: &Self) -> Self {
+        Self { is_revoked: Arc::clone(&former.is_revoked), ..self }
+    }
+
+    pub(super) fn revoke(&self) {
+        self.is_revoked.store(true, Relaxed);
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.is_revoked.load(Relaxed)
+    }
+}

@@ -1,0 +1,217 @@
+//! All users of a door, and the file that has them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use parking_lot::Mutex;
+
+use super::permissions::word;
+use super::{DEFAULT_USER, User};
+use crate::redis::config::Password;
+
+const USERS_LIMIT: usize = 10_000;
+
+/// Where users are kept, as lines like `user app on >secret ~app:* +@all -@admin`.
+pub trait UsersFile: Send + Sync + 'static {
+    /// All of its text.
+    ///
+    /// # Errors
+    /// What stands in the way, for an operator.
+    fn read(&self) -> Result<String, String>;
+
+    /// Replaces all of it, or nothing.
+    ///
+    /// # Errors
+    /// What stands in the way, for an operator.
+    fn write(&self, text: &str) -> Result<(), String>;
+}
+
+/// Why users were not read, written or changed. They are as before then. The text has no password.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum UsersError {
+    /// There is no file.
+    #[error("This node has no users file: start it with --redis-users-file")]
+    NoFile,
+    /// The file cannot be read or written.
+    #[error("{0}")]
+    File(String),
+    /// A line of it is wrong.
+    #[error("line {line} of the users file: {problem}")]
+    Line {
+        /// Its number, from 1.
+        line: usize,
+        /// What is wrong with it.
+        problem: String,
+    },
+}
+
+/// Who may use a Redis door. Clones share them, and changes hold at once.
+#[derive(Clone)]
+pub struct Users(Arc<Shared>);
+
+struct Shared {
+    by_name: Mutex<BTreeMap<String, Arc<User>>>,
+    /// Rises after each change, so that connections need not look while there is none.
+    changes: AtomicU64,
+    file: Option<Box<dyn UsersFile>>,
+}
+
+impl std::fmt::Debug for Users {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Users").finish_non_exhaustive()
+    }
+}
+
+impl Users {
+    /// The user `default` alone, who may do everything, with this password or with none.
+    #[must_use]
+    pub fn with_password(password: Option<&Password>) -> Self {
+        let mut user = User::new(DEFAULT_USER);
+        user = user.clone().with(["on", "nopass", "~*", "&*", "+@all"].map(str::as_bytes)).unwrap_or(user);
+        let users = Self::of(BTreeMap::from([(DEFAULT_USER.to_owned(), Arc::new(user))]), None);
+        password.into_iter().for_each(|password| users.set_password(password));
+        users
+    }
+
+    /// The users of a file. `default` is off unless that says otherwise.
+    ///
+    /// # Errors
+    /// See [`UsersError`].
+    pub fn from_file(file: impl UsersFile) -> Result<Self, UsersError> {
+        let users = Self::of(BTreeMap::new(), Some(Box::new(file)));
+        users.load()?;
+        Ok(users)
+    }
+
+    fn of(by_name: BTreeMap<String, Arc<User>>, file: Option<Box<dyn UsersFile>>) -> Self {
+        Self(Arc::new(Shared { by_name: Mutex::new(by_name), changes: AtomicU64::new(0), file }))
+    }
+
+    /// Replaces the passwords of `default`. Clients that are connected stay.
+    pub fn set_password(&self, password: &Password) {
+        self.change(|all| {
+            if let Some(user) = all.get_mut(DEFAULT_USER).map(Arc::make_mut) {
+                (user.is_open, user.passwords) = (false, password.digests().to_vec());
+            }
+        });
+    }
+
+    /// Replaces all users by those of the file. Clients are disconnected whose user is gone, or has changed by more than a new password.
+    ///
+    /// # Errors
+    /// See [`UsersError`].
+    pub fn load(&self) -> Result<(), UsersError> {
+        let mut loaded = parse(&self.file()?.read().map_err(UsersError::File)?)?;
+        self.change(|all| {
+            for (name, former) in &*all {
+                match loaded.get_mut(name).filter(|user| user.continues(former)) {
+                    Some(user) => *user = user.clone().in_place_of(former),
+                    None => former.revoke(),
+                }
+            }
+            *all = loaded.into_iter().map(|(name, user)| (name, Arc::new(user))).collect();
+        });
+        Ok(())
+    }
+
+    pub(crate) fn save(&self) -> Result<(), UsersError> {
+        self.file()?.write(&(self.lines().join("\n") + "\n")).map_err(UsersError::File)
+    }
+
+    fn file(&self) -> Result<&dyn UsersFile, UsersError> {
+        self.0.file.as_deref().ok_or(UsersError::NoFile)
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut BTreeMap<String, Arc<User>>) -> R) -> R {
+        let outcome = change(&mut self.0.by_name.lock());
+        self.0.changes.fetch_add(1, SeqCst);
+        outcome
+    }
+
+    #[inline]
+    pub(crate) fn changes(&self) -> u64 {
+        self.0.changes.load(SeqCst)
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Arc<User>> {
+        self.0.by_name.lock().get(str::from_utf8(name).ok()?).cloned()
+    }
+
+    pub(crate) fn default_user(&self) -> Arc<User> {
+        self.get(DEFAULT_USER.as_bytes()).unwrap_or_else(|| Arc::new(User::new(DEFAULT_USER)))
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<User>> {
+        self.0.by_name.lock().values().cloned().collect()
+    }
+
+    pub(crate) fn lines(&self) -> Vec<String> {
+        self.all().iter().map(|user| format!("user {} {}", user.name, user.rules())).collect()
+    }
+
+    /// Whether anybody gets in without a password.
+    pub(crate) fn has_open_user(&self) -> bool {
+        self.0.by_name.lock().values().any(|user| user.is_on && user.is_open)
+    }
+
+    /// Makes or changes a user: by all rules or by none. The error is the text of a reply.
+    pub(crate) fn set(&self, name: &[u8], rules: &[&[u8]]) -> Result<(), String> {
+        let name = name_of(name)?;
+        self.change(|all| {
+            let user = match all.get(name) {
+                Some(user) => User::clone(user),
+                None if all.len() < USERS_LIMIT => User::new(name),
+                None => return Err(format!("There may be {USERS_LIMIT} users")),
+            };
+            let user = user.with(rules.iter().copied()).map_err(|(at, error)| {
+                format!("Error in ACL SETUSER modifier '{}': {error}", String::from_utf8_lossy(rules[at]))
+            })?;
+            all.insert(name.to_owned(), Arc::new(user));
+            Ok(())
+        })
+    }
+
+    /// Gives whether there was one.
+    pub(crate) fn remove(&self, name: &[u8]) -> bool {
+        self.change(|all| {
+            str::from_utf8(name).ok().and_then(|name| all.remove(name)).map(|user| user.revoke()).is_some()
+        })
+    }
+}
+
+fn name_of(name: &[u8]) -> Result<&str, String> {
+    let name = str::from_utf8(name)
+        .ok()
+        .filter(|name| !name.is_empty() && name.len() <= 1024 && word(name.as_bytes()).is_ok());
+    name.ok_or_else(|| "Usernames can't contain spaces or null characters".to_owned())
+}
+
+fn parse(text: &str) -> Result<BTreeMap<String, User>, UsersError> {
+    let mut users = BTreeMap::new();
+    for (at, line) in text.lines().enumerate() {
+        let wrong = |problem: String| UsersError::Line { line: at + 1, problem };
+        let words: Vec<&str> = line.split_ascii_whitespace().collect();
+        let (name, rules) = match words.as_slice() {
+            [] => continue,
+            [first, ..] if first.starts_with('#') => continue,
+            [first, name, rules @ ..] if first.eq_ignore_ascii_case("user") => {
+                (name_of(name.as_bytes()).map_err(wrong)?, rules)
+            }
+            _ => return Err(wrong("it should begin with `user` and a name".to_owned())),
+        };
+        // The rule itself may be a password that lacks its sign.
+        let user = User::new(name).with(rules.iter().map(|rule| rule.as_bytes()));
+        let user = user.map_err(|(at, error)| wrong(format!("word {}: {error}", at + 3)))?;
+        if users.len() >= USERS_LIMIT || users.insert(name.to_owned(), user).is_some() {
+            return Err(wrong(format!("each user may stand there once, and {USERS_LIMIT} in all")));
+        }
+    }
+    // A file that is being written may be empty for a moment.
+    if users.is_empty() {
+        return Err(UsersError::File("the users file names no user".to_owned()));
+    }
+    users.entry(DEFAULT_USER.to_owned()).or_insert_with(|| User::new(DEFAULT_USER));
+    Ok(users)
+}

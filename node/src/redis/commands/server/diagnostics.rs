@@ -1,0 +1,72 @@
+//! `LATENCY`, `MEMORY USAGE` and `MONITOR`.
+
+use crate::redis::commands::arguments::integer;
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::session::Session;
+
+/// About what the store takes for a key besides its name and its value.
+const KEY_OVERHEAD_BYTES: usize = 48;
+
+/// `LATENCY HISTOGRAM [command ...]`: how many calls took up to each power of two of microseconds.
+pub(crate) fn histogram(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let mut latencies = session.server.totals(&session.engine.status()).latencies;
+    let names = |asked: &[u8], name: &str| {
+        [name, name.split('|').next().unwrap_or(name)]
+            .iter()
+            .any(|name| asked.eq_ignore_ascii_case(name.as_bytes()))
+    };
+    latencies.retain(|name, _| args.len() == 2 || args.from(2).any(|asked| names(asked, name)));
+    reply.map(latencies.len());
+    for (name, latencies) in latencies {
+        let buckets = latencies.cumulative();
+        reply.bulk(name);
+        reply.map(2);
+        reply.bulk("calls");
+        reply.count(buckets.last().map_or(0, |(_, calls)| *calls as usize));
+        reply.bulk("histogram_usec");
+        reply.map(buckets.len());
+        for (micros, calls) in buckets {
+            reply.count(micros as usize);
+            reply.count(calls as usize);
+        }
+    }
+    Ok(())
+}
+
+/// `LATENCY LATEST` has no events, as in a Redis whose latency monitor is off. Exporters ask for it.
+pub(crate) fn latest(_: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply.array(0);
+    Ok(())
+}
+
+/// `MEMORY USAGE key [SAMPLES count]`. The size of a collection is known, so none are needed.
+pub(crate) fn memory_usage(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    match (args.get(3), args.get(4), args.len()) {
+        (None, ..) => {}
+        (Some(word), Some(count), 5) if word.eq_ignore_ascii_case(b"samples") && integer(count)? >= 0 => {}
+        _ => return Err(CommandError::Syntax),
+    }
+    match session.engine.read(args.at(2), |view| view.map(|view| view.heap_bytes())) {
+        Some(bytes) => reply.count(bytes + args.at(2).len() + KEY_OVERHEAD_BYTES),
+        None => reply.null(),
+    }
+    Ok(())
+}
+
+pub(crate) fn monitor(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    if session.in_transaction {
+        return Err(CommandError::Other("MONITOR isn't allowed for DENY BLOCKING client".to_owned()));
+    }
+    session.server.monitors.add(&session.client);
+    session.is_monitor = true;
+    reply.ok();
+    Ok(())
+}

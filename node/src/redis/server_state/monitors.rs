@@ -1,0 +1,64 @@
+//! The clients that have said `MONITOR`, and what they have yet to be sent.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+
+use super::Client;
+use super::slow_log::shortened;
+use crate::redis::protocol::Args;
+
+/// A monitor that is further behind is disconnected: no client is to wait for it.
+const BEHIND_BYTES_LIMIT: usize = 8 * 1024 * 1024;
+
+#[derive(Debug, Default)]
+pub(crate) struct Monitors {
+    has_any: AtomicBool,
+    /// By the client's identifier, each with the replies that wait for it.
+    feeds: Mutex<BTreeMap<u64, (Arc<Client>, String)>>,
+}
+
+impl Monitors {
+    #[inline]
+    pub(crate) fn has_any(&self) -> bool {
+        self.has_any.load(Relaxed)
+    }
+
+    pub(crate) fn add(&self, client: &Arc<Client>) {
+        let mut feeds = self.feeds.lock();
+        feeds.entry(client.id).or_insert_with(|| (Arc::clone(client), String::new()));
+        self.has_any.store(true, Relaxed);
+    }
+
+    pub(crate) fn remove(&self, id: u64) {
+        let mut feeds = self.feeds.lock();
+        feeds.remove(&id);
+        self.has_any.store(!feeds.is_empty(), Relaxed);
+    }
+
+    /// Shows a request to all of them.
+    #[cold]
+    pub(crate) fn show(&self, args: Args<'_>, (from, database): (&Client, u8), at_ms: u64) {
+        let mut line = format!("+{}.{:03}000 [{database} {}]", at_ms / 1000, at_ms % 1000, from.peer);
+        for arg in shortened(args) {
+            // Writing into a String cannot fail.
+            let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
+        }
+        line += "\r\n";
+        for (monitor, feed) in self.feeds.lock().values_mut() {
+            if feed.len() > BEHIND_BYTES_LIMIT {
+                monitor.closed.cancel();
+            } else {
+                *feed += &line;
+                monitor.inbox.arrive();
+            }
+        }
+    }
+
+    pub(crate) fn take(&self, id: u64) -> String {
+        self.feeds.lock().get_mut(&id).map(|(_, feed)| std::mem::take(feed)).unwrap_or_default()
+    }
+}

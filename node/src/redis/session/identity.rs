@@ -1,0 +1,55 @@
+//! Which user a connection is.
+
+use std::sync::Arc;
+
+use tokio::time::Instant;
+
+use super::Session;
+use crate::redis::acl::{Denial, User};
+
+impl Session {
+    pub(crate) fn log_in(&mut self, user: Arc<User>) {
+        self.client.update(|details| details.user = Some(Arc::clone(&user)));
+        // It may have been revoked just now, before anybody could see that this client is one of its own.
+        self.closing |= user.is_revoked();
+        (self.user, self.authenticated) = (user, true);
+    }
+
+    /// A client is the default user if that has no password, and else nobody.
+    pub(super) fn log_out(&mut self) {
+        let user = self.server.users.default_user();
+        if user.is_on && user.is_open {
+            return self.log_in(user);
+        }
+        self.client.update(|details| details.user = None);
+        (self.user, self.authenticated) = (user, false);
+    }
+
+    /// Has changes of the user hold from the next request on.
+    #[inline]
+    pub(crate) fn follow_users(&mut self) {
+        let changes = self.server.users.changes();
+        if std::mem::replace(&mut self.user_changes, changes) != changes && self.authenticated {
+            match self.server.users.get(self.user.name.as_bytes()).filter(|_| !self.user.is_revoked()) {
+                Some(user) => self.log_in(user),
+                None => self.closing = true,
+            }
+        }
+    }
+
+    pub(crate) fn log_denial(&self, reason: &'static str, object: &[u8], user: &[u8]) {
+        let mut client = String::new();
+        self.client.describe(Instant::now(), &mut client);
+        let [object, user] = [object, user].map(|text| String::from_utf8_lossy(text).into_owned());
+        let (in_transaction, at_ms) = (self.in_transaction, self.engine.now_ms());
+        self.server.denials.lock().add(Denial {
+            reason,
+            object,
+            user,
+            client,
+            in_transaction,
+            at_ms,
+            count: 1,
+        });
+    }
+}

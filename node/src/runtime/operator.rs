@@ -1,0 +1,103 @@
+//! Asking the other nodes for their figures, and telling them of maintenance.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use rumour_transport::{NodeId, Peer, Transport};
+
+use super::Runtime;
+use super::configuration::ask;
+use crate::cluster::configuration::{MAINTENANCE_LIMIT, Maintenance};
+use crate::cluster::membership::MemberState;
+use crate::engine::Operator;
+use crate::error::MaintenanceError;
+use crate::message::{VERSION_2, kind};
+use crate::status::Figures;
+
+const FIGURES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Holds the node weakly: the node owns the engine.
+pub(super) struct Desk(pub(super) Weak<Runtime>);
+
+impl Operator for Desk {
+    fn figures(&self) -> BoxFuture<'static, BTreeMap<NodeId, Figures>> {
+        let peers = self.0.upgrade().map(|runtime| runtime.met_peers()).unwrap_or_default();
+        Box::pin(async move { join_all(peers.iter().map(figures_of)).await.into_iter().flatten().collect() })
+    }
+
+    fn maintain(&self, node: NodeId, time: Duration) -> BoxFuture<'static, Result<u64, MaintenanceError>> {
+        let runtime = self.0.upgrade();
+        Box::pin(async move { runtime.ok_or(MaintenanceError::Stopped)?.maintain(node, time).await })
+    }
+}
+
+async fn figures_of(peer: &Peer) -> Option<(NodeId, Figures)> {
+    let figures = match peer.protocol_version() < VERSION_2 {
+        true => Figures::default(),
+        false => {
+            serde_json::from_slice(&peer.request(kind::FIGURES, Bytes::new(), FIGURES_TIMEOUT).await.ok()?)
+                .ok()?
+        }
+    };
+    Some((peer.node().clone(), figures))
+}
+
+impl Runtime {
+    pub(super) fn met_peers(&self) -> Vec<Peer> {
+        let mut peers = self.transport().map(Transport::peers).unwrap_or_default();
+        peers.retain(|peer| self.is_met(peer.node()));
+        peers
+    }
+
+    async fn maintain(self: &Arc<Self>, node: NodeId, time: Duration) -> Result<u64, MaintenanceError> {
+        if time > MAINTENANCE_LIMIT {
+            return Err(MaintenanceError::TooLong);
+        }
+        let mut peers = self.met_peers();
+        if let Some(peer) = peers.iter().find(|peer| peer.protocol_version() < VERSION_2) {
+            return Err(MaintenanceError::FormerRelease(peer.node().clone()));
+        }
+        if self.engine.cluster.lock().configuration().and_then(|known| known.incarnation_of(&node)).is_none()
+        {
+            return Err(MaintenanceError::Unknown(node));
+        }
+        tracing::warn!(member = %node, ?time, "keeping a member's place, as an operator says");
+        let now_ms = self.engine.clock.wall_ms();
+        let until_ms = now_ms + time.as_millis() as u64;
+        self.engine.cluster.lock().maintenance.say(node.clone(), until_ms, now_ms);
+        // The others are told when they are back.
+        peers.retain(|peer| self.view.lock().state(peer.node()) == Some(MemberState::Healthy));
+        let told = join_all(peers.iter().map(|peer| self.tell_maintenance(peer))).await;
+        match peers.iter().zip(told).find(|(peer, is_told)| !is_told && *peer.node() != node) {
+            Some((peer, _)) => Err(MaintenanceError::Untold(peer.node().clone())),
+            None => Ok(until_ms),
+        }
+    }
+
+    /// Gives whether the peer knows all now.
+    async fn tell_maintenance(&self, peer: &Peer) -> bool {
+        let maintenance = self.engine.cluster.lock().maintenance.clone();
+        ask::<_, ()>(peer, kind::MAINTENANCE, &maintenance).await.is_ok()
+    }
+
+    /// Any member may propose to take another one out, so one that has started since has to know as well.
+    pub(super) fn pass_maintenance_on(self: &Arc<Self>, peer: &Peer) {
+        let has_any = !self.engine.cluster.lock().maintenance.is_empty();
+        if has_any && peer.protocol_version() >= VERSION_2 && self.is_met(peer.node()) {
+            let (runtime, peer) = (self.clone(), peer.clone());
+            self.spawn(async move {
+                runtime.tell_maintenance(&peer).await;
+            });
+        }
+    }
+
+    pub(super) fn hear_maintenance(self: &Arc<Self>, maintenance: Maintenance) {
+        let is_new = self.engine.cluster.lock().maintenance.merge(maintenance, self.engine.clock.wall_ms());
+        if is_new {
+            self.met_peers().iter().for_each(|peer| self.pass_maintenance_on(peer));
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! What an operator should see to at one node, and how.
+
+use serde::{Deserialize, Serialize};
+
+use super::Status;
+use crate::certificate::NOTICE_MS;
+
+/// A source is behind once a write has waited so long for it.
+const SOURCE_WAIT_MS: u64 = 60_000;
+
+/// Something to be done.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Warning {
+    /// What is wrong, as a sentence without its full stop.
+    pub cause: String,
+    /// What to do about it.
+    pub action: String,
+}
+
+impl Warning {
+    pub(crate) fn new(cause: impl Into<String>, action: impl Into<String>) -> Self {
+        Self { cause: cause.into(), action: action.into() }
+    }
+}
+
+/// What a door says that anybody on the network may use.
+pub(crate) fn unprotected(door: &str) -> Warning {
+    let action = match door {
+        "redis" => "Give it --redis-users-file or --redis-password-file, or have it listen on loopback.",
+        _ => "Give it --admin-token-file, or have it listen on loopback and open --metrics for monitoring.",
+    };
+    Warning::new(format!("the {door} port serves other machines without asking who they are"), action)
+}
+
+impl Status {
+    /// When the certificates expire, by `peers`, `redis` and `admin`.
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = (&str, u64)> {
+        let doors =
+            self.doors.iter().filter_map(|(name, door)| Some((name.as_str(), door.certificate.as_ref()?)));
+        let all = self.certificate.iter().map(|certificate| ("peers", certificate)).chain(doors);
+        all.map(|(name, certificate)| (name, certificate.expires_ms))
+    }
+
+    pub(crate) fn find_warnings(&self, now_ms: u64) -> Vec<Warning> {
+        let open = self.doors.iter().filter(|(_, door)| door.is_unprotected);
+        let mut warnings: Vec<Warning> = open.map(|(name, _)| unprotected(name)).collect();
+        for (door, expires_ms) in self.certificates() {
+            let when = match expires_ms.checked_sub(now_ms) {
+                None => "has expired",
+                Some(left_ms) if left_ms <= NOTICE_MS.unsigned_abs() => "expires within seven days",
+                Some(_) => continue,
+            };
+            let action = "Replace its files: the node reads them again by itself.";
+            warnings.push(Warning::new(format!("the certificate of the {door} port {when}"), action));
+        }
+        let memory = &self.memory;
+        if !memory.policy.evicts_any()
+            && memory.max_bytes > 0
+            && memory.used_bytes > memory.max_bytes / 10 * 9
+        {
+            let action =
+                "Raise --max-memory, add nodes or choose another --eviction, or writes will be refused.";
+            warnings.push(Warning::new("memory is over 90 % of its limit", action));
+        }
+        if self.snapshots.as_ref().is_some_and(|snapshots| snapshots.error.is_some()) {
+            let action = "`rumour status` at that node says why. Then try `rumour snapshot create`.";
+            warnings.push(Warning::new("the latest snapshot failed", action));
+        }
+        for (namespace, _) in self.sources.iter().filter(|(_, source)| source.oldest_ms > SOURCE_WAIT_MS) {
+            let action = "See to that database or bucket: `rumour status` has its error.";
+            warnings.push(Warning::new(
+                format!("writes have waited over a minute for the source of {namespace}"),
+                action,
+            ));
+        }
+        warnings
+    }
+}

@@ -1,0 +1,176 @@
+//! What an operator looks at and changes: the overview, metrics, settings, maintenance, and the commands for these.
+
+use serde_json::Value;
+
+use crate::admin::request;
+use crate::slots::wait_settled;
+use crate::support::{
+    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, one_line, run, wait_for, write_keys,
+};
+
+fn output(dir: &TempDir, words: &str) -> String {
+    let output = run(dir.path(), &words.split(' ').collect::<Vec<_>>());
+    assert!(output.status.success(), "{words}: {output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+#[track_caller]
+fn wait_overview(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    wait_for(what, PATIENCE, || {
+        node.ask("top").and_then(|seen| if holds(&seen) { Ok(seen) } else { Err(seen.to_string()) })
+    })
+}
+
+fn metric(node: &Node, series: &str) -> f64 {
+    let (_, text) = request(node.spec.admin(), "GET /metrics", "Host: localhost").expect("an answer");
+    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());
+    value.unwrap_or_else(|| panic!("no {series} in {text}"))
+}
+
+#[test]
+fn the_overview_says_what_is_wrong_and_what_to_do() {
+    let dir = TempDir::new();
+    let mut nodes =
+        cluster_with(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "1h"));
+    wait_settled(&nodes);
+    let seen = wait_overview(&nodes[0], "all have answered", |seen| {
+        seen["verdict"]["health"] == "healthy" && (0..3).all(|at| seen["members"][at]["figures"].is_object())
+    });
+    assert_eq!((&seen["verdict"]["may_fail"], &seen["slots"]["complete"]), (&1.into(), &16384.into()));
+    write_keys(local(nodes[1].spec.redis()), 0..500, "x");
+    wait_overview(&nodes[0], "the work of another node shows", |seen| {
+        seen["samples"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|sample| sample["ops_per_s"].as_f64() > Some(0.0) && sample["p99_s"].is_f64())
+    });
+    assert_eq!(metric(&nodes[1], r#"rumour_operations_total{group="write"}"#), 500.0);
+
+    let admin = format!("--admin http://{}", local(nodes[0].spec.admin()));
+    assert!(
+        output(&dir, &format!("maintenance 15m --node c {admin}")).starts_with("c keeps its slots until")
+    );
+    assert!(nodes[1].status()["members"][2]["maintenance_until_ms"].is_u64());
+    nodes[2].kill();
+    wait_overview(&nodes[0], "that was planned", |seen| {
+        seen["verdict"]["cause"] == "c is away for maintenance"
+    });
+    output(&dir, &format!("maintenance off --node c {admin}"));
+    let seen =
+        wait_overview(&nodes[0], "one is gone", |seen| seen["verdict"]["cause"] == "c is out of reach");
+    assert_eq!((&seen["verdict"]["health"], &seen["verdict"]["may_fail"]), (&"degraded".into(), &0.into()));
+    assert_eq!(
+        (&seen["members"][0]["node"], &seen["members"][0]["slots"]),
+        (&"c".into(), &seen["slots"]["short"])
+    );
+
+    let mut client = nodes[0].client();
+    assert_eq!(client.say("RUMOUR.CONSISTENCY READ ALL"), Reply::ok());
+    let failed = (0..20).filter(|key| matches!(client.say(&format!("GET {key}")), Reply::Error(_))).count();
+    assert!(failed > 0);
+    assert_eq!(
+        metric(&nodes[0], r#"rumour_operations_failed_total{group="read",error="unavailable"}"#),
+        failed as f64
+    );
+    assert_eq!(
+        metric(&nodes[0], r#"rumour_operation_duration_seconds_count{group="read",consistency="all"}"#),
+        20.0
+    );
+
+    nodes[1].kill();
+    wait_overview(&nodes[0], "two are gone", |seen| seen["verdict"]["health"] == "unavailable");
+    assert!(metric(&nodes[0], "rumour_slots_ownerless") > 0.0);
+    assert!(
+        output(&dir, &format!("top {admin}"))
+            .contains("UNAVAILABLE, 0 more may fail: b and c are out of reach")
+    );
+    output(&dir, &format!("debug {admin}"));
+    let bundle = std::fs::read_to_string(dir.path().join("rumour-debug.json")).unwrap();
+    assert!(
+        bundle.contains("rumour_slots_ownerless")
+            && !bundle.contains("rumour-key-")
+            && !bundle.contains("value:")
+    );
+}
+
+#[test]
+fn settings_are_checked_printed_and_read_again() {
+    let dir = TempDir::new();
+    keygen(&dir, "cluster.key");
+    let settings =
+        "key_file = 'cluster.key'\nredis_max_clients = 50\nsnapshots = 'saved'\nmax_memory = '10%'\n";
+    dir.write("rumour.toml", settings);
+    assert!(one_line(&run(dir.path(), &["config", "check"]), 2).contains("--name"));
+    assert!(
+        one_line(&run(dir.path(), &["config", "check", "--name", "a", "--listen", "x"]), 2)
+            .contains("listen")
+    );
+    output(&dir, "config check --name a");
+    assert!(!dir.path().join("saved").exists());
+    let printed: Value = serde_json::from_str(&output(&dir, "config print --json --name a")).unwrap();
+    assert_eq!(["name", "key_file", "cluster"].map(|key| &printed[key]["from"]), ["flag", "file", "default"]);
+    dir.write("printed.toml", &output(&dir, "config print --name a --seed 127.0.0.1:1 --log-json"));
+    output(&dir, "config check --config printed.toml");
+    let schema: Value = serde_json::from_str(&output(&dir, "config schema")).unwrap();
+    assert!(schema["properties"].as_object().unwrap().keys().eq(printed.as_object().unwrap().keys()));
+
+    let node = Spec::bare(&dir, "a").serve();
+    let mut client = node.client();
+    let mut get = |name: &str| client.say(&format!("CONFIG GET {name}"));
+    let pair = |name, value| Reply::Many(vec![Reply::bulk(name), Reply::bulk(value)]);
+    assert_eq!(get("maxclients"), pair("maxclients", "50"));
+    let reload = |text: &str, said: &str| {
+        dir.write("rumour.toml", text);
+        node.signal("HUP");
+        wait_for(said, PATIENCE, || node.log().contains(said).then_some(()).ok_or_else(|| node.log()));
+    };
+    reload("redis_max_client = 60", "is `redis_max_clients` meant?");
+    let more = "log = 'warn'\nzone = 'z'\n[[namespaces]]\nname = 'n'\nprefix = 'n:'\n";
+    reload(&format!("{}{more}", settings.replace("50", "60")), "a change of zone takes a restart");
+    assert_eq!((get("maxclients"), get("loglevel")), (pair("maxclients", "60"), pair("loglevel", "warn")));
+    assert!(node.status()["namespaces"]["n"].is_object());
+    assert!(matches!(client.say("CONFIG SET loglevel debgu"), Reply::Error(_)));
+    assert_eq!(client.say("CONFIG SET loglevel verbose"), Reply::ok());
+    assert!(matches!(client.say("AUTH nobody secret"), Reply::Error(_)));
+    wait_for("more is logged", PATIENCE, || {
+        node.log().contains("wrong password").then_some(()).ok_or_else(|| node.log())
+    });
+}
+
+#[test]
+fn a_bench_counts_the_requests_that_a_stall_has_held_back() {
+    let dir = TempDir::new();
+    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let bench =
+        format!("bench --redis {} --json --keys 50 --zipf 0.99 --connections 2", local(node.spec.redis()));
+    let report: Value =
+        serde_json::from_str(&output(&dir, &format!("{bench} --time 200ms --pipeline 4"))).unwrap();
+    assert!(
+        report["throughput_per_s"].as_f64() > Some(0.0)
+            && report["hit_ratio"] == 1.0
+            && report["errors"] == 0,
+        "{report}"
+    );
+    let report: Value = std::thread::scope(|threads| {
+        node.signal("STOP");
+        let bench = threads.spawn(|| output(&dir, &format!("{bench} --time 1s --rate 200 --work write")));
+        std::thread::sleep(std::time::Duration::from_secs(4));
+        node.signal("CONT");
+        serde_json::from_str(&bench.join().unwrap()).unwrap()
+    });
+    // Only two were sent, and all have waited.
+    assert!(
+        report["latency_us"]["p50"].as_u64() > Some(100_000)
+            && report["answered_per_s"].as_f64() < Some(100.0),
+        "{report}"
+    );
+}
+
+#[test]
+fn completions_and_manual_pages_name_the_flags() {
+    let dir = TempDir::new();
+    assert!(output(&dir, "completions bash").contains("--redis-users-file"));
+    output(&dir, "man pages");
+    assert!(std::fs::read_to_string(dir.path().join("pages/rumour-run.1")).unwrap().contains("snapshots"));
+}

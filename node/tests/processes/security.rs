@@ -1,0 +1,288 @@
+//! TLS, users, tokens and limits at the doors, and a cluster key that is changed while the cluster runs.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use crate::admin::request;
+use crate::authority::Authority;
+use crate::support::{
+    Client, Node, PATIENCE, Reply, Spec, TempDir, cluster, finish, keygen, local, one_line, run, wait_for,
+};
+
+const USERS: &str = "# The application.\r\nuser app on >sesame ~app:* +@all -@admin -flushall\r\nuser operator on >master ~* &* +@all\r\n";
+const DENIED_KEY: &str = "No permissions to access a key";
+
+fn error(reply: Reply) -> String {
+    match reply {
+        Reply::Error(text) => text,
+        other => panic!("no error: {other:?}"),
+    }
+}
+
+fn program(dir: &TempDir, name: &str, args: &str) -> String {
+    let mut command = Command::new(name);
+    command.args(args.split(' ')).current_dir(dir.path());
+    let Output { stdout, stderr, .. } = finish(command, name);
+    String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned()
+}
+
+/// A node whose Redis door speaks TLS as `localhost`, by the authority `ours`.
+fn encrypted(dir: &TempDir) -> (Authority, Spec) {
+    let ours = Authority::new(dir, "ours");
+    ours.issue(dir, "localhost");
+    dir.write("users.acl", USERS);
+    let spec = Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+        .with("--redis-cert-file", "localhost.ours.pem")
+        .with("--redis-cert-key-file", "localhost.ours.key")
+        .with("--redis-users-file", "users.acl");
+    (ours, spec)
+}
+
+#[test]
+fn clients_connect_by_tls_as_a_user_and_get_the_errors_of_redis() {
+    let dir = TempDir::new();
+    let node = encrypted(&dir).1.serve();
+    let port = node.spec.redis();
+    let cli = |words: &str| {
+        program(&dir, "redis-cli", &format!("-p {port} --tls --cacert ours.pem --no-auth-warning {words}"))
+    };
+    assert_eq!(cli("--user app --pass sesame SET app:1 v"), "OK\n");
+    assert!(
+        cli("--user app --pass sesame FLUSHALL")
+            .starts_with("NOPERM User app has no permissions to run the 'flushall' command")
+    );
+    assert!(cli("GET app:1").starts_with("NOAUTH"));
+
+    dir.write("client.py", &format!(
+        "import redis\nr = redis.Redis('localhost', {port}, username='app', password='sesame', ssl=True, ssl_ca_certs='ours.pem')\n\
+         print(r.get('app:1'))\ntry: r.get('other')\nexcept redis.exceptions.NoPermissionError as error: print(error)\n"
+    ));
+    assert_eq!(program(&dir, "python3", "client.py"), format!("b'v'\n{DENIED_KEY}\n"));
+
+    let root_cert = std::fs::read(dir.path().join("ours.pem")).ok();
+    let url = format!("rediss://app:sesame@localhost:{port}");
+    let client =
+        redis_rs::Client::build_with_tls(url, redis_rs::TlsCertificates { client_tls: None, root_cert });
+    let mut client = client.unwrap().get_connection().unwrap();
+    // More than the sockets hold, in both directions.
+    let (long, mut pipeline) = (vec![7_u8; 3_000_000], redis_rs::pipe());
+    (0..4).for_each(|_| _ = pipeline.set("app:long", &long).ignore().get("app:long"));
+    assert!(pipeline.query::<Vec<Vec<u8>>>(&mut client).unwrap() == vec![long; 4]);
+    let denied = redis_rs::cmd("GET").arg("other").exec(&mut client).unwrap_err();
+    assert_eq!((denied.code(), denied.detail()), (Some("NOPERM"), Some(DENIED_KEY)));
+    assert_eq!(node.refused("redis_denied"), 3);
+
+    dir.write("password", "sesame\n");
+    let bench = format!(
+        "bench --redis localhost:{port} --redis-ca-file ours.pem --redis-user app --redis-password-file password --keys 10 --time 100ms"
+    );
+    let bench =
+        |prefix: &str| run(dir.path(), &format!("{bench} --prefix {prefix}").split(' ').collect::<Vec<_>>());
+    assert!(bench("app:").status.success());
+    assert!(one_line(&bench("other:"), 1).contains(DENIED_KEY));
+    assert!(!node.log().contains("sesame") && !node.status().to_string().contains("sesame"));
+}
+
+#[test]
+fn wrong_and_expired_certificates_are_refused_and_counted_and_a_new_one_is_taken_up() {
+    let dir = TempDir::new();
+    let (ours, spec) = encrypted(&dir);
+    ours.issue(&dir, "good");
+    ours.issue_until(&dir, "old", 2020);
+    Authority::new(&dir, "theirs").issue(&dir, "good");
+    let node = spec.with("--redis-ca-file", "ours.pem").serve();
+    let ping = |shown: &str| {
+        let words = format!(
+            "-p {} --tls --cacert ours.pem --no-auth-warning --user app --pass sesame {shown}PING",
+            node.spec.redis()
+        );
+        program(&dir, "redis-cli", &words)
+    };
+    // Half a handshake holds nobody up.
+    let mut silent = TcpStream::connect(local(node.spec.redis())).unwrap();
+    silent.write_all(b"\x16\x03\x01").unwrap();
+    for shown in
+        ["", "--cert old.ours.pem --key old.ours.key ", "--cert good.theirs.pem --key good.theirs.key "]
+    {
+        assert!(!ping(shown).contains("PONG"), "{shown}");
+    }
+    assert_eq!(ping("--cert good.ours.pem --key good.ours.key "), "PONG\n");
+    assert!(node.refused("redis_handshakes") >= 3);
+
+    ours.issue_until(&dir, "localhost", 2021);
+    node.signal("HUP");
+    wait_for("it warns of the new certificate", PATIENCE, || match node.status()["warnings"].to_string() {
+        warnings if warnings.contains("the certificate of the redis port has expired") => Ok(()),
+        warnings => Err(warnings),
+    });
+    assert!(ping("--cert good.ours.pem --key good.ours.key ").contains("certificate verify failed"));
+}
+
+#[test]
+fn a_changed_users_file_disconnects_those_it_concerns_and_a_wrong_one_nobody() {
+    let dir = TempDir::new();
+    let file = dir.write("users.acl", USERS);
+    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-users-file", "users.acl");
+    assert!(spec.clone().with("--redis-password-file", "users.acl").fails(2).contains("either"));
+    let node = spec.serve();
+    let log_in = |who: &str| {
+        let mut client = node.client();
+        assert_eq!(client.say(&format!("AUTH {who}")), Reply::ok());
+        client
+    };
+    let (mut app, mut operator) = (log_in("app sesame"), log_in("operator master"));
+    assert!(error(node.client().say("AUTH default any")).starts_with("WRONGPASS"));
+
+    dir.write("users.acl", &USERS.replace(">sesame", "sesame"));
+    let refusal = error(operator.say("ACL LOAD"));
+    assert!(refusal.contains("line 2") && !refusal.contains("sesame"), "{refusal}");
+    dir.write("users.acl", &USERS.replace(">sesame", ">sesame >second"));
+    assert_eq!(operator.say("ACL LOAD"), Reply::ok());
+    assert_eq!((app.say("GET app:1"), log_in("app second").say("GET app:1")), (Reply::Nil, Reply::Nil));
+
+    // It reads the file by itself.
+    dir.write("users.acl", &USERS.replace(">sesame", ">second"));
+    assert!(app.is_closed());
+    assert_eq!(operator.say("ACL SETUSER reader on >third %R~* +get (~x +set)"), Reply::ok());
+    let users = operator.say("ACL LIST");
+    assert_eq!((operator.say("ACL SAVE"), operator.say("ACL LOAD")), (Reply::ok(), Reply::ok()));
+    assert_eq!(operator.say("ACL LIST"), users);
+    assert!(!std::fs::read_to_string(file).unwrap().contains("third"));
+}
+
+#[test]
+fn the_admin_door_asks_for_tokens_and_turns_other_pages_away() {
+    let dir = TempDir::new();
+    dir.write("change", "\"changing\"\r\n");
+    dir.write("read", "reading\nlater\n");
+    let metrics = crate::support::free_ports(1);
+    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"))
+        .with("--admin-token-file", "change")
+        .with("--admin-read-token-file", "read")
+        .with("--admin-hosts", "cache.example")
+        .with("--metrics", &local(metrics).to_string())
+        .start();
+    let code = |line: &str, headers: &str| request(node.spec.admin(), line, headers).map(|(code, _)| code);
+    wait_for("it is ready", PATIENCE, || {
+        code("GET /readyz?caught-up", "Host: localhost")
+            .and_then(|code| (code == 200).then_some(()).ok_or(code.to_string()))
+    });
+    let maintain = "PUT /api/v1/maintenance?seconds=0";
+    for (line, host, token, origin, expected) in [
+        ("GET /", "10.0.0.1", "", "", 200),
+        ("GET /metrics", "localhost", "", "", 401),
+        ("GET /api/v1/status", "localhost", "wrong", "", 401),
+        ("GET /api/v1/overview", "Cache.Example:1", "later", "", 200),
+        ("GET /api/v1/conflicts", "localhost", "reading", "", 403),
+        (maintain, "localhost", "reading", "", 403),
+        (maintain, "localhost", "changing", "", 200),
+        (maintain, "localhost", "changing", "\r\nOrigin: https://other.example", 403),
+        ("GET /api/v1/overview", "localhost", "changing", "\r\nOrigin: null", 403),
+        ("GET /api/v1/status", "other.example", "changing", "", 403),
+    ] {
+        let headers = format!("Host: {host}\r\nAuthorization: Bearer {token}{origin}");
+        assert_eq!(code(line, &headers), Ok(expected), "{line} {headers}");
+    }
+    let (_, text) = request(metrics, "GET /metrics", "Host: any.example").unwrap();
+    for (reason, count) in [("tokens", 4), ("origins", 2), ("hosts", 1)] {
+        assert!(
+            text.contains(&format!("rumour_refused_total{{reason=\"admin_{reason}\"}} {count}\n")),
+            "{text}"
+        );
+    }
+    assert_eq!(request(metrics, "GET /api/v1/status", "Host: localhost").unwrap().0, 404);
+    let url = format!("http://{}", local(node.spec.admin()));
+    assert!(one_line(&run(dir.path(), &["status", "--admin", &url]), 1).contains("--token-file"));
+    assert!(run(dir.path(), &["status", "--admin", &url, "--token-file", "read"]).status.success());
+}
+
+#[test]
+fn the_admin_door_speaks_https_to_those_with_a_certificate() {
+    let dir = TempDir::new();
+    let (_, spec) = encrypted(&dir);
+    let spec = spec
+        .with("--admin-cert-file", "localhost.ours.pem")
+        .with("--admin-cert-key-file", "localhost.ours.key");
+    let node = spec.with("--admin-ca-file", "ours.pem").start();
+    let health = |more: &str| {
+        let words = format!(
+            "health --ready --admin https://localhost:{} --admin-ca-file ours.pem{more}",
+            node.spec.admin()
+        );
+        run(dir.path(), &words.split(' ').collect::<Vec<_>>())
+    };
+    wait_for("it is ready", PATIENCE, || {
+        let output = health(" --client-cert-file localhost.ours.pem --client-key-file localhost.ours.key");
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
+    one_line(&health(""), 1);
+}
+
+fn connect_from(last: u8, node: &Node) -> TcpStream {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    socket.bind(&SocketAddr::from(([127, 0, 0, last], 0)).into()).expect("loopback has that address");
+    socket.connect(&local(node.spec.redis()).into()).expect("the door is open");
+    socket.into()
+}
+
+#[test]
+fn ten_thousand_connections_of_one_address_leave_room_for_others() {
+    let dir = TempDir::new();
+    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-max-clients", "200").serve();
+    let held: Vec<TcpStream> = (0..180).map(|_| connect_from(2, &node)).collect();
+    for _ in held.len()..10_000 {
+        let mut said = String::new();
+        connect_from(2, &node).read_to_string(&mut said).unwrap();
+        assert_eq!(said, "-ERR max number of clients reached\r\n");
+    }
+    assert_eq!(node.client().say("SET k v"), Reply::ok());
+    assert_eq!(node.refused("redis_rejected_connections"), 9_820);
+}
+
+#[test]
+fn an_address_beyond_its_rate_waits_and_others_do_not() {
+    let dir = TempDir::new();
+    let node =
+        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-rate-per-address", "1").serve();
+    let mut greedy = Client::over(connect_from(2, &node));
+    greedy.send(&b"INCR n\r\n".repeat(400));
+    assert_eq!(greedy.reply(), Reply::Number(1));
+    greedy.send(b"SET late 1\r\n");
+    wait_for("it is held up", PATIENCE, || {
+        (node.refused("redis_slowed") > 0).then_some(()).ok_or(String::new())
+    });
+    assert_eq!(node.client().say("GET late"), Reply::Nil);
+}
+
+#[test]
+fn the_cluster_key_is_changed_while_the_cluster_runs() {
+    let dir = TempDir::new();
+    let nodes = cluster(&dir, 3);
+    assert_eq!(nodes[0].client().say("SET k v"), Reply::ok());
+    let old = std::fs::read_to_string(dir.path().join("cluster.key")).unwrap();
+    let new = String::from_utf8(run(dir.path(), &["keygen", "--after", "cluster.key"]).stdout).unwrap();
+    for (step, keys) in [format!("{old}{new}"), format!("{new}{old}"), new].iter().enumerate() {
+        dir.write("cluster.key", keys);
+        for node in &nodes {
+            node.signal("HUP");
+            wait_for("it has the keys", PATIENCE, || match node.log() {
+                log if log.matches("files of cluster key are in use").count() > step => Ok(()),
+                log => Err(log),
+            });
+        }
+    }
+    let newcomer = Spec::new(&dir, "d", &dir.path().join("cluster.key")).seed(nodes[0].spec.peer()).serve();
+    newcomer.wait_members(&["a healthy", "b healthy", "c healthy", "d healthy"], PATIENCE);
+    wait_for("it has the data", PATIENCE, || {
+        (newcomer.client().say("GET k") == Reply::bulk("v")).then_some(()).ok_or(String::new())
+    });
+    let stranger = Spec::new(&dir, "e", &dir.write("old.key", &old)).seed(nodes[0].spec.peer()).start();
+    wait_for("the former key is refused", Duration::from_secs(40), || {
+        match &stranger.try_status()?["seeds"][0] {
+            seed if seed["failures"].as_u64() > Some(0) => Ok(()),
+            seed => Err(seed.to_string()),
+        }
+    });
+}

@@ -1,0 +1,79 @@
+//! A member is away for maintenance while others restart: it keeps its place for as long as was said, and no longer.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::Tuning;
+
+use super::common::{all_count, all_settled, draw_cluster_tuned, eventually, pass, start};
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, node_name};
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "maintenance",
+    summary: "a member is away for maintenance while others restart; it keeps its place until that is over",
+    nodes_default: 5,
+    nodes_min: 5,
+    evidence: &[Evidence { what: "a look at who is a member", met: |report| report.figures.reads > 0 }],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const REBALANCE_AFTER: Duration = Duration::from_secs(5);
+const WINDOW: Duration = Duration::from_secs(90);
+const BOUND: Duration = Duration::from_secs(30);
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let tuning = Tuning { rebalance_after: REBALANCE_AFTER, ..Tuning::default() };
+    let cluster =
+        draw_cluster_tuned(&world.clone().with_replicas(NonZeroU16::MIN.saturating_add(2)), nodes, &tuning);
+    cluster.start_all().await;
+    all_settled(&cluster, &cluster.running()).await;
+    let away = rng.random_range(0..nodes);
+    maintain(&cluster, rng.random_range(0..nodes), away, WINDOW).await;
+    match rng.random() {
+        true => cluster.crash(away),
+        false => _ = cluster.stop(away).await,
+    }
+    let others = cluster.running();
+    let restarted = others[rng.random_range(0..others.len())];
+    cluster.crash(restarted);
+    start(&cluster, restarted).await;
+    all_count(&cluster, &others).await;
+    pass(&cluster, BOUND).await;
+    if let Some(node) = others.iter().find(|node| !lists(&cluster, **node, away)) {
+        world.violation("a member in maintenance keeps its place", format!("n{node} has taken n{away} out"));
+    }
+    let short = cluster.engine(restarted).and_then(|engine| engine.coverage());
+    if short.is_none_or(|coverage| coverage.short == 0 || coverage.ownerless > 0 || coverage.copies_min != 2)
+    {
+        world.violation("missing copies are counted", format!("{short:?}"));
+    }
+    match rng.random() {
+        true => maintain(&cluster, restarted, away, Duration::ZERO).await,
+        false => pass(&cluster, WINDOW - BOUND).await,
+    }
+    eventually(&cluster, "maintenance ends", BOUND, async || {
+        others
+            .iter()
+            .find(|node| lists(&cluster, **node, away))
+            .map(|node| format!("n{node} still has n{away}"))
+    })
+    .await;
+    cluster.end().await;
+    Figures { reads: others.len() as u64, ..Figures::default() }
+}
+
+async fn maintain(cluster: &Cluster, asked: usize, member: usize, time: Duration) {
+    let (Some(engine), Ok(name)) = (cluster.engine(asked), node_name(member).parse()) else { return };
+    if let Err(error) = engine.maintain(name, time).await {
+        cluster.world().violation("a cluster that is well takes word of maintenance", error.to_string());
+    }
+}
+
+fn lists(cluster: &Cluster, node: usize, member: usize) -> bool {
+    let known = cluster.engine(node).and_then(|engine| engine.configuration());
+    known.is_some_and(|known| known.members().iter().any(|one| one.node.as_str() == node_name(member)))
+}
