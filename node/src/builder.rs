@@ -16,6 +16,7 @@ use crate::node::Node;
 use crate::snapshot::SnapshotSettings;
 use crate::source::{AttachedSource, Source};
 use crate::store::{EvictionPolicy, MemoryLimit};
+use crate::traces::SpanSink;
 
 /// The settings of a node. [`Node::builder`] makes one, and [`start`](Self::start) starts the node.
 ///
@@ -61,6 +62,7 @@ pub struct NodeBuilder {
     sources: Vec<(String, Source)>,
     disk: Option<DiskSettings>,
     snapshots: Option<SnapshotSettings>,
+    traces: Option<(Arc<dyn SpanSink>, f64)>,
     environment: Environment,
 }
 
@@ -200,6 +202,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Has the node record spans: of what is done with [`Cache::traced`](crate::Cache::traced), of this share (0 to 1) of the commands at
+    /// its Redis door, and of what it does for the traces of other nodes. Without this it records none.
+    pub fn traces(mut self, sink: Arc<dyn SpanSink>, share: f64) -> Self {
+        self.traces = Some((sink, share));
+        self
+    }
+
     /// Opens the peer port and starts the node, without waiting until it has joined its cluster. Until then the cache fails with
     /// [`CacheError::Joining`](crate::CacheError::Joining); [`Node::ready`] waits for it.
     ///
@@ -302,6 +311,7 @@ impl NodeBuilder {
             sources,
             disk: self.disk,
             snapshots: self.snapshots,
+            traces: self.traces,
         };
         Ok((config, self.environment))
     }

@@ -17,6 +17,7 @@ pub use crate::namespace::{DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
 use crate::snapshot::SnapshotSettings;
 use crate::source::AttachedSource;
 pub use crate::store::{EvictionPolicy, MemoryLimit, UnknownPolicy};
+use crate::traces::SpanSink;
 
 /// How a node proves that it belongs to the cluster. [`NodeBuilder::credentials`](crate::NodeBuilder::credentials) takes them.
 #[derive(Clone, PartialEq, Eq)]
@@ -134,4 +135,6 @@ pub(crate) struct Config {
     pub(crate) sources: Vec<Arc<AttachedSource>>,
     pub(crate) disk: Option<DiskSettings>,
     pub(crate) snapshots: Option<SnapshotSettings>,
+    /// With the share of Redis commands that are traced.
+    pub(crate) traces: Option<(Arc<dyn SpanSink>, f64)>,
 }

@@ -29,6 +29,7 @@ mod replicas;
 mod slots;
 mod snapshots;
 mod source_writes;
+mod spans;
 mod state;
 pub(crate) mod status;
 #[cfg(test)]
@@ -45,6 +46,7 @@ use parking_lot::Mutex;
 
 use crate::counters::Lookups;
 use crate::outbox::AckTracker;
+use crate::traces::TraceParent;
 use crate::tracked_keys::{Inbox, Listening};
 pub use consistency_levels::Levels;
 #[cfg(feature = "redis")]
@@ -92,6 +94,8 @@ pub struct Engine {
     listener: Option<u64>,
     /// Counts the keys that are looked up with this handle, where somebody wants to know.
     lookups: Option<Arc<Lookups>>,
+    /// The span that what is done with it lies below.
+    trace: Option<Arc<TraceParent>>,
     /// Copies of keys that it reads in place of what is there now.
     #[cfg(feature = "redis")]
     snapshots: Vec<(bytes::Bytes, rumour_crdt::Entry)>,
@@ -114,6 +118,7 @@ impl Engine {
             listener: None,
             held_ms: None,
             lookups: None,
+            trace: None,
             #[cfg(feature = "redis")]
             snapshots: Vec::new(),
         }

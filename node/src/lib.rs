@@ -81,6 +81,7 @@ mod store;
 mod subscriptions;
 mod sync;
 mod tombstone_watermarks;
+pub mod traces;
 mod tracked_keys;
 #[cfg(test)]
 mod trials;

@@ -15,6 +15,7 @@ use crate::cluster::configuration::{Common, ConfigProgress};
 use crate::invalidations::Invalidation;
 use crate::loads::{Keep, Kept, Outcome, StaleUse};
 use crate::store::{EvictedItem, VersionItem};
+use crate::traces::TraceParent;
 
 /// The version of the protocol that brought [`kind::KEYS`], [`kind::QUERY`], [`kind::LOAD`], [`kind::INVALIDATED`], [`kind::CHANGES`], tags, compressed values and [`Wanted::Small`]: no older node is sent these.
 pub(crate) const VERSION_2: u16 = 2;
@@ -74,6 +75,18 @@ pub(crate) mod kind {
     pub(crate) const FIGURES: u8 = 22;
     /// Request: [`crate::cluster::configuration::Maintenance`], answered with an empty body. From version 2 of the protocol on.
     pub(crate) const MAINTENANCE: u8 = 23;
+    /// Request: [`super::Traced`], answered as the request in it. From version 2 of the protocol on.
+    pub(crate) const TRACED: u8 = 24;
+    /// Frame on a replication channel: the spans that the next batch belongs to. From version 2 of the protocol on.
+    pub(crate) const TRACE: u8 = 25;
+}
+
+/// A request that is a part of some traces.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Traced {
+    pub(crate) parents: Vec<TraceParent>,
+    pub(crate) kind: u8,
+    pub(crate) body: Bytes,
 }
 
 /// First thing two nodes exchange: their clocks, and whom else the sender knows to be alive.
@@ -187,6 +200,12 @@ pub(crate) struct KeyAsked {
     pub(crate) key: Bytes,
     /// The version that the sender holds and need not be sent, if it holds all of the key.
     pub(crate) held: Option<u64>,
+}
+
+impl KeyAsked {
+    pub(crate) fn key(&self) -> &Bytes {
+        &self.key
+    }
 }
 
 /// What the replier holds of a key.

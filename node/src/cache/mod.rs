@@ -29,6 +29,7 @@ use crate::engine::{
 };
 use crate::error::CacheError;
 use crate::invalidations::Basis;
+use crate::traces::TraceParent;
 pub use batch::SetManyRequest;
 pub use changes::{Change, Changes};
 pub use counter::Counter;
@@ -124,6 +125,20 @@ impl Cache {
         Self { engine: self.engine.at(levels.into()) }
     }
 
+    /// Returns a handle whose reads and writes of one key each make a span below `parent`, with further ones at the owners. They go to the
+    /// [sinks](crate::NodeBuilder::traces) of the nodes, if `parent` is sampled.
+    ///
+    /// ```
+    /// # async fn handle(cache: rumour::Cache, traceparent: &str) -> Result<(), Box<dyn std::error::Error>> {
+    /// let user = cache.traced(traceparent.parse()?).get("user:42").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn traced(&self, parent: TraceParent) -> Self {
+        Self { engine: self.engine.clone().traced(Some(parent)) }
+    }
+
     /// Returns the value of a key, or `None` if it has none. A number, as a [`Counter`] keeps it, is returned as its digits.
     ///
     /// The result is `None` for a key that holds a collection, too. A key with a [source](crate::source) is loaded if it is missing.
@@ -132,6 +147,7 @@ impl Cache {
     /// [`CacheError::Unanswered`] if no owner of the key answered, so that this node cannot tell whether there is a value;
     /// [`CacheError::NoQuorum`] at a stronger consistency; [`CacheError::LoadFailed`]; [`CacheError::Joining`] and [`CacheError::Closed`].
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
+        let _span = self.engine.span(key.as_ref(), Access::Read);
         self.engine.check_serving()?;
         let _kept = prepare(&self.engine, key.as_ref()).await?;
         let value = self.engine.get(key.as_ref());
@@ -200,6 +216,7 @@ impl Cache {
     /// # Errors
     /// The same as for [`get`](Self::get).
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Ttl, CacheError> {
+        let _span = self.engine.span(key.as_ref(), Access::Read);
         self.engine.check_serving()?;
         let _kept = prepare(&self.engine, key.as_ref()).await?;
         Ok(self.engine.expiry(key.as_ref()))
@@ -325,7 +342,9 @@ impl<'a> IntoFuture for SetRequest<'a> {
                 backlog.await;
             }
             let levels = self.engine.levels();
-            let mut engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });
+            let _span = self.engine.span(&self.key, Access::Write);
+            let mut engine =
+                self.engine.at(Levels { write: self.level.or(levels.write), ..levels }).traced(None);
             let key = self.key.clone();
             let basis = basis(self.engine, self.tags?, &self.parents, None).await?;
             let is_tagged = !basis.tags.is_empty();
@@ -380,6 +399,7 @@ async fn read<R>(
     wanted: Kind,
     read: impl FnOnce(View<'_>) -> R,
 ) -> Result<Option<R>, CacheError> {
+    let _span = engine.span(key, Access::Read);
     engine.check_serving()?;
     let _kept = prepare(engine, key).await?;
     engine.read(key, |view| {
@@ -433,6 +453,7 @@ async fn change<R>(
     access: Access,
     change: impl FnOnce(&Engine) -> Result<R, CacheError>,
 ) -> Result<R, CacheError> {
+    let _span = engine.span(key, Access::Write);
     // What others write with the same handle meanwhile is not waited for.
     let mut own = engine.at(engine.levels());
     let _kept = own.prepare([key], access, own.level(key, Access::Write)).await?;

@@ -253,6 +253,12 @@ pub(crate) struct RunArgs {
     /// After `rumour leave`, wait for SIGTERM instead of ending: for where an ended process is started again
     #[arg(long, env = "RUMOUR_STAY_AFTER_LEAVE", value_parser = BoolishValueParser::new())]
     pub(crate) stay_after_leave: bool,
+    /// Send traces to this collector of OpenTelemetry, such as `http://127.0.0.1:4318` [default: none]
+    #[arg(long, env = "RUMOUR_OTLP", value_name = "URL")]
+    pub(crate) otlp: Option<String>,
+    /// The share of Redis commands that begin a trace, from 0 to 1 [default: 0.001]
+    #[arg(long, env = "RUMOUR_TRACE_SHARE", value_name = "SHARE", value_parser = share)]
+    pub(crate) trace_share: Option<f64>,
     /// What is logged: a level, or a filter such as info,rumour=debug [default: info]
     #[arg(long, env = "RUMOUR_LOG", value_name = "FILTER")]
     pub(crate) log: Option<String>,
@@ -434,4 +440,11 @@ fn time_or_off(text: &str) -> Result<Duration, String> {
             humantime::parse_duration(time).map_err(|_| "give a time such as 15m or 2h, or off".to_owned())
         }
     }
+}
+
+fn share(text: &str) -> Result<f64, String> {
+    text.parse()
+        .ok()
+        .filter(|share| (0.0..=1.0).contains(share))
+        .ok_or_else(|| "give a number from 0 to 1, such as 0.01".to_owned())
 }

@@ -22,6 +22,7 @@ mod maintenance;
 mod malloc_trim;
 mod manual;
 mod members;
+mod otlp;
 mod output;
 mod redis_client;
 mod reload;

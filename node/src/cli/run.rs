@@ -7,6 +7,7 @@ use rumour::{Credentials, Node, NodeBuilder, NodeError, Tuning};
 use super::args::RunArgs;
 use super::credentials::CredentialFiles;
 use super::doors::{self, Doors};
+use super::otlp::Exporter;
 use super::reload::Reloader;
 use super::server::Server;
 use super::settings::Written;
@@ -16,6 +17,7 @@ use super::{Failure, logging, run_nodes, snapshot, text_file};
 
 /// Who gives less has forgotten the unit.
 const MEMORY_MIN: u64 = 100_000;
+const TRACE_SHARE: f64 = 0.001;
 
 /// A node before anything listens, with all files read.
 pub(super) struct Prepared {
@@ -158,6 +160,11 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
     }
     if let Some(settings) = snapshot::settings(args)? {
         node = node.snapshots(settings);
+    }
+    match (&args.otlp, args.trace_share) {
+        (Some(url), share) => node = node.traces(Exporter::start(url, name)?, share.unwrap_or(TRACE_SHARE)),
+        (None, Some(_)) => return Err(Failure::usage("say where traces go: --otlp http://127.0.0.1:4318")),
+        (None, None) => {}
     }
     let defaults = Tuning::default();
     node = node.tuning(Tuning {

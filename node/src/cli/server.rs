@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::args::RedisKeys;
 use super::doors::{AdminSetup, Doors, RedisSetup};
 use super::signals::told_to_stop;
-use super::{Failure, malloc_trim, output};
+use super::{Failure, malloc_trim, otlp, output};
 
 /// How long doors may take to close after the node has left.
 const DOORS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -57,8 +57,11 @@ impl Server {
         }
         let redis_limits = redis.as_ref().map(RedisDoor::limits);
         let node = node.launch().await?;
-        node.engine()
-            .extend_status(|status| _ = status.refused.insert("log_lines".to_owned(), output::lost()));
+        node.engine().extend_status(|status| {
+            status
+                .refused
+                .extend([("log_lines".to_owned(), output::lost()), ("spans".to_owned(), otlp::lost())])
+        });
         let leave = LeaveDesk::default();
         let (mut doors, stop) = (JoinSet::new(), CancellationToken::new());
         if let Some(door) = redis {

@@ -34,8 +34,9 @@ impl Engine {
     #[must_use]
     pub fn at(&self, levels: Levels) -> Self {
         let (written, lookups) = (self.written.clone(), self.lookups.clone());
-        let listener = self.listener;
-        Self { levels, written, lookups, listener, ..Self::new(Arc::clone(&self.inner)) }.with_tracker()
+        let (listener, trace) = (self.listener, self.trace.clone());
+        Self { levels, written, lookups, listener, trace, ..Self::new(Arc::clone(&self.inner)) }
+            .with_tracker()
     }
 
     /// What this handle asks for.

@@ -30,6 +30,7 @@ use crate::stale_values::StaleValues;
 use crate::status::MemoryStatus;
 use crate::store::{Applied, Brought, Store};
 use crate::tombstone_watermarks::{Transfer, Watermarks};
+use crate::traces::Tracer;
 use crate::tracked_keys::TrackedKeys;
 
 pub(crate) struct EngineState {
@@ -42,6 +43,7 @@ pub(crate) struct EngineState {
     pub(crate) conflicts: ConflictLog,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) phase: Phase,
+    pub(crate) tracer: Option<Tracer>,
     pub(crate) status: StatusSource,
     pub(crate) event_log: EventLog,
     /// How to have a member forgotten. Set when the node is put together.

@@ -82,6 +82,7 @@ fn engine_of(
         fanout: Fanout::new(10, whole_entry_bytes, Arc::clone(&counters)),
         counters,
         phase: Phase::default(),
+        tracer: None,
         status: StatusSource::new("test".into()),
         event_log: crate::events::EventLog::default(),
         forget: std::sync::OnceLock::new(),

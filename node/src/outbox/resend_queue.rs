@@ -377,6 +377,11 @@ impl Outbox {
         self.gathering
     }
 
+    /// The keys of the batch that was begun last.
+    pub(crate) fn latest_keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.in_flight.back().into_iter().flat_map(|flight| &flight.keys).map(|(key, _)| key)
+    }
+
     /// Batches sent and not yet acknowledged.
     pub(crate) fn in_flight(&self) -> usize {
         self.in_flight.len()

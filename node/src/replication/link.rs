@@ -1,7 +1,7 @@
 //! The sending end of a replication channel: batches go out, acknowledgements come back.
 
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Weak;
 use std::time::Duration;
@@ -16,10 +16,11 @@ use super::ack_timeout::AckTimeout;
 use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT};
 use crate::cluster::slot::slot_of;
 use crate::engine::EngineState;
-use crate::message::{Ack, kind, suit};
+use crate::message::{Ack, VERSION_2, kind, suit};
 use crate::outbox::{Acknowledged, BATCH_KEYS_LIMIT, Change, Delta, PeerQueue};
 use crate::store::{Copies, PREFETCH_LIMIT};
 use crate::tombstone_watermarks::Transfer;
+use crate::traces::{MessageSpans, SpanKind};
 
 /// Batches under way and not acknowledged at most. While all are out, changes gather in the outbox.
 const BATCHES_IN_FLIGHT: usize = 8;
@@ -47,8 +48,15 @@ pub(crate) async fn send(engine: &EngineState, peer: &Peer) -> Result<(), String
     let (tx, rx) = peer.open_channel().await.map_err(|error| error.to_string())?;
     let incarnation = peer.info().incarnation;
     let link = queue.outbox.lock().connected(incarnation);
-    let answers =
-        Answers { engine, queue: &queue, incarnation, link, rx, ack_timeout: AckTimeout::default() };
+    let answers = Answers {
+        engine,
+        queue: &queue,
+        incarnation,
+        link,
+        rx,
+        ack_timeout: AckTimeout::default(),
+        spans: VecDeque::new(),
+    };
     let ended = Pump { peer, tx, left: None, answers }.run().await;
     queue.outbox.lock().disconnected(link);
     // A newer link may have found nothing to send while this one held it.
@@ -74,6 +82,8 @@ struct Answers<'a> {
     link: u64,
     rx: FrameReceiver,
     ack_timeout: AckTimeout,
+    /// Of each batch in flight, on a node that records any.
+    spans: VecDeque<MessageSpans>,
 }
 
 impl Pump<'_> {
@@ -98,6 +108,7 @@ impl Pump<'_> {
                 // Stamps may be ahead of the time, and then stand still while it passes.
                 let oldest = began.checked_sub(WRITTEN_AGE_MAX + engine.clock.max_skew()).unwrap_or(began);
                 let _transfer = cut.is_in_parts().then(|| Transfer::begin(&engine.watermarks, oldest));
+                self.trace().await?;
                 self.deliver(cut).await?;
                 continue;
             }
@@ -129,16 +140,34 @@ impl Pump<'_> {
                 Piece::Last(body) => (kind::BATCH, body),
             };
             self.answers.ack_timeout.sent(Instant::now());
-            let mut sending = pin!(self.tx.send(kind, body));
-            loop {
-                tokio::select! {
-                    biased;
-                    taken = self.answers.take() => taken?,
-                    sent = &mut sending => break sent.map_err(|error| error.to_string())?,
-                }
-            }
+            self.send(kind, body).await?;
         }
         Ok(())
+    }
+
+    /// Begins the spans of the batch that is about to leave, and tells the peer of them.
+    async fn trace(&mut self) -> Result<(), String> {
+        let (Some(tracer), peer) = (&self.answers.engine.tracer, self.peer.node()) else { return Ok(()) };
+        let mut parents = Vec::new();
+        if tracer.follows_any() {
+            parents = tracer.writing(peer, self.answers.queue.outbox.lock().latest_keys());
+        }
+        let spans = tracer.message("replicate", SpanKind::Client, peer, parents);
+        let contexts = spans.contexts().filter(|_| self.peer.protocol_version() >= VERSION_2);
+        self.answers.spans.push_back(spans);
+        let Some(contexts) = contexts else { return Ok(()) };
+        self.send(kind::TRACE, codec::encode(&contexts).map_err(|error| error.to_string())?).await
+    }
+
+    async fn send(&mut self, kind: u8, body: Bytes) -> Result<(), String> {
+        let mut sending = pin!(self.tx.send(kind, body));
+        loop {
+            tokio::select! {
+                biased;
+                taken = self.answers.take() => taken?,
+                sent = &mut sending => return sent.map_err(|error| error.to_string()),
+            }
+        }
     }
 }
 
@@ -156,6 +185,7 @@ impl Answers<'_> {
         if frame.kind == kind::GOT {
             return Ok(());
         }
+        self.spans.pop_front().unwrap_or_default().end(None);
         acknowledge(self.engine, self.queue, (self.link, self.incarnation), frame.kind, &frame.body)
     }
 }

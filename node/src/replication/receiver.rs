@@ -13,6 +13,7 @@ use crate::cluster::slot::slot_of;
 use crate::engine::EngineState;
 use crate::message::{Ack, kind};
 use crate::store::{Applied, Brought, PREFETCH_LIMIT};
+use crate::traces::SpanKind;
 
 /// Applies the batches of the peer `from` until it closes the channel.
 pub(crate) async fn receive(
@@ -21,9 +22,18 @@ pub(crate) async fn receive(
     mut tx: FrameSender,
     mut rx: FrameReceiver,
 ) -> Result<(), String> {
-    let mut joiner = Joiner::default();
+    let (mut joiner, mut spans) = (Joiner::default(), None);
     while let Some(frame) = rx.recv().await.map_err(|error| error.to_string())? {
         let (kind, body) = match frame.kind {
+            kind::TRACE => {
+                let parents =
+                    codec::decode(&frame.body).map_err(|error| refuse(engine, from, &error.into()))?;
+                spans = engine
+                    .tracer
+                    .as_ref()
+                    .map(|tracer| tracer.message("replicate", SpanKind::Server, from, parents));
+                continue;
+            }
             kind::PART => {
                 joiner.part(frame.body).map_err(|error| refuse(engine, from, &error))?;
                 engine.counters.replication_parts_received.add(1);
@@ -44,6 +54,7 @@ pub(crate) async fn receive(
                 check_age(engine, &batch)?;
                 let ack = apply(engine, ActorId::new(incarnation), batch)
                     .map_err(|error| refuse(engine, from, &error.into()))?;
+                spans.take().unwrap_or_default().end(None);
                 (kind::ACK, codec::encode(&ack).map_err(|error| error.to_string())?)
             }
             other => {

@@ -34,6 +34,7 @@ impl Runtime {
             self.judge_clock();
             self.engine.fanout.offer_refused(Instant::now());
             self.engine.fanout.note_lag(Instant::now());
+            self.engine.tracer.iter().for_each(|tracer| tracer.forget_old(Instant::now()));
             until_round -= 1;
             if until_round == 0 || self.engine.clock.is_in_doubt() {
                 until_round = JUDGEMENTS_PER_ROUND;

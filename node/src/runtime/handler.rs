@@ -101,6 +101,7 @@ impl Handler for Inbox {
         let runtime = self.runtime();
         Box::pin(worker::spawned(async move {
             let runtime = runtime.ok_or_else(|| nonsense("this node is not up"))?;
+            let (kind, body, spans) = runtime.untrace(&from, kind, body)?;
             let answer = match kind {
                 kind::READ | kind::SYNC | kind::KEYS | kind::QUERY | kind::AGREE | kind::FOUND
                     if runtime.awaits_snapshot() =>
@@ -118,6 +119,7 @@ impl Handler for Inbox {
                 kind::QUERY => runtime.queried(&from, &body).await,
                 _ => runtime.answer(&from, kind, &body),
             };
+            spans.end(answer.as_ref().err().map(|refused| refused.text.as_str()));
             if let Err(refused) = answer.as_ref()
                 && refused.code == REFUSED_NONSENSE
             {
@@ -369,7 +371,7 @@ fn not_now(text: &str) -> RequestRefused {
     RequestRefused { code: REFUSED_NOT_NOW, text: text.to_owned() }
 }
 
-fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, RequestRefused> {
+pub(super) fn decode<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, RequestRefused> {
     codec::decode(body).map_err(|error| nonsense(&error.to_string()))
 }
 

@@ -25,6 +25,7 @@ mod snapshots;
 mod stop;
 mod sync;
 mod tombstones;
+mod traced;
 mod write_behind;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -45,6 +45,7 @@ use crate::outbox::Fanout;
 use crate::stale_values::StaleValues;
 use crate::store::Store;
 use crate::tombstone_watermarks::Watermarks;
+use crate::traces::Tracer;
 
 /// Gossip messages waiting to be read at most; what comes beyond is lost, as datagrams may be.
 const GOSSIP_INBOX_LIMIT: usize = 1024;
@@ -225,6 +226,7 @@ fn engine(
         ),
         counters,
         phase: Phase::default(),
+        tracer: config.traces.clone().map(|traces| Tracer::new(traces, incarnation)),
         status: StatusSource::new(config.cluster.to_string()),
         event_log: EventLog::default(),
         forget: OnceLock::new(),

@@ -1,5 +1,8 @@
 //! What an operator looks at and changes: the overview, metrics, settings, maintenance, and the commands for these.
 
+use std::io::{BufRead, BufReader, Read, Write};
+
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::admin::request;
@@ -173,4 +176,48 @@ fn completions_and_manual_pages_name_the_flags() {
     assert!(output(&dir, "completions bash").contains("--redis-users-file"));
     output(&dir, "man pages");
     assert!(std::fs::read_to_string(dir.path().join("pages/rumour-run.1")).unwrap().contains("snapshots"));
+}
+
+#[test]
+fn a_command_is_traced_through_its_owners_to_a_collector() {
+    let collector = std::net::TcpListener::bind(local(0)).unwrap();
+    let url = format!("http://{}", collector.local_addr().unwrap());
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 2, |spec| spec.with("--otlp", &url).with("--trace-share", "1"));
+    wait_settled(&nodes);
+    let mut client = nodes[0].client();
+    assert_eq!(
+        (client.say("RUMOUR.CONSISTENCY WRITE ALL"), client.say("SET secret v")),
+        (Reply::ok(), Reply::ok())
+    );
+    collector.set_nonblocking(true).unwrap();
+    let mut spans: Vec<(Value, Value)> = Vec::new();
+    wait_for("the trace is whole", PATIENCE, || {
+        let mut stream = BufReader::new(collector.accept().map_err(|_| format!("{spans:?}"))?.0);
+        let head: Vec<String> =
+            stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        assert_eq!(head[0], "POST /v1/traces HTTP/1.1");
+        let body = Value::deserialize(&mut serde_json::Deserializer::from_reader(&mut stream)).unwrap();
+        stream
+            .get_mut()
+            .write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
+            .unwrap();
+        assert!(!body.to_string().contains("secret"));
+        let of_node = &body["resourceSpans"][0];
+        let node = &of_node["resource"]["attributes"][1]["value"]["stringValue"];
+        spans.extend(
+            of_node["scopeSpans"][0]["spans"]
+                .as_array()
+                .unwrap()
+                .iter()
+                .map(|span| (node.clone(), span.clone())),
+        );
+        let below = |parent: &Value, node: &str, name: &str| {
+            let found = spans
+                .iter()
+                .find(|(of, span)| of == node && span["name"] == name && span["parentSpanId"] == *parent);
+            found.map(|(_, span)| &span["spanId"]).ok_or_else(|| format!("{spans:?}"))
+        };
+        below(below(below(&"".into(), "a", "set")?, "a", "replicate")?, "b", "replicate").map(drop)
+    });
 }

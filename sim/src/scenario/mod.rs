@@ -41,6 +41,7 @@ mod skew;
 mod snapshots;
 mod sources;
 mod swarm;
+mod traces;
 mod transfer;
 mod unsynced;
 
@@ -179,6 +180,7 @@ pub fn all() -> &'static [Scenario] {
         join::SCENARIO,
         leave::SCENARIO,
         maintenance::SCENARIO,
+        traces::SCENARIO,
         rewind::SCENARIO,
         skew::SCENARIO,
         eviction::SCENARIO,

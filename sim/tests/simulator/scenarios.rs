@@ -261,6 +261,11 @@ fn skew() {
 }
 
 #[test]
+fn traces() {
+    assert_passes("traces");
+}
+
+#[test]
 fn maintenance() {
     assert_passes("maintenance");
 }
@@ -526,6 +531,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "join",
         "leave",
         "maintenance",
+        "traces",
         "rewind",
         "skew",
         "deletes",

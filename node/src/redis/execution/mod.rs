@@ -4,6 +4,7 @@
 
 mod answerer;
 mod authorization;
+mod command_spans;
 mod connection_stats;
 mod databases;
 mod executor;

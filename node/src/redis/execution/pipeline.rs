@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
+use super::command_spans::CommandSpans;
 use super::databases::{all_in_database, in_database};
 use super::executor::Executor;
 use super::fetched_keys::FetchedKeys;
@@ -63,11 +64,13 @@ pub(crate) struct Pipeline {
     unconfirmed: Unconfirmed,
     /// Those that were executed and not yet [counted](Self::take_requests).
     requests: u64,
+    spans: CommandSpans,
 }
 
 impl Pipeline {
     pub(crate) fn new(server: Arc<ServerState>, client: Arc<Client>) -> Self {
         Self {
+            spans: CommandSpans::new(&server.engine),
             executor: Executor::new(server, client),
             pending: None,
             fetched: FetchedKeys::default(),
@@ -139,6 +142,7 @@ impl Pipeline {
                         Err(error) => (None, Some(error)),
                     };
                     let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
+                    self.spans.arrive(session, args);
                     if self.fetched.followers == 0
                         && refused.is_none()
                         && let Some(mut pending) = PendingRequest::of(args, session, transaction)
@@ -233,17 +237,20 @@ impl Pipeline {
         }
         self.unconfirmed.count += 1;
         self.executor.answer = self.fetched.answers.pop_front().flatten();
+        let start = output.len();
         let fetched = || self.fetched.check(args, &self.executor.transaction).err().map(CommandError::from);
         match refused.or_else(fetched) {
             None => self.executor.execute(args, output, guard),
             Some(error) => self.refuse(args, error, output),
         }
+        self.spans.execute(output, start);
     }
 
     /// Answers a request that is not executed.
     fn refuse(&mut self, args: Args<'_>, error: CommandError, output: &mut BytesMut) {
-        let error = self.executor.refuse(args, error).to_string();
+        let (start, error) = (output.len(), self.executor.refuse(args, error).to_string());
         self.executor.reply_error(&error, output);
+        self.spans.execute(output, start);
     }
 
     /// Answers a request that was too long to be kept.
@@ -286,6 +293,7 @@ impl Pipeline {
             self.executor.session.deferred = None;
             output.truncate(self.unconfirmed.start);
             let error = CommandError::from(error).to_string();
+            self.spans.fail(&error);
             (0..self.unconfirmed.count).for_each(|_| self.executor.reply_error(&error, output));
         }
         if self.fetched.followers == 0 {
@@ -399,6 +407,7 @@ impl Pipeline {
         stats.settle(&session.server, output_bytes);
         if session.deferred.is_none() {
             stats.answered(&session.server);
+            self.spans.answered();
         }
     }
 

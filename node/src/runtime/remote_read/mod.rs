@@ -150,7 +150,8 @@ impl Runtime {
             let request = ReadRequest { clock: self.engine.clock.send_time(), keys: keys.clone(), wanted };
             let body = codec::encode(&request).map_err(|error| error.to_string())?;
             let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-            let body = peer.request(kind::READ, body, limit).await.map_err(|error| error.to_string())?;
+            let body =
+                self.request_about(keys.iter().map(KeyAsked::key), peer, (kind::READ, body), limit).await?;
             let reply: ReadReply = codec::decode(&body).map_err(|error| error.to_string())?;
             let answered = reply.held.len();
             if answered == 0 || answered > keys.len() {

@@ -39,7 +39,7 @@ impl Runtime {
         let ask = async |owner: NodeId, keys: Vec<Bytes>| -> Answered {
             let asked = keys.iter().flat_map(|key| &about[key]);
             let commands = asked.map(|at| queries[*at].command.clone()).collect();
-            let replies = self.put_commands(&owner, commands, resp3, deadline).await;
+            let replies = self.put_commands(&owner, (&keys, commands), resp3, deadline).await;
             let replies = replies.inspect_err(|error| {
                 tracing::debug!(peer = %owner, error, "an owner did not answer queries");
             });
@@ -70,7 +70,7 @@ impl Runtime {
     async fn put_commands(
         &self,
         owner: &NodeId,
-        commands: Vec<Bytes>,
+        (keys, commands): (&[Bytes], Vec<Bytes>),
         resp3: bool,
         deadline: Instant,
     ) -> Result<Vec<Option<Bytes>>, String> {
@@ -80,7 +80,7 @@ impl Runtime {
         let body = codec::encode(&request).map_err(|error| error.to_string())?;
         let asked_at = Instant::now();
         let patience = deadline.saturating_duration_since(asked_at);
-        let body = peer.request(kind::QUERY, body, patience).await.map_err(|error| error.to_string())?;
+        let body = self.request_about(keys.iter(), &peer, (kind::QUERY, body), patience).await?;
         self.paces.lock().answered(owner, asked_at.elapsed());
         let reply: QueryReply = codec::decode(&body).map_err(|error| error.to_string())?;
         if reply.replies.len() != asked {

@@ -1,0 +1,26 @@
+//! Handles whose operations are a part of a trace.
+
+use std::sync::Arc;
+
+use super::{Access, Engine};
+use crate::traces::{OpenSpan, TraceParent, Tracer};
+
+impl Engine {
+    pub(crate) fn tracer(&self) -> Option<&Tracer> {
+        self.inner.tracer.as_ref()
+    }
+
+    /// The same handle in another trace, or in none.
+    pub(crate) fn traced(mut self, parent: Option<TraceParent>) -> Self {
+        self.trace = parent.filter(|parent| parent.is_sampled).map(Arc::new);
+        self
+    }
+
+    /// Begins the span of an operation, if this handle is traced. In a box, as every operation has room for it.
+    #[inline]
+    pub(crate) fn span(&self, key: &[u8], access: Access) -> Option<Box<OpenSpan>> {
+        let parent = **self.trace.as_ref()?;
+        let operation = if access == Access::Write { ("write", true) } else { ("read", false) };
+        Some(Box::new(self.tracer()?.operation(operation, Some(parent), std::iter::once(key))))
+    }
+}

@@ -1,0 +1,72 @@
+//! The spans of those commands of one connection that are traced.
+
+use crate::engine::Engine;
+use crate::redis::command::flag;
+use crate::redis::command_table::COMMANDS;
+use crate::redis::protocol::Args;
+use crate::redis::session::Session;
+use crate::traces::{OpenSpan, Tracer};
+
+#[derive(Debug)]
+pub(super) struct CommandSpans {
+    until_next: u64,
+    /// Of the command that is executed next.
+    next: Option<OpenSpan>,
+    /// Of those whose replies have not left yet.
+    executed: Vec<OpenSpan>,
+}
+
+impl CommandSpans {
+    pub(super) fn new(engine: &Engine) -> Self {
+        Self {
+            until_next: engine.tracer().map_or(u64::MAX, Tracer::commands_until_next),
+            next: None,
+            executed: Vec::new(),
+        }
+    }
+
+    /// A request was read.
+    #[inline]
+    pub(super) fn arrive(&mut self, session: &Session, args: Args<'_>) {
+        self.until_next -= 1;
+        if self.until_next == 0 {
+            self.begin(session, args);
+        }
+    }
+
+    #[cold]
+    fn begin(&mut self, session: &Session, args: Args<'_>) {
+        let tracer = session.engine.tracer();
+        self.until_next = tracer.map_or(u64::MAX, Tracer::commands_until_next);
+        let command = COMMANDS.named(args).filter(|_| session.authenticated);
+        self.next = tracer.zip(command).map(|(tracer, command)| {
+            tracer.operation((command.name, command.has(flag::WRITE)), None, command.key_args(args))
+        });
+    }
+
+    /// That request was executed or refused; its reply is in the output from `start` on.
+    #[inline]
+    pub(super) fn execute(&mut self, output: &[u8], start: usize) {
+        if self.next.is_some() {
+            self.next
+                .iter_mut()
+                .for_each(|span| span.set_error(output[start..].strip_prefix(b"-").map(code)));
+            self.executed.extend(self.next.take());
+        }
+    }
+
+    /// An error has taken the place of the replies.
+    pub(super) fn fail(&mut self, error: &str) {
+        self.executed.iter_mut().for_each(|span| span.set_error(Some(code(error.as_bytes()))));
+    }
+
+    #[inline]
+    pub(super) fn answered(&mut self) {
+        self.executed.clear();
+    }
+}
+
+/// The rest of an error may quote the request.
+fn code(error: &[u8]) -> &str {
+    error.split(u8::is_ascii_whitespace).next().and_then(|code| str::from_utf8(code).ok()).unwrap_or("ERR")
+}
