@@ -1,0 +1,230 @@
+# Recording rules and alerts for rumour; docs/runbook.md says what to do about each alert.
+# A cluster is one `job` with "rumour" in its name. Many nodes report one fault, so alerts aggregate over the job.
+# Critical means that clients get errors now.
+groups:
+  - name: rumour.members
+    rules:
+      # A node that starts over and over is no rolling restart.
+      - record: job:rumour_rolling_restart:present
+        expr: |
+          group by (job) (rumour_uptime_seconds < 300)
+          unless on (job) changes(process_start_time_seconds{job=~".*rumour.*"}[30m]) > 2
+
+      # Nodes of the former release tell no version, and count as one more.
+      - record: job:rumour_versions:count
+        expr: count by (job) (group by (job, version) (rumour_build_info or on (job, instance) rumour_ready))
+
+      - alert: RumourClusterDown
+        expr: |
+          (group by (job) (up{job=~".*rumour.*"}) unless on (job) rumour_ready == 1)
+          or absent(up{job=~".*rumour.*"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'No node of {{ or $labels.job "any rumour cluster" }} is seen to serve.'
+          runbook: docs/runbook.md#rumourclusterdown
+
+      # By the scrape, not by its peers: they do not miss a node that said goodbye.
+      - alert: RumourNodeDown
+        expr: up{job=~".*rumour.*"} == 0 and on (job) rumour_ready == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} of {{ $labels.job }} does not answer.'
+          runbook: docs/runbook.md#rumournodedown
+
+      # Only members beyond those that RumourNodeDown tells of.
+      - alert: RumourMemberUnreachable
+        expr: max by (job) (rumour_members{state="down"}) > sum by (job) (1 - up)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Nodes of {{ $labels.job }} see up to {{ $value }} members as down, more than fail their scrapes.'
+          runbook: docs/runbook.md#rumourmemberunreachable
+
+      # A node that still joins has not met the owners yet.
+      - alert: RumourSlotsOwnerless
+        expr: max by (job) (rumour_slots_ownerless and rumour_ready == 1) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value }} of 16384 slots of {{ $labels.job }} have no owner within reach.'
+          runbook: docs/runbook.md#rumourslotsownerless
+
+      # Throughout a rolling restart some owner is missing, each time another.
+      - alert: RumourSlotsShort
+        expr: max by (job) (rumour_slots_short) > 0 unless on (job) job:rumour_rolling_restart:present
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} of 16384 slots of {{ $labels.job }} lack a copy.'
+          runbook: docs/runbook.md#rumourslotsshort
+
+      # The median, so that one observer with a slow link accuses nobody.
+      - alert: RumourClockOff
+        expr: quantile by (job, node) (0.5, abs(rumour_clock_off_seconds)) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The clock of {{ $labels.node }} in {{ $labels.job }} is {{ $value | humanizeDuration }} off.'
+          runbook: docs/runbook.md#rumourclockoff
+
+      - alert: RumourReplicationLagging
+        expr: max by (job) (rumour_replication_lag_seconds) > 10
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Writes in {{ $labels.job }} have waited {{ $value | humanizeDuration }} for a peer.'
+          runbook: docs/runbook.md#rumourreplicationlagging
+
+      # One missed scrape of the odd node must not begin the day anew.
+      - alert: RumourMixedVersions
+        expr: max_over_time(job:rumour_versions:count[15m]) > 1
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} has run {{ $value }} versions for over a day.'
+          runbook: docs/runbook.md#rumourmixedversions
+
+  - name: rumour.clients
+    rules:
+      # A window well under the alert's five minutes, or one short burst would fill them.
+      - record: job:rumour_operations:rate2m
+        expr: sum by (job) (rate(rumour_operations_total[2m]))
+
+      # Clients' own mistakes are nothing that an operator can mend.
+      - record: job:rumour_operations_failed:ratio_rate2m
+        expr: sum by (job) (rate(rumour_operations_failed_total{error!="request"}[2m])) / (job:rumour_operations:rate2m > 0)
+
+      # This and the next are left out under one a second, where they are noise, or NaN that would spoil next week's average.
+      - record: job_group:rumour_operation_duration_seconds:p99_rate5m
+        expr: |
+          histogram_quantile(0.99, sum by (job, group, le) (rate(rumour_operation_duration_seconds_bucket[5m])))
+          and sum by (job, group) (rate(rumour_operation_duration_seconds_count[5m])) >= 1
+
+      - record: job_namespace:rumour_lookup_hits:ratio_rate5m
+        expr: |
+          sum by (job, namespace) (rate(rumour_lookup_hits_total[5m]))
+          / (sum by (job, namespace) (rate(rumour_lookups_total[5m])) >= 1)
+
+      - alert: RumourOperationsFailing
+        expr: job:rumour_operations_failed:ratio_rate2m > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the commands to {{ $labels.job }} fail.'
+          runbook: docs/runbook.md#rumouroperationsfailing
+
+      # Nobody feels a p99 under 5 ms, and `other` has commands that are meant to take long, such as SAVE.
+      - alert: RumourSlow
+        expr: |
+          max by (job) (
+            (job_group:rumour_operation_duration_seconds:p99_rate5m{group!="other"} > 0.005)
+            / avg_over_time(job_group:rumour_operation_duration_seconds:p99_rate5m[1h] offset 1w)
+          ) > 3
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The p99 of {{ $labels.job }} is {{ $value | printf "%.1f" }} times that of a week ago.'
+          runbook: docs/runbook.md#rumourslow
+
+      - alert: RumourHitRatioLow
+        expr: |
+          job_namespace:rumour_lookup_hits:ratio_rate5m
+          < 0.8 * avg_over_time(job_namespace:rumour_lookup_hits:ratio_rate5m[1h] offset 1w)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Only {{ $value | humanizePercentage }} of the lookups in {{ $labels.namespace }} of {{ $labels.job }} hit, far fewer than a week ago.'
+          runbook: docs/runbook.md#rumourhitratiolow
+
+  - name: rumour.memory
+    rules:
+      # A cache that evicts is meant to be full; volatile-ttl does so only while it has keys that expire.
+      - record: instance:rumour_memory_unevictable:ratio
+        expr: |
+          rumour_memory_used_bytes / (rumour_memory_max_bytes > 0)
+          and rumour_memory_evicts == 0
+          unless increase(rumour_evicted_total[15m]) > 0
+
+      - record: instance:rumour_memory_resident:ratio
+        expr: process_resident_memory_bytes / (rumour_memory_limit_bytes > 0)
+
+      - alert: RumourMemoryFull
+        expr: max by (job) (instance:rumour_memory_unevictable:ratio) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} uses {{ $value | humanizePercentage }} of --max-memory and evicts nothing.'
+          nodes: '{{ range printf "instance:rumour_memory_unevictable:ratio{job=%q} > 0.9" $labels.job | query | sortByLabel "instance" }}{{ .Labels.instance }} {{ end }}'
+          runbook: docs/runbook.md#rumourmemoryfull
+
+      - alert: RumourHostMemoryLow
+        expr: max by (job) (instance:rumour_memory_resident:ratio) > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'A process of {{ $labels.job }} takes {{ $value | humanizePercentage }} of the memory of its container or machine.'
+          nodes: '{{ range printf "instance:rumour_memory_resident:ratio{job=%q} > 0.9" $labels.job | query | sortByLabel "instance" }}{{ .Labels.instance }} {{ end }}'
+          runbook: docs/runbook.md#rumourhostmemorylow
+
+  - name: rumour.doors
+    rules:
+      - alert: RumourCertificateExpiring
+        expr: min by (job) (rumour_certificate_expiry_timestamp_seconds) < time() + 7 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: 'A certificate of {{ $labels.job }} is good only until {{ $value | humanizeTimestamp }}.'
+          nodes: '{{ range printf "rumour_certificate_expiry_timestamp_seconds{job=%q} < time() + 7 * 86400" $labels.job | query | sortByLabel "instance" }}{{ .Labels.instance }} ({{ .Labels.door }}) {{ end }}'
+          runbook: docs/runbook.md#rumourcertificateexpiring
+
+      - alert: RumourDoorUnprotected
+        expr: max by (job, door) (rumour_door_unprotected) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The {{ $labels.door }} door of {{ $labels.job }} lets in whoever reaches it.'
+          nodes: '{{ range printf "rumour_door_unprotected{job=%q,door=%q} == 1" $labels.job $labels.door | query | sortByLabel "instance" }}{{ .Labels.instance }} {{ end }}'
+          runbook: docs/runbook.md#rumourdoorunprotected
+
+  - name: rumour.storage
+    rules:
+      # A cluster without any snapshot has waited for one since its oldest node started.
+      - record: job:rumour_snapshot_age:seconds
+        expr: |
+          time() - (
+            max by (job) (rumour_snapshot_began_timestamp_seconds > 0)
+            or min by (job) (process_start_time_seconds and rumour_snapshot_began_timestamp_seconds)
+          )
+
+      # `for` outlasts the window, so that one failure is not enough.
+      - alert: RumourSnapshotsFailing
+        expr: |
+          sum by (job) (increase(rumour_snapshots_failed_total[15m])) > 0
+          unless on (job) increase(rumour_snapshots_taken_total[15m]) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Snapshots of {{ $labels.job }} keep failing.'
+          runbook: docs/runbook.md#rumoursnapshotsfailing
+
+      # Nodes do not tell their schedule; 26 hours let a daily one pass.
+      - alert: RumourSnapshotOld
+        expr: |
+          job:rumour_snapshot_age:seconds > 26 * 3600
+          unless on (job) ALERTS{alertname="RumourSnapshotsFailing"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.job }} has taken no snapshot for {{ $value | humanizeDuration }}.'
+          runbook: docs/runbook.md#rumoursnapshotold
+
+      # Raise the minute where a source's `delay` comes near it.
+      - alert: RumourSourceLagging
+        expr: max by (job, namespace) (rumour_source_oldest_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Writes to {{ $labels.namespace }} of {{ $labels.job }} have waited {{ $value | humanizeDuration }} for their source.'
+          runbook: docs/runbook.md#rumoursourcelagging
