@@ -194,7 +194,7 @@ function showVerdict(overview) {
   const details = page.failure
     ? [verdict.cause && html("p", {}, "Then: ", ...prose(sentence(verdict.cause)))]
     : [
-        html("p", {}, margin(overview)),
+        html("p", {}, margin(overview), overview.slots.moving && " Slots are moving."),
         verdict.action && html("p", {}, html("b", {}, "What to do: "), ...prose(sentence(verdict.action))),
       ];
   show(
@@ -244,17 +244,16 @@ function memory({ memory_bytes: used, memory_max_bytes: limit }) {
 function memberRow(member, asked) {
   const { node, state, problem, figures, clock_off_ms: off } = member;
   const tone = memberTone(member);
-  const condition =
-    problem && (state === "healthy" || problem.includes(state))
-      ? problem
-      : [state, problem].filter(Boolean).join(", ");
+  // Joining and leaving say it all, and "healthy" beside a problem would contradict it.
+  const detail = tone !== "busy" && state !== "healthy" && problem && soft(` · ${problem}`);
+  const condition = html("span", {}, state === "healthy" ? (problem ?? state) : state, detail || null);
   /** @param {Child[]} content */
   const number = (...content) => html("td", { class: "number" }, ...(content[0] ? content : [soft(NONE)]));
   return html(
     "tr",
     { "data-key": node, class: tone },
     html("th", { scope: "row" }, clipped(node), node === asked && soft(" (asked)")),
-    html("td", { class: "state" }, icon(tone), condition),
+    html("td", {}, html("div", { class: "state" }, icon(tone), condition)),
     html("td", {}, member.zone ? clipped(member.zone) : soft(NONE)),
     number(figures && duration(figures.lag_s)),
     number(...(figures ? memory(figures) : [])),
@@ -263,7 +262,7 @@ function memberRow(member, asked) {
     number(figures && WHOLE.format(figures.keys)),
     number(WHOLE.format(member.slots)),
     html("td", { class: "soft" }, figures?.version ?? NONE),
-    html("td", { class: "soft" }, member.addr),
+    html("td", { class: "soft" }, member.addr || NONE),
   );
 }
 
@@ -361,7 +360,7 @@ const CHARTS = [
     field: "errors_per_s",
     format: (n) => `${rate(n)}/s`,
     least: 1,
-    idle: "None, apart from clients’ own mistakes.",
+    idle: "None. Clients’ mistakes do not count.",
   },
   { title: "Hit ratio", field: "hit_ratio", format: percent, least: 1 },
   { title: "Latency", field: "p99_s", format: duration, least: 0.001 },
@@ -415,7 +414,7 @@ function summary({ field, format, idle }, samples) {
   if (!values.length) return field === "hit_ratio" ? "No key was looked up." : "No operations.";
   const [low, high] = [Math.min(...values), Math.max(...values)];
   if (high === 0 && idle) return idle;
-  const subject = field === "p99_s" ? "p99 (solid) " : "";
+  const subject = field === "p99_s" ? "p99 " : "";
   if (format(low) === format(high)) return `${subject}${subject ? "steady" : "Steady"} at ${format(high)}.`;
   // The worst moment is what one looks up among the events.
   const worst = field === "hit_ratio" ? low : high;
@@ -500,14 +499,14 @@ function memberChanged({ node, from, to }) {
 }
 
 /** @param {Happening} event @returns {[Tone, string]} */
-function configured({ number, members, added, removed, restarted }) {
+function configured({ members, added, removed, restarted }) {
   const changes = [
     added.length && `${names(added)} taken in`,
     removed.length && `${names(removed)} taken out`,
     restarted.length && `${names(restarted)} back after a restart`,
   ].filter(Boolean);
   const what = changes.length ? `: ${changes.join("; ")}` : "";
-  return ["plain", `The cluster has ${count(members.length, "member")}${what} (configuration ${number}).`];
+  return ["plain", `The cluster has ${count(members.length, "member")}${what}.`];
 }
 
 /**
@@ -526,7 +525,7 @@ const SENTENCES = {
     "busy",
     `${asked} has ${count(e.to_fill, "slot")} to fill and ${WHOLE.format(e.to_hand_over)} to hand over.`,
   ],
-  caught_up: (_, asked) => ["good", `${asked} caught up with all its slots.`],
+  caught_up: (_, asked) => ["good", `${asked} caught up with its slots.`],
   failover: (e) => ["warn", `Others stepped in for ${count(e.slots, "slot")} of ${e.node}.`],
   replication_caught_up: (e) => ["good", `${e.node} got the writes that it missed.`],
   eviction_began: (e, asked) => [
@@ -601,7 +600,7 @@ function showEvents({ events, node, at_ms }) {
 }
 
 /** @param {Overview} overview */
-function showConflicts({ conflicts, node }) {
+function showConflicts({ conflicts }) {
   const rows = Object.entries(conflicts)
     .filter(([, n]) => n > 0)
     .sort(([, a], [, b]) => b - a)
@@ -613,14 +612,14 @@ function showConflicts({ conflicts, node }) {
         html("td", { class: "number" }, WHOLE.format(n)),
       ),
     );
-  show("conflicts-note", `${rows.length ? "" : "none "}met by ${node} since its start`);
+  show("conflicts-note", rows.length ? "summed over nodes, since their start" : "none");
   const hint =
-    "When two nodes write a key at once, one write loses. `rumour conflicts --follow` shows which.";
+    "When two nodes write a key at once, one write loses; several nodes may count it. See which: `rumour conflicts --follow`";
   const head = html(
     "tr",
     {},
     html("th", { scope: "col" }, "Namespace"),
-    html("th", { scope: "col", class: "number" }, "Writes lost"),
+    html("th", { scope: "col", class: "number" }, "Counted"),
   );
   show(
     "conflicts",
@@ -740,10 +739,8 @@ async function poll() {
     // Whoever signed in or out meanwhile asked something else.
     if (token === page.token) receive(response, body);
   } catch {
-    fail(
-      "does not answer",
-      signal.aborted ? `Nothing came within ${age(POLL_LIMIT_MS)}` : "The connection failed",
-    );
+    const why = signal.aborted ? `Nothing came within ${age(POLL_LIMIT_MS)}` : "The connection failed";
+    if (token === page.token) fail("does not answer", why);
   }
   page.polling = false;
   // Asking on without a token would only fill the node's count of refusals.
