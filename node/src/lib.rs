@@ -155,6 +155,6 @@ pub mod internals {
         View, Writer, element_bytes,
     };
     pub use crate::env::{Environment, Observer, Removal, SystemClock, WallClock};
-    pub use crate::process::{memory_limit_bytes, resident_bytes};
+    pub use crate::process::{RESERVED_FILES, memory_limit_bytes, resident_bytes};
     pub use crate::store::KeyUse;
 }

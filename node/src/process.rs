@@ -41,8 +41,11 @@ fn number_after(file: &str, name: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
 }
 
+/// How many files a process keeps for all but Redis clients: the node's sockets, the admin door's connections, and those that are turned away.
+pub const RESERVED_FILES: u64 = 192;
+
 /// How many files are open, and how many may be.
-#[cfg(feature = "admin")]
+#[cfg(feature = "door")]
 pub(crate) fn open_files() -> Option<(u64, u64)> {
     Some((
         std::fs::read_dir("/proc/self/fd").ok()?.count() as u64,

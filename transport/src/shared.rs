@@ -66,6 +66,8 @@ impl Shared {
         let version = self.tls.agreed_version(&connection).ok_or(None)?;
         let peer = Peer::new(info, connection, version, dialed, &self.limits, &self.counters, &self.tasks);
         self.links.take_up(&peer, told, &*handler).map_err(Some)?;
+        // Its handshake may have begun before a renewal, whose look at all connections has missed it.
+        self.tls.check_trust(&peer);
         let (shared, served) = (self.clone(), peer.clone());
         self.tasks.spawn(async move {
             serve(shared, served, handler).await;

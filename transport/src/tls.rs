@@ -6,6 +6,7 @@
 use crate::error::IdentityError;
 use crate::id::{ClusterName, NodeId};
 use crate::identity::{Identity, named_node};
+use crate::peer::Peer;
 use crate::stats::Reason;
 use parking_lot::RwLock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
@@ -20,6 +21,7 @@ use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
 };
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -35,6 +37,7 @@ pub(crate) struct Tls {
     time: Arc<dyn TimeProvider>,
     /// Handshakes take it as it is when they begin.
     configs: RwLock<Configs>,
+    is_renewed: AtomicBool,
 }
 
 /// How handshakes go with one identity.
@@ -63,7 +66,7 @@ impl Tls {
     ) -> Result<Tls, IdentityError> {
         let time = time.unwrap_or_else(|| Arc::new(DefaultTimeProvider));
         let configs = RwLock::new(Configs::new(identity, &protocols, &time)?);
-        Ok(Tls { protocols, time, configs })
+        Ok(Tls { protocols, time, configs, is_renewed: AtomicBool::new(false) })
     }
 
     /// From now on handshakes go with `identity`, which must be this node's in the same cluster.
@@ -78,11 +81,12 @@ impl Tls {
             return Err(IdentityError::OtherAuthority);
         }
         *configs = renewed;
+        self.is_renewed.store(true, SeqCst);
         Ok(())
     }
 
     /// Whether the peer's certificate is of an authority that is not trusted any more. One that has only expired is not.
-    pub(crate) fn distrusts(&self, connection: &quinn::Connection) -> bool {
+    fn distrusts(&self, connection: &quinn::Connection) -> bool {
         let verifier = client_verifier(&self.configs.read().identity);
         let chain = connection
             .peer_identity()
@@ -92,12 +96,28 @@ impl Tls {
         else {
             return false;
         };
-        matches!(
-            verifier.verify_client_cert(leaf, between, now),
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::UnknownIssuer | CertificateError::BadSignature
-            ))
-        )
+        let mut at = now;
+        // Expiry is told first, and would hide the rest.
+        for _ in 0..between.len() + 2 {
+            match verifier.verify_client_cert(leaf, between, at) {
+                Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
+                    not_after,
+                    ..
+                })) => at = not_after,
+                Err(rustls::Error::InvalidCertificate(
+                    CertificateError::UnknownIssuer | CertificateError::BadSignature,
+                )) => return true,
+                _ => break,
+            }
+        }
+        false
+    }
+
+    /// Closes a connection whose peer is not trusted any more.
+    pub(crate) fn check_trust(&self, peer: &Peer) {
+        if self.is_renewed.load(SeqCst) && self.distrusts(peer.connection()) {
+            peer.close("its key or its authority is not accepted any more");
+        }
     }
 
     pub(crate) fn client(&self) -> Arc<QuicClientConfig> {

@@ -110,9 +110,7 @@ impl Transport {
     pub fn renew(&self, identity: &Identity) -> Result<(), IdentityError> {
         let tls = &self.shared().tls;
         tls.renew(identity)?;
-        for peer in self.peers().iter().filter(|peer| tls.distrusts(peer.connection())) {
-            peer.close("its key or its authority is not accepted any more");
-        }
+        self.peers().iter().for_each(|peer| tls.check_trust(peer));
         Ok(())
     }
 

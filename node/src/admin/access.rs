@@ -130,7 +130,7 @@ impl Access {
         }
         let needed = match path {
             _ if changes || path == "/api/v1/conflicts" => Right::Change,
-            _ if is_file || path == "/healthz" || path == "/readyz" => Right::None,
+            _ if is_file || ["/healthz", "/readyz", "/favicon.ico"].contains(&path) => Right::None,
             _ => Right::Read,
         };
         match self.tokens.right_of(text(header::AUTHORIZATION)) {
@@ -156,6 +156,8 @@ impl Access {
 }
 
 fn name_of(host: &str) -> Option<String> {
+    // An origin has a scheme, and people list names with one.
+    let host = host.split_once("://").map_or(host, |(_, host)| host.trim_end_matches('/'));
     Some(host.parse::<Authority>().ok()?.host().trim_end_matches('.').to_ascii_lowercase())
 }
 

@@ -1,15 +1,16 @@
-//! What happens, as server-sent events, and what has happened lately.
+//! What happens, as server-sent events.
 
 use std::convert::Infallible;
 
+use axum::Extension;
 use axum::extract::State;
 use axum::response::Sse;
 use axum::response::sse::{Event as Sent, KeepAlive};
-use axum::{Extension, Json};
 use futures_util::Stream;
 use futures_util::stream::unfold;
 
 use super::access::Right;
+use super::redaction;
 use crate::engine::Engine;
 use crate::events::{Event, Events, RememberedEvent};
 
@@ -18,45 +19,37 @@ pub(super) async fn events(
     State(engine): State<Engine>,
     Extension(right): Extension<Right>,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>>> {
-    told(
-        &engine,
-        if right == Right::Change { |_| true } else { |event| !matches!(event, Event::Conflict(_)) },
-    )
+    told(&engine, right, |_| true)
 }
 
 /// Conflicts alone; what a slow reader missed is told as well.
 pub(super) async fn conflicts(
     State(engine): State<Engine>,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>>> {
-    told(&engine, |event| matches!(event, Event::Conflict(_) | Event::Lagged { .. }))
-}
-
-pub(super) async fn recent(State(engine): State<Engine>) -> Json<Vec<RememberedEvent>> {
-    Json(engine.recent_events())
+    told(&engine, Right::Change, |event| matches!(event, Event::Conflict(_) | Event::Lagged { .. }))
 }
 
 fn told(
     engine: &Engine,
+    right: Right,
     which: fn(&Event) -> bool,
 ) -> Sse<impl Stream<Item = Result<Sent, Infallible>> + use<>> {
     let state = (engine.events(), engine.clone());
     let events = unfold(state, move |(mut events, engine)| async move {
-        let sent = next(&mut events, &engine, which).await?;
+        let sent = next(&mut events, &engine, right, which).await?;
         Some((Ok(sent), (events, engine)))
     });
     Sse::new(events).keep_alive(KeepAlive::default())
 }
 
-async fn next(events: &mut Events, engine: &Engine, which: fn(&Event) -> bool) -> Option<Sent> {
+async fn next(events: &mut Events, engine: &Engine, right: Right, which: fn(&Event) -> bool) -> Option<Sent> {
     loop {
         let event = events.next().await?;
-        if !which(&event) {
-            continue;
-        }
-        let at_ms = engine.now_ms();
-        // An event is plain data and always has a JSON form.
-        if let Ok(json) = serde_json::to_string(&RememberedEvent { at_ms, event }) {
-            return Some(Sent::default().data(json));
+        if which(&event) && (right == Right::Change || !matches!(event, Event::Conflict(_))) {
+            return Some(
+                Sent::default()
+                    .data(redaction::shown(&RememberedEvent { at_ms: engine.now_ms(), event }, right)),
+            );
         }
     }
 }

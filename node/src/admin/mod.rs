@@ -11,6 +11,7 @@ mod maintenance;
 mod metrics;
 mod overview;
 mod page;
+mod redaction;
 mod snapshots;
 
 use std::future::IntoFuture;
@@ -23,7 +24,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, put};
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rumour_transport::NodeId;
@@ -36,11 +37,12 @@ use crate::door::{self, Admission, ClientLimits, DoorTls};
 use crate::engine::Engine;
 use crate::error::ForgetError;
 pub use access::AdminTokens;
-use access::{Access, Refusals};
+use access::{Access, Refusals, Right};
 pub use leave::{LeaveDesk, LeaveProgress};
 use listener::{CONNECTIONS_LIMIT, Listener};
 use overview::History;
 pub use overview::{Health, MemberFigures, MemberOverview, Overview, Sample, Verdict};
+pub use redaction::without_data;
 
 /// How long those who ask may take to hear the rest when the door closes.
 const CLOSING_LIMIT: Duration = Duration::from_millis(500);
@@ -199,8 +201,8 @@ fn monitoring() -> Router<Engine> {
 }
 
 fn routes(engine: Engine, leaving: Option<LeaveDesk>, history: Arc<Mutex<History>>) -> Router {
-    let overview = async move |State(engine): State<Engine>| {
-        ([(header::CACHE_CONTROL, "no-store")], Json(overview::overview(&engine, &history)))
+    let overview = async move |State(engine): State<Engine>, Extension(right)| {
+        json_for(right, &overview::overview(&engine, &history))
     };
     let routes = match leaving {
         Some(desk) => {
@@ -222,7 +224,7 @@ fn routes(engine: Engine, leaving: Option<LeaveDesk>, history: Arc<Mutex<History
         .route("/api/v1/config-history", get(config_history))
         .route("/api/v1/conflicts", get(events::conflicts))
         .route("/api/v1/events", get(events::events))
-        .route("/api/v1/events/recent", get(events::recent))
+        .route("/api/v1/events/recent", get(recent_events))
         .with_state(engine)
         .merge(page::routes())
 }
@@ -253,8 +255,20 @@ async fn metrics(State(engine): State<Engine>, headers: HeaderMap) -> Response {
     }
 }
 
-async fn status(State(engine): State<Engine>) -> Response {
-    Json(engine.status()).into_response()
+fn json_for(right: Right, value: &impl serde::Serialize) -> Response {
+    (
+        [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")],
+        redaction::shown(value, right),
+    )
+        .into_response()
+}
+
+async fn status(State(engine): State<Engine>, Extension(right): Extension<Right>) -> Response {
+    json_for(right, &engine.status())
+}
+
+async fn recent_events(State(engine): State<Engine>, Extension(right): Extension<Right>) -> Response {
+    json_for(right, &engine.recent_events())
 }
 
 /// Has the cluster forget a member. `DELETE`, so that no web page can have a browser do it.

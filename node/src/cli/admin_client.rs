@@ -61,7 +61,7 @@ impl AdminClient {
         answer.map_err(|error| {
             Failure::failed(format!(
                 "{}/api/v1/{path} does not answer like a rumour node: {error}",
-                self.base
+                without_login(&self.base)
             ))
         })
     }
@@ -108,7 +108,7 @@ impl AdminClient {
             ureq::Error::BadUri(_) | ureq::Error::Http(_) => {
                 return Failure::usage(format!(
                     "--admin {:?}: {error}; it looks like http://127.0.0.1:7480",
-                    self.base
+                    without_login(&self.base)
                 ));
             }
             _ if error.to_string().contains("invalid peer certificate") => {
@@ -120,8 +120,17 @@ impl AdminClient {
             ureq::Error::Protocol(_) if url.starts_with("http:") => {
                 "is this a node's admin address, and does it speak https?"
             }
+            ureq::Error::StatusCode(404) => "is this a node's admin address, and does it run this release?",
             _ => "is the node running, and is this its admin address?",
         };
-        Failure::failed(format!("no answer from {url}: {error}; {advice}"))
+        Failure::failed(format!("no answer from {}: {error}; {advice}", without_login(url)))
+    }
+}
+
+/// A proxy may want a user and a password in the address, and no message is to show them.
+pub(super) fn without_login(url: &str) -> String {
+    match url.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1))) {
+        Some((scheme, rest)) => format!("{scheme}://{rest}"),
+        None => url.to_owned(),
     }
 }

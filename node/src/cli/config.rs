@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::args::ConfigCommand;
 use super::output::{print_json, say};
 use super::settings::{self, Settings, Source, Written};
-use super::{Failure, run, text_file};
+use super::{Failure, logging, run, text_file};
 
 pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
     match command {
@@ -28,6 +28,7 @@ fn check(Settings { mut args, .. }: Settings) -> Result<(), Failure> {
             .transpose()?;
         (args.snapshots, args.snapshot_every, args.snapshot_keep) = (None, None, None);
     }
+    args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;
     run::prepare(&args)?.node.check()?;
     say!("the settings and the files that they name are in order")
 }

@@ -32,7 +32,7 @@ impl ConfigFile {
     pub(super) fn parse(text: &str) -> Result<Self, (usize, String)> {
         let line = |at: usize| 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count();
         let wrong = |error: toml::de::Error| {
-            (line(error.span().map_or(0, |span| span.start)), error.message().replace('\n', " "))
+            (line(error.span().map_or(0, |span| span.start)), unquoted(error.message()))
         };
         let all: BTreeMap<Spanned<String>, toml::Value> = toml::from_str(text).map_err(wrong)?;
         let Tables { namespaces, sources } = toml::from_str(text).map_err(wrong)?;
@@ -43,6 +43,14 @@ impl ConfigFile {
         entries.retain(|(key, ..)| !TABLES.contains(&key.as_str()));
         entries.sort_by_key(|(.., line)| *line);
         Ok(Self { entries, namespaces: namespaces.into_iter().map(|table| table.0).collect(), sources })
+    }
+}
+
+/// Where a text stands in place of a table, the library repeats it.
+fn unquoted(message: &str) -> String {
+    match message.strip_prefix("invalid type: string \"").and_then(|rest| rest.rsplit_once("\", expected")) {
+        Some((_, expected)) => format!("a text where{expected} is expected"),
+        None => message.replace('\n', " "),
     }
 }
 

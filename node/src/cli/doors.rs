@@ -147,12 +147,16 @@ fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>
     match (args.redis_users_file.clone(), args.redis_password_file.clone()) {
         (None, None) => Ok(None),
         (Some(path), None) => {
-            let text = UsersOnDisk::text(&path)?;
             let users = Users::from_file(UsersOnDisk(path.clone()));
             let users = users.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
-            let loaded = users.clone();
+            let (loaded, known) = (users.clone(), users.clone());
             let load = move |_: &String| loaded.load().map_err(|error| error.to_string());
-            watched.watch("list of users", text, move || UsersOnDisk::text(&path), load);
+            watched.watch_shared(
+                "list of users",
+                move || known.file_text(),
+                move || UsersOnDisk::text(&path),
+                load,
+            );
             Ok(Some(users))
         }
         (None, Some(path)) => {
@@ -235,8 +239,6 @@ impl UsersFile for UsersOnDisk {
     }
 
     fn write(&self, text: &str) -> Result<(), String> {
-        static WRITING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
-        let _writing = WRITING.lock();
         self.replace(text).map_err(|error| format!("cannot write the users to {}: {error}", self.0.display()))
     }
 }

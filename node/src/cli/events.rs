@@ -3,7 +3,7 @@
 use serde_json::Value;
 use ureq::http::Method;
 
-use super::admin_client::AdminClient;
+use super::admin_client::{AdminClient, without_login};
 use super::args::{AskArgs, EventsArgs};
 use super::output::{print_json, say, time_text};
 use super::{Failure, conflicts};
@@ -36,7 +36,7 @@ pub(super) fn follow_events(
     }
     Err(Failure::failed(format!(
         "{}/api/v1/{path} has ended: the node has stopped",
-        ask.door.admin.trim_end_matches('/')
+        without_login(ask.door.admin.trim_end_matches('/'))
     )))
 }
 

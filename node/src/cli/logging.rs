@@ -18,6 +18,8 @@ pub(super) struct Log(reload::Handle<EnvFilter, Registry>);
 
 /// Lines go to standard error.
 pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
+    // The former release has started all the same.
+    check(filter).err().iter().for_each(|why| output::complain(why));
     let (filter, handle) = reload::Layer::new(parse(filter)?);
     // Files and pipes get no colours.
     let colours = std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
@@ -33,20 +35,24 @@ pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
     EnvFilter::try_new(text).map_err(|error| Failure::usage(format!("--log or RUMOUR_LOG {text:?}: {error}")))
 }
 
+/// Any word passes for the name of a module, so a misspelt level would silence the log.
+pub(super) fn check(filter: &str) -> Result<(), String> {
+    match filter.contains(['=', ',']) || filter.starts_with("rumour") || filter.parse::<LevelFilter>().is_ok()
+    {
+        true => Ok(()),
+        false => Err(format!(
+            "{filter:?} logs nothing: give off, error, warn, info, debug or trace, or a filter such as info,rumour=debug"
+        )),
+    }
+}
+
 impl LogFilter for Log {
     fn get(&self) -> String {
         self.0.with_current(ToString::to_string).unwrap_or_default()
     }
 
     fn set(&self, filter: &str) -> Result<(), String> {
-        // Any word passes for the name of a module, and a misspelt level would silence all others.
-        if !filter.contains(['=', ','])
-            && !filter.starts_with("rumour")
-            && filter.parse::<LevelFilter>().is_err()
-        {
-            return Err("give off, error, warn, info, debug or trace, or a filter such as info,rumour=debug"
-                .to_owned());
-        }
+        check(filter)?;
         self.0.reload(parse(filter).map_err(Failure::into_text)?).map_err(|error| error.to_string())
     }
 }

@@ -32,12 +32,13 @@ impl Reloader<'_> {
     pub(super) async fn follow(&self, mut watched: WatchedFiles<'_>, mut hangups: Hangups) -> Infallible {
         let mut tick = interval(LOOK_TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut namespaces: Vec<String> =
-            self.at_start.args.namespaces.iter().map(|namespace| namespace.name().to_owned()).collect();
+        let mut namespaces = self.at_start.args.namespaces.clone();
         loop {
             tokio::select! {
                 _ = tick.tick() => {}
                 () = hangups.next() => match self.given.complete().map_err(Failure::into_text) {
+                    // As in the middle of being written. It would take all namespaces away.
+                    Ok(settings) if settings.args.name.is_none() => tracing::error!("the settings stay as they are: the file has no name for the node"),
                     Ok(settings) => self.apply(&settings, &mut namespaces),
                     Err(why) => tracing::error!("the settings stay as they are: {why}"),
                 },
@@ -47,7 +48,7 @@ impl Reloader<'_> {
     }
 
     /// `namespaces` are those that the file had before.
-    fn apply(&self, Settings { args, written }: &Settings, namespaces: &mut Vec<String>) {
+    fn apply(&self, Settings { args, written }: &Settings, namespaces: &mut Vec<NamespaceSettings>) {
         let mut problems = Vec::new();
         problems.extend(
             self.log
@@ -57,11 +58,22 @@ impl Reloader<'_> {
         );
         self.server.redis_limits.iter().for_each(|limits| limits.set(doors::limits(args)));
         let cache = self.server.node.cache();
-        for name in
-            namespaces.extract_if(.., |name| args.namespaces.iter().all(|namespace| namespace.name() != name))
-        {
-            problems
-                .extend(cache.remove_namespace(&name).err().map(|why| format!("namespace {name}: {why}")));
+        // First, as another one may take over its prefix.
+        let stays = |former: &NamespaceSettings| {
+            args.namespaces.iter().any(|now| (now.name(), now.prefix()) == (former.name(), former.prefix()))
+        };
+        for former in namespaces.iter().filter(|former| !stays(former)) {
+            tracing::warn!(
+                namespace = former.name(),
+                prefix = former.prefix(),
+                "the rules for this prefix are not in the settings any more"
+            );
+            problems.extend(
+                cache
+                    .remove_namespace(former.name())
+                    .err()
+                    .map(|why| format!("namespace {}: {why}", former.name())),
+            );
         }
         // The rules of one with a source are fixed, and it is no problem that they are said again.
         let is_fixed = |namespace: &NamespaceSettings| {
@@ -76,7 +88,7 @@ impl Reloader<'_> {
                     .map(|why| format!("namespace {}: {why}", namespace.name())),
             );
         }
-        *namespaces = args.namespaces.iter().map(|namespace| namespace.name().to_owned()).collect();
+        namespaces.clone_from(&args.namespaces);
         let mut fixed = self.at_start.written.differences(written);
         fixed.retain(|key| !CHANGEABLE.contains(key));
         fixed.extend((args.sources != self.at_start.args.sources).then_some("sources"));

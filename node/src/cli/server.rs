@@ -60,7 +60,7 @@ impl Server {
         node.engine().extend_status(|status| {
             status
                 .refused
-                .extend([("log_lines".to_owned(), output::lost()), ("spans".to_owned(), otlp::lost())])
+                .extend([("log_lines".to_owned(), output::lost()), ("spans".to_owned(), otlp::lost())]);
         });
         let leave = LeaveDesk::default();
         let (mut doors, stop) = (JoinSet::new(), CancellationToken::new());

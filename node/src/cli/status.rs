@@ -6,7 +6,7 @@ use rumour::snapshot::SnapshotInfo;
 use rumour::status::MemberStatus;
 
 use super::Failure;
-use super::admin_client::AdminClient;
+use super::admin_client::{AdminClient, without_login};
 use super::args::{AdminArgs, AskArgs};
 use super::output::{print_json, say, time_text};
 
@@ -18,7 +18,9 @@ pub(super) fn status(args: &AskArgs) -> Result<(), Failure> {
 pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {
     match AdminClient::new(door)?.text(if ready { "readyz" } else { "healthz" })?.as_str() {
         "ok\n" => say!("ok"),
-        _ => Err(Failure::failed(format!("{} does not answer like a rumour node", door.admin))),
+        _ => {
+            Err(Failure::failed(format!("{} does not answer like a rumour node", without_login(&door.admin))))
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! Files that people wrote: in UTF-8 or UTF-16, with a byte-order mark or without, perhaps with quotes around what was meant.
 
 use std::fs::OpenOptions;
+#[cfg(unix)]
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use super::Failure;
@@ -60,16 +62,17 @@ pub(super) fn word(text: &str) -> &str {
     quoted('"').or_else(|| quoted('\'')).map_or(text, str::trim)
 }
 
-/// The same for a file with a word in each line.
+/// The same for a file with a word in each line. What was commented out is none.
 pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(['\r', '\n']).map(word).filter(|word| !word.is_empty())
+    text.split(['\r', '\n']).map(word).filter(|word| !word.is_empty() && !word.starts_with('#'))
 }
 
 /// Says so in the log if others than its owner may read a secret.
 pub(super) fn warn_if_open(path: &Path, what: &str) {
     #[cfg(unix)]
     if let Ok(about) = std::fs::metadata(path)
-        && std::os::unix::fs::PermissionsExt::mode(&about.permissions()) & 0o044 != 0
+        // A group is how root lends a secret to a service, as Kubernetes does.
+        && about.mode() & if about.uid() == 0 { 0o004 } else { 0o044 } != 0
     {
         tracing::warn!(file = %path.display(), "others may read {what}: `chmod 600` keeps them out");
     }

@@ -18,17 +18,37 @@ impl<'a> WatchedFiles<'a> {
         take: impl Fn(&T) -> Result<(), String> + 'a,
     ) {
         let mut looks = Looks { last: Ok(used.clone()), used };
-        self.0.push(Box::new(move || match looks.take(read().map_err(Failure::into_text), &take) {
-            Some(Ok(())) => tracing::info!("the changed files of {what} are in use"),
-            Some(Err(why)) => {
-                tracing::warn!("the former {what} stays, as the changed files cannot be used: {why}");
-            }
-            None => {}
+        self.0.push(Box::new(move || tell(what, looks.take(read().map_err(Failure::into_text), &take))));
+    }
+
+    /// The same where others read or write the files too, and `used` says what they did last.
+    pub(super) fn watch_shared<T: Clone + PartialEq + 'a>(
+        &mut self,
+        what: &'static str,
+        used: impl Fn() -> T + 'a,
+        read: impl Fn() -> Result<T, Failure> + 'a,
+        take: impl Fn(&T) -> Result<(), String> + 'a,
+    ) {
+        let mut looks = Looks { last: Ok(used()), used: used() };
+        self.0.push(Box::new(move || {
+            let found = read().map_err(Failure::into_text);
+            looks.used = used();
+            tell(what, looks.take(found, &take));
         }));
     }
 
     pub(super) fn look(&mut self) {
         self.0.iter_mut().for_each(|look| look());
+    }
+}
+
+fn tell(what: &str, outcome: Option<Result<(), String>>) {
+    match outcome {
+        Some(Ok(())) => tracing::info!("the changed files of the {what} are in use"),
+        Some(Err(why)) => {
+            tracing::warn!("the former {what} stays, as the changed files cannot be used: {why}");
+        }
+        None => {}
     }
 }
 

@@ -83,14 +83,15 @@ impl Admission {
 }
 
 impl Seat {
-    /// Counts requests that were made. Gives until when the next ones have to wait, if they do.
+    /// Counts requests that were made. Gives until when the next ones have to wait, if they do. Those of a stranger count for its address
+    /// alone, or anybody could hold all clients up.
     #[inline]
     #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only the Redis door has rates"))]
-    pub(crate) fn spend(&self, requests: u64) -> Option<Instant> {
+    pub(crate) fn spend(&self, requests: u64, is_stranger: bool) -> Option<Instant> {
         if !self.admission.has_rate.load(Relaxed) {
             return None;
         }
-        self.admission.ledger.lock().spend(self.address, requests, Instant::now())
+        self.admission.ledger.lock().spend(self.address, (requests, is_stranger), Instant::now())
     }
 }
 
@@ -145,7 +146,12 @@ impl Ledger {
         }
     }
 
-    fn spend(&mut self, address: IpAddr, requests: u64, now: Instant) -> Option<Instant> {
+    fn spend(
+        &mut self,
+        address: IpAddr,
+        (requests, is_stranger): (u64, bool),
+        now: Instant,
+    ) -> Option<Instant> {
         let spend = |used: &mut Use, rate: Option<NonZeroU32>| {
             used.paid_at = rate.map(|rate| {
                 used.paid_at.map_or(now, |paid_at| paid_at.max(now))
@@ -155,7 +161,7 @@ impl Ledger {
         };
         let of_address =
             self.by_address.get_mut(&address).and_then(|used| spend(used, self.limits.rate_per_address));
-        spend(&mut self.all, self.limits.rate).max(of_address)
+        if is_stranger { of_address } else { spend(&mut self.all, self.limits.rate).max(of_address) }
     }
 }
 
@@ -183,15 +189,15 @@ mod tests {
         let (mut ledger, now) =
             (Ledger { limits, all: Use::default(), by_address: BTreeMap::new() }, Instant::now());
         assert!(ledger.admit(address(1)) && ledger.admit(address(2)));
-        assert_eq!(ledger.spend(address(1), 100, now), None);
-        assert_eq!(ledger.spend(address(1), 200, now), Some(now + Duration::from_secs(2)));
-        assert_eq!(ledger.spend(address(2), 1, now), None);
+        assert_eq!(ledger.spend(address(1), (100, false), now), None);
+        assert_eq!(ledger.spend(address(1), (200, false), now), Some(now + Duration::from_secs(2)));
+        assert_eq!(ledger.spend(address(2), (1, false), now), None);
         ledger.leave(address(1));
         assert!(ledger.admit(address(1)));
-        assert_eq!(ledger.spend(address(1), 0, now), Some(now + Duration::from_secs(2)));
+        assert_eq!(ledger.spend(address(1), (0, false), now), Some(now + Duration::from_secs(2)));
         for last in 3..=255 {
             assert!(ledger.admit(address(last)));
-            ledger.spend(address(last), 1_000, now);
+            ledger.spend(address(last), (1_000, false), now);
             ledger.leave(address(last));
         }
         assert!(ledger.by_address.len() <= 21);

@@ -29,6 +29,8 @@ pub(crate) struct Place {
     pub(crate) slots: u64,
     /// It is in maintenance.
     pub(crate) is_kept: bool,
+    /// It has all that it owns.
+    pub(crate) is_filled: bool,
 }
 
 impl Engine {
@@ -57,6 +59,8 @@ impl Engine {
         let cluster = self.inner.cluster.lock();
         let (owners, is_kept) =
             (cluster.owners().cloned(), cluster.maintenance.until_ms(node, now_ms).is_some());
+        let incarnation = cluster.configuration().and_then(|known| known.incarnation_of(node));
+        let is_filled = incarnation.is_some_and(|incarnation| cluster.is_caught_up(incarnation));
         drop(cluster);
         let place = owners.and_then(|owners| {
             let share = owners.configuration().members().iter().find(|member| member.node == *node)?;
@@ -64,6 +68,7 @@ impl Engine {
                 zone: share.zone.clone(),
                 slots: owners.slots_of(share.incarnation).len() as u64,
                 is_kept,
+                is_filled,
             })
         });
         place.unwrap_or_default()

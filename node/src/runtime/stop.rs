@@ -86,7 +86,11 @@ impl Runtime {
     pub(crate) fn stop(self: &Arc<Self>, snapshot: Option<bool>) -> BoxFuture<'_, Result<(), NodeError>> {
         Box::pin(async move {
             let saved = self.snapshot_at_stop(snapshot).await;
-            let for_good = !self.engine.cluster.lock().is_partial();
+            let now_ms = self.engine.clock.wall_ms();
+            let for_good = {
+                let cluster = self.engine.cluster.lock();
+                !cluster.is_partial() && cluster.maintenance.until_ms(&self.me.node, now_ms).is_none()
+            };
             let ended = self.end(for_good, ready(()).boxed().shared()).await;
             ended.and(saved.map_err(NodeError::Snapshot))
         })

@@ -98,6 +98,18 @@ fn the_overview_says_what_is_wrong_and_what_to_do() {
 }
 
 #[test]
+fn a_cluster_that_has_shrunk_below_its_copies_is_warned_of() {
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 2, |spec| spec);
+    wait_settled(&nodes);
+    assert_eq!(wait_overview(&nodes[0], "it answers", |_| true)["warnings"], serde_json::json!([]));
+    nodes[1].signal("TERM");
+    wait_overview(&nodes[0], "it warns", |seen| {
+        seen["warnings"].to_string().contains("of 2 copies of each key there is room for 1")
+    });
+}
+
+#[test]
 fn settings_are_checked_printed_and_read_again() {
     let dir = TempDir::new();
     keygen(&dir, "cluster.key");
@@ -109,6 +121,15 @@ fn settings_are_checked_printed_and_read_again() {
         one_line(&run(dir.path(), &["config", "check", "--name", "a", "--listen", "x"]), 2)
             .contains("listen")
     );
+    one_line(&run(dir.path(), &["config", "check", "--name", "a", "--log", "warning"]), 2);
+    dir.write("secret.toml", "sources = 'postgres://u:sesame@h/db'");
+    for words in [
+        &["config", "check", "--config", "secret.toml"][..],
+        &["status", "--admin", "http://u:sesame@127.0.0.1:1"],
+    ] {
+        let said = String::from_utf8(run(dir.path(), words).stderr).unwrap();
+        assert!(!said.is_empty() && !said.contains("sesame"), "{said}");
+    }
     output(&dir, "config check --name a");
     assert!(!dir.path().join("saved").exists());
     let printed: Value = serde_json::from_str(&output(&dir, "config print --json --name a")).unwrap();
@@ -155,6 +176,7 @@ fn a_bench_counts_the_requests_that_a_stall_has_held_back() {
             && report["errors"] == 0,
         "{report}"
     );
+    output(&dir, &format!("{bench} --time 100ms --rate 4000000000"));
     let report: Value = std::thread::scope(|threads| {
         node.signal("STOP");
         let bench = threads.spawn(|| output(&dir, &format!("{bench} --time 1s --rate 200 --work write")));

@@ -57,7 +57,8 @@ fn clients_connect_by_tls_as_a_user_and_get_the_errors_of_redis() {
 
     dir.write("client.py", &format!(
         "import redis\nr = redis.Redis('localhost', {port}, username='app', password='sesame', ssl=True, ssl_ca_certs='ours.pem')\n\
-         print(r.get('app:1'))\ntry: r.get('other')\nexcept redis.exceptions.NoPermissionError as error: print(error)\n"
+         print(r.get('app:1'))\ntry: r.get('other')\nexcept redis.exceptions.NoPermissionError as error: print(error)\n\
+         r.connection_pool.get_connection()._sock.unwrap()\n"
     ));
     assert_eq!(program(&dir, "python3", "client.py"), format!("b'v'\n{DENIED_KEY}\n"));
 
@@ -150,18 +151,30 @@ fn a_changed_users_file_disconnects_those_it_concerns_and_a_wrong_one_nobody() {
     assert_eq!((operator.say("ACL SAVE"), operator.say("ACL LOAD")), (Reply::ok(), Reply::ok()));
     assert_eq!(operator.say("ACL LIST"), users);
     assert!(!std::fs::read_to_string(file).unwrap().contains("third"));
+
+    // What it has saved itself is no change of the file.
+    assert_eq!(operator.say("ACL DELUSER reader"), Reply::Number(1));
+    node.signal("HUP");
+    wait_for("it has looked", PATIENCE, || {
+        node.log().contains("read again").then_some(()).ok_or(String::new())
+    });
+    std::thread::sleep(Duration::from_millis(200));
+    assert!(error(node.client().say("AUTH reader third")).starts_with("WRONGPASS"));
+    for wrong in ["ACL SETUSER app -rumor.invalidate", "CONFIG SET maxclients 100000000000"] {
+        error(operator.say(wrong));
+    }
 }
 
 #[test]
 fn the_admin_door_asks_for_tokens_and_turns_other_pages_away() {
     let dir = TempDir::new();
-    dir.write("change", "\"changing\"\r\n");
+    dir.write("change", "#former\r\n\"changing\"\r\n");
     dir.write("read", "reading\nlater\n");
     let metrics = crate::support::free_ports(1);
     let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"))
         .with("--admin-token-file", "change")
         .with("--admin-read-token-file", "read")
-        .with("--admin-hosts", "cache.example")
+        .with("--admin-hosts", "https://cache.example/")
         .with("--metrics", &local(metrics).to_string())
         .start();
     let code = |line: &str, headers: &str| request(node.spec.admin(), line, headers).map(|(code, _)| code);
@@ -173,7 +186,7 @@ fn the_admin_door_asks_for_tokens_and_turns_other_pages_away() {
     for (line, host, token, origin, expected) in [
         ("GET /", "10.0.0.1", "", "", 200),
         ("GET /metrics", "localhost", "", "", 401),
-        ("GET /api/v1/status", "localhost", "wrong", "", 401),
+        ("GET /api/v1/status", "localhost", "#former", "", 401),
         ("GET /api/v1/overview", "Cache.Example:1", "later", "", 200),
         ("GET /api/v1/conflicts", "localhost", "reading", "", 403),
         (maintain, "localhost", "reading", "", 403),
@@ -257,6 +270,32 @@ fn an_address_beyond_its_rate_waits_and_others_do_not() {
 }
 
 #[test]
+fn a_client_without_a_password_uses_up_none_of_the_rate_of_all() {
+    let dir = TempDir::new();
+    dir.write("password", "sesame");
+    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-password-file", "password");
+    let node = spec.with("--redis-rate", "5").serve();
+    let (mut stranger, mut known) = (node.client(), node.client());
+    stranger.send(&b"PING\r\n".repeat(600));
+    error(stranger.reply());
+    assert_eq!((known.say("AUTH sesame"), known.say("GET k")), (Reply::ok(), Reply::Nil));
+}
+
+#[test]
+fn a_client_that_is_killed_while_it_reads_nothing_is_gone_with_its_requests() {
+    let dir = TempDir::new();
+    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let (mut stuck, mut operator) = (node.client(), node.client());
+    assert_eq!(stuck.call(&[b"SET", b"long", &vec![0; 4_000_000]]), Reply::ok());
+    stuck.send(format!("{}SET late 1\r\n", "GET long\r\n".repeat(20)).as_bytes());
+    let mut clients = || String::from_utf8(operator.say("CLIENT LIST").bytes()).unwrap();
+    wait_for("it is stuck", PATIENCE, || clients().contains("cmd=get").then_some(()).ok_or(String::new()));
+    assert_eq!(node.client().say("CLIENT KILL ID 1"), Reply::Number(1));
+    wait_for("it is gone", PATIENCE, || (!clients().contains("cmd=get")).then_some(()).ok_or(String::new()));
+    assert_eq!(operator.say("GET late"), Reply::Nil);
+}
+
+#[test]
 fn the_cluster_key_is_changed_while_the_cluster_runs() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
@@ -268,7 +307,7 @@ fn the_cluster_key_is_changed_while_the_cluster_runs() {
         for node in &nodes {
             node.signal("HUP");
             wait_for("it has the keys", PATIENCE, || match node.log() {
-                log if log.matches("files of cluster key are in use").count() > step => Ok(()),
+                log if log.matches("files of the cluster key are in use").count() > step => Ok(()),
                 log => Err(log),
             });
         }

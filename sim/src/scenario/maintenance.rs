@@ -27,8 +27,10 @@ const BOUND: Duration = Duration::from_secs(30);
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let tuning = Tuning { rebalance_after: REBALANCE_AFTER, ..Tuning::default() };
+    // With as many replicas as nodes, one that is stopped would leave for good.
+    let replicas = NonZeroU16::new(if rng.random() { 3 } else { nodes as u16 });
     let cluster =
-        draw_cluster_tuned(&world.clone().with_replicas(NonZeroU16::MIN.saturating_add(2)), nodes, &tuning);
+        draw_cluster_tuned(&replicas.into_iter().fold(world.clone(), World::with_replicas), nodes, &tuning);
     cluster.start_all().await;
     all_settled(&cluster, &cluster.running()).await;
     let away = rng.random_range(0..nodes);
@@ -47,8 +49,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         world.violation("a member in maintenance keeps its place", format!("n{node} has taken n{away} out"));
     }
     let short = cluster.engine(restarted).and_then(|engine| engine.coverage());
-    if short.is_none_or(|coverage| coverage.short == 0 || coverage.ownerless > 0 || coverage.copies_min != 2)
-    {
+    if short.is_none_or(|coverage| {
+        coverage.short == 0 || coverage.ownerless > 0 || coverage.copies_min != cluster.owners() as u64 - 1
+    }) {
         world.violation("missing copies are counted", format!("{short:?}"));
     }
     match rng.random() {

@@ -92,7 +92,10 @@ pub(super) fn overview(engine: &Engine, history: &Mutex<History>) -> Overview {
     let events = engine.recent_events();
     Overview {
         verdict,
-        warnings: verdict::warnings(&status, &history),
+        warnings: verdict::shrunk(&status, &engine.configuration_history())
+            .into_iter()
+            .chain(verdict::warnings(&status, &history))
+            .collect(),
         members: members.into_iter().map(|(_, member)| member).collect(),
         conflicts: history.conflicts(),
         samples: history.samples.into(),

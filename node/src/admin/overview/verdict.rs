@@ -6,6 +6,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{History, MemberOverview, Sample};
+use crate::cluster::configuration::ConfigurationChange;
 use crate::cluster::membership::MemberState;
 use crate::engine::Place;
 use crate::error::NotReady;
@@ -71,6 +72,7 @@ pub(super) fn members(
         let (ailment, problem) = match state {
             _ if is_away && place.is_kept => (Ailment::Maintenance, "away for maintenance"),
             _ if listed.is_none() => (Ailment::Away, "stopped, or not met yet"),
+            _ if is_away && place.slots == 0 => (Ailment::Away, "out of reach; others have its slots"),
             _ if is_away => (Ailment::Away, "out of reach"),
             _ if listed.is_some_and(|member| member.clock_fault) => {
                 (Ailment::Clock, "its clock is wrong: it refuses writes")
@@ -80,6 +82,8 @@ pub(super) fn members(
             }
             MemberState::Joining => (Ailment::Joining, "starting"),
             MemberState::Leaving => (Ailment::Leaving, "stopping"),
+            _ if place.slots == 0 => (Ailment::Joining, "waits to be taken in"),
+            _ if !place.is_filled => (Ailment::Joining, "being filled"),
             _ => (Ailment::None, ""),
         };
         let overview = MemberOverview {
@@ -88,7 +92,7 @@ pub(super) fn members(
             zone: listed.map_or(place.zone, |member| member.zone.clone()),
             addr: listed.map(|member| member.addr.clone()).unwrap_or_default(),
             slots: listed.map_or(place.slots, |member| member.slots),
-            clock_off_ms: listed.and_then(|member| member.clock_off_ms),
+            clock_off_ms: listed.and_then(|member| member.clock_off_ms).filter(|_| !is_away),
             problem: (ailment != Ailment::None).then(|| problem.to_owned()),
             figures,
         };
@@ -115,16 +119,28 @@ pub(super) fn judge(
     let (me, gone) = (&status.node, ailing(&[Ailment::Away, Ailment::Maintenance]));
     let placed = status.configuration.as_ref().map(|known| &known.members[..]).unwrap_or_default();
     let has_majority = 2 * placed.iter().filter(|node| gone.contains(node)).count() < placed.len();
-    let bring_back = format!(
-        "Start {0} again, or mend the network between {me} and {0}. For a node that is lost for good: `rumour forget NAME`.",
-        if gone.len() == 1 { "it" } else { "them" }
-    );
+    let bring_back = match gone.as_slice() {
+        [one] => format!(
+            "Start {one} again, or mend the network to it. If it is lost for good: `rumour forget {one}`."
+        ),
+        _ => "Ask one of them: if it runs, mend the network and restart nothing. If not, start them again."
+            .to_owned(),
+    };
     let failing = latest.filter(|sample| sample.errors_per_s > FAILED_SHARE * sample.ops_per_s);
-    let (health, cause, action) = if slots.ownerless > 0 && !gone.is_empty() {
+    let (health, cause, action) = if slots.ownerless > 0
+        && !gone.is_empty()
+        && status.state != MemberState::Leaving
+    {
         (
             Health::Unavailable,
             format!("{} out of reach, and {} slots have no other owner", are(&gone), slots.ownerless),
             bring_back,
+        )
+    } else if matches!(not_ready, Some(NotReady::NoMember | NotReady::CatchingUp)) && gone.is_empty() {
+        (
+            Health::Degraded,
+            format!("{me} is joining"),
+            "Wait: it is taken in within half a minute, and then filled.".into(),
         )
     } else if let Some(why) = not_ready {
         let why = status
@@ -145,7 +161,8 @@ pub(super) fn judge(
             bring_back,
         )
     } else if let Some(away) = some(Ailment::Away) {
-        (Health::Degraded, format!("{} out of reach", are(&away)), bring_back)
+        let restored = if slots.short == 0 { ", and no copy is missing" } else { "" };
+        (Health::Degraded, format!("{} out of reach{restored}", are(&away)), bring_back)
     } else if let Some(wrong) = some(Ailment::Clock) {
         (
             Health::Degraded,
@@ -184,6 +201,20 @@ pub(super) fn judge(
         };
     };
     Verdict { health, may_fail: slots.copies_min.saturating_sub(1), cause: Some(cause), action: Some(action) }
+}
+
+/// Says so if the cluster had members for more copies than it has now.
+pub(super) fn shrunk(status: &Status, changes: &[ConfigurationChange]) -> Option<Warning> {
+    let known = status.configuration.as_ref()?;
+    let (members, replicas) = (known.members.len(), known.replicas.parse::<usize>().ok()?);
+    let before = changes.iter().map(|change| change.members.len()).max()?.min(replicas);
+    let cause = format!("The cluster has shrunk: of {before} copies of each key there is room for {members}");
+    (members < before).then(|| {
+        Warning::new(
+            cause,
+            "Start the nodes that are gone, or add others. `rumour config-history` names them.",
+        )
+    })
 }
 
 /// What the nodes warn of, each thing once, and that they run different releases.

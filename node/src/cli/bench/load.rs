@@ -200,14 +200,23 @@ impl Run<'_> {
             let Some(due) = self.wait_for(turn as u64 * pipeline).filter(|_| !batch.is_empty()) else {
                 break;
             };
-            let is_scheduled = matches!(self.pace, Pace::Rate(_));
-            // What is still unsent at the end has waited at least so long.
-            if !is_scheduled || due >= self.ends || Instant::now() < self.ends {
-                self.sent.fetch_add(batch.len() as u64, Relaxed);
-                connection.pipeline(batch.into_iter(), |reads, reply| outcome.count(reads, reply))?;
-                outcome.took = self.began.elapsed();
+            if let Pace::Rate(rate) = self.pace
+                && due < self.ends
+                && Instant::now() >= self.ends
+            {
+                // What is still unsent has waited at least so long.
+                let span = self.ends - due;
+                let unsent = (span.as_secs_f64() * rate / self.connections as f64).ceil() as u32;
+                let steps = unsent.clamp(1, 1_000);
+                (0..steps).try_for_each(|step| {
+                    outcome.record((due + span / steps * step).elapsed(), (unsent / steps).into())
+                })?;
+                break;
             }
-            if is_scheduled {
+            self.sent.fetch_add(batch.len() as u64, Relaxed);
+            connection.pipeline(batch.into_iter(), |reads, reply| outcome.count(reads, reply))?;
+            outcome.took = self.began.elapsed();
+            if matches!(self.pace, Pace::Rate(_)) {
                 outcome.record(due.elapsed(), pipeline)?;
             }
             if let Some(error) = outcome

@@ -29,6 +29,8 @@ pub(crate) const CATEGORIES: [&str; 21] = [
 ];
 const MODULE_CATEGORIES: [&str; 8] =
     ["search", "json", "timeseries", "bloom", "cuckoo", "cms", "topk", "tdigest"];
+/// How the commands of those modules begin.
+const MODULES: [&str; 8] = ["ft", "json", "ts", "bf", "cf", "cms", "topk", "tdigest"];
 /// A file from Redis may name commands that rumour lacks. Other names are refused: a misspelt one would forbid nothing.
 const REDIS_COMMANDS: &str = include_str!("redis_commands.txt");
 
@@ -247,8 +249,6 @@ fn is_known(name: &str, allows: bool) -> bool {
                 ["function", "module", "pubsub", "script", "xgroup", "xinfo"].contains(&command);
             is_listed(command) && !argument.is_empty() && (allows || has_subcommands)
         }
-        _ if name.starts_with("rumour.") => is_listed(name),
-        // Modules name their commands like this.
-        _ => is_listed(name) || name.contains('.'),
+        _ => is_listed(name) || name.split_once('.').is_some_and(|(module, _)| MODULES.contains(&module)),
     }
 }

@@ -56,6 +56,8 @@ struct Shared {
     /// Rises after each change, so that connections need not look while there is none.
     changes: AtomicU64,
     file: Option<Box<dyn UsersFile>>,
+    /// What that had when it was last read or written; held meanwhile.
+    text: Mutex<String>,
 }
 
 impl std::fmt::Debug for Users {
@@ -86,7 +88,12 @@ impl Users {
     }
 
     fn of(by_name: BTreeMap<String, Arc<User>>, file: Option<Box<dyn UsersFile>>) -> Self {
-        Self(Arc::new(Shared { by_name: Mutex::new(by_name), changes: AtomicU64::new(0), file }))
+        Self(Arc::new(Shared {
+            by_name: Mutex::new(by_name),
+            changes: AtomicU64::new(0),
+            file,
+            text: Mutex::default(),
+        }))
     }
 
     /// Replaces the passwords of `default`. Clients that are connected stay.
@@ -103,7 +110,10 @@ impl Users {
     /// # Errors
     /// See [`UsersError`].
     pub fn load(&self) -> Result<(), UsersError> {
-        let mut loaded = parse(&self.file()?.read().map_err(UsersError::File)?)?;
+        let mut known = self.0.text.lock();
+        let text = self.file()?.read().map_err(UsersError::File)?;
+        let mut loaded = parse(&text)?;
+        *known = text;
         self.change(|all| {
             for (name, former) in &*all {
                 match loaded.get_mut(name).filter(|user| user.continues(former)) {
@@ -116,8 +126,18 @@ impl Users {
         Ok(())
     }
 
+    /// What the file had when it was last loaded or saved, also by a client. It may have passwords.
+    #[must_use]
+    pub fn file_text(&self) -> String {
+        self.0.text.lock().clone()
+    }
+
     pub(crate) fn save(&self) -> Result<(), UsersError> {
-        self.file()?.write(&(self.lines().join("\n") + "\n")).map_err(UsersError::File)
+        let mut known = self.0.text.lock();
+        let text = self.lines().join("\n") + "\n";
+        self.file()?.write(&text).map_err(UsersError::File)?;
+        *known = text;
+        Ok(())
     }
 
     fn file(&self) -> Result<&dyn UsersFile, UsersError> {

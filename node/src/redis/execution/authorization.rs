@@ -109,7 +109,10 @@ impl Request for Asked<'_> {
     }
 
     fn keys(&self) -> impl Iterator<Item = (&[u8], KeyAccess)> {
-        self.command.key_args(self.args).enumerate().map(|(at, key)| (name_of(key), self.access(at)))
+        // The second key of `MOVE` is the same name in another database.
+        let keys =
+            self.command.key_args(self.args).take(if self.command.name == "move" { 1 } else { usize::MAX });
+        keys.enumerate().map(|(at, key)| (name_of(key), self.access(at)))
     }
 
     fn prefix(&self) -> Option<&[u8]> {

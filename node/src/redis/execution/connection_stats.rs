@@ -13,6 +13,7 @@ use crate::operations::{Fault, OperationGroup};
 use crate::redis::command::Command;
 use crate::redis::protocol::Args;
 use crate::redis::server_state::{Calls, RedisStats, ServerState};
+use crate::redis::session::Session;
 
 /// Counts of one connection since they were last [settled](Self::settle).
 #[derive(Debug, Default)]
@@ -53,8 +54,7 @@ impl ConnectionStats {
     #[inline]
     pub(crate) fn begin(&mut self, engine: &Engine, command: &Command, args: Args<'_>) {
         self.lookups.count_next(command.keys_read(args));
-        let level = || command.key_args(args).map(|key| engine.level(key, command.access())).max();
-        self.arrive(command.operation_group(), engine.is_tracked().then(level).flatten().unwrap_or_default());
+        self.arrive(command.operation_group(), level_of(engine, command, args));
     }
 
     #[inline]
@@ -75,9 +75,10 @@ impl ConnectionStats {
     }
 
     /// Counts a command that was refused before it ran.
-    pub(crate) fn reject(&mut self, server: &ServerState, command: Option<&'static Command>) {
-        self.arrive(command.map(Command::operation_group).unwrap_or_default(), Consistency::One);
-        command.into_iter().for_each(|command| self.of(server, command).rejected += 1);
+    pub(crate) fn reject(&mut self, session: &Session, command: Option<&'static Command>, args: Args<'_>) {
+        let Some(command) = command else { return self.arrive(OperationGroup::Other, Consistency::One) };
+        self.arrive(command.operation_group(), level_of(&session.engine, command, args));
+        self.of(&session.server, command).rejected += 1;
     }
 
     #[inline]
@@ -152,6 +153,12 @@ impl ConnectionStats {
             server.command_stats.add_errors(&mut self.errors);
         }
     }
+}
+
+#[inline]
+fn level_of(engine: &Engine, command: &Command, args: Args<'_>) -> Consistency {
+    let level = || command.key_args(args).map(|key| engine.level(key, command.access())).max();
+    engine.is_tracked().then(level).flatten().unwrap_or_default()
 }
 
 fn fault_of(code: &str) -> Fault {

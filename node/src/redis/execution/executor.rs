@@ -125,7 +125,7 @@ impl Executor {
 
     /// Counts a refused request. It makes an open transaction fail, and a refused `EXEC` discards the transaction.
     pub(crate) fn refuse(&mut self, args: Args<'_>, error: CommandError) -> CommandError {
-        self.stats.reject(&self.session.server, COMMANDS.named(args));
+        self.stats.reject(&self.session, COMMANDS.named(args), args);
         if args.at(0).eq_ignore_ascii_case(b"exec") {
             self.transaction.reset();
             return CommandError::ExecRefused(Box::new(error));

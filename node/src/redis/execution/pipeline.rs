@@ -411,6 +411,11 @@ impl Pipeline {
         }
     }
 
+    /// Whether the client has yet to say who it is.
+    pub(crate) fn is_stranger(&self) -> bool {
+        !self.executor.session.authenticated
+    }
+
     /// How many requests were executed since this was last asked.
     pub(crate) fn take_requests(&mut self) -> u64 {
         std::mem::take(&mut self.requests)

@@ -38,7 +38,7 @@ pub(super) fn turn_away(stream: &TcpStream) {
 /// A connection's entry in the list of clients, which is removed when the task ends, however it ends.
 pub(super) struct Admitted {
     server: Arc<ServerState>,
-    client: Arc<Client>,
+    pub(super) client: Arc<Client>,
     seat: Seat,
 }
 
@@ -124,6 +124,7 @@ impl Connection<'_> {
                 self.pipeline.count_received(self.input.len() - before);
             }
             if !self.input.is_empty() && !self.answer(closed.as_mut()).await?
+                || self.encryption.as_ref().is_some_and(|encryption| encryption.has_ended)
                 || !self.receive(closed.as_mut()).await?
             {
                 return self.close().await;
@@ -183,7 +184,7 @@ impl Connection<'_> {
     #[inline]
     async fn answer(&mut self, mut closed: Pin<&mut WaitForCancellationFuture<'_>>) -> io::Result<bool> {
         loop {
-            if let Some(until) = self.admitted.seat.spend(0) {
+            if let Some(until) = self.admitted.seat.spend(0, self.pipeline.is_stranger()) {
                 RedisStats::add(&self.admitted.server.stats.slowed, 1);
                 tokio::select! {
                     biased;
@@ -192,7 +193,7 @@ impl Connection<'_> {
                 }
             }
             let batch = self.pipeline.answer(&mut self.parser, &mut self.input, &mut self.output);
-            self.admitted.seat.spend(self.pipeline.take_requests());
+            self.admitted.seat.spend(self.pipeline.take_requests(), self.pipeline.is_stranger());
             if batch == Batch::Unconfirmed {
                 self.unsent.write_during(&self.stream, self.pipeline.confirm(&mut self.output)).await?;
                 continue;

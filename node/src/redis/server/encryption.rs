@@ -13,11 +13,13 @@ pub(super) struct Encryption {
     session: ServerConnection,
     /// What the socket has given.
     pub(super) received: BytesMut,
+    /// The client has said that it sends no more.
+    pub(super) has_ended: bool,
 }
 
 impl Encryption {
     pub(super) fn new(session: ServerConnection) -> Box<Self> {
-        Box::new(Self { session, received: BytesMut::new() })
+        Box::new(Self { session, received: BytesMut::new(), has_ended: false })
     }
 
     /// Adds to `input` what has arrived whole, also together with the handshake.
@@ -27,6 +29,7 @@ impl Encryption {
                 .session
                 .process_new_packets()
                 .map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
+            self.has_ended = state.peer_has_closed();
             let start = input.len();
             input.resize(start + state.plaintext_bytes_to_read(), 0);
             self.session.reader().read_exact(&mut input[start..])?;

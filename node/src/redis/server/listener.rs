@@ -221,7 +221,9 @@ fn admit(
         return;
     };
     let admitted = Admitted::new(server, &stream, peer, seat);
-    connections.spawn(worker::spawned(connection::serve(admitted, stream, tls.cloned())));
+    let client = Arc::clone(&admitted.client);
+    let task = connections.spawn(worker::spawned(connection::serve(admitted, stream, tls.cloned())));
+    client.task.get_or_init(|| task);
 }
 
 /// Binds and runs a Redis server.

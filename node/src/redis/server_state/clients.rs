@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -39,6 +40,7 @@ impl Clients {
             since: now,
             inbox: Arc::default(),
             closed: CancellationToken::new(),
+            task: OnceLock::new(),
             details: Mutex::new(Details {
                 name: String::new(),
                 library: String::new(),
@@ -80,6 +82,7 @@ pub(crate) struct Client {
     pub(crate) inbox: Arc<Inbox>,
     /// Cancelled to have it closed, once what it has asked is answered.
     pub(crate) closed: CancellationToken,
+    pub(crate) task: OnceLock<AbortHandle>,
     details: Mutex<Details>,
 }
 
@@ -113,6 +116,12 @@ impl Details {
 impl Client {
     pub(crate) fn update<R>(&self, change: impl FnOnce(&mut Details) -> R) -> R {
         change(&mut self.details.lock())
+    }
+
+    /// Ends the connection where it stands, whatever it has asked or has yet to read.
+    pub(crate) fn kill(&self) {
+        self.closed.cancel();
+        self.task.get().into_iter().for_each(AbortHandle::abort);
     }
 
     /// The address of this server that the client connected to.

@@ -148,7 +148,7 @@ impl ServerState {
         let is_revoked = |client: &&Arc<Client>| {
             client.update(|details| details.user.as_ref().is_some_and(|user| user.is_revoked()))
         };
-        self.clients.list().iter().filter(is_revoked).for_each(|client| client.closed.cancel());
+        self.clients.list().iter().filter(is_revoked).for_each(|client| client.kill());
     }
 
     pub(crate) fn slow_log(&self) -> MutexGuard<'_, SlowLog> {

@@ -50,7 +50,7 @@ impl Monitors {
         line += "\r\n";
         for (monitor, feed) in self.feeds.lock().values_mut() {
             if feed.len() > BEHIND_BYTES_LIMIT {
-                monitor.closed.cancel();
+                monitor.kill();
             } else {
                 *feed += &line;
                 monitor.inbox.arrive();

@@ -170,7 +170,10 @@ pub(crate) fn kill(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         }
     }
     chosen.retain(|client| !skips_me || client.id != session.client.id);
-    chosen.iter().for_each(|client| client.closed.cancel());
+    for client in &chosen {
+        // This one gets its reply first.
+        if client.id == session.client.id { session.closing = true } else { client.kill() }
+    }
     match (is_by_address, chosen.len()) {
         (true, 0) => return Err(CommandError::Other("No such client".to_owned())),
         (true, _) => reply.ok(),

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::database::DATABASES;
 use crate::glob;
+use crate::process::{self, RESERVED_FILES};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::value_encoding::{COMPACT_BYTES_LIMIT, COMPACT_ELEMENTS_LIMIT, INTEGERS_LIMIT};
 use crate::redis::protocol::{Args, BULK_BYTES_LIMIT, CommandError, REQUEST_BYTES_LIMIT, Reply};
@@ -58,7 +59,19 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     for [name, value] in pairs {
         let wrong = |_| failed(name, "argument couldn't be parsed into an integer");
         match name.as_str() {
-            "maxclients" => limits.connections = value.parse::<NonZeroUsize>().map_err(wrong)?.get(),
+            "maxclients" => {
+                limits.connections = value.parse::<NonZeroUsize>().map_err(wrong)?.get();
+                let room =
+                    process::open_files().map_or(u64::MAX, |(_, max)| max.saturating_sub(RESERVED_FILES));
+                if limits.connections as u64 > room {
+                    return Err(failed(
+                        name,
+                        &format!(
+                            "The operating system is not able to handle the specified number of clients, try with {room}"
+                        ),
+                    ));
+                }
+            }
             "maxclients-per-address" => {
                 limits.connections_per_address = NonZeroUsize::new(value.parse().map_err(wrong)?);
             }
