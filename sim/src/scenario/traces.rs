@@ -8,8 +8,9 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rumour::Consistency;
 use rumour::traces::{Span, SpanKind, SpanSink, TraceParent};
+use tokio::time::sleep;
 
-use super::common::{all_settled, draw_cluster, issue, pass};
+use super::common::{all_settled, draw_cluster, issue};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::runner::World;
 
@@ -56,7 +57,7 @@ async fn script(world: World, nodes: usize) -> Figures {
                 .then_some((trace, is_done.then_some(if writes { "replicate" } else { "read" }))),
         );
     }
-    pass(&cluster, Duration::from_secs(6)).await;
+    sleep(Duration::from_secs(6)).await;
     let spans = std::mem::take(&mut *collector.0.lock());
     for span in &spans {
         let is_parent = |other: &Span| {
