@@ -64,6 +64,8 @@ pub(crate) struct AttachedSource {
     written: Counter,
     rejected: Counter,
     error: Mutex<Option<String>>,
+    /// Of the latest writes. A read that works says nothing of them.
+    write_error: Mutex<Option<String>>,
 }
 
 impl AttachedSource {
@@ -89,8 +91,8 @@ impl AttachedSource {
         }
         rules.load_within.get_or_insert(settings.time_limit);
         let (prefix, dirty) = (rules.prefix.clone(), Mutex::new(DirtyKeys::new(settings.delay)));
-        let (refused, written, rejected, error) = Default::default();
-        Ok(Self { namespace, prefix, settings, dirty, refused, written, rejected, error })
+        let (refused, written, rejected, error, write_error) = Default::default();
+        Ok(Self { namespace, prefix, settings, dirty, refused, written, rejected, error, write_error })
     }
 
     pub(crate) async fn check(&self) -> Result<(), SourceError> {
@@ -140,13 +142,15 @@ impl AttachedSource {
                 }
             }
         }
+        let mut failure = None;
         for result in &results {
             match result {
                 Ok(()) => self.written.add(1),
-                Err(error) if error.is_transient() => *self.error.lock() = Some(error.to_string()),
+                Err(error) if error.is_transient() => failure = Some(error),
                 Err(_) => self.rejected.add(1),
             }
         }
+        *self.write_error.lock() = failure.map(ToString::to_string);
         results
     }
 
@@ -205,7 +209,7 @@ impl AttachedSource {
             written: self.written.get(),
             rejected: self.rejected.get(),
             refused: self.refused.get(),
-            error: self.error.lock().clone(),
+            error: self.error.lock().clone().or_else(|| self.write_error.lock().clone()),
         }
     }
 }

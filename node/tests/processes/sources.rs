@@ -163,6 +163,20 @@ fn keys_that_fail_again_and_again_hold_no_others_up() {
 }
 
 #[test]
+fn a_read_that_works_does_not_hide_why_writes_wait() {
+    let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'");
+    let node = alone(&dir).serve();
+    refuse_when(&database, "true");
+    assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
+    let error = || node.status()["sources"]["users"]["error"].is_string();
+    wait_for("the write has failed", PATIENCE, || error().then_some(()).ok_or(String::new()));
+    for key in 10..15 {
+        assert_eq!(node.client().say(&format!("GET user:{key}")), Reply::Nil);
+        assert!(error());
+    }
+}
+
+#[test]
 fn what_waits_is_read_while_the_source_is_paused() {
     let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'\ndelay = '1h'\ntime_limit = '1s'");
     change_settings(&dir, "[[sources]]", "pause_after = 1\n[[sources]]");
