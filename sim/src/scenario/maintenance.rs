@@ -41,8 +41,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     let others = cluster.running();
     let restarted = others[rng.random_range(0..others.len())];
-    cluster.crash(restarted);
-    start(&cluster, restarted).await;
+    // Of three owners a second one is one too many: it could not be filled before the first is back.
+    if cluster.losable() > 1 {
+        cluster.crash(restarted);
+        start(&cluster, restarted).await;
+    }
     all_count(&cluster, &others).await;
     pass(&cluster, BOUND).await;
     if let Some(node) = others.iter().find(|node| !lists(&cluster, **node, away)) {
