@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::sync::mpsc::{TryRecvError, channel};
+use std::time::Instant;
 
 use serde_json::Value;
 
@@ -23,8 +24,16 @@ pub(crate) fn request(port: u16, line: &str, headers: &str) -> Result<(u16, Stri
     stream.set_read_timeout(Some(PATIENCE)).map_err(why)?;
     let request = format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).map_err(why)?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).map_err(why)?;
+    // The timeout is for each read, and a stream of events would renew it for ever.
+    let (deadline, mut response) = (Instant::now() + PATIENCE, Vec::new());
+    let mut chunk = [0; 4096];
+    while let read @ 1.. = stream.read(&mut chunk).map_err(why)? {
+        response.extend_from_slice(&chunk[..read]);
+        if Instant::now() > deadline {
+            return Err(format!("the answer does not end: {}", String::from_utf8_lossy(&response)));
+        }
+    }
+    let response = String::from_utf8(response).map_err(|error| error.to_string())?;
     let (head, body) = response.split_once("\r\n\r\n").ok_or("no head")?;
     let code = head.split(' ').nth(1).and_then(|code| code.parse().ok()).ok_or("no status code")?;
     Ok((code, body.to_owned()))
