@@ -84,8 +84,8 @@ fn a_client_that_takes_no_replies_is_read_until_they_take_too_much() {
     }
     assert_eq!(bystander.say("EXISTS large").number(), Some(1));
     let grown = resident_bytes().saturating_sub(before);
-    // Each may leave some 16 MiB of them.
-    assert!(grown < 96 * MIB as u64, "grew by {grown} bytes");
+    // Each may leave some 12 MiB of them.
+    assert!(grown < 64 * MIB as u64, "grew by {grown} bytes");
     // Whoever begins to take them gets all.
     let client = &mut greedy[0];
     for _ in 0..100 {

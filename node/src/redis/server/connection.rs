@@ -24,7 +24,7 @@ use crate::redis::protocol::Parser;
 use crate::redis::server_state::{Client, RedisStats, ServerState, TCP_KEEPALIVE};
 
 /// Bytes of untaken replies up to which further requests are answered. The last reply may exceed it.
-const UNSENT_BYTES_LIMIT: usize = 16 * 1024 * 1024;
+const UNSENT_BYTES_LIMIT: usize = 12 * 1024 * 1024;
 /// Bytes that one read has room for at first: there may be ten thousand clients, and most send little.
 const READ_BYTES_SMALL: usize = 4 * 1024;
 /// Bytes that one read has room for once a client has filled the small one.

@@ -1,5 +1,6 @@
 //! Replies that a client has not taken yet: they are written while its requests are read.
 
+use std::collections::VecDeque;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -12,22 +13,26 @@ use tokio::time::{Instant, timeout_at};
 const WRITE_LIMIT: Duration = Duration::from_secs(60);
 /// Bytes of capacity that an empty buffer may keep.
 pub(super) const BUFFER_BYTES_KEPT: usize = 256 * 1024;
+/// Small batches of replies are joined up to so many bytes, so that each does not take a write of its own.
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// The replies that the client has not taken yet.
 #[derive(Default)]
 pub(super) struct Unsent {
-    bytes: BytesMut,
+    /// None is empty. One buffer would be copied as it grows, and so take up to twice its length.
+    chunks: VecDeque<BytesMut>,
+    len: usize,
     /// When the client is disconnected if it takes nothing.
     deadline: Option<Instant>,
 }
 
 impl Unsent {
     pub(super) fn len(&self) -> usize {
-        self.bytes.len()
+        self.len
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+        self.len == 0
     }
 
     /// Writes as much of `output` as the socket takes at once, keeps the rest, and clears `output`.
@@ -36,15 +41,15 @@ impl Unsent {
         while self.is_empty() && sent < output.len() {
             match try_write(stream, &output[sent..])? {
                 0 => {
-                    output.advance(sent);
-                    self.bytes = std::mem::take(output);
                     self.deadline = Some(Instant::now() + WRITE_LIMIT);
+                    break;
                 }
                 written => sent += written,
             }
         }
         if sent < output.len() {
-            self.bytes.extend_from_slice(output);
+            output.advance(sent);
+            self.keep(output);
         }
         output.clear();
         if output.capacity() > BUFFER_BYTES_KEPT {
@@ -53,22 +58,35 @@ impl Unsent {
         Ok(())
     }
 
+    fn keep(&mut self, replies: &mut BytesMut) {
+        self.len += replies.len();
+        match self.chunks.back_mut() {
+            Some(last) if last.len() + replies.len() <= CHUNK_BYTES => last.extend_from_slice(replies),
+            _ => self.chunks.push_back(std::mem::take(replies)),
+        }
+    }
+
     /// Waits until the client takes more, and writes some of it. Cancel-safe: either it has written and returned, or nothing happened.
     pub(super) async fn write(&mut self, stream: &TcpStream) -> io::Result<()> {
         let deadline = self.deadline.unwrap_or_else(|| Instant::now() + WRITE_LIMIT);
-        loop {
+        while let Some(first) = self.chunks.front_mut() {
             timeout_at(deadline, stream.writable()).await.map_err(|_| io::ErrorKind::TimedOut)??;
-            let written = try_write(stream, &self.bytes)?;
+            let written = try_write(stream, first)?;
             if written == 0 {
                 continue;
             }
-            self.bytes.advance(written);
+            first.advance(written);
+            if first.is_empty() {
+                self.chunks.pop_front();
+            }
+            self.len -= written;
             self.deadline = Some(Instant::now() + WRITE_LIMIT);
             if self.is_empty() {
                 *self = Self::default();
             }
-            return Ok(());
+            break;
         }
+        Ok(())
     }
 
     /// Writes all of it.
