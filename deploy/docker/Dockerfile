@@ -8,6 +8,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     cargo build --locked --profile dist -p rumour \
     && mkdir -p /out/state \
+    && deploy/licences >/out/libraries \
     && strip --strip-debug -o /out/rumour target/dist/rumour
 
 FROM gcr.io/distroless/cc-debian12:nonroot
@@ -16,6 +17,7 @@ LABEL org.opencontainers.image.title="rumour" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0"
 COPY --from=build /out/rumour /usr/bin/rumour
 COPY LICENSE-APACHE LICENSE-MIT /usr/share/doc/rumour/
+COPY --from=build /out/libraries /usr/share/doc/rumour/
 # A new volume takes its owner from the folder that it covers.
 COPY --from=build --chown=65532:65532 /out/state /var/lib/rumour
 # A number, as Kubernetes cannot tell from a name that it is not root.
