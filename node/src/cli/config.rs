@@ -1,14 +1,12 @@
 //! `rumour config`: tries the settings of a node, prints them, or describes which there are.
 
-use std::path::Path;
-
 use clap::Arg;
 use serde_json::{Map, Value, json};
 
 use super::args::ConfigCommand;
 use super::output::{print_json, say};
 use super::settings::{self, Settings, Source, Written};
-use super::{Failure, logging, run, text_file};
+use super::{Failure, logging, run, snapshot, text_file};
 
 pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
     match command {
@@ -21,7 +19,7 @@ pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), F
 
 fn check(Settings { mut args, .. }: Settings) -> Result<(), Failure> {
     // The node would make the folder, and a check is to leave nothing behind.
-    if args.snapshots.as_ref().is_some_and(|place| !place.contains("://") && !Path::new(place).exists()) {
+    if snapshot::missing_folder(&args)?.is_some() {
         args.snapshot_key_file
             .take()
             .map(|path| text_file::read_key(&path, "the key of the snapshots"))
@@ -45,6 +43,9 @@ fn default(arg: &Arg) -> Option<String> {
 
 /// As a file that says the same. Of sources only the namespaces, because a URL may have a password.
 fn print(Settings { args, written }: &Settings) -> Result<(), Failure> {
+    if written.0.values().all(|(_, source)| *source != Source::File) {
+        say!("# No setting is from a file. Name that of a node with --config FILE.")?;
+    }
     for arg in settings::keys(&settings::definitions()) {
         match value(arg, written) {
             Some((value, source)) => say!(

@@ -47,15 +47,26 @@ pub(super) fn settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, Failu
 }
 
 fn nowhere() -> Failure {
-    Failure::usage("say where snapshots lie: --snapshots FOLDER, or --snapshots s3://bucket/prefix")
+    Failure::usage(
+        "say where snapshots lie: --snapshots FOLDER, --snapshots s3://bucket/prefix, or --config FILE",
+    )
+}
+
+/// The folder for snapshots, if one is named and is not there.
+pub(super) fn missing_folder(args: &RunArgs) -> Result<Option<&str>, Failure> {
+    let Some(folder) = args.snapshots.as_deref().filter(|place| !place.contains("://")) else {
+        return Ok(None);
+    };
+    match Path::new(folder).try_exists() {
+        Ok(exists) => Ok((!exists).then_some(folder)),
+        Err(error) => Err(Failure::failed(format!("cannot reach the folder {folder:?}: {error}"))),
+    }
 }
 
 fn open(written: &Written) -> Result<Archive, Failure> {
     let args = written.complete()?.args;
     // A node would make it.
-    if let Some(folder) =
-        args.snapshots.as_ref().filter(|place| !place.contains("://") && !Path::new(place).exists())
-    {
+    if let Some(folder) = missing_folder(&args)? {
         return Err(Failure::failed(format!("there is no folder {folder:?}")));
     }
     settings(&args)?.map(Archive::new).ok_or_else(nowhere)

@@ -110,6 +110,30 @@ fn a_cluster_that_has_shrunk_below_its_copies_is_warned_of() {
 }
 
 #[test]
+fn copies_are_missing_while_a_dead_member_has_none_in_its_place() {
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 3, |spec| spec.with("--rebalance-after", "1s"));
+    wait_settled(&nodes);
+    nodes[2].signal("KILL");
+    let seen = wait_overview(&nodes[0], "the others have its slots", |seen| {
+        seen["warnings"].to_string().contains("has shrunk") && seen["slots"]["complete"] == 16384
+    });
+    assert_eq!(seen["verdict"]["cause"], "c is out of reach");
+}
+
+#[test]
+fn commands_say_why_they_find_no_settings_and_no_snapshots() {
+    let dir = TempDir::new();
+    let printed = run(dir.path(), &["config", "print"]);
+    assert!(printed.stdout.starts_with(b"# No setting is from a file"), "{printed:?}");
+    assert!(one_line(&run(dir.path(), &["snapshot", "list"]), 2).contains("--config"));
+    // Root may read every folder, so a loop stands in for one that is forbidden.
+    std::os::unix::fs::symlink("loop", dir.path().join("loop")).expect("a link");
+    let said = one_line(&run(dir.path(), &["snapshot", "list", "--snapshots", "loop"]), 1);
+    assert!(said.contains("symbolic links"), "{said}");
+}
+
+#[test]
 fn settings_are_checked_printed_and_read_again() {
     let dir = TempDir::new();
     keygen(&dir, "cluster.key");

@@ -161,7 +161,9 @@ pub(super) fn judge(
             bring_back,
         )
     } else if let Some(away) = some(Ailment::Away) {
-        let restored = if slots.short == 0 { ", and no copy is missing" } else { "" };
+        // With fewer members than copies every slot has all its owners, and lacks a copy all the same.
+        let has_room = replicas(status).is_some_and(|replicas| replicas <= placed.len());
+        let restored = if slots.short == 0 && has_room { ", and no copy is missing" } else { "" };
         (Health::Degraded, format!("{} out of reach{restored}", are(&away)), bring_back)
     } else if let Some(wrong) = some(Ailment::Clock) {
         (
@@ -203,10 +205,15 @@ pub(super) fn judge(
     Verdict { health, may_fail: slots.copies_min.saturating_sub(1), cause: Some(cause), action: Some(action) }
 }
 
+/// How many copies a key is to have; `None`: one at every member.
+fn replicas(status: &Status) -> Option<usize> {
+    status.configuration.as_ref()?.replicas.parse().ok()
+}
+
 /// Says so if the cluster had members for more copies than it has now.
 pub(super) fn shrunk(status: &Status, changes: &[ConfigurationChange]) -> Option<Warning> {
     let known = status.configuration.as_ref()?;
-    let (members, replicas) = (known.members.len(), known.replicas.parse::<usize>().ok()?);
+    let (members, replicas) = (known.members.len(), replicas(status)?);
     let before = changes.iter().map(|change| change.members.len()).max()?.min(replicas);
     let cause = format!("The cluster has shrunk: of {before} copies of each key there is room for {members}");
     (members < before).then(|| {
