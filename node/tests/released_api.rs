@@ -545,3 +545,11 @@ async fn operators_are_served() -> Outcome {
     serving.await?;
     Ok(())
 }
+
+#[cfg(all(feature = "admin", feature = "redis"))]
+#[test]
+fn doors_pass_through_catch_unwind() {
+    fn takes<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    takes::<rumour::admin::AdminDoor>();
+    takes::<rumour::redis::RedisDoor>();
+}

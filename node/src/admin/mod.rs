@@ -16,6 +16,7 @@ mod snapshots;
 
 use std::future::IntoFuture;
 use std::net::SocketAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,6 +72,10 @@ pub struct AdminDoor {
     access: Access,
     is_for_monitoring: bool,
 }
+
+// As released. What it shares with others is replaced whole, so a panic leaves none of it half changed.
+impl UnwindSafe for AdminDoor {}
+impl RefUnwindSafe for AdminDoor {}
 
 impl AdminDoor {
     /// Takes the port.

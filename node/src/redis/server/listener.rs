@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +66,10 @@ impl LimitsHandle {
         self.0.set_limits(limits);
     }
 }
+
+// As released. What it shares with others is replaced whole, so a panic leaves none of it half changed.
+impl UnwindSafe for RedisDoor {}
+impl RefUnwindSafe for RedisDoor {}
 
 impl RedisDoor {
     /// Takes the port.
