@@ -122,6 +122,17 @@ fn copies_are_missing_while_a_dead_member_has_none_in_its_place() {
 }
 
 #[test]
+fn no_copy_is_missing_once_others_have_taken_a_dead_members_place() {
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 4, |spec| spec.with("--rebalance-after", "1s"));
+    wait_settled(&nodes);
+    nodes[3].signal("KILL");
+    wait_overview(&nodes[0], "three are enough", |seen| {
+        seen["verdict"]["cause"] == "d is out of reach, and no copy is missing"
+    });
+}
+
+#[test]
 fn commands_say_why_they_find_no_settings_and_no_snapshots() {
     let dir = TempDir::new();
     let printed = run(dir.path(), &["config", "print"]);

@@ -82,6 +82,18 @@ fn a_client_may_say_all_that_it_has_to_say_before_it_reads() {
 }
 
 #[test]
+fn replies_that_had_to_wait_come_whole_and_in_order() {
+    let door = Door::open();
+    let mut client = door.client();
+    // 11 MB: more than the sockets take, and less than may wait.
+    let texts: Vec<String> = (0..2_000).map(|at| format!("{at:04}").repeat(1 + at * 7 % 2_800)).collect();
+    client.send(&texts.iter().flat_map(|text| encode(&["ECHO", text])).collect::<Vec<u8>>());
+    for (at, text) in texts.iter().enumerate() {
+        assert!(client.reply() == bulk(text), "reply {at}");
+    }
+}
+
+#[test]
 fn what_is_too_long_is_refused_by_itself() {
     let door = Door::open();
     let mut client = door.client();
