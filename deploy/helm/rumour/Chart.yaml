@@ -2,8 +2,8 @@ apiVersion: v2
 name: rumour
 description: A peer-to-peer cache for Redis clients
 type: application
-version: 0.1.0
-appVersion: "0.1.0"
+version: 0.3.0
+appVersion: "0.3.0"
 # The image has no `sleep`, so the pause before a stop is Kubernetes' own.
 kubeVersion: ">=1.30.0-0"
 keywords: [cache, redis]

@@ -1,108 +1,17 @@
-//! What can be typed.
+//! The settings of a node, as flags and environment variables.
 
 use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytesize::ByteSize;
 use clap::builder::BoolishValueParser;
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, ValueEnum};
+use rumour::EvictionPolicy;
 use rumour::internals::memory_limit_bytes;
 use rumour::membership::RedisAddr;
 use rumour::placement::Replicas;
-use rumour::{EvictionPolicy, NodeId};
 
-use super::bench::BenchArgs;
-use super::client_tls::ClientCertificate;
-use super::import::ImportArgs;
-
-/// A peer-to-peer cache: peers take writes everywhere and end up equal.
-#[derive(Debug, Parser)]
-#[command(name = "rumour", version, arg_required_else_help = true)]
-pub(crate) struct Cli {
-    #[command(subcommand)]
-    pub(crate) command: Command,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum Command {
-    /// Make a cluster key; every node of a cluster is given the same one
-    Keygen(KeygenArgs),
-    /// Run a node until it is told to stop (Ctrl-C or SIGTERM)
-    Run(Box<RunArgs>),
-    /// Run a cluster of several nodes in this process, on loopback, with a key of its own
-    Demo(DemoArgs),
-    /// Ask a running node how it and its cluster are
-    Status(AskArgs),
-    /// Watch the whole cluster in this terminal; into a pipe it is printed once
-    Top(AskArgs),
-    /// End with 0 if a node answers, and else with 1: for containers and scripts
-    Health {
-        /// Only if it serves as a member of its cluster
-        #[arg(long)]
-        ready: bool,
-        #[command(flatten)]
-        door: AdminArgs,
-    },
-    /// Ask a running node who the members of its cluster are, and what each of them takes
-    Members(AskArgs),
-    /// Ask a running node which members own which slots of the key space
-    Slots(AskArgs),
-    /// Have a running node hand its slots over to the others and leave its cluster for good
-    Leave(AskArgs),
-    /// Have a node keep its slots while it is away for some time, so that no data moves
-    Maintenance(MaintenanceArgs),
-    /// Ask a running node which configurations its cluster went through: who belonged to it when
-    ConfigHistory(AskArgs),
-    /// Have the cluster forget a member that is down and will not come back
-    Forget(ForgetArgs),
-    /// Ask a running node what has happened in its cluster lately
-    Events(EventsArgs),
-    /// Ask a running node which concurrent writes lost
-    Conflicts(ConflictsArgs),
-    /// Take, list, check or restore snapshots of the whole cluster
-    #[command(subcommand)]
-    Snapshot(SnapshotCommand),
-    /// Write the keys of an RDB file of Redis or Valkey to a running node
-    Import(ImportArgs),
-    /// Measure throughput and latency of a cluster, or of any other Redis address
-    Bench(BenchArgs),
-    /// Write what a node knows of itself and its cluster to a file, without secrets, keys or values
-    Debug(DebugArgs),
-    /// Check or print the settings that `run` would have
-    #[command(subcommand)]
-    Config(ConfigCommand),
-    /// Print a script that has a shell complete these commands
-    Completions { shell: clap_complete::Shell },
-    /// Write manual pages to a folder
-    Man { folder: PathBuf },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum ConfigCommand {
-    /// Read the settings and every file that they name, and start nothing
-    Check(Box<RunArgs>),
-    /// Print every setting, and where it is from
-    Print {
-        #[command(flatten)]
-        run: Box<RunArgs>,
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Print a JSON Schema of the configuration file, for editors
-    Schema,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct KeygenArgs {
-    /// Write the key to this new file, readable by its owner alone, instead of to standard output
-    #[arg(long, value_name = "FILE")]
-    pub(crate) out: Option<PathBuf>,
-    /// Make a key that can take the place of the one in this file while the cluster runs
-    #[arg(long, value_name = "FILE")]
-    pub(crate) after: Option<PathBuf>,
-}
+use super::size;
 
 /// Flags override the environment, which overrides the configuration file, which overrides the defaults.
 #[derive(Debug, Default, Args)]
@@ -270,7 +179,7 @@ pub(crate) struct RunArgs {
     pub(crate) namespaces: Vec<rumour::NamespaceSettings>,
     /// And their sources
     #[arg(skip)]
-    pub(crate) sources: Vec<super::sources::SourceTable>,
+    pub(crate) sources: Vec<crate::cli::sources::SourceTable>,
 }
 
 /// Whose keys a node tells of.
@@ -287,140 +196,6 @@ fn replicas_help() -> String {
     )
 }
 
-#[derive(Debug, Args)]
-pub(crate) struct DemoArgs {
-    /// How many nodes
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=50))]
-    pub(crate) nodes: u16,
-    /// Node i, counted from 0, has its peer port at this plus 10 i, Redis one above and admin two above
-    #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1024..))]
-    pub(crate) base_port: u16,
-}
-
-/// Whom to ask.
-#[derive(Debug, Args)]
-pub(crate) struct AdminArgs {
-    /// The node's admin door
-    #[arg(long, env = "RUMOUR_ADMIN_URL", default_value = "http://127.0.0.1:7480", value_name = "URL")]
-    pub(crate) admin: String,
-    /// File with a token, if it asks for one
-    #[arg(long, env = "RUMOUR_TOKEN_FILE", value_name = "FILE")]
-    pub(crate) token_file: Option<PathBuf>,
-    /// Authorities (PEM) that its certificate comes from [default: those of the system]
-    #[arg(long, env = "RUMOUR_ADMIN_TRUST_FILE", value_name = "FILE")]
-    pub(crate) admin_ca_file: Option<PathBuf>,
-    #[command(flatten)]
-    pub(crate) client: ClientCertificate,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct MaintenanceArgs {
-    /// For how long from now on, such as 15m, and a day at most; "off" ends it
-    #[arg(value_parser = time_or_off)]
-    pub(crate) time: Duration,
-    /// The member [default: the one that is asked]
-    #[arg(long)]
-    pub(crate) node: Option<NodeId>,
-    #[command(flatten)]
-    pub(crate) ask: AskArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct DebugArgs {
-    /// The new file
-    #[arg(long, default_value = "rumour-debug.json", value_name = "FILE")]
-    pub(crate) out: PathBuf,
-    #[command(flatten)]
-    pub(crate) door: AdminArgs,
-}
-
-/// Whom to ask, and how to print the answer.
-#[derive(Debug, Args)]
-pub(crate) struct AskArgs {
-    #[command(flatten)]
-    pub(crate) door: AdminArgs,
-    /// Print JSON; what is followed comes as one object a line
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct EventsArgs {
-    #[command(flatten)]
-    pub(crate) ask: AskArgs,
-    /// Print what happens from now on, conflicts included, until interrupted
-    #[arg(long)]
-    pub(crate) follow: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ForgetArgs {
-    /// The member's name; any other member may be asked
-    pub(crate) node: String,
-    #[command(flatten)]
-    pub(crate) ask: AskArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ConflictsArgs {
-    #[command(flatten)]
-    pub(crate) ask: AskArgs,
-    /// Print each conflict as it happens, with both values, until interrupted
-    #[arg(long)]
-    pub(crate) follow: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum SnapshotCommand {
-    /// Have a running cluster take a snapshot
-    Create(AskArgs),
-    /// List the snapshots in a folder or a bucket; needs no node
-    List(ArchiveArgs),
-    /// Read all of a snapshot to see that it is whole; needs no node
-    Check {
-        /// Its number [default: the latest]
-        number: Option<u64>,
-        #[command(flatten)]
-        archive: ArchiveArgs,
-    },
-    /// Write keys of a snapshot anew into a running cluster, or have nodes that wait for other members found the cluster without them
-    Restore(RestoreArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ArchiveArgs {
-    /// Where they lie: a folder, or s3://bucket/prefix [default: as in the configuration file]
-    #[arg(long, env = "RUMOUR_SNAPSHOTS", value_name = "PLACE")]
-    pub(crate) snapshots: Option<String>,
-    /// File with the key that they were encrypted with
-    #[arg(long, env = "RUMOUR_SNAPSHOT_KEY_FILE", value_name = "FILE")]
-    pub(crate) snapshot_key_file: Option<PathBuf>,
-    /// Configuration file of a node [default: ./rumour.toml if there is one]
-    #[arg(long, env = "RUMOUR_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Print JSON
-    #[arg(long)]
-    pub(crate) json: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct RestoreArgs {
-    /// The snapshot's number [default: the latest]
-    pub(crate) number: Option<u64>,
-    /// Only keys that begin like this
-    #[arg(long)]
-    pub(crate) prefix: Option<String>,
-    /// Replace keys that are there
-    #[arg(long)]
-    pub(crate) overwrite: bool,
-    #[command(flatten)]
-    pub(crate) ask: AskArgs,
-}
-
-pub(super) fn size(text: &str) -> Result<ByteSize, String> {
-    text.parse().map_err(|_| "give a number of bytes, or one with a unit such as 512mb or 2gib".to_owned())
-}
-
 fn weight(text: &str) -> Result<NonZeroU16, String> {
     text.parse().map_err(|_| format!("give a whole number from 1 to {}", u16::MAX))
 }
@@ -431,15 +206,6 @@ fn size_or_share(text: &str) -> Result<ByteSize, String> {
     let all = memory_limit_bytes()
         .ok_or("this system does not tell how much memory there is: give a size such as 512mb")?;
     Ok(ByteSize(all / 100 * percent.ok_or("give a share from 1% to 100%")?))
-}
-
-fn time_or_off(text: &str) -> Result<Duration, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "off" => Ok(Duration::ZERO),
-        time => {
-            humantime::parse_duration(time).map_err(|_| "give a time such as 15m or 2h, or off".to_owned())
-        }
-    }
 }
 
 fn share(text: &str) -> Result<f64, String> {
