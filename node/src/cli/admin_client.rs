@@ -1,18 +1,36 @@
 //! Asking a node's admin door.
 
 use std::io::{BufRead, BufReader};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Args;
 use serde::de::DeserializeOwned;
 use ureq::http::{Method, Request, Response, header};
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 use ureq::{Agent, Body};
 
-use super::args::AdminArgs;
+use super::client_tls::ClientCertificate;
 use super::{Failure, client_tls, text_file};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Whom to ask.
+#[derive(Debug, Args)]
+pub(crate) struct AdminArgs {
+    /// The node's admin door
+    #[arg(long, env = "RUMOUR_ADMIN_URL", default_value = "http://127.0.0.1:7480", value_name = "URL")]
+    pub(crate) admin: String,
+    /// File with a token, if it asks for one
+    #[arg(long, env = "RUMOUR_TOKEN_FILE", value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Authorities (PEM) that its certificate comes from [default: those of the system]
+    #[arg(long, env = "RUMOUR_ADMIN_TRUST_FILE", value_name = "FILE")]
+    pub(crate) admin_ca_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) client: ClientCertificate,
+}
 
 pub(super) struct AdminClient {
     base: String,

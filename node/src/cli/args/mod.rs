@@ -12,8 +12,8 @@ use rumour::NodeId;
 
 pub(crate) use self::run::{RedisKeys, RunArgs};
 pub(crate) use self::snapshot::{ArchiveArgs, RestoreArgs, SnapshotCommand};
+pub(crate) use super::admin_client::AdminArgs;
 use super::bench::BenchArgs;
-use super::client_tls::ClientCertificate;
 use super::import::ImportArgs;
 
 /// A peer-to-peer cache: peers take writes everywhere and end up equal.
@@ -112,22 +112,6 @@ pub(crate) struct DemoArgs {
     /// Node i, counted from 0, has its peer port at this plus 10 i, Redis one above and admin two above
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) base_port: u16,
-}
-
-/// Whom to ask.
-#[derive(Debug, Args)]
-pub(crate) struct AdminArgs {
-    /// The node's admin door
-    #[arg(long, env = "RUMOUR_ADMIN_URL", default_value = "http://127.0.0.1:7480", value_name = "URL")]
-    pub(crate) admin: String,
-    /// File with a token, if it asks for one
-    #[arg(long, env = "RUMOUR_TOKEN_FILE", value_name = "FILE")]
-    pub(crate) token_file: Option<PathBuf>,
-    /// Authorities (PEM) that its certificate comes from [default: those of the system]
-    #[arg(long, env = "RUMOUR_ADMIN_TRUST_FILE", value_name = "FILE")]
-    pub(crate) admin_ca_file: Option<PathBuf>,
-    #[command(flatten)]
-    pub(crate) client: ClientCertificate,
 }
 
 #[derive(Debug, Args)]
