@@ -1,5 +1,6 @@
 //! What can go wrong, one enum for each thing a caller does.
 
+use crate::certificates::FileError;
 use crate::hello::{PeerInfo, Refusal};
 use crate::id::NodeId;
 use std::net::SocketAddr;
@@ -40,7 +41,7 @@ pub enum IdentityError {
     #[error("the private key does not belong to the certificate: give the pair that was issued together")]
     KeyMismatch,
     /// The certificate names another node, or none.
-    #[error("the certificate names {} first and not this node: issue one whose first DNS name is {node}", .named.as_ref().map_or("no node", NodeId::as_str))]
+    #[error("the certificate {}: issue one whose first DNS name is {node} (`subjectAltName=DNS:{node}`)", first_name(.named.as_ref()))]
     OtherName {
         /// The node that is to use it.
         node: NodeId,
@@ -55,9 +56,30 @@ pub enum IdentityError {
     /// A certificate could not be issued.
     #[error("cannot issue a certificate: {0}")]
     Issue(String),
-    /// The TLS library turned the material down.
-    #[error("the certificate, key and CA cannot be used together: {0}")]
+    /// The files cannot be used for another reason, which the text gives with its remedy.
+    #[error("{0}")]
     Unusable(String),
+}
+
+fn first_name(named: Option<&NodeId>) -> String {
+    match named {
+        Some(other) => format!("names {other} first and not this node"),
+        None => {
+            "has no node's name first in its subjectAltName, and its common name does not count".to_owned()
+        }
+    }
+}
+
+impl From<FileError> for IdentityError {
+    fn from(error: FileError) -> Self {
+        match error {
+            FileError::NoCertificate => Self::Certificate,
+            FileError::NoKey => Self::PrivateKey,
+            FileError::NoAuthority => Self::Authority,
+            FileError::KeyMismatch => Self::KeyMismatch,
+            FileError::Unusable(why) => Self::Unusable(why),
+        }
+    }
 }
 
 /// The transport could not be opened. Nothing was left running.
@@ -131,6 +153,12 @@ pub enum DialError {
     /// This transport was closed.
     #[error("this transport is closed")]
     Closed,
+    /// The peer's certificate has expired, or is not valid yet, by this node's clock.
+    #[error("the peer's certificate has expired or is not valid yet: renew it, or correct this node's clock")]
+    PeerCertificateExpired,
+    /// This node's certificate has expired, or is not valid yet, by the peer's clock.
+    #[error("this node's certificate has expired or is not valid yet: renew it, or correct the peer's clock")]
+    OwnCertificateExpired,
 }
 
 /// A request brought no reply. [`RequestError::may_have_run`] tells whether the peer may have acted on it all the same.

@@ -2,6 +2,7 @@
 //!
 //! Two ways lead here, a shared cluster key and an operator's own CA. How a handshake uses the result is in `tls`.
 
+use crate::certificates::{self, OwnCertificate};
 use crate::error::IdentityError;
 use crate::id::NodeId;
 use crate::key::{self, ClusterKey};
@@ -11,7 +12,6 @@ use rcgen::{
 };
 use rcgen::{Issuer, KeyUsagePurpose, PKCS_ED25519, SanType, SerialNumber};
 use ring::signature::KeyPair as _;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
@@ -70,7 +70,7 @@ impl Identity {
 
     /// The identity of `node` under an authority of the operator's own, from the text of three PEM files.
     ///
-    /// `cert_pem` holds the node's certificate and then any intermediate ones; its **first** DNS name must be `node`,
+    /// `cert_pem` holds the node's certificate and any intermediate ones, in any order; its **first** DNS name must be `node`,
     /// and it must be good for server and client use. `ca_pem` holds the authorities to trust. All nodes
     /// must have the same first certificate in it: the digest secret follows from that one.
     ///
@@ -82,14 +82,14 @@ impl Identity {
         key_pem: &[u8],
         ca_pem: &[u8],
     ) -> Result<Identity, IdentityError> {
-        let chain = certificates(cert_pem).ok_or(IdentityError::Certificate)?;
-        let roots = certificates(ca_pem).ok_or(IdentityError::Authority)?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem).map_err(|_| IdentityError::PrivateKey)?;
-        let (leaf, first_root) = match (chain.first(), roots.first()) {
-            (Some(leaf), Some(root)) => (leaf, root),
-            (None, _) => return Err(IdentityError::Certificate),
-            (_, None) => return Err(IdentityError::Authority),
-        };
+        let OwnCertificate { certified, key } = OwnCertificate::from_pem(cert_pem, key_pem)?;
+        let (chain, roots) = (certified.cert.clone(), certificates::authorities(ca_pem)?);
+        let leaf = chain.first().ok_or(IdentityError::Certificate)?;
+        let first_root = roots.first().ok_or(IdentityError::Authority)?;
+        if let Some(problem) = certificates::version_problem(leaf) {
+            return Err(tls::own_certificate(&problem));
+        }
+        rustls::server::ParsedCertificate::try_from(leaf).map_err(|error| tls::refused(&error))?;
         match named_node(leaf) {
             Some(named) if named == *node => {}
             named => return Err(IdentityError::OtherName { node: node.clone(), named }),
@@ -98,7 +98,6 @@ impl Identity {
         let reset_secret = key::derive(b"rumour own authority v1", key.secret_der(), &[b"stateless reset"]);
         let parts = Parts { node: node.clone(), chain, key, roots, digest_secret, reset_secret };
         let identity = Identity(Arc::new(parts));
-        identity.certified_key()?.keys_match().map_err(|_| IdentityError::KeyMismatch)?;
         let now = DefaultTimeProvider.current_time();
         let now = now.ok_or_else(|| IdentityError::Unusable("the system has no time".to_owned()))?;
         tls::check(&identity, now)?;
@@ -164,11 +163,6 @@ pub(crate) fn named_node(leaf: &CertificateDer<'_>) -> Option<NodeId> {
     let leaf = webpki::EndEntityCert::try_from(leaf).ok()?;
     let name = leaf.valid_dns_names().next()?;
     name.to_ascii_lowercase().parse().ok()
-}
-
-fn certificates(pem: &[u8]) -> Option<Vec<CertificateDer<'static>>> {
-    let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().ok()?;
-    (!certificates.is_empty()).then_some(certificates)
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "it stands in map_err")]

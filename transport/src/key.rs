@@ -110,9 +110,10 @@ impl fmt::Debug for ClusterKey {
 impl FromStr for ClusterKey {
     type Err = KeyError;
 
-    /// Reads the text form, in capitals or not; white space around it is ignored.
+    /// Reads the text form, in capitals or not; spaces and invisible characters around it are ignored.
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        let (prefix, digits) = text.trim().split_at_checked(PREFIX.len()).ok_or(KeyError::NotAKey)?;
+        let text = text.trim_matches(|c: char| !c.is_ascii_graphic());
+        let (prefix, digits) = text.split_at_checked(PREFIX.len()).ok_or(KeyError::NotAKey)?;
         if !prefix.eq_ignore_ascii_case(PREFIX) {
             return Err(KeyError::NotAKey);
         }
@@ -131,7 +132,7 @@ mod tests {
     #[test]
     fn a_key_survives_its_text_form() {
         let key = ClusterKey::generate().unwrap();
-        assert_eq!(format!(" {key}\n").parse::<ClusterKey>().unwrap(), key);
+        assert_eq!(format!("\u{FEFF} {key}\n").parse::<ClusterKey>().unwrap(), key);
         assert_eq!(key.to_string().to_uppercase().parse::<ClusterKey>().unwrap(), key);
         assert_ne!(key, ClusterKey::generate().unwrap());
         assert_eq!(key.to_string().len(), PREFIX.len() + 64);

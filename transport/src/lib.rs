@@ -12,6 +12,8 @@
 //! ([`Binding::Custom`]).
 
 mod accept;
+#[doc(hidden)]
+pub mod certificates;
 pub mod codec;
 mod config;
 mod connection;

@@ -22,6 +22,9 @@ pub(crate) fn of_incoming(error: &ConnectionError, noted: Option<Reason>) -> Opt
         Reason::WrongVersion => "it speaks protocol versions that this node does not".to_owned(),
         Reason::ForeignProtocol => "it speaks another protocol than rumour".to_owned(),
         Reason::NoCertificate => "it has no certificate".to_owned(),
+        Reason::UnknownCertificate if alert(error) == Some(AlertDescription::CertificateExpired) => {
+            of_dial(error).0.to_string()
+        }
         Reason::UnknownCertificate => format!("its cluster key or CA is not ours ({error})"),
         _ => format!("its handshake failed: {error}"),
     };
@@ -33,6 +36,10 @@ pub(crate) fn of_dial(error: &ConnectionError) -> (DialError, Option<Reason>) {
     let by_us = matches!(error, ConnectionError::TransportError(_));
     match (alert(error), error) {
         (Some(AlertDescription::NoApplicationProtocol), _) => (DialError::WrongProtocol, None),
+        (Some(AlertDescription::CertificateExpired), _) if by_us => {
+            (DialError::PeerCertificateExpired, Some(Reason::UnknownCertificate))
+        }
+        (Some(AlertDescription::CertificateExpired), _) => (DialError::OwnCertificateExpired, None),
         (Some(alert), _) if is_distrust(alert) && by_us => {
             (DialError::UnknownCertificate, Some(Reason::UnknownCertificate))
         }
@@ -111,6 +118,17 @@ mod tests {
         assert_eq!(counted(&ConnectionError::TimedOut, None), Some(Reason::HandshakeTimeout));
         assert_eq!(counted(&ConnectionError::LocallyClosed, None), None);
         assert_eq!(counted(&ConnectionError::Reset, None), None);
+    }
+
+    #[test]
+    fn an_expired_certificate_is_not_blamed_on_the_authority() {
+        let expired = AlertDescription::CertificateExpired;
+        assert_eq!(of_dial(&theirs(expired)), (DialError::OwnCertificateExpired, None));
+        for (error, whose) in [(ours(expired), "the peer's"), (theirs(expired), "this node's")] {
+            let (reason, why) = of_incoming(&error, None).unwrap();
+            assert_eq!(reason, Reason::UnknownCertificate);
+            assert!(why.starts_with(&format!("{whose} certificate has expired")), "{why}");
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! No session resumption, no 0-RTT, no ticket: every connection is a full handshake. What a failed handshake is
 //! counted as is decided in `refusal`.
 
+use crate::certificates::{Verifier, explain};
 use crate::error::IdentityError;
 use crate::id::{ClusterName, NodeId};
 use crate::identity::{Identity, named_node};
@@ -10,17 +11,15 @@ use crate::peer::Peer;
 use crate::stats::Reason;
 use parking_lot::RwLock;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, ServerConfig, SignatureScheme,
-};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -87,7 +86,7 @@ impl Tls {
 
     /// Whether the peer's certificate is of an authority that is not trusted any more. One that has only expired is not.
     fn distrusts(&self, connection: &quinn::Connection) -> bool {
-        let verifier = client_verifier(&self.configs.read().identity);
+        let verifier = verifier(&self.configs.read().identity);
         let chain = connection
             .peer_identity()
             .and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -199,11 +198,17 @@ pub(crate) fn check(identity: &Identity, at: UnixTime) -> Result<(), IdentityErr
     let protocols = Protocols::new(&ClusterName::default(), PROTOCOL_VERSION);
     Tls::new(identity, protocols, None)?;
     let (leaf, intermediates) = identity.chain().split_first().ok_or(IdentityError::Certificate)?;
-    check_server(identity, at).map_err(|error| unusable(format!("as a server's certificate: {error}")))?;
-    client_verifier(identity)?
-        .verify_client_cert(leaf, intermediates, at)
-        .map_err(|error| unusable(format!("as a client's certificate: {error}")))?;
+    check_server(identity, at).map_err(|error| refused(&error))?;
+    verifier(identity)?.verify_client_cert(leaf, intermediates, at).map_err(|error| refused(&error))?;
     Ok(())
+}
+
+pub(crate) fn refused(error: &rustls::Error) -> IdentityError {
+    own_certificate(&explain(error))
+}
+
+pub(crate) fn own_certificate(problem: &str) -> IdentityError {
+    IdentityError::Unusable(format!("the node's certificate {problem}"))
 }
 
 /// Until when peers that trust the same authorities accept `identity`: what they say of later times tells.
@@ -282,7 +287,7 @@ fn server(
     let mut config = ServerConfig::builder_with_details(provider(), time)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(unusable)?
-        .with_client_cert_verifier(client_verifier(identity)?)
+        .with_client_cert_verifier(Arc::new(verifier(identity)?))
         .with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = protocols.names();
     config.session_storage = Arc::new(NoServerSessionStorage {});
@@ -292,31 +297,25 @@ fn server(
 }
 
 fn server_verifier(identity: &Identity) -> Result<AnyMember, IdentityError> {
-    let builder = WebPkiServerVerifier::builder_with_provider(roots(identity)?, provider());
-    Ok(AnyMember(builder.build().map_err(unusable)?))
+    verifier(identity).map(AnyMember)
 }
 
-fn client_verifier(identity: &Identity) -> Result<Arc<dyn ClientCertVerifier>, IdentityError> {
-    WebPkiClientVerifier::builder_with_provider(roots(identity)?, provider()).build().map_err(unusable)
-}
-
-fn roots(identity: &Identity) -> Result<Arc<RootCertStore>, IdentityError> {
-    let mut roots = RootCertStore::empty();
-    for root in identity.roots() {
-        roots.add(root.clone()).map_err(|_| IdentityError::Authority)?;
-    }
-    Ok(Arc::new(roots))
+fn verifier(identity: &Identity) -> Result<Verifier, IdentityError> {
+    Ok(Verifier::new(identity.roots().to_vec())?)
 }
 
 #[allow(clippy::needless_pass_by_value, reason = "it stands in map_err")]
 fn unusable(error: impl ToString) -> IdentityError {
-    IdentityError::Unusable(error.to_string())
+    IdentityError::Unusable(format!(
+        "the certificate, key and CA cannot be used together: {}",
+        error.to_string()
+    ))
 }
 
 /// Accepts every member of the cluster: the chain must lead to a trusted root, and the name may be any that can name
 /// a node, since a dialer knows an address only. Who it is gets compared with the greeting.
 #[derive(Debug)]
-struct AnyMember(Arc<WebPkiServerVerifier>);
+struct AnyMember(Verifier);
 
 impl ServerCertVerifier for AnyMember {
     fn verify_server_cert(
@@ -348,11 +347,11 @@ impl ServerCertVerifier for AnyMember {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
+        ServerCertVerifier::verify_tls13_signature(&self.0, message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        ServerCertVerifier::supported_verify_schemes(&self.0)
     }
 }
 

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rumour_transport::certificates::{self, OwnCertificate, Verifier};
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::SingleCertAndKey;
 
 use super::{Failure, text_file};
 
@@ -27,26 +28,31 @@ impl ClientCertificate {
 
     /// Trusts the authorities in this file, and no others.
     pub(super) fn config(&self, authorities: &Path) -> Result<Arc<ClientConfig>, Failure> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(certificates(authorities)?);
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
-        let builder = builder
+        let verifier = Verifier::new(certificates(authorities)?).map_err(Failure::failed)?;
+        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(Failure::failed)?
-            .with_root_certificates(roots);
-        let Some((certificate, key)) = self.files() else { return Ok(builder.with_no_client_auth().into()) };
-        let pem = text_file::read(key, "the key of the client's certificate")?;
-        let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| no_key(key))?;
-        builder.with_client_auth_cert(certificates(certificate)?, key).map(Arc::new).map_err(Failure::failed)
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        Ok(Arc::new(match self.read()? {
+            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified))),
+            None => builder.with_no_client_auth(),
+        }))
+    }
+
+    fn read(&self) -> Result<Option<OwnCertificate>, Failure> {
+        let Some((certificate, key)) = self.files() else { return Ok(None) };
+        let certificate_pem = text_file::read(certificate, "the client's certificate")?;
+        let key_pem = text_file::read(key, "the key of the client's certificate")?;
+        OwnCertificate::from_pem(certificate_pem.as_bytes(), key_pem.as_bytes()).map(Some).map_err(|error| {
+            Failure::failed(format!("cannot use {} with {}: {error}", certificate.display(), key.display()))
+        })
     }
 }
 
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let all: Result<Vec<_>, _> =
-        CertificateDer::pem_slice_iter(text_file::read(path, "certificates")?.as_bytes()).collect();
-    all.ok()
-        .filter(|all| !all.is_empty())
-        .ok_or_else(|| Failure::failed(format!("{} holds no certificate in PEM", path.display())))
+    certificates::authorities(text_file::read(path, "the authorities")?.as_bytes())
+        .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
 }
 
 pub(super) fn no_key(path: &Path) -> Failure {

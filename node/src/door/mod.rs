@@ -1,6 +1,7 @@
 //! What the Redis door and the admin door have in common: TLS, secrets, and limits on clients.
 
 mod admission;
+mod handshake_log;
 mod secret;
 mod tls;
 
@@ -21,6 +22,7 @@ pub(crate) fn in_status(
     tls: Option<DoorTls>,
     asks_for_secret: impl Fn() -> bool + Send + 'static,
 ) -> impl Fn(&mut Status) + Send + 'static {
+    tls.iter().for_each(|tls| tls.warn_of_certificate(name));
     let door = move || DoorStatus {
         addr: addr.to_string(),
         connections: admission.connections(),

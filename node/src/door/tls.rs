@@ -5,26 +5,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use parking_lot::Mutex;
+use rumour_transport::certificates::{self, FileError, OwnCertificate, Verifier};
+use rustls::ServerConfig;
+use rustls::pki_types::UnixTime;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::sign::SingleCertAndKey;
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::handshake_log::{self, HandshakeLog};
 use crate::status::CertificateStatus;
 
 /// Who takes longer holds a connection for nothing.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
-/// No certificate is good for longer.
-const YEAR_9999: UnixTime = UnixTime::since_unix_epoch(Duration::from_secs(253_402_300_799));
 
 /// What a door needs for TLS, as PEM texts.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TlsPem {
-    /// The door's certificate, followed by those between it and its authority.
+    /// The port's certificate and any intermediate ones, in any order.
     pub certificate: String,
     /// Its private key.
     pub key: String,
@@ -46,25 +47,45 @@ pub enum TlsError {
     #[error("the certificate file holds no certificate in PEM")]
     Certificate,
     /// No key can be read.
-    #[error("the key file holds no private key in PEM, or one with a passphrase")]
+    #[error("the key file holds no private key in PEM")]
     Key,
     /// No authority can be read.
-    #[error("the file of authorities holds no certificate in PEM")]
+    #[error("the CA file holds no certificate in PEM")]
     Authority,
-    /// The two do not go together, or are of a kind that is not supported.
-    #[error("the key does not go with the certificate: {0}")]
+    /// The files cannot be used for another reason, which the text gives with its remedy.
+    #[error("{0}")]
     Unusable(String),
+}
+
+impl TlsError {
+    fn of_file(error: FileError) -> Self {
+        match error {
+            FileError::NoCertificate => Self::Certificate,
+            FileError::NoKey => Self::Key,
+            FileError::NoAuthority => Self::Authority,
+            FileError::KeyMismatch => Self::Unusable(error.to_string()),
+            FileError::Unusable(why) => Self::Unusable(why),
+        }
+    }
 }
 
 /// TLS 1.2 and 1.3 for a door. Clones share the certificate.
 #[derive(Debug, Clone)]
-pub struct DoorTls(Arc<ArcSwap<Loaded>>);
+pub struct DoorTls(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    loaded: ArcSwap<Loaded>,
+    log: Mutex<HandshakeLog>,
+}
 
 #[derive(Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
     expires_ms: u64,
     checks_clients: bool,
+    /// Why some clients will refuse the certificate.
+    problem: Option<String>,
 }
 
 impl DoorTls {
@@ -73,7 +94,8 @@ impl DoorTls {
     /// # Errors
     /// See [`TlsError`].
     pub fn new(pem: &TlsPem) -> Result<Self, TlsError> {
-        Ok(Self(Arc::new(ArcSwap::from_pointee(Loaded::new(pem)?))))
+        let loaded = ArcSwap::from_pointee(Loaded::new(pem).map_err(TlsError::of_file)?);
+        Ok(Self(Arc::new(Shared { loaded, log: Mutex::default() })))
     }
 
     /// New connections use these from now on, and those that are open stay.
@@ -81,65 +103,64 @@ impl DoorTls {
     /// # Errors
     /// See [`TlsError`]; the former ones stay.
     pub fn renew(&self, pem: &TlsPem) -> Result<(), TlsError> {
-        self.0.store(Arc::new(Loaded::new(pem)?));
+        self.0.loaded.store(Arc::new(Loaded::new(pem).map_err(TlsError::of_file)?));
+        self.warn_of_certificate("new");
         Ok(())
     }
 
     pub(crate) fn certificate(&self) -> CertificateStatus {
-        CertificateStatus { expires_ms: self.0.load().expires_ms }
+        CertificateStatus { expires_ms: self.0.loaded.load().expires_ms }
     }
 
     pub(crate) fn checks_clients(&self) -> bool {
-        self.0.load().checks_clients
+        self.0.loaded.load().checks_clients
     }
 
+    /// Logs why some clients will refuse the certificate, if they will. `which` is a word that identifies it.
+    pub(super) fn warn_of_certificate(&self, which: &str) {
+        if let Some(problem) = &self.0.loaded.load().problem {
+            tracing::warn!("some clients will refuse the {which} certificate, which {problem}");
+        }
+    }
+
+    /// Does the handshake, and logs why it fails.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let acceptor = TlsAcceptor::from(Arc::clone(&self.0.load().config));
-        timeout(HANDSHAKE_LIMIT, acceptor.accept(stream)).await?
+        let (port, client, mut has_sent) = (stream.local_addr()?.port(), stream.peer_addr()?, false);
+        let handshake = async {
+            has_sent = stream.peek(&mut [0]).await? > 0;
+            let acceptor = TlsAcceptor::from(Arc::clone(&self.0.loaded.load().config));
+            acceptor.accept(stream).await
+        };
+        let accepted = timeout(HANDSHAKE_LIMIT, handshake).await.unwrap_or_else(|late| Err(late.into()));
+        // Health checks connect and send nothing.
+        if has_sent && let Err(error) = &accepted {
+            let cause = handshake_log::cause(error);
+            let due = self.0.log.lock().record(&cause, Instant::now());
+            if let Some(unlogged) = due {
+                tracing::warn!(port, %client, unlogged, "a TLS handshake failed: {cause}");
+            }
+        }
+        accepted
     }
 }
 
 impl Loaded {
-    fn new(pem: &TlsPem) -> Result<Self, TlsError> {
-        let unusable = |error: rustls::Error| TlsError::Unusable(error.to_string());
-        let chain = certificates(&pem.certificate).ok_or(TlsError::Certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(pem.key.as_bytes()).map_err(|_| TlsError::Key)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+    fn new(pem: &TlsPem) -> Result<Self, FileError> {
+        let own = OwnCertificate::from_pem(pem.certificate.as_bytes(), pem.key.as_bytes())?;
         let clients = match &pem.client_ca {
             None => WebPkiClientVerifier::no_client_auth(),
-            Some(authorities) => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(certificates(authorities).ok_or(TlsError::Authority)?);
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
-                verifier.build().map_err(|_| TlsError::Authority)?
-            }
+            Some(pem) => Arc::new(Verifier::new(certificates::authorities(pem.as_bytes())?)?),
         };
-        let expires_ms = chain.iter().map(expiry).min().unwrap_or(YEAR_9999).as_secs() * 1_000;
-        let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-        let config =
-            builder.map_err(unusable)?.with_client_cert_verifier(clients).with_single_cert(chain, key);
+        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(|error| FileError::Unusable(error.to_string()))?
+            .with_client_cert_verifier(clients)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified))));
         Ok(Self {
-            config: Arc::new(config.map_err(unusable)?),
-            expires_ms,
+            config: Arc::new(config),
+            expires_ms: own.expires_ms(),
             checks_clients: pem.client_ca.is_some(),
+            problem: own.server_problem(UnixTime::now()),
         })
-    }
-}
-
-fn certificates(pem: &str) -> Option<Vec<CertificateDer<'static>>> {
-    let all: Vec<_> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<_, _>>().ok()?;
-    (!all.is_empty()).then_some(all)
-}
-
-/// The library tells the end of a certificate only to who asks about a later time.
-fn expiry(certificate: &CertificateDer<'_>) -> UnixTime {
-    let verified = webpki::EndEntityCert::try_from(certificate).and_then(|certificate| {
-        certificate
-            .verify_for_usage(&[], &[], &[], YEAR_9999, webpki::KeyUsage::server_auth(), None, None)
-            .map(drop)
-    });
-    match verified {
-        Err(webpki::Error::CertExpired { not_after, .. }) => not_after,
-        _ => YEAR_9999,
     }
 }

@@ -1,12 +1,16 @@
 //! Certificates from an authority of one's own in place of a cluster key.
 
+mod files;
+mod handshakes;
+
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 
 use crate::support::{
-    PATIENCE, Reply, Spec, TempDir, keygen, local, one_line, wait_for, write_keys, written,
+    PATIENCE, Reply, Spec, TempDir, finish, keygen, local, one_line, wait_for, write_keys, written,
 };
 
 /// An authority, with its certificate in a file.
@@ -51,6 +55,54 @@ impl Authority {
             .with("--cert-key-file", &file(format!("{named}.{}.key", self.name)))
             .with("--ca-file", &file(format!("{}.pem", self.name)))
     }
+}
+
+/// Writes `NAME.pem` and `NAME.key` like `openssl req -x509`: self-signed, with `CA:TRUE`.
+fn self_signed(dir: &TempDir, name: &str, change: impl FnOnce(&mut CertificateParams)) -> String {
+    let mut params = CertificateParams::new([name.to_owned()]).expect("a DNS name");
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    change(&mut params);
+    let key = KeyPair::generate().expect("a key");
+    let pem = params.self_signed(&key).expect("a certificate").pem();
+    dir.write(&format!("{name}.pem"), &pem);
+    dir.write(&format!("{name}.key"), &key.serialize_pem());
+    pem
+}
+
+fn openssl(dir: &TempDir, args: &str) {
+    let mut command = Command::new("openssl");
+    command.args(args.split_whitespace()).current_dir(dir.path());
+    let output = finish(command, args);
+    assert!(output.status.success(), "openssl {args}: {output:?}");
+}
+
+const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
+const P521: &str = "ec -pkeyopt ec_paramgen_curve:P-521";
+
+/// Writes `NAME.pem` and `NAME.key` for the DNS name `a`, with this kind of key and these further options of `openssl req`.
+fn openssl_certificate(dir: &TempDir, name: &str, key: &str, options: &str) {
+    let files = format!("-subj /CN={name} -keyout {name}.key -out {name}.pem");
+    openssl(dir, &format!("req -x509 -nodes -newkey {key} {files} -addext subjectAltName=DNS:a {options}"));
+}
+
+/// The options with which the authority `ca` signs an end certificate.
+fn signed_by(ca: &str) -> String {
+    format!("-CA {ca}.pem -CAkey {ca}.key -addext basicConstraints=CA:FALSE")
+}
+
+/// Writes `v1.pem` and `v1.key`, signed by `ca`. OpenSSL 3.2 and later make version 1 only on request.
+fn openssl_version_1(dir: &TempDir) {
+    let help = Command::new("openssl").args(["req", "-help"]).output().expect("openssl is installed");
+    let request = format!("req -new -nodes -newkey {P256} -subj /CN=a -keyout v1.key");
+    if String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).contains("-x509v1") {
+        return openssl(
+            dir,
+            &format!("{request} -x509v1 -config /dev/null -CA ca.pem -CAkey ca.key -out v1.pem"),
+        );
+    }
+    openssl(dir, &format!("{request} -out v1.csr"));
+    openssl(dir, "x509 -req -in v1.csr -CA ca.pem -CAkey ca.key -out v1.pem");
 }
 
 #[test]

@@ -118,12 +118,12 @@ async fn a_renewed_certificate_counts_from_the_next_connection_on() {
         *tls_time = Arc::new(FixedTime(in_2101));
     }
     let late = open(ours.identity("late", 2999), (binding, addr));
-    assert_eq!(late.dial(a.info().addr).await.unwrap_err(), DialError::UnknownCertificate);
+    assert_eq!(late.dial(a.info().addr).await.unwrap_err(), DialError::PeerCertificateExpired);
 
     let other_name = a.renew(&ours.identity("b", 2999)).unwrap_err();
     assert!(matches!(other_name, IdentityError::OtherName { .. }), "{other_name}");
     assert_eq!(a.renew(&authorities().identity("a", 2999)), Err(IdentityError::OtherAuthority));
-    assert_eq!(late.dial(a.info().addr).await.unwrap_err(), DialError::UnknownCertificate);
+    assert_eq!(late.dial(a.info().addr).await.unwrap_err(), DialError::PeerCertificateExpired);
 
     a.renew(&ours.identity("a", 2999)).unwrap();
     assert_eq!(late.dial(a.info().addr).await.unwrap().node().as_str(), "a");

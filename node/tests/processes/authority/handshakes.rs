@@ -1,0 +1,177 @@
+//! Which certificates get through a handshake, and what the log and the commands say about the others.
+
+use std::fs::File;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Command;
+use std::sync::Arc;
+
+use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+
+use super::{Authority, P256, P521, openssl_certificate, openssl_version_1, self_signed, signed_by};
+use crate::support::{Node, PATIENCE, Spec, TempDir, finish, keygen, local, one_line, run, wait_for};
+
+/// A node whose Redis port shows `NAME.pem` and asks clients for a certificate from the CA file.
+fn with_redis_tls(dir: &TempDir, name: &str, ca_file: &str) -> Spec {
+    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+        .with("--redis-cert-file", &format!("{name}.pem"))
+        .with("--redis-cert-key-file", &format!("{name}.key"))
+        .with("--redis-ca-file", ca_file)
+}
+
+#[track_caller]
+fn wait_for_log(node: &Node, part: &str) {
+    wait_for(part, PATIENCE, || Some(node.log()).filter(|log| log.contains(part)).ok_or_else(|| node.log()));
+}
+
+/// Whether `PING` is answered to a client that trusts `ca.pem`, shows `CERTIFICATE.pem` and signs with `KEY.key`.
+fn is_served(dir: &TempDir, node: &Node, certificate: &str, key: &str) -> bool {
+    let pem = |name: &str| CertificateDer::from_pem_file(dir.path().join(format!("{name}.pem"))).unwrap();
+    let key = PrivateKeyDer::from_pem_file(dir.path().join(format!("{key}.key"))).unwrap();
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+    let mut roots = RootCertStore::empty();
+    roots.add(pem("ca")).unwrap();
+    let own = SingleCertAndKey::from(CertifiedKey::new(vec![pem(certificate)], key));
+    let config =
+        ClientConfig::builder().with_root_certificates(roots).with_client_cert_resolver(Arc::new(own));
+    let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+    let mut stream = StreamOwned::new(session, TcpStream::connect(local(node.spec.redis())).unwrap());
+    let mut reply = [0; 5];
+    stream.write_all(b"PING\r\n").and_then(|()| stream.read_exact(&mut reply)).is_ok() && reply == *b"+PONG"
+}
+
+#[test]
+fn self_signed_client_certificate_is_accepted_only_if_listed_valid_and_proven() {
+    let dir = TempDir::new();
+    Authority::new(&dir, "ca").issue(&dir, "localhost");
+    let listed = [
+        self_signed(&dir, "listed", |_| ()),
+        self_signed(&dir, "expired", |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1)),
+        self_signed(&dir, "early", |params| params.not_before = rcgen::date_time_ymd(2999, 1, 1)),
+        self_signed(&dir, "server", |params| {
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
+        }),
+        self_signed(&dir, "issuer", |params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign]),
+    ];
+    dir.write("clients.pem", &listed.concat());
+    self_signed(&dir, "namesake", |params| {
+        params.distinguished_name.push(rcgen::DnType::CommonName, "listed")
+    });
+    let node = with_redis_tls(&dir, "localhost.ca", "clients.pem").serve();
+    assert!(is_served(&dir, &node, "listed", "listed"));
+    for (certificate, key, cause) in [
+        ("namesake", "namesake", "not issued by an authority in the CA file"),
+        ("listed", "namesake", "signature that does not verify"),
+        ("expired", "expired", "expired at 2020-01-01"),
+        ("early", "early", "not valid before 2999-01-01"),
+        ("server", "server", "extendedKeyUsage lacks clientAuth"),
+        ("issuer", "issuer", "keyUsage lacks digitalSignature"),
+    ] {
+        assert!(!is_served(&dir, &node, certificate, key), "{certificate}");
+        wait_for_log(&node, cause);
+    }
+}
+
+#[test]
+fn refused_handshakes_are_logged_once_for_each_cause_and_port() {
+    let dir = TempDir::new();
+    Authority::new(&dir, "ca").issue(&dir, "localhost");
+    let node = with_redis_tls(&dir, "localhost.ca", "ca.pem")
+        .with("--admin-cert-file", "localhost.ca.pem")
+        .with("--admin-cert-key-file", "localhost.ca.key")
+        .start();
+    for port in [node.spec.redis(), node.spec.admin()] {
+        // A load balancer's check connects and sends nothing, which is not worth a line.
+        wait_for("it listens", PATIENCE, || {
+            TcpStream::connect(local(port)).map_err(|error| error.to_string())
+        });
+        for _ in 0..20 {
+            let mut plain = TcpStream::connect(local(port)).unwrap();
+            plain.write_all(b"GET /\r\n").unwrap();
+            _ = plain.read_to_end(&mut Vec::new());
+        }
+        wait_for_log(&node, &format!("port={port}"));
+    }
+    let log = node.log();
+    let counts = ["TLS handshake failed", "does not use TLS"].map(|part| log.matches(part).count());
+    assert_eq!(counts, [2, 2], "{log}");
+}
+
+#[test]
+fn one_self_signed_certificate_serves_the_port_and_its_client() {
+    let dir = TempDir::new();
+    self_signed(&dir, "localhost", |_| ());
+    self_signed(&dir, "other", |_| ());
+    let node = with_redis_tls(&dir, "localhost", "localhost.pem").serve();
+    let bench = |host: &str, ca: &str| {
+        let words = format!(
+            "bench --redis {host}:{} --redis-ca-file {ca} --client-cert-file localhost.pem --client-key-file localhost.key --keys 10 --time 50ms",
+            node.spec.redis()
+        );
+        run(dir.path(), &words.split(' ').collect::<Vec<_>>())
+    };
+    let output = bench("localhost", "localhost.pem");
+    assert!(output.status.success(), "{output:?}");
+    assert!(one_line(&bench("127.0.0.1", "localhost.pem"), 1).contains("127.0.0.1"));
+    one_line(&bench("localhost", "other.pem"), 1);
+    wait_for_log(&node, "the client does not trust");
+}
+
+#[test]
+fn peers_with_listed_self_signed_certificates_meet_until_one_is_taken_off_the_list() {
+    let dir = TempDir::new();
+    let [a, b] = ["a", "b"].map(|name| self_signed(&dir, name, |_| ()));
+    let spec = |name: &str| {
+        dir.write(&format!("{name}.trusts"), &format!("{a}{b}"));
+        Spec::bare(&dir, name)
+            .with("--cert-file", &format!("{name}.pem"))
+            .with("--cert-key-file", &format!("{name}.key"))
+            .with("--ca-file", &format!("{name}.trusts"))
+    };
+    let first = spec("a").serve();
+    let _second = spec("b").seed(first.spec.peer()).serve();
+    first.wait_members(&["a healthy", "b healthy"], PATIENCE);
+    dir.write("a.trusts", &a);
+    wait_for("the peer is refused", PATIENCE, || {
+        (first.refused("unknown_certificate") > 0).then_some(()).ok_or_else(|| first.log())
+    });
+}
+
+#[test]
+#[ignore = "needs openssl"]
+fn version_1_serves_a_port_and_unsupported_client_certificates_are_named_in_the_log() {
+    let dir = TempDir::new();
+    let by_ca = signed_by("ca");
+    openssl_certificate(&dir, "ca", P256, "");
+    openssl_certificate(&dir, "good", P256, &by_ca);
+    openssl_certificate(&dir, "p521", P521, &by_ca);
+    openssl_certificate(&dir, "small", "rsa:1024", &by_ca);
+    openssl_certificate(&dir, "sha1", P256, &format!("{by_ca} -sha1"));
+    openssl_version_1(&dir);
+    let node = with_redis_tls(&dir, "v1", "ca.pem").serve();
+    wait_for_log(&node, "some clients will refuse");
+    let requests = dir.write("requests", "PING\r\nQUIT\r\n");
+    let is_served = |name: &str| {
+        let words = format!(
+            "s_client -quiet -connect {} -CAfile ca.pem -verify_return_error -cipher DEFAULT@SECLEVEL=0 -cert {name}.pem -key {name}.key",
+            local(node.spec.redis())
+        );
+        let mut command = Command::new("openssl");
+        command.args(words.split(' ')).current_dir(dir.path()).stdin(File::open(&requests).unwrap());
+        finish(command, &words).stdout.starts_with(b"+PONG")
+    };
+    assert!(is_served("good"));
+    for (name, cause) in [
+        ("v1", "client's certificate is X.509 version 1"),
+        ("p521", "P-521"),
+        ("small", "1024-bit RSA"),
+        ("sha1", "SHA-1"),
+    ] {
+        assert!(!is_served(name), "{name}");
+        wait_for_log(&node, cause);
+    }
+}

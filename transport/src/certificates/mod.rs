@@ -1,0 +1,118 @@
+//! Certificates from PEM files: reading them, verifying them, and saying why one cannot be used.
+//!
+//! The `rumour` crate uses this for its ports and clients too, so that a mistake gets the same message everywhere. It is not part of
+//! the public API.
+
+mod algorithms;
+mod explanation;
+mod fields;
+mod pem;
+mod verifier;
+
+use std::sync::Arc;
+
+use rustls::crypto::ring::sign::any_supported_type;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::sign::CertifiedKey;
+
+use algorithms::KeyKind;
+pub use explanation::explain;
+pub(crate) use explanation::version_problem;
+use fields::{Fields, Purpose};
+pub use verifier::Verifier;
+
+/// Why a certificate, key or CA file cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FileError {
+    /// The certificate file has nothing recognisable.
+    #[error("the certificate file holds no certificate in PEM")]
+    NoCertificate,
+    /// The key file has nothing recognisable.
+    #[error("the key file holds no private key in PEM")]
+    NoKey,
+    /// The CA file has nothing recognisable.
+    #[error("the CA file holds no certificate in PEM")]
+    NoAuthority,
+    /// No certificate in the file is for this key.
+    #[error("the private key does not belong to the certificate: give the pair that was issued together")]
+    KeyMismatch,
+    /// Any other cause, with its remedy.
+    #[error("{0}")]
+    Unusable(String),
+}
+
+/// A certificate, the chain to its authority, and its private key.
+#[derive(Debug)]
+pub struct OwnCertificate {
+    /// The chain begins with the certificate of the key, and each further one is the issuer of the one before.
+    pub certified: Arc<CertifiedKey>,
+    /// The private key as it was read.
+    pub key: PrivateKeyDer<'static>,
+}
+
+impl OwnCertificate {
+    /// Reads a certificate file, which may list its chain in any order, and a key file. Both may be the same file.
+    ///
+    /// # Errors
+    /// See [`FileError`].
+    pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, FileError> {
+        let mut rest =
+            pem::certificates(certificate, "the certificate file")?.ok_or(FileError::NoCertificate)?;
+        let key = pem::private_key(key)?.ok_or(FileError::NoKey)?;
+        let signer =
+            any_supported_type(&key).map_err(|_| FileError::Unusable(KeyKind::signing_problem(&key)))?;
+        if rest.iter().all(|der| Fields::parse(der).is_none()) {
+            return Err(FileError::NoCertificate);
+        }
+        // rustls can compare the keys too, but only in certificates of version 3.
+        let public_key = signer.public_key().ok_or(FileError::NoKey)?;
+        let own = position(&rest, |fields| fields.public_key == public_key.as_ref());
+        let mut chain = vec![rest.remove(own.ok_or(FileError::KeyMismatch)?)];
+        while let Some(last) = chain.last().and_then(|der| Fields::parse(der))
+            && let Some(issuer) = position(&rest, |fields| fields.subject == last.issuer)
+        {
+            chain.push(rest.remove(issuer));
+        }
+        chain.append(&mut rest);
+        Ok(Self { certified: Arc::new(CertifiedKey::new(chain, signer)), key })
+    }
+
+    /// When the first certificate of the chain expires, in milliseconds since 1970.
+    #[must_use]
+    pub fn expires_ms(&self) -> u64 {
+        let all = self.certified.cert.iter().filter_map(|der| Fields::parse(der));
+        all.map(|fields| fields.not_after.as_secs() * 1_000).min().unwrap_or_default()
+    }
+
+    /// Why some clients would refuse this as a server's certificate, as the rest of a sentence about it. Expiry is not covered.
+    #[must_use]
+    pub fn server_problem(&self, now: UnixTime) -> Option<String> {
+        let own = Fields::parse(self.certified.cert.first()?)?;
+        version_problem(self.certified.cert.first()?)
+            .or_else(|| own.usage_problem(Purpose::Server))
+            .or_else(|| (!own.has_alternative_names()).then(|| explanation::NO_NAMES.to_owned()))
+            .or_else(|| (now < own.not_before).then(|| explanation::not_valid_yet(own.not_before)))
+            .or_else(|| {
+                algorithms::signature_problem(own.signature_algorithm).filter(|_| !own.is_self_issued())
+            })
+    }
+}
+
+/// Reads a CA file. A bundle may include authorities that cannot be used, as long as one can.
+///
+/// # Errors
+/// See [`FileError`].
+pub fn authorities(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, FileError> {
+    let all = pem::certificates(pem, "the CA file")?.ok_or(FileError::NoAuthority)?;
+    let problems: Option<Vec<String>> =
+        all.iter().filter_map(|der| Fields::parse(der)).map(|fields| fields.key_problem()).collect();
+    match problems.as_deref() {
+        None => Ok(all),
+        Some([]) => Err(FileError::NoAuthority),
+        Some([problem, ..]) => Err(FileError::Unusable(format!("the authority in the CA file {problem}"))),
+    }
+}
+
+fn position(all: &[CertificateDer<'_>], is_wanted: impl Fn(&Fields<'_>) -> bool) -> Option<usize> {
+    all.iter().position(|der| Fields::parse(der).is_some_and(|fields| is_wanted(&fields)))
+}

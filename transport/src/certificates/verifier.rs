@@ -1,0 +1,156 @@
+//! Verifies the other end's certificate with webpki, and replaces webpki's vague errors by their causes.
+
+use std::sync::Arc;
+
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, RootCertStore,
+    SignatureScheme,
+};
+
+use super::FileError;
+use super::explanation::{refusal, unsupported_in_chain};
+use super::fields::{Fields, Purpose};
+
+/// Accepts the clients and servers whose certificates come from the given authorities.
+///
+/// Unlike webpki alone, it also accepts a self-signed authority as an end certificate, as `openssl req -x509` makes it, if exactly that
+/// certificate is among the authorities. Its holder gains nothing, because the same key could issue any certificate. Dates, usage, the
+/// server's name and the handshake's signature are checked all the same.
+#[derive(Debug)]
+pub struct Verifier {
+    authorities: Vec<CertificateDer<'static>>,
+    clients: Arc<dyn ClientCertVerifier>,
+    servers: Arc<WebPkiServerVerifier>,
+}
+
+impl Verifier {
+    /// Trusts these authorities and no others.
+    ///
+    /// # Errors
+    /// [`FileError::NoAuthority`] if none of them can be read.
+    pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, FileError> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(authorities.iter().cloned());
+        let (roots, provider) = (Arc::new(roots), Arc::new(rustls::crypto::ring::default_provider()));
+        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
+        let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
+        let (clients, servers) = clients.ok().zip(servers.ok()).ok_or(FileError::NoAuthority)?;
+        Ok(Self { authorities, clients, servers })
+    }
+
+    /// Turns webpki's verdict on a chain into the final one.
+    fn review(
+        &self,
+        verdict: Result<(), Error>,
+        (leaf, intermediates): (&CertificateDer<'_>, &[CertificateDer<'_>]),
+        purpose: Purpose,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Some(fields) = Fields::parse(leaf) else { return verdict };
+        // Otherwise such a key fails later, as a bad signature of the handshake.
+        if let Some(problem) = fields.key_problem() {
+            return Err(refusal(problem));
+        }
+        let Err(error) = verdict else { return Ok(()) };
+        let is_listed = self.authorities.iter().any(|authority| authority.as_ref() == leaf.as_ref());
+        if is_authority_as_end(&error) && fields.is_self_issued() {
+            if !is_listed {
+                return Err(CertificateError::UnknownIssuer.into());
+            }
+            // webpki has checked the dates by now, but does not promise that order.
+            if (fields.not_before..=fields.not_after).contains(&now) {
+                return fields.usage_problem(purpose).map(refusal).map_or(Ok(()), Err);
+            }
+        }
+        let problem = match &error {
+            Error::InvalidCertificate(
+                CertificateError::ExpiredContext { .. }
+                | CertificateError::NotValidYetContext { .. }
+                | CertificateError::NotValidForNameContext { .. }
+                | CertificateError::InvalidPurposeContext { .. },
+            ) => None,
+            Error::InvalidCertificate(CertificateError::UnknownIssuer) if is_listed => Some(
+                "is itself in the CA file, in place of the authority that issued it: put that one there"
+                    .to_owned(),
+            ),
+            _ => unsupported_in_chain(leaf, intermediates, &self.authorities),
+        };
+        Err(problem.map_or(error, refusal))
+    }
+}
+
+fn is_authority_as_end(error: &Error) -> bool {
+    matches!(error, Error::InvalidCertificate(CertificateError::Other(OtherError(other)))
+        if matches!(other.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)))
+}
+
+/// The methods that both traits have, left to the inner verifier in this field.
+macro_rules! delegate_signatures {
+    ($inner:ident) => {
+        fn verify_tls12_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.$inner.verify_tls12_signature(message, certificate, signature)
+        }
+
+        fn verify_tls13_signature(
+            &self,
+            message: &[u8],
+            certificate: &CertificateDer<'_>,
+            signature: &DigitallySignedStruct,
+        ) -> Result<HandshakeSignatureValid, Error> {
+            self.$inner.verify_tls13_signature(message, certificate, signature)
+        }
+
+        fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+            self.$inner.supported_verify_schemes()
+        }
+    };
+}
+
+impl ClientCertVerifier for Verifier {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.clients.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verdict = self.clients.verify_client_cert(leaf, intermediates, now).map(drop);
+        self.review(verdict, (leaf, intermediates), Purpose::Client, now)?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    delegate_signatures!(clients);
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verdict =
+            self.servers.verify_server_cert(leaf, intermediates, name, ocsp_response, now).map(drop);
+        self.review(verdict, (leaf, intermediates), Purpose::Server, now)?;
+        // webpki does not get as far as the name of a self-signed authority.
+        rustls::client::verify_server_name(&ParsedCertificate::try_from(leaf)?, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    delegate_signatures!(servers);
+}
