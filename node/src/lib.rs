@@ -80,6 +80,9 @@ pub mod status;
 mod store;
 mod subscriptions;
 mod sync;
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub mod text;
 mod tombstone_watermarks;
 pub mod traces;
 mod tracked_keys;

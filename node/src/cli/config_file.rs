@@ -1,5 +1,7 @@
 //! The configuration file: what the flags of `rumour run` say, in TOML, and tables of namespaces and sources.
 
+mod cleanup;
+
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
@@ -30,6 +32,7 @@ struct Tables {
 impl ConfigFile {
     /// The error has a line and what is wrong there, and does not quote it: it may have a password.
     pub(super) fn parse(text: &str) -> Result<Self, (usize, String)> {
+        let text = &cleanup::clean(text)?;
         let line = |at: usize| 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count();
         let wrong = |error: toml::de::Error| {
             (line(error.span().map_or(0, |span| span.start)), unquoted(error.message()))

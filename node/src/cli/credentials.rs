@@ -44,9 +44,7 @@ impl CredentialFiles {
 
 /// The key in the first line, which accepts those in further ones.
 pub(super) fn read_keys(path: &Path) -> Result<ClusterKey, Failure> {
-    let text = text_file::read(path, "the cluster key")?;
-    let mut keys = text_file::words(&text).map(str::parse::<ClusterKey>);
-    let first = keys.next().unwrap_or_else(|| "".parse());
-    let key = first.and_then(|first| keys.try_fold(first, |key, other| key.accepting(&other?)));
+    let (first, others) = text_file::read_keys(path, "the cluster key")?;
+    let key = others.iter().try_fold(first, ClusterKey::accepting);
     key.map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
 }

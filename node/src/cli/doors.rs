@@ -93,7 +93,7 @@ impl Doors {
 
 /// The address of a door, or `None` when it is off.
 fn address(name: &str, text: &str) -> Result<Option<SocketAddr>, Failure> {
-    if text == "off" {
+    if text.eq_ignore_ascii_case("off") {
         return Ok(None);
     }
     let wrong = |_| {
@@ -182,7 +182,7 @@ fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>
 
 fn read_password(path: &Path) -> Result<String, Failure> {
     let text = text_file::read(path, "the Redis password")?;
-    match text_file::word(&text) {
+    match text_file::word(&text).trim() {
         "" => Err(Failure::failed(format!("the Redis password in {} is empty", path.display()))),
         _ => Ok(text),
     }

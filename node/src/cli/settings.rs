@@ -146,7 +146,8 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
         None => vec![text(value)?],
     };
     let alone = Written([(key.to_owned(), (values.clone(), Source::File))].into());
-    alone.parse().map(|_| values).map_err(|why| format!("{key} is not understood: {why}"))
+    let note = rumour::text::look_alike_note(&values.join("".as_ref()).to_string_lossy());
+    alone.parse().map(|_| values).map_err(|why| format!("{key} is not understood: {why}{note}"))
 }
 
 #[cfg(test)]

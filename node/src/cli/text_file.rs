@@ -5,6 +5,8 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use rumour::{ClusterKey, text};
+
 use super::Failure;
 
 /// Reads a file as text. `what` is in it, for an error to say.
@@ -12,25 +14,47 @@ pub(super) fn read(path: &Path, what: &str) -> Result<String, Failure> {
     let failed = |error: &dyn std::fmt::Display| {
         Failure::failed(format!("cannot read {what} from {}: {error}", path.display()))
     };
-    let bytes = std::fs::read(path).map_err(|error| failed(&error))?;
-    decode(&bytes).ok_or_else(|| failed(&"it is no text in UTF-8 or UTF-16: save it as UTF-8"))
+    let note = || text::look_alike_note(&path.to_string_lossy());
+    let bytes = std::fs::read(path).map_err(|error| failed(&format_args!("{error}{}", note())))?;
+    decode(&bytes).map_err(|line| match is_der(&bytes) {
+        true => failed(&"it is binary (DER or PKCS #12), not PEM: convert a certificate with `openssl x509 -inform der`, a key with `openssl pkey -inform der`, a bundle with `openssl pkcs12 -nodes`"),
+        false => failed(&format_args!("line {line} is in another encoding, such as Windows-1252, or mixes UTF-8 and UTF-16: save the file as UTF-8")),
+    })
 }
 
-/// A key as `rumour keygen` makes it.
-pub(super) fn read_key(path: &Path, what: &str) -> Result<rumour::ClusterKey, Failure> {
-    word(&read(path, what)?).parse().map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
+/// The one key in a file, as `rumour keygen` makes it.
+pub(super) fn read_key(path: &Path, what: &str) -> Result<ClusterKey, Failure> {
+    match read_keys(path, what)? {
+        (key, others) if others.is_empty() => Ok(key),
+        _ => Err(Failure::failed(format!("{} holds several keys: keep only {what}", path.display()))),
+    }
+}
+
+/// The first key in a file, and those in further lines.
+pub(super) fn read_keys(path: &Path, what: &str) -> Result<(ClusterKey, Vec<ClusterKey>), Failure> {
+    let parse =
+        |(line, word): (usize, &str)| word.parse().map_err(|error| wrong_word(path, line, word, error));
+    let text = read(path, what)?;
+    let mut words = words(&text);
+    Ok((parse(words.next().unwrap_or((1, "")))?, words.map(parse).collect::<Result<_, _>>()?))
 }
 
 /// Tokens, one a line.
 pub(super) fn read_tokens(path: &Path) -> Result<Vec<String>, Failure> {
-    let tokens: Vec<String> = words(&read(path, "the tokens")?).map(str::to_owned).collect();
-    match !tokens.is_empty() && tokens.iter().all(|token| token.bytes().all(|byte| byte.is_ascii_graphic())) {
-        true => Ok(tokens),
-        false => Err(Failure::failed(format!(
-            "{} must hold tokens of ASCII without spaces, one a line: `rumour keygen` makes one",
-            path.display()
-        ))),
+    let parse = |(line, word): (usize, &str)| match word.bytes().all(|byte| byte.is_ascii_graphic()) {
+        true => Ok(word.to_owned()),
+        false => Err(wrong_word(path, line, word, "a token is ASCII without spaces, on a line of its own")),
+    };
+    let tokens: Vec<String> = words(&read(path, "the tokens")?).map(parse).collect::<Result<_, _>>()?;
+    match tokens.is_empty() {
+        true => Err(Failure::failed(format!("{} holds no token: `rumour keygen` makes one", path.display()))),
+        false => Ok(tokens),
     }
+}
+
+/// The word is a secret, so the message does not quote it.
+fn wrong_word(path: &Path, line: usize, word: &str, problem: impl std::fmt::Display) -> Failure {
+    Failure::failed(format!("{} line {line}: {problem}{}", path.display(), text::look_alike_note(word)))
 }
 
 /// Has a file that is made so be readable by its owner alone.
@@ -40,31 +64,52 @@ pub(super) fn private(options: &mut OpenOptions) -> &mut OpenOptions {
     options
 }
 
-pub(super) fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+/// The error is the first line that cannot be decoded. Other encodings are not guessed, because a wrong guess would alter a password.
+fn decode(bytes: &[u8]) -> Result<String, usize> {
+    // What cannot be decoded becomes NUL, which no text file has either.
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| -> String {
         let (units, rest) = bytes.as_chunks::<2>();
-        let units = units.iter().map(|bytes| unit(*bytes));
-        let text = char::decode_utf16(units).collect::<Result<String, _>>().ok();
-        text.filter(|_| rest.is_empty())
+        let units = units.iter().map(|bytes| unit(*bytes)).chain(rest.iter().map(|_| 0));
+        char::decode_utf16(units).map(|c| c.unwrap_or('\0')).collect()
     };
-    match bytes {
-        [0xEF, 0xBB, 0xBF, text @ ..] => String::from_utf8(text.to_vec()).ok(),
-        [0xFF, 0xFE, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xFE, 0xFF, text @ ..] => utf16(text, u16::from_be_bytes),
-        text => String::from_utf8(text.to_vec()).ok(),
+    // Without a byte order mark, UTF-16 shows by the zero half of each ASCII character.
+    let is_mostly_zero =
+        |half: usize| bytes.iter().skip(half).step_by(2).filter(|byte| **byte == 0).count() * 4 > bytes.len();
+    let text = match bytes {
+        [0xFF, 0xFE, ..] => utf16(bytes, u16::from_le_bytes),
+        [0xFE, 0xFF, ..] => utf16(bytes, u16::from_be_bytes),
+        _ if is_mostly_zero(1) => utf16(bytes, u16::from_le_bytes),
+        _ if is_mostly_zero(0) => utf16(bytes, u16::from_be_bytes),
+        _ => bytes
+            .utf8_chunks()
+            .flat_map(|chunk| [chunk.valid(), if chunk.invalid().is_empty() { "" } else { "\0" }])
+            .collect(),
+    };
+    let undecoded = text::lines(&text).position(|line| line.contains('\0'));
+    match undecoded {
+        Some(at) => Err(at + 1),
+        None => Ok(text.strip_prefix('\u{FEFF}').unwrap_or(&text).to_owned()),
     }
 }
 
-/// The one word that a file is to hold, without what is around it by habit.
-pub(super) fn word(text: &str) -> &str {
-    let text = text.trim();
-    let quoted = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
-    quoted('"').or_else(|| quoted('\'')).map_or(text, str::trim)
+/// Whether the bytes begin like an ASN.1 sequence: a long one, or a short one that fills the file.
+fn is_der(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x30, length, rest @ ..] if matches!(length, 0x80..=0x83) || usize::from(*length) == rest.len())
 }
 
-/// The same for a file with a word in each line. What was commented out is none.
-pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
-    text.split(['\r', '\n']).map(word).filter(|word| !word.is_empty() && !word.starts_with('#'))
+/// The one value that a file holds, without the spaces and quotes around it. Whatever is between quotes is kept.
+pub(super) fn word(file: &str) -> &str {
+    let word = file.trim_matches(text::is_blank);
+    let quoted = |quote: char| word.strip_prefix(quote)?.strip_suffix(quote);
+    let typographic =
+        || word.strip_prefix(text::is_typographic_quote)?.strip_suffix(text::is_typographic_quote);
+    quoted('"').or_else(|| quoted('\'')).or_else(typographic).unwrap_or(word)
+}
+
+/// The keys or tokens of a file with their line numbers, without empty lines and comments.
+fn words(file: &str) -> impl Iterator<Item = (usize, &str)> {
+    let words = text::lines(file).map(|line| word(line).trim_matches(text::is_blank));
+    (1..).zip(words).filter(|(_, word)| !word.is_empty() && !word.starts_with('#'))
 }
 
 /// Says so in the log if others than its owner may read a secret.
@@ -87,10 +132,10 @@ mod tests {
         let little: Vec<u8> = "\u{FEFF}clé\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = "\u{FEFF}clé\r\n".encode_utf16().flat_map(u16::to_be_bytes).collect();
         for bytes in ["clé\r\n".as_bytes(), "\u{FEFF}clé\r\n".as_bytes(), &little, &big] {
-            assert_eq!(decode(bytes).as_deref(), Some("clé\r\n"));
+            assert_eq!(decode(bytes).as_deref(), Ok("clé\r\n"));
         }
-        assert_eq!(decode(b"cl\xE9"), None);
-        assert_eq!(decode(&little[..5]), None);
+        assert_eq!(decode(b"\rcl\xE9"), Err(2));
+        assert_eq!(decode(&little[..5]), Err(1));
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! What is typed wrongly, or cannot be done, is said in one line; the exit code tells the two apart.
 
+mod text_files;
+
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;

@@ -4,6 +4,7 @@ mod log;
 mod permissions;
 mod user;
 mod users;
+mod users_file;
 
 pub(crate) use log::{Denial, DenialLog};
 pub(crate) use permissions::{CATEGORIES, KeyAccess, Refusal, Request};

@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use parking_lot::Mutex;
 
 use super::permissions::word;
+use super::users_file::parse;
 use super::{DEFAULT_USER, User};
 use crate::redis::config::Password;
 
-const USERS_LIMIT: usize = 10_000;
+pub(super) const USERS_LIMIT: usize = 10_000;
 
 /// Where users are kept, as lines like `user app on >secret ~app:* +@all -@admin`.
 pub trait UsersFile: Send + Sync + 'static {
@@ -201,37 +202,9 @@ impl Users {
     }
 }
 
-fn name_of(name: &[u8]) -> Result<&str, String> {
+pub(super) fn name_of(name: &[u8]) -> Result<&str, String> {
     let name = str::from_utf8(name)
         .ok()
         .filter(|name| !name.is_empty() && name.len() <= 1024 && word(name.as_bytes()).is_ok());
     name.ok_or_else(|| "Usernames can't contain spaces or null characters".to_owned())
-}
-
-fn parse(text: &str) -> Result<BTreeMap<String, User>, UsersError> {
-    let mut users = BTreeMap::new();
-    for (at, line) in text.lines().enumerate() {
-        let wrong = |problem: String| UsersError::Line { line: at + 1, problem };
-        let words: Vec<&str> = line.split_ascii_whitespace().collect();
-        let (name, rules) = match words.as_slice() {
-            [] => continue,
-            [first, ..] if first.starts_with('#') => continue,
-            [first, name, rules @ ..] if first.eq_ignore_ascii_case("user") => {
-                (name_of(name.as_bytes()).map_err(wrong)?, rules)
-            }
-            _ => return Err(wrong("it should begin with `user` and a name".to_owned())),
-        };
-        // The rule itself may be a password that lacks its sign.
-        let user = User::new(name).with(rules.iter().map(|rule| rule.as_bytes()));
-        let user = user.map_err(|(at, error)| wrong(format!("word {}: {error}", at + 3)))?;
-        if users.len() >= USERS_LIMIT || users.insert(name.to_owned(), user).is_some() {
-            return Err(wrong(format!("each user may stand there once, and {USERS_LIMIT} in all")));
-        }
-    }
-    // A file that is being written may be empty for a moment.
-    if users.is_empty() {
-        return Err(UsersError::File("the users file names no user".to_owned()));
-    }
-    users.entry(DEFAULT_USER.to_owned()).or_insert_with(|| User::new(DEFAULT_USER));
-    Ok(users)
 }

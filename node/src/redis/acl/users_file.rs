@@ -1,0 +1,75 @@
+//! Parses the text of a users file. No error quotes a word, which may be a password.
+
+use std::collections::BTreeMap;
+
+use super::users::{USERS_LIMIT, UsersError, name_of};
+use super::{DEFAULT_USER, User};
+use crate::text;
+
+pub(super) fn parse(file: &str) -> Result<BTreeMap<String, User>, UsersError> {
+    let mut users = BTreeMap::new();
+    for (line, number) in text::lines(file).zip(1..) {
+        let wrong = |problem: String| UsersError::Line { line: number, problem };
+        let words = words(line);
+        if words.first().is_none_or(|first| first.starts_with('#')) {
+            continue;
+        }
+        let user = user(&words).map_err(wrong)?;
+        if users.len() >= USERS_LIMIT || users.insert(user.name.clone(), user).is_some() {
+            return Err(wrong(format!("each user may stand there once, and {USERS_LIMIT} in all")));
+        }
+    }
+    // A file that is being written may be empty for a moment.
+    if users.is_empty() {
+        return Err(UsersError::File("the users file names no user".to_owned()));
+    }
+    users.entry(DEFAULT_USER.to_owned()).or_insert_with(|| User::new(DEFAULT_USER));
+    Ok(users)
+}
+
+fn is_password(word: &str) -> bool {
+    word.starts_with(['>', '<'])
+}
+
+/// Any kind of space separates words, but only an ASCII space ends a password.
+fn words(line: &str) -> Vec<&str> {
+    let (mut rest, mut words) = (line.trim_start_matches(text::is_blank), Vec::new());
+    while !rest.is_empty() {
+        let is_exact = is_password(rest);
+        let end = rest.find(|c: char| if is_exact { c.is_ascii_whitespace() } else { c.is_whitespace() });
+        let (word, after) = rest.split_at(end.unwrap_or(rest.len()));
+        words.push(if is_exact { word } else { word.trim_end_matches(text::is_invisible) });
+        rest = after.trim_start_matches(text::is_blank);
+    }
+    words
+}
+
+fn user(words: &[&str]) -> Result<User, String> {
+    for (word, number) in words.iter().zip(1..) {
+        // It may be meant or not, and a wrong guess locks the user out or drops the rule behind it.
+        if let Some(name) = word.matches(text::is_blank).find_map(text::look_alike) {
+            let otherwise = match is_password(word) {
+                true => ", or give the password as # and its SHA-256 if the character belongs to it",
+                false => "",
+            };
+            return Err(format!("word {number} contains {name}: type it again{otherwise}"));
+        }
+    }
+    let (name, rules) = match words {
+        [first, name, rules @ ..] if first.eq_ignore_ascii_case("user") => (name_of(name.as_bytes())?, rules),
+        _ => {
+            let note = words.first().map(|first| text::look_alike_note(first)).unwrap_or_default();
+            return Err(format!("it should begin with `user` and a name{note}"));
+        }
+    };
+    User::new(name).with(rules.iter().map(|rule| rule.as_bytes())).map_err(|(at, error)| {
+        let note = match rules[at] {
+            rule if rule.starts_with('#') && rule.len() < 32 => {
+                "; a comment needs a line of its own".to_owned()
+            }
+            rule if rule.starts_with(['"', '\'']) => "; rules take no quotes".to_owned(),
+            rule => text::look_alike_note(rule),
+        };
+        format!("word {}: {error}{note}", at + 3)
+    })
+}

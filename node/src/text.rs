@@ -1,0 +1,49 @@
+//! Line ends and look-alike characters in files that people edit or paste into.
+//!
+//! The `rumour` binary shares this with the library. It is not part of the public API.
+
+/// The lines of a text, whether they end in LF, CRLF or CR.
+pub fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split('\n').flat_map(|line| line.trim_end_matches('\r').split('\r'))
+}
+
+/// Whether a character takes no room on the screen. Joiners are not included, because some scripts need them.
+#[must_use]
+pub fn is_invisible(c: char) -> bool {
+    matches!(c, '\u{AD}' | '\u{200B}' | '\u{200E}' | '\u{200F}' | '\u{202A}'..='\u{202E}' | '\u{2060}' | '\u{2066}'..='\u{2069}' | '\u{FEFF}')
+}
+
+/// Whether a character is a space of any kind, or invisible.
+#[must_use]
+pub fn is_blank(c: char) -> bool {
+    c.is_whitespace() || is_invisible(c)
+}
+
+/// Whether a word processor may have put this character in place of `"` or `'`.
+#[must_use]
+pub fn is_typographic_quote(c: char) -> bool {
+    matches!(c, '\u{2018}'..='\u{201F}' | '«' | '»')
+}
+
+/// Names the first character of a text that is invisible or looks like an ASCII one, as in "a no-break space (U+00A0)".
+#[must_use]
+pub fn look_alike(text: &str) -> Option<String> {
+    text.chars().filter(|c| !c.is_ascii()).find_map(|c| {
+        let name = match c {
+            '\u{A0}' | '\u{202F}' => "a no-break space",
+            '\u{2010}'..='\u{2015}' | '\u{2212}' => "a typographic dash",
+            '\u{FEFF}' => "a byte order mark",
+            c if c.is_whitespace() => "an unusual space",
+            c if is_invisible(c) || matches!(c, '\u{200C}' | '\u{200D}') => "an invisible character",
+            c if is_typographic_quote(c) => "a typographic quote",
+            _ => return None,
+        };
+        Some(format!("{name} (U+{:04X})", u32::from(c)))
+    })
+}
+
+/// What to append to an error about this text: its first [look-alike](look_alike), or nothing.
+#[must_use]
+pub fn look_alike_note(text: &str) -> String {
+    look_alike(text).map(|name| format!("; it contains {name}, so type it again")).unwrap_or_default()
+}

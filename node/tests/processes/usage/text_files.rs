@@ -1,0 +1,118 @@
+//! A file that was pasted or saved in an unusual way means what a clean one means, or the error names the line and the cause.
+
+use serde_json::Value;
+
+use crate::admin::request;
+use crate::support::{PATIENCE, Reply, Spec, TempDir, keygen, run, wait_for};
+
+const SETTINGS: &str = "# It's \"ours\".\nname = \"a\"\nseeds = ['10.0.0.1:1', \"10.0.0.2:1\"]\n\n[[namespaces]]\nname = 'n'\nprefix = 'n:'\n";
+
+fn utf16(text: &str, unit: fn(u16) -> [u8; 2]) -> Vec<u8> {
+    text.encode_utf16().flat_map(unit).collect()
+}
+
+fn printed(dir: &TempDir, settings: &[u8]) -> Result<Value, String> {
+    std::fs::write(dir.path().join("rumour.toml"), settings).expect("the directory takes files");
+    let output = run(dir.path(), &["config", "print", "--json"]);
+    serde_json::from_slice(&output.stdout).map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+#[test]
+fn pasted_settings_mean_the_same_and_quoted_text_is_kept() {
+    let dir = TempDir::new();
+    let clean = Ok(printed(&dir, SETTINGS.as_bytes()).unwrap());
+    for variant in [
+        SETTINGS.replace(' ', "\u{A0}").into_bytes(),
+        SETTINGS.replace(" =", "\u{200B} =").replace('\n', "\u{202F}\n\u{FEFF}").into_bytes(),
+        SETTINGS.replace('\n', "\r").into_bytes(),
+        SETTINGS.replace('\n', "\r\r\n").into_bytes(),
+        utf16(SETTINGS, u16::to_le_bytes),
+        utf16(SETTINGS, u16::to_be_bytes),
+    ] {
+        assert_eq!(printed(&dir, &variant), clean, "{}", variant.escape_ascii());
+    }
+    let odd = "a\u{A0}\u{200B}\u{201C}#";
+    for (quoted, meant) in [
+        (format!("'{odd}\\'"), format!("{odd}\\")),
+        (format!("\"\\\"{odd}\""), format!("\"{odd}")),
+        (format!("\"\"\"\n\"{odd}\"\"\"\""), format!("\"{odd}\"")),
+        (format!("'''{odd}'{odd}'''"), format!("{odd}'{odd}")),
+    ] {
+        let text = SETTINGS.replace("'n:'", &format!("{quoted}\u{A0}# \u{201C}"));
+        assert_eq!(printed(&dir, text.as_bytes()).unwrap()["namespaces"][0]["prefix"], meant);
+    }
+}
+
+#[test]
+fn unusable_text_is_named_with_its_line_and_cause() {
+    let dir = TempDir::new();
+    let key = std::fs::read_to_string(keygen(&dir, "cluster.key")).unwrap();
+    let dashed = format!("# Ours.\r{}", key.replace('-', "\u{2011}"));
+    let cases: [(&str, &[u8], [&str; 2]); 13] = [
+        ("--config", "\rzone = \u{201C}sesame\u{201D}".as_bytes(), ["line 2", "typographic quote"]),
+        ("--config", "\nzone = \"sesame\u{201D}\n".as_bytes(), ["line 2", "typographic quote"]),
+        ("--config", "\nreplicas = '3\u{200B}'".as_bytes(), ["line 2", "U+200B"]),
+        ("--config", "redis_password_file = 'cluster.key\u{200B}'".as_bytes(), ["cluster.key", "U+200B"]),
+        ("--config", b"\r\n\r\n# Caf\xE9\r\n", ["line 3", "Windows-1252"]),
+        ("--redis-users-file", b"# Users.\ruser a on\ruser b sesame\r", ["line 3", "word 3"]),
+        ("--redis-users-file", "\nuser a on >sesame\u{A0}~*".as_bytes(), ["line 2", "no-break space"]),
+        ("--redis-users-file", "user a on ~a:\u{200B}*".as_bytes(), ["line 1", "U+200B"]),
+        ("--redis-users-file", "user a on +@all \u{2013}@admin".as_bytes(), ["line 1", "typographic dash"]),
+        ("--redis-users-file", b"user a on # the application", ["line 1", "comment"]),
+        ("--redis-password-file", b"sesame\n\xFF\xFEa\0b\0", ["line 2", "UTF-16"]),
+        ("--admin-token-file", "one\r\nsesame\u{200B}two\r\n".as_bytes(), ["line 2", "U+200B"]),
+        ("--key-file", dashed.as_bytes(), ["line 2", "typographic dash"]),
+    ];
+    let mut wrong = Vec::new();
+    for (flag, contents, expected) in cases {
+        std::fs::write(dir.path().join("file"), contents).unwrap();
+        let mut args = vec!["config", "check", "--name", "a", flag, "file"];
+        if flag != "--key-file" {
+            args.extend(["--key-file", "cluster.key"]);
+        }
+        let said = String::from_utf8(run(dir.path(), &args).stderr).unwrap();
+        if !expected.iter().all(|part| said.contains(part)) || said.contains("sesame") {
+            wrong.push(format!("{flag} {}: {said}", contents.escape_ascii()));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn pasted_users_tokens_and_keys_work() {
+    let dir = TempDir::new();
+    let key = std::fs::read_to_string(keygen(&dir, "cluster.key")).unwrap();
+    let key = dir.write("pasted.key", &format!("# Ours.\r\u{201C}{}\u{201D}\u{200B}\r", key.trim()));
+    dir.write("tokens", "\u{200B}# Ours.\r\u{2018}token\u{2019}\u{A0}\r");
+    dir.write(
+        "users",
+        "# Ours.\r\u{FEFF}USER\u{A0}app\u{200B} ON\u{A0}>s\u{201C}é ~app:*\u{A0}+@ALL\u{200B}\r",
+    );
+    let node = Spec::new(&dir, "a", &key)
+        .with("--snapshots", "snapshots")
+        .with("--snapshot-key-file", "pasted.key")
+        .with("--redis-users-file", "users")
+        .with("--admin-token-file", "tokens")
+        .with("--metrics", "OFF")
+        .start();
+    let ask = |line: &str| request(node.spec.admin(), line, "Host: localhost\r\nAuthorization: Bearer token");
+    wait_for("it is ready", PATIENCE, || match ask("GET /readyz")? {
+        (200, _) => Ok(()),
+        (_, text) => Err(text),
+    });
+    assert_eq!(ask("GET /api/v1/status").unwrap().0, 200);
+    let mut client = node.client();
+    assert_eq!((client.say("AUTH app s\u{201C}é"), client.say("SET app:1 v")), (Reply::ok(), Reply::ok()));
+}
+
+#[test]
+fn pasted_password_keeps_what_is_between_its_quotes() {
+    let dir = TempDir::new();
+    let password = " open\u{A0}sesame\u{200B}";
+    let text = format!("\u{200B}\u{201C}{password}\u{201D}\r\n");
+    std::fs::write(dir.path().join("password"), utf16(&text, u16::to_le_bytes)).unwrap();
+    let node =
+        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-password-file", "password").serve();
+    assert_eq!(node.client().call(&[b"AUTH", password.as_bytes()]), Reply::ok());
+    assert_ne!(node.client().call(&[b"AUTH", b"open sesame"]), Reply::ok());
+}
