@@ -31,6 +31,11 @@ pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
     let mut watched = WatchedFiles::default();
     let (doors, node, files) = (Doors::of(args, &mut watched)?, builder(args)?, CredentialFiles::of(args)?);
     let credentials = files.read()?;
+    let node = match (&args.otlp, args.trace_share) {
+        (Some(url), share) => node.traces(Exporter::start(url, name(args)?)?, share.unwrap_or(TRACE_SHARE)),
+        (None, Some(_)) => return Err(Failure::usage("say where traces go: --otlp http://127.0.0.1:4318")),
+        (None, None) => node,
+    };
     logging::parse(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER))?;
     Ok(Prepared {
         node: node.credentials(credentials.clone()),
@@ -45,12 +50,15 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
     let settings = given.complete()?;
     let args = &settings.args;
     let Prepared { node, doors, watched, credentials: (files, credentials) } = prepare(args)?;
+    // After this, a failure to launch has a cause outside the settings, such as a table that does not exist yet.
+    builder(args)?.credentials(credentials.clone()).check()?;
     let log = logging::start(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER), args.log_json)?;
     run_nodes(async {
         let ((shutdown, mut shutdowns), hangups) = (tokio::sync::mpsc::channel(1), Hangups::new()?);
         let mut server =
             Server::launch(node, doors, |door: RedisDoor| door.stopping(shutdown).logging(log.clone()))
-                .await?;
+                .await
+                .map_err(|failure| Failure::Failed(failure.into_text()))?;
         signals::tell_started();
         warn_of(args);
         args.replicas.into_iter().for_each(|replicas| server.compare_replicas(replicas));
@@ -94,8 +102,11 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
         };
         match (failed, left) {
             (Some(error), _) => Err(Failure::failed(error)),
-            // The key that no peer took is in the log; the operator asked the node to stop, and it did.
-            (None, Err(error @ NodeError::Unacknowledged { .. })) => Err(Failure::failed(error)),
+            // `rumour leave` reports it. After an exit code of 1 the service manager would make the node a member again.
+            (None, Err(error)) if leaves => {
+                tracing::error!(%error, "the node has left with an error");
+                Ok(())
+            }
             (None, left) => Ok(left?),
         }
     })
@@ -112,11 +123,13 @@ async fn in_time(
     }
 }
 
-fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
+fn name(args: &RunArgs) -> Result<&str, Failure> {
     let name = args.name.as_deref();
-    let name =
-        name.ok_or_else(|| Failure::usage("the node needs a name: give --name, for example --name cache-1"))?;
-    let mut node = Node::builder().name(name);
+    name.ok_or_else(|| Failure::usage("the node needs a name: give --name, for example --name cache-1"))
+}
+
+fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
+    let mut node = Node::builder().name(name(args)?);
     if let Some(cluster) = &args.cluster {
         node = node.cluster(cluster);
     }
@@ -160,11 +173,6 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
     }
     if let Some(settings) = snapshot::settings(args)? {
         node = node.snapshots(settings);
-    }
-    match (&args.otlp, args.trace_share) {
-        (Some(url), share) => node = node.traces(Exporter::start(url, name)?, share.unwrap_or(TRACE_SHARE)),
-        (None, Some(_)) => return Err(Failure::usage("say where traces go: --otlp http://127.0.0.1:4318")),
-        (None, None) => {}
     }
     let defaults = Tuning::default();
     node = node.tuning(Tuning {
