@@ -25,6 +25,7 @@ pub(crate) struct SourceTable {
     write: Option<String>,
     delay: Option<String>,
     queue_limit: Option<usize>,
+    retry_for: Option<String>,
     time_limit: Option<String>,
 }
 
@@ -43,10 +44,14 @@ impl SourceTable {
         let names_columns =
             [&self.key_column, &self.value_column, &self.stamp_column].iter().any(|column| column.is_some());
         let source = match &self.table {
+            Some(_) if write == "behind" && self.stamp_column.is_none() => {
+                return Err(self.wrong("write = \"behind\" needs a stamp_column of bytea or BLOB"));
+            }
             Some(table) => Source::new(self.sql(&url, table, time_limit)?),
             None if is_sql || names_columns => return Err(self.wrong("say which table")),
             None => {
-                let objects = Objects::open(&url).map_err(|error| self.wrong(error))?;
+                // No usage error: the folder may be mounted later.
+                let objects = Objects::open(&url).map_err(|error| Failure::failed(self.about(error)))?;
                 Source::new(if write == "behind" { objects.stamped() } else { objects })
             }
         };
@@ -54,10 +59,16 @@ impl SourceTable {
         match write.as_str() {
             "behind" => {
                 let source = source.write_behind(self.time("delay", self.delay.as_deref(), DELAY)?);
+                let source = match self.retry_for.as_deref() {
+                    None => source,
+                    text => source.retry_for(self.time("retry_for", text, Duration::ZERO)?),
+                };
                 Ok(self.queue_limit.into_iter().fold(source, Source::queue_limit))
             }
-            "never" | "through" if self.delay.is_some() || self.queue_limit.is_some() => {
-                Err(self.wrong("delay and queue_limit are for write = \"behind\""))
+            "never" | "through"
+                if self.delay.is_some() || self.queue_limit.is_some() || self.retry_for.is_some() =>
+            {
+                Err(self.wrong("delay, queue_limit and retry_for are for write = \"behind\""))
             }
             "never" => Ok(source),
             "through" => Ok(source.write_through()),
@@ -83,7 +94,11 @@ impl SourceTable {
     }
 
     fn wrong(&self, problem: impl fmt::Display) -> Failure {
-        Failure::usage(format!("the source of the namespace {:?}: {problem}", self.namespace))
+        Failure::usage(self.about(problem))
+    }
+
+    fn about(&self, problem: impl fmt::Display) -> String {
+        format!("the source of the namespace {:?}: {problem}", self.namespace)
     }
 }
 

@@ -7,16 +7,16 @@ use futures_util::future::{BoxFuture, join, join_all};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::{Access, Engine, LoadTurn, Wanted};
+use super::{Access, Engine, LoadTurn, Wanted, check_value};
 use crate::error::CacheError;
 use crate::loads::{Lifetime, Outcome};
-use crate::source::{AttachedSource, BATCH_LIMIT, WriteMode, journal};
+use crate::source::{AttachedSource, BATCH_LIMIT, SourceError, WriteMode, journal};
 
 /// A key whose turn has come, and who waits for it.
 struct Question<'a> {
     source: &'a Arc<AttachedSource>,
     key: &'a Bytes,
-    answer: oneshot::Sender<Outcome>,
+    answer: oneshot::Sender<Result<Option<Bytes>, SourceError>>,
 }
 
 impl Engine {
@@ -76,11 +76,17 @@ impl Engine {
             Err(error) => return found.map(Some).ok_or(error),
         }
         let load = |turn: Box<LoadTurn>| async move {
-            let outcome = timeout(turn.time_left(), ask(source, key, &questions)).await;
-            let outcome = outcome.unwrap_or_else(|_| Ok(Outcome::Failed(source.too_slow().to_string())));
-            turn.end(outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string())), lifetime.into())
-                .await
-                .0
+            let loaded = timeout(turn.time_left(), ask(source, key, &questions)).await;
+            let outcome = match loaded.unwrap_or_else(|_| Err(source.too_slow())) {
+                Ok(value) => value.map_or(Outcome::Nothing, Outcome::Value),
+                Err(error) if error.is_transient() => Outcome::Failed(error.to_string()),
+                // The key is at fault. A turn that is dropped does not count towards pausing the source.
+                Err(error) => {
+                    self.count_load(key, false);
+                    return Outcome::Failed(error.to_string());
+                }
+            };
+            turn.end(outcome, lifetime.into()).await.0
         };
         match self.load_once(key, found, load).await {
             Err(CacheError::WrongType { .. }) => Ok(None),
@@ -89,7 +95,7 @@ impl Engine {
     }
 
     /// The value or the delete that write-behind has yet to bring the source.
-    async fn unwritten(
+    pub(super) async fn unwritten(
         &self,
         source: &AttachedSource,
         key: &[u8],
@@ -143,10 +149,13 @@ async fn ask<'a>(
     source: &'a Arc<AttachedSource>,
     key: &'a Bytes,
     questions: &mpsc::Sender<Question<'a>>,
-) -> Result<Outcome, CacheError> {
+) -> Result<Option<Bytes>, SourceError> {
+    let closed = || SourceError::transient(CacheError::Closed);
     let (answer, answered) = oneshot::channel();
-    questions.try_send(Question { source, key, answer }).map_err(|_| CacheError::Closed)?;
-    answered.await.map_err(|_| CacheError::Closed)
+    questions.try_send(Question { source, key, answer }).map_err(|_| closed())?;
+    let value = answered.await.map_err(|_| closed())??;
+    check_value(value.as_ref().map_or(0, Bytes::len)).map_err(SourceError::permanent)?;
+    Ok(value)
 }
 
 /// Asks each source for all of its keys that wait, until nobody asks any more.
@@ -159,12 +168,9 @@ async fn answer(mut asked: mpsc::Receiver<Question<'_>>) {
                 waiting.extract_if(.., |question| Arc::ptr_eq(question.source, source)).collect();
             let keys: Vec<&Bytes> = batch.iter().map(|question| question.key).collect();
             let loaded = source.load(&keys).await;
-            for (at, question) in batch.into_iter().enumerate() {
+            for (question, result) in batch.into_iter().zip(loaded) {
                 // Its time may be up.
-                let _ = question.answer.send(match &loaded {
-                    Ok(values) => values[at].clone().map_or(Outcome::Nothing, Outcome::Value),
-                    Err(error) => Outcome::Failed(error.to_string()),
-                });
+                let _ = question.answer.send(result);
             }
         }
     }

@@ -140,7 +140,7 @@ impl Engine {
     }
 
     /// Brings sources the writes that wait in these entries of a snapshot's journal. Their stamps keep them from replacing later ones.
-    /// Gives how many a source has taken.
+    /// Returns how many a source has taken or will be offered again.
     pub(crate) async fn write_saved_journal(&self, entries: &[(Bytes, Entry)]) -> Result<usize, CacheError> {
         let mut taken = 0;
         for source in self.inner.attached.iter().filter(|source| source.settings.mode == WriteMode::Behind) {
@@ -153,6 +153,14 @@ impl Engine {
                 match result {
                     Ok(()) => taken += 1,
                     Err(error) if error.is_transient() => return Err(CacheError::SourceFailed(error)),
+                    // The row that it needs may come later in the snapshot, so it joins the queue, unless the key is there.
+                    Err(error) if error.is_conflict() => {
+                        if self.unwritten(source, &write.key).await?.is_none() {
+                            self.write_to_sources(vec![(write.key.clone(), write.value.clone())], None)
+                                .await?;
+                        }
+                        taken += 1;
+                    }
                     Err(_) => {}
                 }
                 // What was loaded meanwhile may be older.

@@ -17,6 +17,7 @@ use crate::source::{AttachedSource, BATCH_LIMIT, Due, SourceError, SourceWrite, 
 use crate::worker;
 
 const TICK: Duration = Duration::from_millis(50);
+const CONFLICT_TICK: Duration = Duration::from_millis(250);
 /// After a failure.
 const PAUSE: Duration = Duration::from_secs(1);
 /// How long a node that stops goes on writing.
@@ -47,6 +48,7 @@ impl Runtime {
         // Also for write-through: the journal may have keys from when it was write-behind.
         for source in self.engine.attached.iter().filter(|source| source.settings.mode != WriteMode::Never) {
             self.spawn(self.clone().write_behind_loop(source.clone()));
+            self.spawn(self.clone().conflict_loop(source.clone()));
             self.spawn(self.clone().purge_loop(source.clone()));
         }
     }
@@ -91,6 +93,41 @@ impl Runtime {
         }
     }
 
+    /// Retries writes that have met a conflict. It is a task of its own, so that they delay no other key.
+    async fn conflict_loop(self: Arc<Self>, source: Arc<AttachedSource>) {
+        let mut retried_at = Instant::now();
+        loop {
+            sleep(CONFLICT_TICK).await;
+            let keys = source.dirty.lock().conflicts(retried_at, Instant::now());
+            for keys in keys.chunks(BATCH_LIMIT) {
+                // The journal's entry may have gone to its owners.
+                keys.iter().for_each(|key| self.engine.follow_journal(key));
+                // After a transient failure the keys are the other loop's again, which reports it.
+                let _ = self.write_dirty(&source, keys).await;
+                retried_at = Instant::now();
+                worker::give_way().await;
+            }
+        }
+    }
+
+    /// Records that a write has met a conflict, and returns whether there is time left to retry it.
+    fn retries_conflict(&self, source: &AttachedSource, write: &SourceWrite, error: &SourceError) -> bool {
+        let Some(waited) = source.dirty.lock().conflicted(&write.key, write.stamp, Instant::now()) else {
+            source.conflicts.add(1);
+            let so_far = source.conflicts.get();
+            if so_far.is_power_of_two() {
+                let (namespace, key) = (&source.namespace, write.key.escape_ascii());
+                tracing::info!(namespace, %key, %error, so_far, "a write conflicts with other data and will be retried");
+            }
+            return true;
+        };
+        // The write that resolves the conflict may wait that long in another source's queue.
+        let delay = self.engine.attached.iter().map(|source| source.settings.delay).max().unwrap_or_default();
+        let has_time = waited < source.settings.retry_for.saturating_add(delay);
+        source.rejected.add((!has_time).into());
+        has_time
+    }
+
     /// The keys that are due, and that no owner before this node is about to write.
     fn keys_to_write(&self, source: &AttachedSource) -> Vec<Due> {
         let mut due = source.dirty.lock().due(Instant::now());
@@ -103,7 +140,7 @@ impl Runtime {
         due
     }
 
-    /// Fails if any of the keys has to be tried again.
+    /// Fails if the source has failed for any of the keys. A conflict is no such failure.
     async fn write_dirty(&self, source: &AttachedSource, keys: &[Bytes]) -> Result<(), SourceError> {
         let unwritten = |key: &Bytes| {
             let entry = self.engine.journal_of(key)?;
@@ -111,7 +148,7 @@ impl Runtime {
         };
         let (writes, entries): (Vec<_>, Vec<_>) = keys.iter().filter_map(unwritten).unzip();
         let (engine, mut outcome) = (Engine::new(self.engine.clone()), Ok(()));
-        for ((SourceWrite { key, .. }, entry), result) in
+        for ((write @ SourceWrite { key, .. }, entry), result) in
             writes.iter().zip(entries).zip(source.write(&writes).await)
         {
             match result {
@@ -121,6 +158,7 @@ impl Runtime {
                     outcome = Err(error);
                     continue;
                 }
+                Err(error) if error.is_conflict() && self.retries_conflict(source, write, &error) => continue,
                 Err(error) => {
                     // Readers get what the source has.
                     engine.put_at(key, None, None, self.engine.clock.mint(None));

@@ -1,5 +1,6 @@
 //! A source in a running node: its calls, each within its time, and what came of them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::dirty_keys::DirtyKeys;
-use super::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteStamp, journal};
+use super::{BackingStore, BatchResult, Delete, Source, SourceError, Write, WriteMode, WriteStamp, journal};
 use crate::counters::Counter;
 use crate::namespace::{LOAD_LIMIT, NamespaceSettings};
 
@@ -61,8 +62,10 @@ pub(crate) struct AttachedSource {
     /// Locked before a shard is.
     pub(crate) dirty: Mutex<DirtyKeys>,
     pub(crate) refused: Counter,
+    /// Writes that have met a conflict, each counted once.
+    pub(crate) conflicts: Counter,
+    pub(crate) rejected: Counter,
     written: Counter,
-    rejected: Counter,
     error: Mutex<Option<String>>,
     /// Of the latest writes. A read that works says nothing of them.
     write_error: Mutex<Option<String>>,
@@ -91,8 +94,19 @@ impl AttachedSource {
         }
         rules.load_within.get_or_insert(settings.time_limit);
         let (prefix, dirty) = (rules.prefix.clone(), Mutex::new(DirtyKeys::new(settings.delay)));
-        let (refused, written, rejected, error, write_error) = Default::default();
-        Ok(Self { namespace, prefix, settings, dirty, refused, written, rejected, error, write_error })
+        let (refused, conflicts, written, rejected, error, write_error) = Default::default();
+        Ok(Self {
+            namespace,
+            prefix,
+            settings,
+            dirty,
+            refused,
+            conflicts,
+            written,
+            rejected,
+            error,
+            write_error,
+        })
     }
 
     pub(crate) async fn check(&self) -> Result<(), SourceError> {
@@ -104,7 +118,24 @@ impl AttachedSource {
         self.call(|store| async move { store.purge(WriteStamp::at(below)).await }).await
     }
 
-    pub(crate) async fn load(&self, keys: &[&Bytes]) -> Result<Vec<Option<Bytes>>, SourceError> {
+    /// Returns a result for each key. A batch that is rejected is split.
+    pub(crate) async fn load(&self, keys: &[&Bytes]) -> Vec<Result<Option<Bytes>, SourceError>> {
+        let (mut results, mut batches) = (Vec::with_capacity(keys.len()), vec![keys]);
+        while let Some(batch) = batches.pop() {
+            match self.load_batch(batch).await {
+                Ok(values) => results.extend(values.into_iter().map(Ok)),
+                Err(error) if error.is_transient() => {
+                    results.resize(keys.len(), Err(error));
+                    break;
+                }
+                Err(error) if batch.len() == 1 => results.push(Err(error)),
+                Err(_) => batches.extend(batch.chunks(batch.len().div_ceil(2).max(1)).rev()),
+            }
+        }
+        results
+    }
+
+    async fn load_batch(&self, keys: &[&Bytes]) -> Result<Vec<Option<Bytes>>, SourceError> {
         let names: Vec<Bytes> = keys.iter().map(|key| self.name_of(key)).collect();
         let loaded = self.call(|store| async move {
             match &names[..] {
@@ -142,16 +173,46 @@ impl AttachedSource {
                 }
             }
         }
+        if outage.is_none() {
+            self.write_conflicts_together(writes, &mut results).await;
+        }
         let mut failure = None;
         for result in &results {
             match result {
                 Ok(()) => self.written.add(1),
                 Err(error) if error.is_transient() => failure = Some(error),
+                // It counts when it is given up.
+                Err(error) if error.is_conflict() && self.settings.mode == WriteMode::Behind => {}
                 Err(_) => self.rejected.add(1),
             }
         }
         *self.write_error.lock() = failure.map(ToString::to_string);
         results
+    }
+
+    /// Splitting separates writes that only succeed together, such as two that swap a unique value. They fail with the same error.
+    async fn write_conflicts_together(
+        &self,
+        writes: &[SourceWrite],
+        results: &mut [Result<(), SourceError>],
+    ) {
+        let mut groups = BTreeMap::<_, Vec<usize>>::new();
+        for (at, (write, result)) in writes.iter().zip(&*results).enumerate() {
+            if let Err(error) = result
+                && error.is_conflict()
+            {
+                groups.entry((write.value.is_some(), error.to_string())).or_default().push(at);
+            }
+        }
+        for group in groups.into_values().filter(|group| (2..writes.len()).contains(&group.len())) {
+            match self.write_alike(group.iter().map(|at| &writes[*at]).collect()).await {
+                Ok(each) => group.into_iter().zip(each).for_each(|(at, result)| results[at] = result),
+                Err(error) if error.is_transient() => {
+                    group.into_iter().for_each(|at| results[at] = Err(error.clone()))
+                }
+                Err(_) => {}
+            }
+        }
     }
 
     /// All have values, or none has.

@@ -20,6 +20,8 @@ pub trait BackingStore: Send + Sync + 'static {
     async fn load(&self, key: &[u8]) -> Result<Option<Bytes>, SourceError>;
 
     /// Returns the values of up to 256 keys, in their order. By default it loads 16 at a time.
+    ///
+    /// After a permanent error the node splits the batch to find the keys that are at fault. They do not pause the source.
     async fn load_many(&self, keys: &[Bytes]) -> Result<Vec<Option<Bytes>>, SourceError> {
         let loads: Vec<_> = keys.iter().map(|key| self.load(key)).collect();
         stream::iter(loads).buffered(LOADS_AT_ONCE).try_collect().await
@@ -114,24 +116,43 @@ impl WriteStamp {
 #[error("{reason}")]
 pub struct SourceError {
     reason: String,
-    is_transient: bool,
+    kind: ErrorKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ErrorKind {
+    Transient,
+    Conflict,
+    Permanent,
 }
 
 impl SourceError {
     /// It may work later, by itself or once an operator has helped: the source is down, or a table is missing. A write may have
     /// taken effect all the same.
     pub fn transient(reason: impl Display) -> Self {
-        Self { reason: reason.to_string(), is_transient: true }
+        Self { reason: reason.to_string(), kind: ErrorKind::Transient }
     }
 
     /// The source will never take this key or value, and has changed nothing. Write-behind gives such a write up.
     pub fn permanent(reason: impl Display) -> Self {
-        Self { reason: reason.to_string(), is_transient: false }
+        Self { reason: reason.to_string(), kind: ErrorKind::Permanent }
+    }
+
+    /// The source refuses this write because of other data, as a foreign key does, and has changed nothing. Write-behind does not
+    /// keep the order of keys, so it [retries](super::Source::retry_for) such a write for a while. Elsewhere the error is permanent.
+    pub fn conflict(reason: impl Display) -> Self {
+        Self { reason: reason.to_string(), kind: ErrorKind::Conflict }
+    }
+
+    /// Whether this error was made by [`conflict`](Self::conflict).
+    #[must_use]
+    pub fn is_conflict(&self) -> bool {
+        self.kind == ErrorKind::Conflict
     }
 
     /// Whether to try again.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        self.is_transient
+        self.kind == ErrorKind::Transient
     }
 }

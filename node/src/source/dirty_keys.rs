@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rumour_crdt::Stamp;
 use tokio::time::Instant;
 
 /// Each owner leaves a key to those before it for so long: they may not reach the source.
@@ -12,6 +13,8 @@ const TAKE_OVER: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// Keys looked at in one go.
 const LOOKS_LIMIT: usize = 4096;
+/// The pause between two retries of conflicts grows from the first to the second.
+const CONFLICT_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
 #[derive(Debug)]
 pub(crate) struct DirtyKeys {
@@ -19,6 +22,9 @@ pub(crate) struct DirtyKeys {
     keys: BTreeMap<Bytes, Times>,
     by_look: BTreeSet<(Instant, Bytes)>,
     by_age: BTreeSet<(Instant, Bytes)>,
+    /// The write of a key that has met a conflict, and when it first did. Such keys are not in `by_look`.
+    conflicts: BTreeMap<Bytes, (Stamp, Instant)>,
+    latest_conflict: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -40,7 +46,8 @@ pub(crate) struct Due {
 
 impl DirtyKeys {
     pub(crate) fn new(delay: Duration) -> Self {
-        Self { delay, keys: BTreeMap::new(), by_look: BTreeSet::new(), by_age: BTreeSet::new() }
+        let (keys, by_look, by_age, conflicts) = Default::default();
+        Self { delay, keys, by_look, by_age, conflicts, latest_conflict: None }
     }
 
     /// A key that waits already keeps its turn.
@@ -61,6 +68,7 @@ impl DirtyKeys {
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
         if let Some((key, times)) = self.keys.remove_entry(key) {
+            self.conflicts.remove(&key);
             self.by_look.remove(&(times.next_look, key.clone()));
             self.by_age.remove(&(times.since, key));
         }
@@ -71,10 +79,34 @@ impl DirtyKeys {
         keys.filter(|key| !self.contains(key)).count() <= limit.saturating_sub(self.len())
     }
 
+    /// Records a transient failure. It ends a conflict, because an outage also delays the write that would resolve it.
     pub(crate) fn failed(&mut self, key: &[u8]) {
         if let Some(times) = self.keys.get_mut(key) {
             times.failures = times.failures.saturating_add(1);
+            if let Some((key, _)) = self.conflicts.remove_entry(key) {
+                self.by_look.insert((times.next_look, key));
+            }
         }
+    }
+
+    /// Moves a key from those that become [due](Self::due) to the [conflicts](Self::conflicts). Returns how long this write has been
+    /// in conflict, or `None` the first time.
+    pub(crate) fn conflicted(&mut self, key: &[u8], stamp: Stamp, now: Instant) -> Option<Duration> {
+        let (key, times) = self.keys.get_key_value(key)?;
+        if let Some((_, since)) = self.conflicts.get(key).filter(|(known, _)| *known == stamp) {
+            return Some(now.saturating_duration_since(*since));
+        }
+        self.by_look.remove(&(times.next_look, key.clone()));
+        self.conflicts.insert(key.clone(), (stamp, now));
+        self.latest_conflict = Some(now);
+        None
+    }
+
+    /// All keys in conflict, if it is time to retry them. The last retry ended at `retried_at`.
+    pub(crate) fn conflicts(&self, retried_at: Instant, now: Instant) -> Vec<Bytes> {
+        let age = now.saturating_duration_since(self.latest_conflict.unwrap_or(now));
+        let is_due = now >= retried_at + (age / 4).clamp(CONFLICT_PAUSE.0, CONFLICT_PAUSE.1);
+        if is_due { self.conflicts.keys().cloned().collect() } else { Vec::new() }
     }
 
     /// Some keys whose time has come, those that have failed most often last. They come again until they are removed.
@@ -131,5 +163,22 @@ mod tests {
         assert_eq!(dirty.oldest(), Some(began));
         dirty.remove(b"key");
         assert_eq!((dirty.due(began + 99 * second).len(), dirty.oldest()), (0, None));
+    }
+
+    #[test]
+    fn a_conflict_is_timed_for_each_write_and_ends_with_an_outage() {
+        let began = Instant::now();
+        let at = |seconds| began + Duration::from_secs(seconds);
+        let (first, second) = (Stamp::ZERO, Stamp { seq: 1, ..Stamp::ZERO });
+        let mut dirty = DirtyKeys::new(Duration::ZERO);
+        dirty.insert(b"key", began);
+        assert_eq!(dirty.conflicted(b"key", first, began), None);
+        assert_eq!((dirty.due(at(1)).len(), dirty.conflicts(began, at(1)).len()), (0, 1));
+        assert_eq!([61, 65].map(|now| dirty.conflicts(at(60), at(now)).len()), [0, 1]);
+        assert_eq!(dirty.conflicted(b"key", first, at(65)), Some(Duration::from_secs(65)));
+        assert_eq!(dirty.conflicted(b"key", second, at(66)), None);
+        dirty.failed(b"key");
+        assert_eq!((dirty.due(at(99)).len(), dirty.conflicts(began, at(99)).len()), (1, 0));
+        assert_eq!(dirty.conflicted(b"key", second, at(99)), None);
     }
 }

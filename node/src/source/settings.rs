@@ -38,6 +38,7 @@ pub struct Source {
     pub(crate) delay: Duration,
     pub(crate) queue_limit: usize,
     pub(crate) time_limit: Duration,
+    pub(crate) retry_for: Duration,
 }
 
 impl Source {
@@ -49,6 +50,7 @@ impl Source {
             delay: Duration::ZERO,
             queue_limit: 100_000,
             time_limit: Duration::from_secs(5),
+            retry_for: Duration::from_secs(300),
         }
     }
 
@@ -68,6 +70,13 @@ impl Source {
     /// Sets how many keys may wait for the source at one node before that refuses writes. Default 100,000.
     pub fn queue_limit(mut self, keys: usize) -> Self {
         self.queue_limit = keys;
+        self
+    }
+
+    /// Sets how long write-behind retries a write after a [conflict](super::SourceError::conflict) before it gives the write up. The
+    /// longest `delay` of the node's sources is added, because the missing row may wait that long. Default 5 minutes.
+    pub fn retry_for(mut self, time: Duration) -> Self {
+        self.retry_for = time;
         self
     }
 

@@ -1,21 +1,25 @@
 //! A source that keeps each value in a row. Here is what holds for every database; their SQL is in `postgres` and `sqlite`.
 
 use std::fmt;
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use sqlx::postgres::PgConnectOptions;
 use sqlx::sqlite::SqliteConnectOptions;
 use tokio::time::{Instant, timeout};
 
-use self::database::{Change, Database, Failure};
+use self::database::{Change, Database};
+use self::failure::Failure;
 use self::layout::{Layout, Names};
 use super::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, WriteStamp};
+use crate::counters::Counter;
 
+mod batches;
 mod database;
+mod failure;
 mod layout;
 mod postgres;
 mod spelling;
@@ -27,14 +31,17 @@ const LAYOUT_AGE_MAX: Duration = Duration::from_secs(1);
 /// A table of PostgreSQL or SQLite as a source, or a view if it is only read. Feature `sql`.
 ///
 /// **Keys** may be text, integers, UUIDs or bytes. A row has one key: `7` and not `007`, a UUID in lower case with hyphens. Any
-/// other spelling is absent, and writing it is a permanent error. To be written, the key column must be unique, and the table's other
-/// columns need a default or must allow `NULL`. A delete removes the whole row. New keys do not advance a sequence.
+/// other spelling is absent, and writing it is a permanent error. To be written, the key column must be unique. A write
+/// updates the row, and inserts one only if there is none: then the other columns need a default or must allow `NULL`. A delete
+/// removes the whole row. New keys do not advance a sequence.
 ///
 /// **Values** of `bytea` or `BLOB` pass as they are, all others as their text, which the database may respell (`jsonb`, numbers).
-/// `NULL` is absent. A value that its type or a constraint refuses is a permanent error. All else is transient once the node runs,
-/// also a broken `NOT NULL` or what a trigger raises, since these may hit every write.
+/// `NULL` is absent, and so is a row that the database cannot convert. A value that its type or a `CHECK` refuses is a permanent
+/// error. A violated foreign key, unique index or `NOT NULL` is a [conflict](SourceError::conflict). All else is transient once the
+/// node runs, including what a trigger raises, since that may hit every write.
 ///
-/// Connections are made when needed, also after an outage: up to 8 to PostgreSQL, 4 to SQLite.
+/// Connections are made when needed, also after an outage: up to 8 to PostgreSQL, 4 to SQLite. They keep no session state, so a
+/// pooler in transaction mode works, and a SQLite file may be replaced.
 ///
 /// ```
 /// use rumour::source::SqlTable;
@@ -50,28 +57,31 @@ pub struct SqlTable {
     address: Address,
     names: Names,
     time_limit: Duration,
-    /// Made at first use: a pool needs a runtime.
+    /// Made at first use, when the time limit is known.
     database: OnceLock<Box<dyn Database>>,
     layout: Mutex<Option<(Instant, Arc<Layout>)>>,
+    unreadable: Counter,
+    /// Delete markers that the purge in progress has had to keep.
+    kept_markers: AtomicUsize,
 }
 
 enum Address {
-    Postgres(Box<PgConnectOptions>),
+    Postgres(Box<postgres::Settings>),
     Sqlite(Box<SqliteConnectOptions>),
 }
 
 impl SqlTable {
     /// Takes `postgres://user:password@host/database` or `sqlite:path/to/file`, and `table` or `schema.table`. It does not connect yet.
     ///
-    /// Give all names without quotes, in the case in which the database keeps them. PostgreSQL also heeds `?sslmode=` and
-    /// variables like `PGPASSWORD`.
+    /// Give all names without quotes, in the case in which the database keeps them. For PostgreSQL, `sslmode`, `sslrootcert` and
+    /// variables like `PGPASSWORD` mean what they do in libpq.
     ///
     /// # Errors
-    /// A permanent one if the URL or the table's name is malformed.
+    /// A permanent one if the URL, a `PG*` variable or the table's name is malformed or not supported.
     pub fn new(url: impl AsRef<str>, table: impl AsRef<str>) -> Result<Self, SourceError> {
         let url = url.as_ref();
         let address = match url.split_once(':') {
-            Some(("postgres" | "postgresql", _)) => Address::Postgres(postgres::parse(url)?.into()),
+            Some(("postgres" | "postgresql", _)) => Address::Postgres(postgres::Settings::parse(url)?.into()),
             Some(("sqlite", _)) => Address::Sqlite(sqlite::parse(url)?.into()),
             _ => return Err(SourceError::permanent("begin the database's URL with postgres:// or sqlite:")),
         };
@@ -82,6 +92,8 @@ impl SqlTable {
             time_limit: Duration::from_secs(5),
             database: OnceLock::new(),
             layout: Mutex::default(),
+            unreadable: Counter::default(),
+            kept_markers: AtomicUsize::new(0),
         })
     }
 
@@ -112,8 +124,6 @@ impl SqlTable {
 
     /// How long to wait for a connection, and how long the database lets a statement run: 5 s by default, kept between 1 ms and a
     /// day. A call fails after twice this at the latest. Choose no more than the namespace's `load_within`.
-    ///
-    /// It is a setting of the session. Behind a pooler that shares sessions, set `statement_timeout` for the role too.
     #[must_use]
     pub fn time_limit(mut self, limit: Duration) -> Self {
         self.time_limit = limit.clamp(Duration::from_millis(1), Duration::from_hours(24));
@@ -150,10 +160,21 @@ impl SqlTable {
         let select = self.in_time(async {
             let layout = self.layout().await?;
             let possible: Vec<_> = keys.iter().copied().filter(|key| layout.key.kind.spells(key)).collect();
-            let found = self.database().select(&layout, &possible).await?;
-            Ok(keys.iter().map(|key| found.get(*key).cloned()).collect())
+            let skip = |key: &[u8], failure: &Failure| self.report_unreadable(key, failure);
+            let found = batches::select(self.database(), &layout, &possible, skip).await?;
+            Ok(keys.iter().map(|key| found.get(*key).cloned().flatten()).collect())
         });
         select.await.map_err(|failure| self.transient(failure))
+    }
+
+    /// Logs one line each time that the count doubles, because clients choose the keys.
+    fn report_unreadable(&self, key: &[u8], error: &Failure) {
+        self.unreadable.add(1);
+        let so_far = self.unreadable.get();
+        if so_far.is_power_of_two() {
+            let (table, key) = (self.names.quoted_table(), key.escape_ascii());
+            tracing::warn!(table, %key, %error, so_far, "a key counts as missing because its row cannot be read");
+        }
     }
 
     async fn change(&self, changes: Vec<Change<'_>>) -> BatchResult {
@@ -169,19 +190,14 @@ impl SqlTable {
                 }
                 results.push(result.map_err(|failure| self.permanent(failure)));
             }
-            // Batches that lock rows in one order cannot deadlock.
+            // Batches that insert rows in one order do not deadlock.
             taken.sort_unstable_by_key(|change| change.key);
-            match taken.first() {
-                None => {}
-                Some(Change { value: None, .. }) if layout.stamp.is_none() => {
-                    self.database().delete(&layout, &taken).await?;
-                }
-                Some(_) => self.database().upsert(&layout, &taken).await?,
-            }
+            batches::write(self.database(), &layout, &taken).await?;
             Ok(results)
         });
         change.await.map_err(|failure| match failure {
             Failure::Data(_) => self.permanent(failure),
+            Failure::Conflict(_) | Failure::Duplicate(_) => SourceError::conflict(self.about_table(failure)),
             _ => self.transient(failure),
         })
     }
@@ -191,12 +207,16 @@ impl SqlTable {
         timeout(self.time_limit * 2, work).await.unwrap_or_else(|_| Err(Failure::no_answer()))
     }
 
+    fn about_table(&self, reason: impl fmt::Display) -> String {
+        format!("table {}: {reason}", self.names.quoted_table())
+    }
+
     fn permanent(&self, reason: impl fmt::Display) -> SourceError {
-        SourceError::permanent(format!("table {}: {reason}", self.names.quoted_table()))
+        SourceError::permanent(self.about_table(reason))
     }
 
     fn transient(&self, reason: impl fmt::Display) -> SourceError {
-        SourceError::transient(format!("table {}: {reason}", self.names.quoted_table()))
+        SourceError::transient(self.about_table(reason))
     }
 }
 
@@ -224,9 +244,8 @@ impl BackingStore for SqlTable {
             return Ok(());
         }
         let purge = self.in_time(async {
-            let Some(statement) = self.layout().await?.purge_statement() else { return Ok(()) };
-            while self.database().purge(&statement, below).await? >= layout::PURGE_ROWS_MAX {}
-            Ok(())
+            let layout = self.layout().await?;
+            batches::purge(self.database(), &layout, below, &self.kept_markers).await
         });
         purge.await.map_err(|failure| self.transient(failure))
     }
@@ -245,7 +264,7 @@ impl BackingStore for SqlTable {
             Ok(())
         });
         check.await.map_err(|failure| match failure {
-            Failure::Outage(_) => self.transient(failure),
+            Failure::Outage(_) | Failure::Contention(_) | Failure::Raised(_) => self.transient(failure),
             _ => self.permanent(failure),
         })
     }

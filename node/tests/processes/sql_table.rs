@@ -11,7 +11,10 @@ use tempfile::TempDir;
 
 use crate::postgres::{PASSWORD, Postgres};
 
+mod concurrency;
 mod contract;
+mod pooler;
+mod replaced_file;
 
 const SHORT: Duration = Duration::from_secs(1);
 
@@ -43,7 +46,7 @@ impl Db {
 
     /// Makes the table `t` anew.
     async fn table(&self, columns: &str) -> SqlTable {
-        self.run(&format!("DROP VIEW IF EXISTS v; DROP TABLE IF EXISTS t; CREATE TABLE t ({columns})")).await;
+        self.run(&format!("DROP TABLE IF EXISTS child; DROP VIEW IF EXISTS v; DROP TABLE IF EXISTS t; CREATE TABLE t ({columns})")).await;
         self.open("t")
     }
 }
@@ -100,8 +103,31 @@ async fn sqlite_keeps_the_contract() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_keeps_the_contract() {
     contract::all(&Db::Postgres(Postgres::start())).await;
+}
+
+#[tokio::test]
+async fn sqlite_updates_rows_that_it_could_not_insert() {
+    contract::existing_rows_are_updated(&Db::Sqlite(TempDir::new().unwrap())).await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn postgres_updates_rows_that_it_could_not_insert() {
+    contract::existing_rows_are_updated(&Db::Postgres(Postgres::start())).await;
+}
+
+#[tokio::test]
+async fn sqlite_isolates_bad_rows() {
+    contract::bad_rows_are_isolated(&Db::Sqlite(TempDir::new().unwrap()), "json(value)").await;
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn postgres_isolates_bad_rows() {
+    contract::bad_rows_are_isolated(&Db::Postgres(Postgres::start()), "value::json").await;
 }
 
 #[tokio::test]
@@ -146,6 +172,7 @@ async fn sqlite_tells_of_trouble_and_recovers() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_types_are_heeded() {
     let db = Db::Postgres(Postgres::start());
     db.run("CREATE DOMAIN code AS varchar(3); CREATE DOMAIN raw AS bytea").await;
@@ -165,6 +192,7 @@ async fn postgres_types_are_heeded() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_rights_are_checked() {
     let server = Postgres::start();
     server.sql(&format!("CREATE USER reader PASSWORD '{PASSWORD}'; CREATE SCHEMA shop AUTHORIZATION reader"));
@@ -180,6 +208,7 @@ async fn postgres_rights_are_checked() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn postgres_may_be_slow_or_away() {
     let server = Postgres::start();
     server.sql("CREATE TABLE t (key text PRIMARY KEY, value text)");

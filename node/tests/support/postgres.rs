@@ -1,14 +1,15 @@
-//! A throw-away PostgreSQL server on loopback, from Debian's `postgresql` package or the `PATH`.
+//! A throw-away PostgreSQL server and PgBouncer on loopback, from Debian's packages or the `PATH`.
 
 #![allow(dead_code, reason = "each test program uses a part of it")]
 
-use std::net::TcpListener;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{self, Command};
+use std::path::{Path, PathBuf};
+use std::process::{self, Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::{env, fs};
+use std::time::Duration;
+use std::{env, fs, thread};
 
 /// It is in the URL and the server asks for it. No message may show it.
 pub(crate) const PASSWORD: &str = "hush-hush";
@@ -46,13 +47,54 @@ impl Postgres {
     }
 
     pub(crate) fn url(&self) -> String {
-        format!("postgres://rumour:{PASSWORD}@127.0.0.1:{}/postgres", self.port)
+        url_at(self.port)
     }
 
     /// Runs statements and returns their rows: one a line, `|` between columns, no line break at the end.
     pub(crate) fn sql(&self, statements: &str) -> String {
-        let output = run(self.command("psql").args(["-XqAtw", "-d", &self.url(), "-c", statements]));
+        self.sql_at(&self.url(), statements)
+    }
+
+    /// Like [`Self::sql`], in another database or through a pooler.
+    pub(crate) fn sql_at(&self, url: &str, statements: &str) -> String {
+        let output = run(self.command("psql").args(["-XqAtw", "-d", url, "-c", statements]));
         output.unwrap_or_else(|error| panic!("{statements}: {error}"))
+    }
+
+    /// Restarts the server with this certificate and key, and with `pg_hba.conf` replaced by `rules`.
+    pub(crate) fn encrypt(&self, certificate: &str, key: &str, rules: &str) {
+        self.stop();
+        self.write("data/server.crt", certificate);
+        self.write("data/server.key", key);
+        self.write("data/pg_hba.conf", rules);
+        self.write("data/postgresql.auto.conf", "ssl = on\nssl_ca_file = 'server.crt'");
+        self.resume();
+    }
+
+    /// Starts PgBouncer in transaction mode, with default settings otherwise.
+    #[allow(clippy::disallowed_methods, reason = "it waits for a real process")]
+    pub(crate) fn pooler(&self) -> Pooler {
+        let path = env::var_os("PATH").unwrap_or_default();
+        let folders = env::split_paths(&path).chain(["/usr/sbin".into()]);
+        let program = folders.map(|folder| folder.join("pgbouncer")).find(|program| program.exists());
+        let program = program.expect("this test needs PgBouncer: apt-get install pgbouncer");
+        let port = free_port();
+        self.write("users.txt", &format!("\"rumour\" \"{PASSWORD}\"\n"));
+        let settings = format!(
+            "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\npool_mode = transaction\n\
+             listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_file = users.txt\n",
+            self.port
+        );
+        self.write("pgbouncer.ini", &settings);
+        let child = self.command(program).arg("pgbouncer.ini").stderr(Stdio::null()).spawn();
+        let pooler = Pooler { child: child.expect("PgBouncer starts"), port };
+        for _ in 0..3000 {
+            if TcpStream::connect(("127.0.0.1", port)).is_ok() {
+                return pooler;
+            }
+            thread::sleep(Duration::from_millis(10));
+        }
+        panic!("PgBouncer does not listen");
     }
 
     /// Ends the server and its connections, and keeps the data.
@@ -68,16 +110,22 @@ impl Postgres {
     }
 
     fn make_database(&self) {
-        let password = self.folder.join("password");
-        fs::write(&password, PASSWORD).expect("the folder is ours");
-        if let Some((user, group)) = self.owner {
-            for path in [&self.folder, &password] {
-                chown(path, Some(user), Some(group)).expect("root may give files away");
-            }
-        }
+        self.write("password", PASSWORD);
         // SCRAM is slow on purpose, and in a debug build too slow for short time limits.
         let options = "-U rumour --pwfile=password -A md5 -E UTF8 --no-locale --no-sync";
         run(self.command("initdb").args(options.split(' '))).expect("initdb works");
+    }
+
+    /// Writes a file that only the server's user can read.
+    fn write(&self, name: &str, text: &str) {
+        let file = self.folder.join(name);
+        fs::write(&file, text).expect("the folder is ours");
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).expect("the file is ours");
+        if let Some((user, group)) = self.owner {
+            for path in [&self.folder, &file] {
+                chown(path, Some(user), Some(group)).expect("root may give files away");
+            }
+        }
     }
 
     fn launch(&self) -> Result<String, String> {
@@ -85,7 +133,7 @@ impl Postgres {
         run(self.command("pg_ctl").args(["start", "-l", "log", "-o", &options]))
     }
 
-    fn command(&self, program: &str) -> Command {
+    fn command(&self, program: impl AsRef<Path>) -> Command {
         let mut command = Command::new(self.programs.join(program));
         // The developer's own PG* variables must not lead to another server.
         command
@@ -105,6 +153,29 @@ impl Drop for Postgres {
         let _ = run(self.command("pg_ctl").args(["stop", "-m", "immediate"]));
         let _ = fs::remove_dir_all(&self.folder);
     }
+}
+
+/// Ends when it is dropped.
+pub(crate) struct Pooler {
+    child: Child,
+    port: u16,
+}
+
+impl Pooler {
+    pub(crate) fn url(&self) -> String {
+        url_at(self.port)
+    }
+}
+
+impl Drop for Pooler {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+fn url_at(port: u16) -> String {
+    format!("postgres://rumour:{PASSWORD}@127.0.0.1:{port}/postgres")
 }
 
 fn programs() -> Option<PathBuf> {

@@ -1,4 +1,4 @@
-//! Clients write and read at all nodes through a source that is slow, fails and takes writes late, while nodes are cut apart and crash.
+//! Clients write and read at all nodes through a source that is slow, fails, reports conflicts and takes writes late, while nodes are cut apart and crash.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -297,6 +297,9 @@ impl Table {
         self.travel().await?;
         if rows.iter().any(|(_, value, _)| value.as_ref().is_some_and(|value| value == POISON)) {
             return Err(SourceError::permanent("a constraint is violated"));
+        }
+        if self.shared.lock().rng.random_ratio(1, 8) {
+            return Err(SourceError::conflict("a row that it refers to is not there yet"));
         }
         let (table, results) = (self.clone(), vec![Ok(()); rows.len()]);
         let apply = move || {

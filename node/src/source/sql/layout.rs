@@ -1,11 +1,12 @@
 //! What a table looks like, whether that will do, and the SQL that all databases share.
 
-use super::database::{DELETE_STAMP_BYTES, Failure};
+use super::database::DELETE_STAMP_BYTES;
+use super::failure::Failure;
 use super::spelling::{Kind, as_text};
 use crate::source::SourceError;
 
 /// Rows that one statement purges: a backlog must not make it run into the time limit again and again.
-pub(super) const PURGE_ROWS_MAX: u64 = 5000;
+pub(super) const PURGE_ROWS_MAX: usize = 1000;
 
 /// The names that the user gave.
 #[derive(Debug)]
@@ -25,8 +26,8 @@ pub(super) struct Column {
     pub(super) type_name: String,
     pub(super) kind: Kind,
     pub(super) is_not_null: bool,
-    /// A default or a trigger may fill it in a new row.
-    pub(super) is_filled: bool,
+    /// A foreign key or a trigger may act on its changes.
+    pub(super) is_watched: bool,
     /// By itself, in all rows, and compared byte by byte.
     pub(super) is_unique: bool,
 }
@@ -38,7 +39,6 @@ pub(super) struct Layout {
     pub(super) key: Column,
     pub(super) value: Column,
     pub(super) stamp: Option<Column>,
-    others: Vec<Column>,
 }
 
 impl Names {
@@ -84,10 +84,7 @@ impl Layout {
         {
             return unfit(format!("the stamp column {name} is {type_name}: make it bytea or BLOB"));
         }
-        let is_other =
-            |column: &&Column| stamp.iter().chain([&key, &value]).all(|ours| ours.name != column.name);
-        let others = columns.iter().filter(is_other).cloned().collect();
-        Ok(Self { table: names.quoted_table(), key, value, stamp, others })
+        Ok(Self { table: names.quoted_table(), key, value, stamp })
     }
 
     pub(super) fn check_writable(&self) -> Result<(), Failure> {
@@ -104,12 +101,12 @@ impl Layout {
         if self.stamp.is_some() && self.value.is_not_null {
             return unfit(format!("with stamps a delete sets {value} to NULL: drop its NOT NULL"));
         }
-        match self.others.iter().find(|column| column.is_not_null && !column.is_filled) {
-            Some(Column { name, .. }) => {
-                unfit(format!("new rows have nothing for {name}: give it a default, or allow NULL"))
-            }
-            None => Ok(()),
-        }
+        Ok(())
+    }
+
+    /// Whether values can be `NULL` for a moment within a transaction without any effect on other rows.
+    pub(super) fn can_clear_values(&self) -> bool {
+        !self.value.is_not_null && !self.value.is_watched
     }
 
     /// Refuses what can be told without the database, where it would fail its whole batch.
@@ -123,35 +120,46 @@ impl Layout {
         Ok(())
     }
 
-    /// Takes a query in three pieces: its beginning, the expressions for key, value and stamp, and its rest.
-    pub(super) fn upsert_statement(
-        &self,
-        select: &str,
-        [new_key, new_value, new_stamp]: [&str; 3],
-        rest: &str,
-    ) -> String {
-        let (table, key, value) = (&self.table, &self.key.name, &self.value.name);
-        let update = format!("ON CONFLICT ({key}) DO UPDATE SET {value} = excluded.{value}");
-        match &self.stamp {
-            None => format!("INSERT INTO {table} AS t ({key}, {value}) {select} {new_key}, {new_value} {rest} {update}"),
-            Some(Column { name: stamp, .. }) => format!(
-                "INSERT INTO {table} AS t ({key}, {value}, {stamp}) {select} {new_key}, {new_value}, {new_stamp} {rest}
-                 {update}, {stamp} = excluded.{stamp} WHERE t.{stamp} IS NULL OR t.{stamp} < excluded.{stamp}"
-            ),
-        }
+    /// The `SET` clause that stores a value and a stamp, given as expressions.
+    pub(super) fn set(&self, value: &str, stamp: &str) -> String {
+        let stamp = self.with_stamp(|column| format!(", {column} = {stamp}"));
+        format!("SET {} = {value}{stamp}", self.value.name)
     }
 
-    /// Removes some rows of deletes below the stamp `$1`.
-    pub(super) fn purge_statement(&self) -> Option<String> {
-        let (table, key, value, stamp) =
-            (&self.table, &self.key.name, &self.value.name, &self.stamp.as_ref()?.name);
-        let is_due =
-            format!("t.{value} IS NULL AND t.{stamp} < $1 AND length(t.{stamp}) = {DELETE_STAMP_BYTES}");
-        // Asked twice, since only the outer one sees a write that came meanwhile.
-        Some(format!(
-            "DELETE FROM {table} AS t WHERE {is_due}
-             AND t.{key} IN (SELECT t.{key} FROM {table} AS t WHERE {is_due} LIMIT {PURGE_ROWS_MAX})"
-        ))
+    /// The condition that a row may be replaced by a write with this stamp.
+    pub(super) fn is_older_than(&self, stamp: &str) -> String {
+        let condition =
+            self.with_stamp(|column| format!(" AND (t.{column} IS NULL OR t.{column} < {stamp})"));
+        format!("TRUE{condition}")
+    }
+
+    /// An `INSERT` up to the end of its `select` list, which gets expressions for key, value and stamp.
+    pub(super) fn insert(&self, select: &str, [key, value, stamp]: [&str; 3]) -> String {
+        let (column, stamp) =
+            (self.with_stamp(|column| format!(", {column}")), self.with_stamp(|_| format!(", {stamp}")));
+        let columns = format!("{}, {}{column}", self.key.name, self.value.name);
+        format!("INSERT INTO {} AS t ({columns}) {select} {key}, {value}{stamp}", self.table)
+    }
+
+    /// The condition that a row is a delete marker below a stamp.
+    pub(super) fn is_marker_below(&self, stamp: &str) -> String {
+        let Some(Column { name, .. }) = &self.stamp else { return "FALSE".into() };
+        let value = &self.value.name;
+        format!("t.{value} IS NULL AND t.{name} < {stamp} AND length(t.{name}) = {DELETE_STAMP_BYTES}")
+    }
+
+    /// A query from its `FROM` on, for the oldest delete markers below the stamp `$1` after the first `skip`.
+    pub(super) fn marker_page(&self, skip: usize) -> String {
+        let (table, key, is_due) = (&self.table, &self.key.name, self.is_marker_below("$1"));
+        let stamp = self.with_stamp(|column| format!("t.{column}, "));
+        format!(
+            "FROM {table} AS t WHERE {is_due} ORDER BY {stamp}t.{key} LIMIT {PURGE_ROWS_MAX} OFFSET {skip}"
+        )
+    }
+
+    /// Empty if there is no stamp column.
+    fn with_stamp(&self, text: impl FnOnce(&str) -> String) -> String {
+        self.stamp.as_ref().map(|stamp| text(&stamp.name)).unwrap_or_default()
     }
 }
 

@@ -1,34 +1,42 @@
-//! PostgreSQL: a batch is one statement over arrays. Keys are cast to their column's type, never the column, so its index is used.
+//! PostgreSQL: a batch is one transaction of statements over arrays. Keys are cast to their column's type, never the column, so its index is used.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgRow};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, PgPool, Row, query, query_as};
-use tokio::time::timeout;
-use url::Url;
+use tokio_postgres::Row;
+use tokio_postgres::types::Type;
 
-use super::database::{Change, Database, Failure, Found};
+use self::pool::{Arguments, Pool, Transaction};
+pub(super) use self::settings::Settings;
+use super::database::{Change, Database, Found};
+use super::failure::Failure;
 use super::layout::{Column, Layout, Names, quote};
 use super::spelling::Kind;
-use crate::source::{SourceError, WriteStamp};
+use crate::source::WriteStamp;
 
-/// Every node has a pool for each table, and a server takes 100 connections by default.
-const CONNECTIONS_MAX: u32 = 8;
+mod connection;
+mod pool;
+mod settings;
+mod tls;
+
+/// The changes of a batch as rows of key, value and stamp.
+const BATCH: &str = "unnest($1, $2, $3) AS batch (k, v, s)";
 
 /// Types are named without their domains and lengths: a cast to `varchar(3)` would cut silently what an assignment refuses.
 const COLUMNS: &str = "
     WITH RECURSIVE base AS (
-        SELECT attnum, atttypid AS type, atttypmod AS modifier, attnotnull AS is_not_null,
-            atthasdef OR attidentity <> '' AS has_default
+        SELECT attnum, atttypid AS type, atttypmod AS modifier, attnotnull AS is_not_null
         FROM pg_attribute WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped
         UNION ALL
-        SELECT attnum, typbasetype, typtypmod, is_not_null OR typnotnull, has_default OR typdefault IS NOT NULL
+        SELECT attnum, typbasetype, typtypmod, is_not_null OR typnotnull
         FROM base JOIN pg_type ON oid = type WHERE typtype = 'd'
     )
     SELECT attname::text AS name, format_type(type, -1) AS type_name, modifier, is_not_null,
-        -- 7 is BEFORE INSERT FOR EACH ROW.
-        has_default OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND tgtype & 7 = 7) AS is_filled,
+        EXISTS (SELECT FROM pg_constraint WHERE confrelid = attrelid AND attnum = ANY (confkey))
+            -- 16 is the bit for UPDATE.
+            OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = attrelid AND tgtype & 16 <> 0 AND NOT tgisinternal)
+            OR EXISTS (SELECT FROM pg_rewrite WHERE ev_class = attrelid) AS is_watched,
         EXISTS (
             SELECT FROM pg_index WHERE indrelid = attrelid AND indnkeyatts = 1 AND indkey[0] = attnum
                 AND indisunique AND indisvalid AND indimmediate AND indpred IS NULL
@@ -36,118 +44,129 @@ const COLUMNS: &str = "
     FROM base JOIN pg_attribute USING (attnum) JOIN pg_type ON oid = type
     WHERE attrelid = to_regclass($1) AND typtype <> 'd' ORDER BY attnum";
 
-/// Those of a URL that sqlx knows. It logs all others with their values, which may be secrets.
-const PARAMETERS: &str = "sslmode sslrootcert sslcert sslkey host hostaddr port dbname user password application_name options \
-                          statement-cache-capacity";
-
 pub(super) struct Postgres {
-    pool: PgPool,
-}
-
-pub(super) fn parse(text: &str) -> Result<PgConnectOptions, SourceError> {
-    // A bare `/`, `?` or `#` in a password moves its rest into parts of the URL that messages show.
-    let is_whole = |url: &Url| {
-        url.fragment().is_none()
-            && !url.path().contains('@')
-            && url.query_pairs().all(|(name, _)| PARAMETERS.split(' ').any(|known| known == name))
-    };
-    let options =
-        Url::parse(text).ok().filter(is_whole).and_then(|url| PgConnectOptions::from_url(&url).ok());
-    options.ok_or_else(|| {
-        SourceError::permanent(format!(
-            "write the URL like postgres://user:password@host:5432/database?sslmode=require, \
-             with special characters percent-encoded and no parameters but these: {PARAMETERS}"
-        ))
-    })
+    pool: Pool,
 }
 
 impl Postgres {
-    pub(super) fn new(options: &PgConnectOptions, limit: Duration) -> Self {
-        let name = options.get_application_name().unwrap_or("rumour");
-        let pool = PgPoolOptions::new()
-            .max_connections(CONNECTIONS_MAX)
-            .acquire_timeout(limit)
-            // Not as an option of the start, which poolers refuse.
-            .after_connect(move |connection, _| {
-                let set = query("SELECT set_config('statement_timeout', $1, false)")
-                    .bind(limit.as_millis().to_string());
-                Box::pin(async move { set.execute(connection).await.map(drop) })
-            })
-            // The pool's own ping has no limit: connections to a vanished server would keep their places.
-            .after_release(move |connection, _| {
-                Box::pin(async move {
-                    timeout(limit, connection.ping()).await.map_err(std::io::Error::from)??;
-                    Ok(true)
-                })
-            })
-            .connect_lazy_with(options.clone().application_name(name).disable_statement_logging());
-        Self { pool }
-    }
-
-    /// Binds keys, values and stamps to `$1`, `$2` and `$3`.
-    async fn write(&self, statement: String, layout: &Layout, changes: &[Change<'_>]) -> Result<(), Failure> {
-        let keys: Vec<_> = changes.iter().map(|change| key_text(layout, change.key)).collect();
-        let (values, stamps): (Vec<_>, Vec<_>) =
-            changes.iter().map(|change| (change.value, &change.stamp[..])).unzip();
-        let mut connection = self.pool.acquire().await?;
-        let written = query(AssertSqlSafe(statement))
-            .bind(keys)
-            .bind(values)
-            .bind(stamps)
-            .execute(&mut *connection)
-            .await;
-        let written = written.map(drop).map_err(Failure::from);
-        // After a failover it may lead to what is a standby now.
-        if matches!(written, Err(Failure::Outage(_))) {
-            connection.close_on_drop();
-        }
-        written
+    pub(super) fn new(settings: &Settings, limit: Duration) -> Self {
+        Self { pool: Pool::new(settings.clone(), limit) }
     }
 }
 
 #[async_trait]
 impl Database for Postgres {
     async fn columns(&self, names: &Names) -> Result<Vec<Column>, Failure> {
-        Ok(query(COLUMNS)
-            .bind(names.quoted_table())
-            .try_map(|row| column(&row))
-            .fetch_all(&self.pool)
-            .await?)
+        self.pool.read(COLUMNS, &[(&names.quoted_table(), Type::TEXT)]).await?.iter().map(column).collect()
     }
 
     async fn select(&self, layout: &Layout, keys: &[&[u8]]) -> Result<Found, Failure> {
-        let (table, key, value) = (&layout.table, as_bytes(&layout.key), as_bytes(&layout.value));
-        let statement = format!("SELECT {key}, {value} FROM {table} AS t WHERE {}", has_key(layout));
-        let keys: Vec<_> = keys.iter().map(|key| key_text(layout, key)).collect();
-        let rows: Vec<(Vec<u8>, Option<Vec<u8>>)> =
-            query_as(AssertSqlSafe(statement)).bind(keys).fetch_all(&self.pool).await?;
-        Ok(rows.into_iter().filter_map(|(key, value)| Some((key, value?.into()))).collect())
+        let (key, value) = (as_bytes(&layout.key), as_bytes(&layout.value));
+        let statement = format!("SELECT {key}, {value} {}", from_rows(layout));
+        let keys = key_texts(layout, keys.iter().copied());
+        let rows = self.pool.read(&statement, &[(&keys, Type::TEXT_ARRAY)]).await?;
+        let found = |row: &Row| Ok((row.try_get(0)?, row.try_get::<_, Option<Vec<u8>>>(1)?.map(Into::into)));
+        rows.iter().map(found).collect()
     }
 
-    async fn upsert(&self, layout: &Layout, changes: &[Change<'_>]) -> Result<(), Failure> {
-        self.write(upsert_statement(layout), layout, changes).await
+    async fn upsert(
+        &self,
+        layout: &Layout,
+        changes: &[Change<'_>],
+        clear_first: bool,
+    ) -> Result<(), Failure> {
+        let transaction = self.pool.begin().await?;
+        let written = upsert(&transaction, layout, changes, clear_first).await;
+        transaction.end(written).await
     }
 
-    async fn delete(&self, layout: &Layout, changes: &[Change<'_>]) -> Result<(), Failure> {
-        self.write(delete_statement(layout), layout, changes).await
+    async fn delete(
+        &self,
+        layout: &Layout,
+        keys: &[&[u8]],
+        below: Option<WriteStamp>,
+    ) -> Result<usize, Failure> {
+        let condition = below.map_or_else(|| "TRUE".into(), |_| layout.is_marker_below("$2"));
+        let statement = format!("DELETE {} AND {condition} RETURNING TRUE", from_rows(layout));
+        let (keys, below) = (key_texts(layout, keys.iter().copied()), below.map(|below| below.0.to_vec()));
+        let transaction = self.pool.begin().await?;
+        let deleted =
+            transaction.query(&statement, &[(&keys, Type::TEXT_ARRAY), (&below, Type::BYTEA)]).await;
+        Ok(transaction.end(deleted).await?.len())
     }
 
-    async fn purge(&self, statement: &str, below: WriteStamp) -> Result<u64, Failure> {
-        Ok(query(AssertSqlSafe(statement)).bind(&below.0[..]).execute(&self.pool).await?.rows_affected())
+    async fn markers(
+        &self,
+        layout: &Layout,
+        below: WriteStamp,
+        skip: usize,
+    ) -> Result<Vec<Vec<u8>>, Failure> {
+        let statement = format!("SELECT {} {}", as_bytes(&layout.key), layout.marker_page(skip));
+        keys_of(&self.pool.read(&statement, &[(&&below.0[..], Type::BYTEA)]).await?)
     }
 
     async fn rehearse_writes(&self, layout: &Layout) -> Result<(), Failure> {
-        for statement in [upsert_statement(layout), delete_statement(layout)] {
-            self.write(format!("EXPLAIN {statement}"), layout, &[]).await?;
-        }
-        Ok(())
+        let transaction = self.pool.begin().await?;
+        let explained = async {
+            for statement in [insert_statement(layout), format!("DELETE {}", from_rows(layout))] {
+                run(&transaction, &format!("EXPLAIN {statement}"), layout, &[]).await?;
+            }
+            Ok(())
+        };
+        let explained = explained.await;
+        transaction.end(explained).await
     }
 }
 
-fn column(row: &PgRow) -> sqlx::Result<Column> {
+async fn upsert(
+    transaction: &Transaction<'_>,
+    layout: &Layout,
+    changes: &[Change<'_>],
+    clear_first: bool,
+) -> Result<(), Failure> {
+    // A locked row cannot vanish before its update, and batches that lock in one order do not deadlock.
+    let (key, rows) = (&layout.key, from_rows(layout));
+    let lock = format!("SELECT {} {rows} ORDER BY t.{} FOR NO KEY UPDATE", as_bytes(key), key.name);
+    let keys = key_texts(layout, changes.iter().map(|change| change.key));
+    let locked: BTreeSet<Vec<u8>> = keys_of(&transaction.query(&lock, &[(&keys, Type::TEXT_ARRAY)]).await?)?;
+    let (present, missing): (Vec<_>, Vec<_>) = changes.iter().partition(|change| locked.contains(change.key));
+    if !present.is_empty() {
+        if clear_first {
+            let clear = update_statement(layout, &format!("SET {} = NULL", layout.value.name));
+            run(transaction, &clear, layout, &present).await?;
+        }
+        let update = update_statement(layout, &layout.set(&new_value(layout), "batch.s"));
+        run(transaction, &update, layout, &present).await?;
+    }
+    if !missing.is_empty() {
+        run(transaction, &insert_statement(layout), layout, &missing).await?;
+    }
+    Ok(())
+}
+
+/// Runs a statement over [`BATCH`].
+async fn run(
+    transaction: &Transaction<'_>,
+    statement: &str,
+    layout: &Layout,
+    changes: &[&Change<'_>],
+) -> Result<(), Failure> {
+    let keys = key_texts(layout, changes.iter().map(|change| change.key));
+    let (values, stamps): (Vec<_>, Vec<_>) =
+        changes.iter().map(|change| (change.value, &change.stamp[..])).unzip();
+    let arguments: &Arguments<'_> =
+        &[(&keys, Type::TEXT_ARRAY), (&values, Type::BYTEA_ARRAY), (&stamps, Type::BYTEA_ARRAY)];
+    transaction.query(statement, arguments).await.map(drop)
+}
+
+fn keys_of<Keys: FromIterator<Vec<u8>>>(rows: &[Row]) -> Result<Keys, Failure> {
+    rows.iter().map(|row| Ok(row.try_get::<_, Vec<u8>>(0)?)).collect()
+}
+
+fn column(row: &Row) -> Result<Column, Failure> {
     let type_name: String = row.try_get("type_name")?;
     // The modifier counts a header of four bytes, and is -1 without a length.
-    let chars_max = usize::try_from(row.try_get::<i32, _>("modifier")? - 4).ok();
+    let chars_max = usize::try_from(row.try_get::<_, i32>("modifier")? - 4).ok();
     let kind = match &*type_name {
         "bytea" => Kind::Bytes,
         "text" | "character varying" => Kind::Text { chars_max, is_padded: false },
@@ -163,28 +182,41 @@ fn column(row: &PgRow) -> sqlx::Result<Column> {
         type_name,
         kind,
         is_not_null: row.try_get("is_not_null")?,
-        is_filled: row.try_get("is_filled")?,
+        is_watched: row.try_get("is_watched")?,
         is_unique: row.try_get("is_unique")?,
     })
 }
 
-fn upsert_statement(layout: &Layout) -> String {
-    let key = format!("k::{}", layout.key.type_name);
-    let value = match layout.value.kind {
-        Kind::Bytes => "v".into(),
-        _ => format!("convert_from(v, 'UTF8')::{}", layout.value.type_name),
-    };
-    // Else a key that is GENERATED ALWAYS would bar even updates.
-    let select = "OVERRIDING SYSTEM VALUE SELECT";
-    layout.upsert_statement(select, [&key, &value, "s"], "FROM unnest($1, $2, $3) AS batch (k, v, s)")
+fn new_key(layout: &Layout) -> String {
+    format!("batch.k::{}", layout.key.type_name)
 }
 
-fn delete_statement(layout: &Layout) -> String {
-    format!("DELETE FROM {} AS t WHERE {}", layout.table, has_key(layout))
+fn new_value(layout: &Layout) -> String {
+    match layout.value.kind {
+        Kind::Bytes => "batch.v".into(),
+        _ => format!("convert_from(batch.v, 'UTF8')::{}", layout.value.type_name),
+    }
 }
 
-fn has_key(layout: &Layout) -> String {
-    format!("t.{} = ANY ($1::{}[])", layout.key.name, layout.key.type_name)
+fn update_statement(layout: &Layout, set: &str) -> String {
+    let (table, key, is_older) = (&layout.table, &layout.key.name, layout.is_older_than("batch.s"));
+    format!("UPDATE {table} AS t {set} FROM {BATCH} WHERE t.{key} = {} AND {is_older}", new_key(layout))
+}
+
+/// Another writer may insert the same key at the same time, and then the stamps decide.
+fn insert_statement(layout: &Layout) -> String {
+    // Else a key that is GENERATED ALWAYS could not be inserted.
+    let insert =
+        layout.insert("OVERRIDING SYSTEM VALUE SELECT", [&new_key(layout), &new_value(layout), "batch.s"]);
+    let stamp = format!("excluded.{}", layout.stamp.as_ref().map_or("", |stamp| &stamp.name));
+    let set = layout.set(&format!("excluded.{}", layout.value.name), &stamp);
+    let (key, is_older) = (&layout.key.name, layout.is_older_than(&stamp));
+    format!("{insert} FROM {BATCH} ON CONFLICT ({key}) DO UPDATE {set} WHERE {is_older}")
+}
+
+/// Finds the rows of the keys `$1`.
+fn from_rows(layout: &Layout) -> String {
+    format!("FROM {} AS t WHERE t.{} = ANY ($1::{}[])", layout.table, layout.key.name, layout.key.type_name)
 }
 
 fn as_bytes(Column { name, kind, .. }: &Column) -> String {
@@ -194,9 +226,10 @@ fn as_bytes(Column { name, kind, .. }: &Column) -> String {
     }
 }
 
-fn key_text(layout: &Layout, key: &[u8]) -> String {
-    match layout.key.kind {
+fn key_texts<'a>(layout: &Layout, keys: impl Iterator<Item = &'a [u8]>) -> Vec<String> {
+    let text = |key| match layout.key.kind {
         Kind::Bytes => format!("\\x{}", hex::encode(key)),
         _ => String::from_utf8_lossy(key).into_owned(),
-    }
+    };
+    keys.map(text).collect()
 }

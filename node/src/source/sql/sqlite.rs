@@ -1,23 +1,27 @@
-//! SQLite: a batch is one transaction, with a statement for each row.
+//! SQLite: a batch is one transaction, with statements for each row.
+//!
+//! Every call opens the file anew. An open connection would keep using a file that was replaced or removed, and would
+//! keep its write-ahead log at the path, where SQLite applies it to the new file.
 
 use std::time::Duration;
 
 use async_trait::async_trait;
-use sqlx::pool::PoolConnection;
-use sqlx::sqlite::{SqliteArguments, SqliteConnectOptions, SqlitePoolOptions, SqliteRow};
+use sqlx::sqlite::{SqliteArguments, SqliteConnectOptions, SqliteRow};
 use sqlx::{
-    Arguments, AssertSqlSafe, ConnectOptions, Connection, Row, SqlitePool, query, query_scalar, query_with,
+    Arguments, AssertSqlSafe, ConnectOptions, Connection, Row, SqliteConnection, query, query_scalar,
+    query_with,
 };
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use super::database::{Change, Database, Failure, Found};
+use super::database::{Change, Database, Found};
+use super::failure::Failure;
 use super::layout::{Column, Layout, Names, quote};
 use super::spelling::{Kind, as_text};
 use crate::source::{SourceError, WriteStamp};
 
 /// Each is a thread.
-const CONNECTIONS_MAX: u32 = 4;
+const CONNECTIONS_MAX: usize = 4;
 
 /// Steps of a statement between two looks at the clock. A rollback has fewer, so it is never interrupted.
 const STEPS_UNWATCHED: i32 = 10_000;
@@ -25,7 +29,13 @@ const STEPS_UNWATCHED: i32 = 10_000;
 /// A primary key without an index is the row id.
 const COLUMNS: &str = r#"
     SELECT name, upper(type) AS type_name, "notnull" AS is_not_null,
-        is_row_id OR hidden OR dflt_value IS NOT NULL AS is_filled,
+        EXISTS (
+            SELECT 1 FROM sqlite_schema AS other, pragma_foreign_key_list(other.name) AS reference
+            WHERE other.type = 'table' AND reference."table" = ?1 COLLATE NOCASE
+                AND coalesce(reference."to" = c.name COLLATE NOCASE, c.pk)
+        ) OR EXISTS (
+            SELECT 1 FROM sqlite_schema WHERE type = 'trigger' AND tbl_name = ?1 COLLATE NOCASE
+        ) AS is_watched,
         is_row_id OR EXISTS (
             SELECT 1 FROM pragma_index_list(?1, ?2) AS i, pragma_index_xinfo(i.name, ?2) AS part
             WHERE i."unique" AND NOT i.partial AND part.key AND part.cid = c.cid AND upper(part.coll) = 'BINARY'
@@ -37,7 +47,8 @@ const COLUMNS: &str = r#"
     ) AS c"#;
 
 pub(super) struct Sqlite {
-    pool: SqlitePool,
+    options: SqliteConnectOptions,
+    permits: Semaphore,
     limit: Duration,
     /// SQLite has one writer at a time, and lets the others poll. Here they queue.
     writer: Mutex<()>,
@@ -48,97 +59,160 @@ pub(super) fn parse(url: &str) -> Result<SqliteConnectOptions, SourceError> {
         .map_err(|_| SourceError::permanent("write the URL like sqlite:path/to/file or sqlite:file?mode=ro"))
 }
 
+/// A connection for one call.
+struct Session<'a> {
+    connection: SqliteConnection,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl Session<'_> {
+    /// Rolls back what is not committed, and returns once the file is closed.
+    async fn close<T>(self, result: Result<T, Failure>) -> Result<T, Failure> {
+        let _ = self.connection.close().await;
+        result
+    }
+}
+
 impl Sqlite {
     pub(super) fn new(options: &SqliteConnectOptions, limit: Duration) -> Self {
-        let pool = SqlitePoolOptions::new()
-            .max_connections(CONNECTIONS_MAX)
-            .acquire_timeout(limit)
-            .connect_lazy_with(options.clone().busy_timeout(limit).disable_statement_logging());
-        Self { pool, limit, writer: Mutex::new(()) }
+        let options = options.clone().busy_timeout(limit).disable_statement_logging();
+        Self { options, permits: Semaphore::new(CONNECTIONS_MAX), limit, writer: Mutex::new(()) }
     }
 
-    /// One whose statements are interrupted once the time limit has passed.
-    async fn connection(&self) -> sqlx::Result<PoolConnection<sqlx::Sqlite>> {
-        let mut connection = self.pool.acquire().await?;
+    /// Its statements are interrupted once the time limit has passed.
+    async fn open(&self) -> Result<Session<'_>, Failure> {
+        let permit = self.permits.acquire().await.map_err(|_| Failure::no_answer())?;
+        let mut connection = self.options.connect().await?;
         let deadline = Instant::now() + self.limit;
         connection
             .lock_handle()
             .await?
             .set_progress_handler(STEPS_UNWATCHED, move || Instant::now() < deadline);
-        Ok(connection)
+        Ok(Session { connection, _permit: permit })
     }
 
-    async fn write(&self, statement: &str, layout: &Layout, changes: &[Change<'_>]) -> Result<(), Failure> {
+    /// Runs each statement for all changes, in one transaction. Returns how many rows were changed.
+    async fn write(
+        &self,
+        statements: &[String],
+        layout: &Layout,
+        changes: &[Change<'_>],
+    ) -> Result<usize, Failure> {
         let _turn = self.writer.lock().await;
-        let mut connection = self.connection().await?;
+        let file = self.file_identity();
+        let mut session = self.open().await?;
         let written = async {
-            let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await?;
-            for change in changes {
-                let arguments = arguments(layout, change).map_err(sqlx::Error::Encode)?;
-                query_with(AssertSqlSafe(statement), arguments).execute(&mut *transaction).await?;
+            let (mut transaction, mut rows) = (session.connection.begin_with("BEGIN IMMEDIATE").await?, 0);
+            for statement in statements {
+                for change in changes {
+                    let arguments = arguments(layout, change).map_err(sqlx::Error::Encode)?;
+                    let done = query_with(AssertSqlSafe(&**statement), arguments).execute(&mut *transaction);
+                    rows += done.await?.rows_affected() as usize;
+                }
             }
-            transaction.commit().await
+            transaction.commit().await?;
+            Ok(rows)
         }
         .await;
-        // After some errors SQLite has rolled back by itself, and sqlx would stay in its transaction for ever.
-        if written.is_err() {
-            connection.close_on_drop();
+        let written = session.close(written).await;
+        if self.file_identity() != file {
+            return Err(Failure::Outage("the file was replaced during a write".into()));
         }
-        Ok(written?)
+        written
+    }
+
+    #[cfg(unix)]
+    fn file_identity(&self) -> Option<(u64, u64)> {
+        use std::os::unix::fs::MetadataExt;
+        self.options.get_filename().metadata().ok().map(|file| (file.dev(), file.ino()))
+    }
+
+    /// Other systems do not let an open file be replaced.
+    #[cfg(not(unix))]
+    fn file_identity(&self) -> Option<(u64, u64)> {
+        None
     }
 }
 
 #[async_trait]
 impl Database for Sqlite {
     async fn columns(&self, names: &Names) -> Result<Vec<Column>, Failure> {
-        let mut connection = self.connection().await?;
-        // Reading the schema also makes the connection notice that it has changed.
-        let encoding = query_scalar("SELECT CAST('a' AS BLOB) = x'61', count(*) FROM sqlite_schema");
-        let is_utf8: bool = encoding.fetch_one(&mut *connection).await?;
-        if !is_utf8 {
-            return Err(Failure::Setup("the database is in UTF-16: dump it into one in UTF-8".into()));
+        let mut session = self.open().await?;
+        let columns = async {
+            let encoding = query_scalar("SELECT CAST('a' AS BLOB) = x'61', count(*) FROM sqlite_schema");
+            let is_utf8: bool = encoding.fetch_one(&mut session.connection).await?;
+            if !is_utf8 {
+                return Err(Failure::Setup("the database is in UTF-16: dump it into one in UTF-8".into()));
+            }
+            let columns = query(COLUMNS).bind(&names.table).bind(names.schema.as_deref().unwrap_or("main"));
+            Ok(columns.try_map(|row| column(&row)).fetch_all(&mut session.connection).await?)
         }
-        let columns = query(COLUMNS).bind(&names.table).bind(names.schema.as_deref().unwrap_or("main"));
-        Ok(columns.try_map(|row| column(&row)).fetch_all(&mut *connection).await?)
+        .await;
+        session.close(columns).await
     }
 
     async fn select(&self, layout: &Layout, keys: &[&[u8]]) -> Result<Found, Failure> {
         let statement = format!("SELECT CAST(t.{} AS BLOB) {}", layout.value.name, from_row(layout));
-        let (mut found, mut connection) = (Found::new(), self.connection().await?);
-        for &key in keys {
-            let select = query_scalar::<_, Option<Vec<u8>>>(AssertSqlSafe(&*statement)).bind(key);
-            if let Some(value) = select.fetch_optional(&mut *connection).await?.flatten() {
-                found.insert(key.into(), value.into());
+        let mut session = self.open().await?;
+        let found = async {
+            let mut found = Found::new();
+            for &key in keys {
+                let select = query_scalar::<_, Option<Vec<u8>>>(AssertSqlSafe(&*statement)).bind(key);
+                if let Some(value) = select.fetch_optional(&mut session.connection).await? {
+                    found.insert(key.into(), value.map(Into::into));
+                }
             }
+            Ok(found)
         }
-        Ok(found)
+        .await;
+        session.close(found).await
     }
 
-    async fn upsert(&self, layout: &Layout, changes: &[Change<'_>]) -> Result<(), Failure> {
-        self.write(&upsert_statement(layout, "WHERE 1"), layout, changes).await
+    async fn upsert(
+        &self,
+        layout: &Layout,
+        changes: &[Change<'_>],
+        clear_first: bool,
+    ) -> Result<(), Failure> {
+        let clear =
+            clear_first.then(|| update_statement(layout, &format!("SET {} = NULL", layout.value.name)));
+        let write = [update_statement(layout, &layout.set("?3", "?4")), insert_statement(layout)];
+        let statements: Vec<_> = clear.into_iter().chain(write).collect();
+        self.write(&statements, layout, changes).await.map(drop)
     }
 
-    async fn delete(&self, layout: &Layout, changes: &[Change<'_>]) -> Result<(), Failure> {
-        self.write(&format!("DELETE {}", from_row(layout)), layout, changes).await
+    async fn delete(
+        &self,
+        layout: &Layout,
+        keys: &[&[u8]],
+        below: Option<WriteStamp>,
+    ) -> Result<usize, Failure> {
+        let condition = below.map_or_else(|| "TRUE".into(), |_| layout.is_marker_below("?4"));
+        let stamp = below.map(|below| below.0.to_vec()).unwrap_or_default();
+        let changes: Vec<_> =
+            keys.iter().map(|key| Change { key, value: None, stamp: stamp.clone() }).collect();
+        self.write(&[format!("DELETE {} AND {condition}", from_row(layout))], layout, &changes).await
     }
 
-    async fn purge(&self, statement: &str, below: WriteStamp) -> Result<u64, Failure> {
-        let _turn = self.writer.lock().await;
-        let mut connection = self.connection().await?;
-        Ok(query(AssertSqlSafe(statement))
+    async fn markers(
+        &self,
+        layout: &Layout,
+        below: WriteStamp,
+        skip: usize,
+    ) -> Result<Vec<Vec<u8>>, Failure> {
+        let statement = format!("SELECT CAST(t.{} AS BLOB) {}", layout.key.name, layout.marker_page(skip));
+        let mut session = self.open().await?;
+        let keys = query_scalar(AssertSqlSafe(statement))
             .bind(&below.0[..])
-            .execute(&mut *connection)
-            .await?
-            .rows_affected())
+            .fetch_all(&mut session.connection)
+            .await;
+        session.close(keys.map_err(Failure::from)).await
     }
 
     async fn rehearse_writes(&self, layout: &Layout) -> Result<(), Failure> {
-        self.write(
-            &upsert_statement(layout, "WHERE 0"),
-            layout,
-            &[Change { key: &[], value: None, stamp: Vec::new() }],
-        )
-        .await
+        let statements = [update_statement(layout, &layout.set("?3", "?4")), insert_statement(layout)];
+        let nothing = Change { key: &[], value: None, stamp: Vec::new() };
+        self.write(&statements.map(|statement| statement + " AND FALSE"), layout, &[nothing]).await.map(drop)
     }
 }
 
@@ -160,24 +234,31 @@ fn column(row: &SqliteRow) -> sqlx::Result<Column> {
         type_name,
         kind,
         is_not_null: row.try_get("is_not_null")?,
-        is_filled: row.try_get("is_filled")?,
+        is_watched: row.try_get("is_watched")?,
         is_unique: row.try_get("is_unique")?,
     })
 }
 
-/// Finds the row of the bytes `?1`. Any column may hold any type, so the index is asked for each, and the spelling decides.
-fn from_row(layout: &Layout) -> String {
-    let (table, key) = (&layout.table, &layout.key.name);
-    format!(
-        "FROM {table} AS t
-         WHERE t.{key} IN (?1, CAST(?1 AS TEXT), CAST(?1 AS INTEGER)) AND CAST(t.{key} AS BLOB) = ?1"
-    )
+/// Matches the row of the bytes `?1`. Any column may hold any type, so the index is asked for each, and the spelling decides.
+fn has_key(layout: &Layout) -> String {
+    let key = &layout.key.name;
+    format!("t.{key} IN (?1, CAST(?1 AS TEXT), CAST(?1 AS INTEGER)) AND CAST(t.{key} AS BLOB) = ?1")
 }
 
-fn upsert_statement(layout: &Layout, condition: &str) -> String {
-    // A row keeps the type of its key, or it would get a twin.
-    let key = format!("coalesce((SELECT t.{} {}), ?2)", layout.key.name, from_row(layout));
-    layout.upsert_statement("SELECT", [&key, "?3", "?4"], condition)
+fn from_row(layout: &Layout) -> String {
+    format!("FROM {} AS t WHERE {}", layout.table, has_key(layout))
+}
+
+fn update_statement(layout: &Layout, set: &str) -> String {
+    format!("UPDATE {} AS t {set} WHERE {} AND {}", layout.table, has_key(layout), layout.is_older_than("?4"))
+}
+
+fn insert_statement(layout: &Layout) -> String {
+    format!(
+        "{} WHERE NOT EXISTS (SELECT 1 {})",
+        layout.insert("SELECT", ["?2", "?3", "?4"]),
+        from_row(layout)
+    )
 }
 
 /// The key to look for, then key, value and stamp as they are to be stored.

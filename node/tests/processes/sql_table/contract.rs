@@ -17,6 +17,7 @@ pub(super) async fn all(db: &Db) {
     names_are_quoted_and_other_columns_kept(db).await;
     check_says_what_to_do(db).await;
     only_faults_of_the_data_are_permanent(db).await;
+    a_swap_never_clears_a_referenced_value(db).await;
 }
 
 pub(super) async fn keys<K: AsRef<[u8]>>(db: &Db, kind: &str, good: &[K], bad: &[K]) {
@@ -133,7 +134,6 @@ async fn check_says_what_to_do(db: &Db) {
         ("key text, value text, stamp bytea", "unique"),
         ("key integer, value text, stamp bytea, n int, PRIMARY KEY (key, n)", "unique"),
         ("key text PRIMARY KEY, value text NOT NULL, stamp bytea", "drop its NOT NULL"),
-        ("key text PRIMARY KEY, value text, stamp bytea, n int NOT NULL", "give it a default"),
     ] {
         let table = db.table(columns).await.stamp_column("stamp");
         assert_permanent(table.check(WriteMode::Behind).await, words);
@@ -156,4 +156,62 @@ async fn only_faults_of_the_data_are_permanent(db: &Db) {
     // A migration is noticed within a second.
     tokio::time::sleep(SHORT).await;
     put(&table, "k", b"\xff", 1).await.unwrap();
+}
+
+async fn a_swap_never_clears_a_referenced_value(db: &Db) {
+    let table = db.table("key integer PRIMARY KEY, value text UNIQUE").await;
+    db.run(
+        "CREATE TABLE child (key integer, value text REFERENCES t (value) ON UPDATE CASCADE);
+         INSERT INTO t VALUES (1, 'a'), (2, 'b'); INSERT INTO child VALUES (1, 'a')",
+    )
+    .await;
+    assert!(table.store_many(&[write("1", "b", 1), write("2", "a", 1)]).await.is_err());
+    assert_eq!(get(&db.open("child"), "1").await.unwrap(), "a");
+}
+
+pub(super) async fn existing_rows_are_updated(db: &Db) {
+    for other in ["email text CHECK (email IS NOT NULL)", "email text NOT NULL"] {
+        let plain = db.table(&format!("key integer PRIMARY KEY, value text, stamp bytea, {other}")).await;
+        db.run("INSERT INTO t VALUES (1, 'old', NULL, 'kept')").await;
+        plain.check(WriteMode::Through).await.unwrap();
+        put(&plain, "1", "plain", 1).await.unwrap();
+        assert_eq!(get(&plain, "1").await.unwrap(), "plain");
+        assert_permanent(put(&plain, "2", "new", 1).await, "email");
+
+        let stamped = db.open("t").stamp_column("stamp");
+        stamped.check(WriteMode::Behind).await.unwrap();
+        for (value, stamp) in [("newer", 3), ("same", 3), ("older", 2)] {
+            put(&stamped, "1", value, stamp).await.unwrap();
+        }
+        delete(&stamped, "1", 2).await;
+        assert_eq!(get(&stamped, "1").await.unwrap(), "newer");
+        delete(&stamped, "1", 5).await;
+        put(&stamped, "1", "late", 4).await.unwrap();
+        assert_eq!(get(&stamped, "1").await, None);
+        // The table takes no marker for this key, and has no row to delete.
+        delete(&stamped, "2", 5).await;
+        assert_eq!(get(&db.open("t").value_column("email"), "1").await.unwrap(), "kept");
+    }
+}
+
+pub(super) async fn bad_rows_are_isolated(db: &Db, as_json: &str) {
+    let table = stamped(db).await;
+    db.run(&format!(
+        "INSERT INTO t VALUES (1, '[1]', NULL), (2, '[', NULL), (3, '[3]', NULL);
+         CREATE VIEW v AS SELECT key, {as_json} AS value FROM t;
+         CREATE TABLE child (parent integer REFERENCES t); INSERT INTO child VALUES (1)"
+    ))
+    .await;
+    let loaded = db.open("v").load_many(&["1", "2", "3"].map(bytes)).await;
+    assert_eq!(loaded, Ok(vec![Some(bytes("[1]")), None, Some(bytes("[3]"))]));
+
+    for key in ["1", "2", "3"] {
+        delete(&table, key, 1).await;
+    }
+    let keys = db.open("t").value_column("key");
+    table.purge(WriteStamp([2; 24])).await.unwrap();
+    assert_eq!(keys.load_many(&["1", "2", "3"].map(bytes)).await, Ok(vec![Some(bytes("1")), None, None]));
+    db.run("DELETE FROM child").await;
+    table.purge(WriteStamp([2; 24])).await.unwrap();
+    assert_eq!(get(&keys, "1").await, None);
 }

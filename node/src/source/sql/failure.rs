@@ -1,0 +1,129 @@
+//! Classifies database errors by what is at fault and whether trying again can help.
+
+use std::error::Error;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    /// A key or a value is at fault, whatever else the database holds.
+    #[error("{0}")]
+    Data(String),
+    /// Another row is missing or in the way, or this one has to exist first. Later writes may change that.
+    #[error("{0}")]
+    Conflict(String),
+    /// A conflict with a unique index.
+    #[error("{0}")]
+    Duplicate(String),
+    /// A deadlock or a serialization failure: the same transaction may succeed at once.
+    #[error("{0}")]
+    Contention(String),
+    /// A trigger has raised an error. It may be about one row or about all.
+    #[error("{0}")]
+    Raised(String),
+    /// An operator has to help. It stops a start, but a running node waits for that help.
+    #[error("{0}")]
+    Setup(String),
+    /// It may pass. What is unknown goes here too, so that no write is given up for it.
+    #[error("{0}")]
+    Outage(String),
+}
+
+impl Failure {
+    pub(super) fn no_answer() -> Self {
+        Self::Outage("the database does not answer in time: check that it runs and can be reached".into())
+    }
+
+    /// Whether the database has refused some rows of a batch, and would accept the others.
+    pub(super) fn is_about_rows(&self) -> bool {
+        matches!(self, Self::Data(_) | Self::Conflict(_) | Self::Duplicate(_))
+    }
+
+    /// PgBouncer reports all its errors as protocol violations, so only the text tells a wrong login from an outage.
+    pub(super) fn of_login(error: tokio_postgres::Error) -> Self {
+        const WRONG_LOGIN: [&str; 3] = ["authentication failed", "no such user", "no such database"];
+        match error.into() {
+            Self::Outage(message) if WRONG_LOGIN.iter().any(|words| message.contains(words)) => {
+                Self::of_postgres("28000", &message)
+            }
+            failure => failure,
+        }
+    }
+
+    fn of_postgres(state: &str, message: &str) -> Self {
+        match state.split_at_checked(2).unwrap_or_default() {
+            ("23", "502") => Self::not_null(message),
+            ("23", "505") => Self::Duplicate(message.into()),
+            // Restrict, foreign key and exclusion.
+            ("23", "001" | "503" | "P01") => Self::Conflict(message.into()),
+            // Too many rows in a subquery, bad data, a check, too large or too deep.
+            ("21" | "22" | "23" | "54", _) => Self::Data(message.into()),
+            ("40", "001" | "P01") => Self::Contention(message.into()),
+            ("P0", _) => Self::Raised(message.into()),
+            ("28" | "3D", _) => {
+                Self::Setup(format!("{message}: check the URL's user, password and database"))
+            }
+            ("42", "501") => {
+                Self::Setup(format!("{message}: grant SELECT, and for writing INSERT, UPDATE and DELETE"))
+            }
+            ("42" | "3F" | "0A", _) => Self::Setup(format!("{message}: check the table's definition")),
+            _ => Self::Outage(message.into()),
+        }
+    }
+
+    fn of_sqlite(code: u32, message: &str) -> Self {
+        const ERROR: u32 = 1;
+        const READONLY: u32 = 8;
+        const CANTOPEN: u32 = 14;
+        const TOOBIG: u32 = 18;
+        const CONSTRAINT: u32 = 19;
+        const MISMATCH: u32 = 20;
+        const NOTADB: u32 = 26;
+        const CONSTRAINT_NOTNULL: u32 = 1299;
+        const CONSTRAINT_TRIGGER: u32 = 1811;
+        const CONSTRAINT_UNIQUE: u32 = 2067;
+        match (code & 0xff, code) {
+            // By text, because ON DELETE RESTRICT has the code of a trigger, and these functions have none of their own.
+            _ if message == "FOREIGN KEY constraint failed" => Self::Conflict(message.into()),
+            _ if matches!(message, "malformed JSON" | "integer overflow") => Self::Data(message.into()),
+            (_, CONSTRAINT_NOTNULL) => Self::not_null(message),
+            (_, CONSTRAINT_UNIQUE) => Self::Duplicate(message.into()),
+            (_, CONSTRAINT_TRIGGER) => Self::Raised(message.into()),
+            (ERROR, _) => Self::Setup(format!("{message}: check the table's definition")),
+            (CONSTRAINT | TOOBIG | MISMATCH, _) => Self::Data(message.into()),
+            (READONLY | CANTOPEN | NOTADB, _) => {
+                Self::Setup(format!("{message}: check the file's path and permissions"))
+            }
+            _ => Self::Outage(message.into()),
+        }
+    }
+
+    fn not_null(message: &str) -> Self {
+        Self::Conflict(format!("{message}: insert the row first, or give that column a default"))
+    }
+}
+
+impl From<sqlx::Error> for Failure {
+    fn from(error: sqlx::Error) -> Self {
+        match error {
+            sqlx::Error::Database(error) => {
+                Self::of_sqlite(error.code().unwrap_or_default().parse().unwrap_or_default(), error.message())
+            }
+            _ => Self::Outage(error.to_string()),
+        }
+    }
+}
+
+impl From<tokio_postgres::Error> for Failure {
+    fn from(error: tokio_postgres::Error) -> Self {
+        match (error.as_db_error(), error.source()) {
+            (Some(error), _) => Self::of_postgres(error.code().code(), error.message()),
+            (None, Some(cause)) => Self::Outage(format!("{error}: {cause}")),
+            (None, None) => Self::Outage(error.to_string()),
+        }
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        Self::Outage(format!("cannot reach the database: {error}"))
+    }
+}
