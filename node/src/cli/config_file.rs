@@ -53,6 +53,13 @@ impl ConfigFile {
 fn unquoted(message: &str) -> String {
     match message.strip_prefix("invalid type: string \"").and_then(|rest| rest.rsplit_once("\", expected")) {
         Some((_, expected)) => format!("a text where{expected} is expected"),
+        None if ["missing escaped value", "too few unicode"]
+            .iter()
+            .any(|start| message.starts_with(start)) =>
+        {
+            "a backslash in double quotes begins an escape, and this one is not valid: use single quotes"
+                .to_owned()
+        }
         None => message.replace('\n', " "),
     }
 }
@@ -79,7 +86,7 @@ impl<'de> Visitor<'de> for Rules {
     fn visit_map<A: MapAccess<'de>>(self, mut table: A) -> Result<NamespaceTable, A::Error> {
         let (mut name, mut prefix, mut rules) = (None, None, Vec::new());
         while let Some(key) = table.next_key::<String>()? {
-            match key.as_str() {
+            match key.to_ascii_lowercase().as_str() {
                 "name" => name = Some(table.next_value::<String>()?),
                 "prefix" => prefix = Some(table.next_value::<String>()?),
                 _ => {

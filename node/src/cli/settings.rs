@@ -145,9 +145,13 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
         Some(values) => values.iter().map(text).collect::<Result<_, _>>()?,
         None => vec![text(value)?],
     };
-    let alone = Written([(key.to_owned(), (values.clone(), Source::File))].into());
+    let parse = |values: Vec<OsString>| {
+        Written([(key.to_owned(), (values.clone(), Source::File))].into()).parse().map(|_| values)
+    };
+    // As written first: names and paths keep their case, and `1M` is not `1m`.
+    let lower = values.iter().map(|value| value.to_ascii_lowercase()).collect();
     let note = rumour::text::look_alike_note(&values.join("".as_ref()).to_string_lossy());
-    alone.parse().map(|_| values).map_err(|why| format!("{key} is not understood: {why}{note}"))
+    parse(values).or_else(|why| parse(lower).map_err(|_| format!("{key} is not understood: {why}{note}")))
 }
 
 #[cfg(test)]

@@ -44,11 +44,22 @@ fn pasted_settings_mean_the_same_and_quoted_text_is_kept() {
 }
 
 #[test]
+fn keywords_in_settings_may_be_capitalised_and_names_keep_their_case() {
+    let dir = TempDir::new();
+    let text = "replicas = 'ALL'\nzone = 'West'\n[[namespaces]]\nName = 'n'\nPREFIX = 'N:'\n";
+    let settings = printed(&dir, text.as_bytes()).unwrap();
+    let values =
+        [&settings["replicas"]["value"], &settings["zone"]["value"], &settings["namespaces"][0]["prefix"]];
+    assert_eq!(values, ["all", "West", "N:"]);
+}
+
+#[test]
 fn unusable_text_is_named_with_its_line_and_cause() {
     let dir = TempDir::new();
     let key = std::fs::read_to_string(keygen(&dir, "cluster.key")).unwrap();
     let dashed = format!("# Ours.\r{}", key.replace('-', "\u{2011}"));
-    let cases: [(&str, &[u8], [&str; 2]); 13] = [
+    let cases: [(&str, &[u8], [&str; 2]); 14] = [
+        ("--config", br#"zone = "C:\Users\sesame""#, ["line 1", "single quotes"]),
         ("--config", "\rzone = \u{201C}sesame\u{201D}".as_bytes(), ["line 2", "typographic quote"]),
         ("--config", "\nzone = \"sesame\u{201D}\n".as_bytes(), ["line 2", "typographic quote"]),
         ("--config", "\nreplicas = '3\u{200B}'".as_bytes(), ["line 2", "U+200B"]),
