@@ -125,9 +125,18 @@ fn introduce(ports: &[Ports], servers: &[Server], took: Duration) -> Result<(), 
     }
     let last = &ports[ports.len() - 1];
     say!("\ntry, in another terminal:")?;
-    say!("  redis-cli -p {} SET greeting hello EX 60", ports[0].redis.port())?;
-    say!("  redis-cli -p {} GET greeting", last.redis.port())?;
-    say!("  rumour status --admin http://{}", last.admin)?;
-    say!("  rumour top --admin http://{0}, or open http://{0} in a browser", last.admin)?;
+    let rumour = invocation();
+    say!("  {rumour} cli --redis {} SET greeting hello EX 60", ports[0].redis)?;
+    say!("  {rumour} cli --redis {} GET greeting", last.redis)?;
+    say!("  {rumour} status --admin http://{}", last.admin)?;
+    say!("  {rumour} top --admin http://{0}, or open http://{0} in a browser", last.admin)?;
     say!("\nCtrl-C stops them all.")
+}
+
+/// The program as it was started, quoted for a shell. After `cargo run` it is not on the `PATH`.
+fn invocation() -> String {
+    let program = std::env::args_os().next().and_then(|name| name.into_string().ok());
+    let program = program.unwrap_or_else(|| "rumour".to_owned());
+    let is_plain = program.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
+    if is_plain || cfg!(windows) { program } else { format!("'{}'", program.replace('\'', r"'\''")) }
 }

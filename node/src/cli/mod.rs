@@ -3,6 +3,7 @@
 mod admin_client;
 mod args;
 mod bench;
+mod client;
 mod client_tls;
 mod config;
 mod config_file;
@@ -31,6 +32,7 @@ mod server;
 mod settings;
 mod signals;
 mod snapshot;
+mod sourced_keys;
 mod sources;
 mod status;
 mod text_file;
@@ -52,6 +54,8 @@ enum Failure {
     Failed(String),
     /// It was called wrongly: exit code 2.
     Usage(String),
+    /// It failed, and has printed why: exit code 1.
+    Reported,
     /// Whoever read what it printed has seen enough: exit code 0.
     Unread,
 }
@@ -68,6 +72,7 @@ impl Failure {
     fn into_text(self) -> String {
         match self {
             Self::Failed(text) | Self::Usage(text) => text,
+            Self::Reported => "a command failed".to_owned(),
             Self::Unread => "nobody reads what is printed".to_owned(),
         }
     }
@@ -117,6 +122,7 @@ fn execute(command: Command, written: &Written) -> ExitCode {
         Command::Events(args) => events::events(&args),
         Command::Conflicts(args) => conflicts::conflicts(&args),
         Command::Snapshot(command) => snapshot::snapshot(command, written),
+        Command::Cli(args) => client::run(&args),
         Command::Import(args) => import::run(&args),
         Command::Run(_) => run::run(written),
         Command::Config(command) => config::config(&command, written),
@@ -131,6 +137,7 @@ fn execute(command: Command, written: &Written) -> ExitCode {
     };
     let (code, message) = match outcome {
         Ok(()) | Err(Failure::Unread) => return ExitCode::SUCCESS,
+        Err(Failure::Reported) => return ExitCode::FAILURE,
         Err(Failure::Failed(message)) => (1, message),
         Err(Failure::Usage(message)) => (2, message),
     };

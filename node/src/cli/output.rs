@@ -54,10 +54,19 @@ macro_rules! say {
 pub(super) use say;
 
 pub(super) fn print_line(line: Arguments<'_>) -> Result<(), Failure> {
-    writeln!(io::stdout().lock(), "{line}").map_err(|error| match error.kind() {
+    writeln!(io::stdout().lock(), "{line}").map_err(|error| unwritten(&error))
+}
+
+/// Prints bytes that end with a line break, or nothing.
+pub(super) fn print_bytes(lines: &[u8]) -> Result<(), Failure> {
+    io::stdout().lock().write_all(lines).map_err(|error| unwritten(&error))
+}
+
+fn unwritten(error: &io::Error) -> Failure {
+    match error.kind() {
         ErrorKind::BrokenPipe => Failure::Unread,
         _ => Failure::failed(format!("cannot write to standard output: {error}")),
-    })
+    }
 }
 
 pub(super) fn print_json(value: &impl serde::Serialize) -> Result<(), Failure> {

@@ -1,41 +1,32 @@
-//! A blocking Redis client for one node, with as much of RESP2 as `import` and `bench` need.
+//! A blocking connection to a Redis port, for `cli`, `import` and `bench`.
+//!
+//! The `redis` crate encodes commands and parses replies. The socket is ours, because the crate's connections cannot take the TLS
+//! configuration that all commands share.
 
-use std::error::Error;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use redis_rs::{Cmd, Parser, ServerError, Value};
+use rumour_transport::certificates::explain;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use rustls::{AlertDescription, ClientConfig, ClientConnection, StreamOwned};
 
 use super::client_tls::ClientCertificate;
 use super::{Failure, text_file};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-const GREETING_LIMIT: Duration = Duration::from_secs(10);
+pub(super) const GREETING_LIMIT: Duration = Duration::from_secs(10);
 const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 /// So much is sent before replies are read, which are far fewer then than a node keeps for a client.
 const WINDOW_BYTES: usize = 256 * 1024;
-const REPLY_BYTES_LIMIT: u64 = 64 * 1024;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Reply {
-    /// Its beginning, if it is long.
-    Text(String),
-    Number(i64),
-    Nil,
-    /// One without errors; other items do not matter.
-    Array,
-    /// As safe text.
-    Error(String),
-}
-
-/// How to get in at a Redis port.
+/// The flags for authentication and TLS at a Redis port.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RedisAccess {
-    /// The user to be there [default: default]
+    /// The user to log in as [default: default]
     #[arg(long, env = "RUMOUR_REDIS_USER", value_name = "NAME", requires = "redis_password_file")]
     redis_user: Option<String>,
     /// File with the password that this port asks for
@@ -48,11 +39,11 @@ pub(crate) struct RedisAccess {
     client: ClientCertificate,
 }
 
-/// The same with the files read.
+/// The contents of the files that [`RedisAccess`] names.
 #[derive(Default)]
 pub(super) struct Login {
-    /// The arguments of `AUTH`, if there is to be any.
-    auth: Vec<String>,
+    /// The `AUTH` command, or nothing.
+    auth: Vec<Vec<u8>>,
     tls: Option<Arc<ClientConfig>>,
 }
 
@@ -63,12 +54,21 @@ impl RedisAccess {
             .as_deref()
             .map(|path| text_file::read(path, "the Redis password"))
             .transpose()?;
-        let auth =
-            self.redis_user.clone().into_iter().chain(password.map(|text| text_file::word(&text).to_owned()));
+        let auth = password.map(|text| {
+            let words =
+                ["AUTH"].into_iter().chain(self.redis_user.as_deref()).chain([text_file::word(&text)]);
+            words.map(Vec::from).collect()
+        });
         Ok(Login {
-            auth: auth.collect(),
+            auth: auth.unwrap_or_default(),
             tls: self.redis_ca_file.as_deref().map(|ca| self.client.config(ca)).transpose()?,
         })
+    }
+}
+
+impl Login {
+    pub(super) fn auth(&self) -> &[Vec<u8>] {
+        &self.auth
     }
 }
 
@@ -78,14 +78,43 @@ impl<T: Read + Write + Send> Stream for T {}
 
 pub(super) struct Connection {
     addr: String,
-    /// The same one as in the stream, for its time limits.
+    /// The socket under `stream`, for its options.
     socket: TcpStream,
     stream: BufReader<Box<dyn Stream>>,
+    parser: Parser,
+}
+
+/// Reads for the parser, and keeps the I/O error that the parser would wrap beyond recognition.
+struct ParserInput<'a> {
+    stream: &'a mut dyn Read,
+    error: Option<io::Error>,
+}
+
+impl Read for ParserInput<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let error = loop {
+            match self.stream.read(buffer) {
+                Ok(0) => break ErrorKind::UnexpectedEof.into(),
+                Ok(bytes) => return Ok(bytes),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => break error,
+            }
+        };
+        Err(self.error.insert(error).kind().into())
+    }
 }
 
 impl Connection {
     pub(super) fn open(addr: &str, login: &Login) -> Result<Self, Failure> {
-        let (socket, clone) =
+        let mut connection = Self::without_auth(addr, login)?;
+        if !login.auth.is_empty() {
+            connection.require(&login.auth)?;
+        }
+        Ok(connection)
+    }
+
+    pub(super) fn without_auth(addr: &str, login: &Login) -> Result<Self, Failure> {
+        let (socket, mut clone) =
             connect(addr).and_then(|socket| Ok((socket.try_clone()?, socket))).map_err(|error| {
                 Failure::failed(format!(
                     "no node answers at {addr}: {error}; give its Redis port with --redis"
@@ -96,48 +125,72 @@ impl Connection {
             Some(config) => {
                 let host = addr.rsplit_once(':').map_or(addr, |(host, _)| host).trim_matches(['[', ']']);
                 let name = ServerName::try_from(host.to_owned()).map_err(Failure::usage)?;
-                Box::new(StreamOwned::new(
-                    ClientConnection::new(Arc::clone(config), name).map_err(Failure::failed)?,
-                    clone,
-                ))
+                let mut tls = ClientConnection::new(Arc::clone(config), name).map_err(Failure::failed)?;
+                // The handshake happens now, while the socket still has a time limit.
+                tls.complete_io(&mut clone).map_err(|error| lost(addr, &error))?;
+                Box::new(StreamOwned::new(tls, clone))
             }
         };
-        let mut connection = Self { addr: addr.to_owned(), socket, stream: BufReader::new(stream) };
-        if !login.auth.is_empty() {
-            let words: Vec<&[u8]> = std::iter::once("AUTH")
-                .chain(login.auth.iter().map(String::as_str))
-                .map(str::as_bytes)
-                .collect();
-            if let Reply::Error(error) = connection.call(&words)? {
-                return Err(connection.refusal(&error));
-            }
-        }
-        Ok(connection)
+        Ok(Self { addr: addr.to_owned(), socket, stream: BufReader::new(stream), parser: Parser::new() })
     }
 
-    /// The same to a node of rumour, which may take its time from then on.
+    /// Connects to a rumour node, and refuses any other server.
     pub(super) fn to_node(addr: &str, login: &Login) -> Result<Self, Failure> {
         let mut connection = Self::open(addr, login)?;
         // The default port is also that of the server which the file is from, whose keys would be set back.
-        if connection.info("server", "rumour_version")?.is_none() {
+        if connection.info("server", "rumour_version")?.map_err(|error| connection.refusal(&error))?.is_none()
+        {
             return Err(Failure::failed(format!(
                 "the server at {addr} is no rumour node; give the Redis port of one with --redis"
             )));
         }
-        connection.socket.set_read_timeout(Some(SILENCE_LIMIT)).map_err(Failure::failed)?;
+        connection.set_timeout(Some(SILENCE_LIMIT))?;
         Ok(connection)
     }
 
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Reply, Failure> {
-        let sent = self.stream.get_mut().write_all(&encode(words));
-        sent.and_then(|()| read_reply(&mut self.stream)).map_err(|error| self.lost(&error))
+    /// Sets how long the server may stay silent while a reply is due.
+    pub(super) fn set_timeout(&self, limit: Option<Duration>) -> Result<(), Failure> {
+        self.socket.set_read_timeout(limit).map_err(Failure::failed)
+    }
+
+    pub(super) fn socket(&self) -> &TcpStream {
+        &self.socket
+    }
+
+    /// Whether the server has closed this idle connection. It does not wait.
+    pub(super) fn is_closed(&mut self) -> bool {
+        let ended = self.socket.set_nonblocking(true).and_then(|()| Ok(self.stream.fill_buf()?.is_empty()));
+        self.socket.set_nonblocking(false).is_err()
+            || ended.unwrap_or_else(|error| error.kind() != ErrorKind::WouldBlock)
+    }
+
+    pub(super) fn send(&mut self, words: &[impl AsRef<[u8]>]) -> Result<(), Failure> {
+        self.write(&encode(&words.iter().map(AsRef::as_ref).collect::<Vec<_>>()))
+    }
+
+    /// The next reply or push message. [`lost`](Self::lost) explains the error.
+    pub(super) fn receive(&mut self) -> io::Result<Value> {
+        let mut input = ParserInput { stream: &mut self.stream, error: None };
+        let reply = self.parser.parse_value(&mut input);
+        reply.map_err(|_| input.error.unwrap_or_else(|| ErrorKind::InvalidData.into()))
+    }
+
+    pub(super) fn call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Value, Failure> {
+        self.send(words)?;
+        self.reply()
+    }
+
+    /// Calls a command, and treats an error reply as a failure.
+    pub(super) fn require(&mut self, words: &[impl AsRef<[u8]>]) -> Result<Value, Failure> {
+        let reply = self.call(words)?;
+        first_error(&reply).map_or(Ok(reply), |error| Err(self.refusal(&error)))
     }
 
     /// Sends requests, many at a time, and passes each reply on with the tag of its request.
     pub(super) fn pipeline<T>(
         &mut self,
         requests: impl Iterator<Item = (T, Vec<u8>)>,
-        mut answered: impl FnMut(T, Reply),
+        mut answered: impl FnMut(T, Value),
     ) -> Result<(), Failure> {
         let mut requests = requests.peekable();
         while requests.peek().is_some() {
@@ -146,9 +199,9 @@ impl Connection {
                 tags.push(tag);
                 window.extend_from_slice(&request);
             }
-            self.stream.get_mut().write_all(&window).map_err(|error| self.lost(&error))?;
+            self.write(&window)?;
             for tag in tags {
-                answered(tag, read_reply(&mut self.stream).map_err(|error| self.lost(&error))?);
+                answered(tag, self.reply()?);
             }
         }
         Ok(())
@@ -156,7 +209,8 @@ impl Connection {
 
     /// How many keys the node has evicted so far.
     pub(super) fn evicted_keys(&mut self) -> Result<u64, Failure> {
-        Ok(self.info("stats", "evicted_keys")?.and_then(|count| count.parse().ok()).unwrap_or(0))
+        let count = self.info("stats", "evicted_keys")?.map_err(|error| self.refusal(&error))?;
+        Ok(count.and_then(|count| count.parse().ok()).unwrap_or(0))
     }
 
     /// What an error of the node means to the user.
@@ -172,28 +226,96 @@ impl Connection {
         Failure::failed(format!("the node at {} {what}", self.addr))
     }
 
-    fn info(&mut self, section: &str, name: &str) -> Result<Option<String>, Failure> {
+    /// A field of `INFO`, or the error that the server replied.
+    pub(super) fn info(
+        &mut self,
+        section: &str,
+        name: &str,
+    ) -> Result<Result<Option<String>, String>, Failure> {
+        let reply = self.call(&["INFO", section])?;
         let value = |line: &str| Some(line.strip_prefix(name)?.strip_prefix(':')?.to_owned());
-        match self.call(&[b"INFO", section.as_bytes()])? {
-            Reply::Text(text) => Ok(text.lines().find_map(value)),
-            Reply::Error(error) => Err(self.refusal(&error)),
-            _ => Ok(None),
-        }
+        Ok(first_error(&reply)
+            .map_or_else(|| Ok(text(&reply).and_then(|text| text.lines().find_map(value))), Err))
     }
 
-    fn lost(&self, error: &io::Error) -> Failure {
-        let addr = &self.addr;
-        Failure::failed(match error.kind() {
-            _ if error.get_ref().is_some_and(<dyn Error + Send + Sync>::is::<rustls::Error>) => {
-                format!("TLS with {addr} failed: {error}")
-            }
-            ErrorKind::InvalidData => format!(
-                "{addr} is no Redis port; give that of a node with --redis, and --redis-ca-file for TLS"
-            ),
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("the node at {addr} does not answer"),
-            _ => format!("the node at {addr} went away ({error}); its log may say why"),
-        })
+    pub(super) fn lost(&self, error: &io::Error) -> Failure {
+        lost(&self.addr, error)
     }
+
+    fn write(&mut self, requests: &[u8]) -> Result<(), Failure> {
+        let stream = self.stream.get_mut();
+        stream.write_all(requests).and_then(|()| stream.flush()).map_err(|error| self.lost(&error))
+    }
+
+    fn reply(&mut self) -> Result<Value, Failure> {
+        loop {
+            match self.receive().map_err(|error| self.lost(&error))? {
+                Value::Push { .. } => {}
+                reply => return Ok(reply),
+            }
+        }
+    }
+}
+
+fn lost(addr: &str, error: &io::Error) -> Failure {
+    if let Some(error) = error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        return Failure::failed(format!("TLS with {addr} failed: {}", tls_problem(error)));
+    }
+    Failure::failed(match error.kind() {
+        ErrorKind::InvalidData => {
+            format!("{addr} is no Redis port; give that of a node with --redis, and --redis-ca-file for TLS")
+        }
+        ErrorKind::WouldBlock | ErrorKind::TimedOut => format!("the node at {addr} does not answer"),
+        ErrorKind::UnexpectedEof => {
+            format!("the node at {addr} went away (it closed the connection); its log may say why")
+        }
+        _ => format!("the node at {addr} went away ({error}); its log may say why"),
+    })
+}
+
+fn tls_problem(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InvalidCertificate(_) => format!("its certificate {}", explain(error)),
+        rustls::Error::AlertReceived(AlertDescription::CertificateRequired) => {
+            "it asks for a client certificate; give one with --client-cert-file and --client-key-file"
+                .to_owned()
+        }
+        rustls::Error::AlertReceived(_) => format!("{error}; the node's log may say why"),
+        rustls::Error::InvalidMessage(_) => "the port does not use TLS; leave --redis-ca-file out".to_owned(),
+        _ => error.to_string(),
+    }
+}
+
+/// The reply if it is an error, or else the first error among its items, as text that is safe to print.
+pub(super) fn first_error(reply: &Value) -> Option<String> {
+    match reply {
+        Value::ServerError(error) => Some(error_text(error).replace(char::is_control, " ")),
+        Value::Array(items) => items.iter().find_map(first_error),
+        _ => None,
+    }
+}
+
+/// The error as the server sent it.
+pub(super) fn error_text(error: &ServerError) -> String {
+    error.details().map_or_else(|| error.code().to_owned(), |details| format!("{} {details}", error.code()))
+}
+
+/// The reply as text, if it is a string in UTF-8.
+pub(super) fn text(reply: &Value) -> Option<&str> {
+    match reply {
+        Value::BulkString(bytes) => std::str::from_utf8(bytes).ok(),
+        Value::SimpleString(text) | Value::VerbatimString { text, .. } => Some(text),
+        _ => None,
+    }
+}
+
+/// The keys and values of a map, which RESP2 sends as an array.
+pub(super) fn pairs(reply: &Value) -> impl Iterator<Item = (&Value, &Value)> {
+    reply.as_map_iter().into_iter().flatten()
+}
+
+pub(super) fn field<'a>(map: &'a Value, name: &str) -> Option<&'a Value> {
+    pairs(map).find_map(|(key, value)| (text(key) == Some(name)).then_some(value))
 }
 
 /// The first word of an error.
@@ -202,15 +324,11 @@ pub(super) fn code(error: &str) -> &str {
 }
 
 pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
-    let mut request = Vec::with_capacity(words.iter().map(|word| word.len() + 16).sum());
-    // A vector takes all that is written to it.
-    let _ = write!(request, "*{}\r\n", words.len());
+    let mut command = Cmd::with_capacity(words.len(), words.iter().map(|word| word.len()).sum());
     for word in words {
-        let _ = write!(request, "${}\r\n", word.len());
-        request.extend_from_slice(word);
-        request.extend_from_slice(b"\r\n");
+        command.arg(*word);
     }
-    request
+    command.get_packed_command()
 }
 
 pub(super) fn host_and_port(text: &str) -> Result<String, &'static str> {
@@ -232,64 +350,4 @@ fn connect(addr: &str) -> io::Result<TcpStream> {
     stream.set_read_timeout(Some(GREETING_LIMIT))?;
     stream.set_write_timeout(Some(SILENCE_LIMIT))?;
     Ok(stream)
-}
-
-/// An array counts as the first error in it, if it has any.
-fn read_reply(stream: &mut impl BufRead) -> io::Result<Reply> {
-    let mut items_left = 0;
-    let mut reply = read_item(stream, &mut items_left)?;
-    while items_left > 0 {
-        items_left -= 1;
-        if let (Reply::Array, error @ Reply::Error(_)) = (&reply, read_item(stream, &mut items_left)?) {
-            reply = error;
-        }
-    }
-    Ok(reply)
-}
-
-fn read_item(stream: &mut impl BufRead, items_left: &mut i64) -> io::Result<Reply> {
-    let line = read_line(stream)?;
-    let (kind, text) = line.trim_end().split_at_checked(1).ok_or(ErrorKind::InvalidData)?;
-    Ok(match (kind, text.parse::<i64>()) {
-        ("+", _) => Reply::Text(text.to_owned()),
-        ("-", _) => Reply::Error(text.replace(char::is_control, " ")),
-        (":", Ok(number)) => Reply::Number(number),
-        ("$" | "*", Ok(-1)) => Reply::Nil,
-        ("$", Ok(bytes @ 0..)) => {
-            let mut text = vec![0; REPLY_BYTES_LIMIT.min(bytes.unsigned_abs()) as usize];
-            stream.read_exact(&mut text)?;
-            io::copy(&mut stream.take(bytes.unsigned_abs() - text.len() as u64), &mut io::sink())?;
-            read_line(stream)?;
-            Reply::Text(String::from_utf8_lossy(&text).into_owned())
-        }
-        ("*", Ok(count @ 0..)) => {
-            *items_left = items_left.saturating_add(count);
-            Reply::Array
-        }
-        _ => return Err(ErrorKind::InvalidData.into()),
-    })
-}
-
-fn read_line(stream: &mut impl BufRead) -> io::Result<String> {
-    let mut line = String::new();
-    stream.take(REPLY_BYTES_LIMIT).read_line(&mut line)?;
-    match line.as_bytes() {
-        [.., b'\n'] => Ok(line),
-        // An alert of TLS.
-        [21, ..] => Err(ErrorKind::InvalidData.into()),
-        _ => Err(io::Error::other("it closed the connection")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_error_within_a_transaction_is_noticed() {
-        let mut replies = &b"*3\r\n*1\r\n:1\r\n-OOM\r\n-ERR\r\n*1\r\n*1\r\n:1\r\nHTTP/1.1 400\r\n"[..];
-        assert_eq!(read_reply(&mut replies).unwrap(), Reply::Error("OOM".to_owned()));
-        assert_eq!(read_reply(&mut replies).unwrap(), Reply::Array);
-        assert_eq!(read_reply(&mut replies).unwrap_err().kind(), ErrorKind::InvalidData);
-    }
 }

@@ -21,6 +21,7 @@ impl Drop for Guard {
 }
 
 #[test]
+#[ignore = "needs the kill program"]
 fn the_demo_shows_its_peers_replicates_and_ends_cleanly() {
     let dir = TempDir::new();
     let base = free_ports(23);
@@ -44,7 +45,13 @@ fn the_demo_shows_its_peers_replicates_and_ends_cleanly() {
     }
     let tries: Vec<&str> =
         table.lines().skip_while(|line| !line.starts_with("try")).skip(1).take(3).collect();
-    assert!(tries.iter().all(|line| line.contains("redis-cli ") || line.contains("rumour ")), "{tries:?}");
+    assert!(tries[0].contains(" cli ") && tries[1].contains(" cli "), "{tries:?}");
+    for (line, expected) in tries.iter().zip(["OK\n", "hello\n"]) {
+        wait_for(line, PATIENCE, || {
+            let output = Command::new("/bin/sh").args(["-c", line]).output().expect("a shell");
+            if output.stdout == expected.as_bytes() { Ok(()) } else { Err(format!("{output:?}")) }
+        });
+    }
     let url = format!("http://{}", local(base + 22));
     assert!(run(dir.path(), &["status", "--admin", &url]).status.success());
 

@@ -7,6 +7,8 @@
 
 mod admin;
 mod authority;
+mod bulk_tools;
+mod client;
 mod cluster;
 mod compression;
 mod configuration;

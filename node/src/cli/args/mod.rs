@@ -14,6 +14,7 @@ pub(crate) use self::run::{RedisKeys, RunArgs};
 pub(crate) use self::snapshot::{ArchiveArgs, RestoreArgs, SnapshotCommand};
 pub(crate) use super::admin_client::AdminArgs;
 use super::bench::BenchArgs;
+use super::client::ClientArgs;
 use super::import::ImportArgs;
 
 /// A peer-to-peer cache: peers take writes everywhere and end up equal.
@@ -32,6 +33,8 @@ pub(crate) enum Command {
     Run(Box<RunArgs>),
     /// Run a cluster of several nodes in this process, on loopback, with a key of its own
     Demo(DemoArgs),
+    /// Send Redis commands to a node: from the arguments, from standard input or at a prompt
+    Cli(ClientArgs),
     /// Ask a running node how it and its cluster are
     Status(AskArgs),
     /// Watch the whole cluster in this terminal; into a pipe it is printed once

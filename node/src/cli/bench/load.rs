@@ -8,11 +8,12 @@ use hdrhistogram::Histogram;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
+use redis_rs::Value;
 
 use super::{BenchArgs, Work};
 use crate::cli::Failure;
 use crate::cli::output::complain;
-use crate::cli::redis_client::{Connection, Reply, code, encode};
+use crate::cli::redis_client::{Connection, code, encode, first_error};
 
 const FILL_PIPELINE: u64 = 100;
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -98,11 +99,11 @@ impl Outcome {
         self.answered as f64 / self.took.as_secs_f64()
     }
 
-    fn count(&mut self, reads: bool, reply: Reply) {
+    fn count(&mut self, reads: bool, reply: &Value) {
         self.answered += 1;
         self.reads += u64::from(reads);
-        self.hits += u64::from(reads && matches!(reply, Reply::Text(_)));
-        if let Reply::Error(error) = reply {
+        self.hits += u64::from(reads && matches!(reply, Value::BulkString(_)));
+        if let Some(error) = first_error(reply) {
             self.errors += 1;
             self.first_error.get_or_insert(error);
         }
@@ -214,7 +215,7 @@ impl Run<'_> {
                 break;
             }
             self.sent.fetch_add(batch.len() as u64, Relaxed);
-            connection.pipeline(batch.into_iter(), |reads, reply| outcome.count(reads, reply))?;
+            connection.pipeline(batch.into_iter(), |reads, reply| outcome.count(reads, &reply))?;
             outcome.took = self.began.elapsed();
             if matches!(self.pace, Pace::Rate(_)) {
                 outcome.record(due.elapsed(), pipeline)?;

@@ -7,6 +7,7 @@
 
 mod load;
 mod report;
+mod source_check;
 
 use std::num::{NonZeroU16, NonZeroU32, NonZeroU64};
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub(crate) struct BenchArgs {
     /// Of each value
     #[arg(long, default_value = "100", value_name = "SIZE", value_parser = args::size)]
     value_size: ByteSize,
-    /// How all keys begin; they are overwritten, and expire after an hour
+    /// How all keys begin; they are overwritten, and expire after an hour. Keys with a source are refused
     #[arg(long, default_value = "rumour-bench:")]
     prefix: String,
     /// Connections in all
@@ -76,6 +77,7 @@ pub(super) fn bench(args: &BenchArgs) -> Result<(), Failure> {
         return Err(Failure::usage("--value-size may be 64mib at most, and --time between 1ms and 7days"));
     }
     let (requests, login) = (load::Requests::new(args)?, args.access.login()?);
+    args.redis.iter().try_for_each(|addr| source_check::check(addr, &login, args))?;
     let addrs = args.redis.iter().cycle().take(args.connections.get().into());
     let mut connections = addrs.map(|addr| Connection::open(addr, &login)).collect::<Result<Vec<_>, _>>()?;
     let mut run = |pace| load::run(&mut connections, &requests, pace, *args.time);

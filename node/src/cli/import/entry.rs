@@ -60,6 +60,7 @@ pub(super) enum Reason {
     Expired,
     Evicted,
     Exists,
+    Source,
 }
 
 /// Gathers the elements of a collection, and lets go of them once it is more than a node takes.

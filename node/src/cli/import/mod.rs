@@ -18,6 +18,7 @@ use rumour::internals::{SystemClock, WallClock};
 use super::Failure;
 use super::output::{complain, say};
 use super::redis_client::{Connection, RedisAccess, host_and_port};
+use super::sourced_keys::SourcedKeys;
 use entry::Entry;
 use report::{Report, Tally};
 use writer::Writer;
@@ -27,14 +28,14 @@ const PROGRESS_EVERY_MS: u64 = 5_000;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ImportArgs {
-    /// An RDB file of Redis or Valkey, as SAVE or `redis-cli --rdb FILE` makes it
+    /// An RDB file of Redis or Valkey, as BGSAVE writes it
     file: PathBuf,
     /// The Redis port of any node
     #[arg(long, default_value = "127.0.0.1:6379", value_name = "HOST:PORT", value_parser = host_and_port)]
     redis: String,
     #[command(flatten)]
     access: RedisAccess,
-    /// Replace keys that exist, instead of leaving them as they are
+    /// Replace keys that exist, instead of leaving them as they are; keys with a source are always skipped
     #[arg(long)]
     overwrite: bool,
     /// Check the file and say what would be imported; no node is asked
@@ -77,7 +78,8 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
 fn write(dump: &Dump<'_>, mut connection: Connection, overwrite: bool) -> Result<Tally, Failure> {
     let evicted_before = connection.evicted_keys()?;
     let mut tally = Tally::default();
-    let mut writer = Writer::new(&mut connection, &mut tally, overwrite);
+    let sourced = SourcedKeys::ask(&mut connection)?;
+    let mut writer = Writer::new(&mut connection, &mut tally, sourced, overwrite);
     if let Err(failure) = dump.read("imported", |entry| writer.add(entry)).and_then(|_| writer.flush()) {
         let how =
             if writer.may_have_left_parts() { " with --overwrite, as some may be incomplete" } else { "" };

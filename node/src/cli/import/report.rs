@@ -131,6 +131,7 @@ impl Display for Reason {
             Self::Database => write!(out, "database above 15"),
             Self::Expired => write!(out, "expired"),
             Self::Evicted => write!(out, "evicted or removed while it was written"),
+            Self::Source => write!(out, "in a namespace with a source"),
             Self::Exists => write!(out, "there already, see --overwrite"),
         }
     }

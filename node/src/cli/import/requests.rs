@@ -4,6 +4,7 @@ use std::iter;
 
 use super::entry::{Element, Key, Kind, Value};
 use crate::cli::redis_client::encode;
+use crate::cli::sourced_keys;
 
 /// The memory that the elements of one request take, unless it has only one. A node that does not own the key fetches all of it for
 /// each request or transaction, so these are few and large.
@@ -15,6 +16,7 @@ const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 /// What a request is for, which says what its reply means.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
+    Probe,
     Exists,
     Set,
     Delete,
@@ -24,6 +26,10 @@ pub(super) enum Step {
 }
 
 pub(super) type Request = (Step, Vec<u8>);
+
+pub(super) fn probe(key: &Key) -> Request {
+    (Step::Probe, sourced_keys::probe(&key.name))
+}
 
 pub(super) fn exists(key: &Key) -> Request {
     (Step::Exists, encode(&[b"EXISTS", &key.name]))

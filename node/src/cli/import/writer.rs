@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use redis_rs::Value as Reply;
 use tokio::time::Instant;
 
 use super::entry::{Entry, Key, Reason, Value};
@@ -9,7 +10,8 @@ use super::report::Tally;
 use super::requests::{self, Request, Step};
 use crate::cli::Failure;
 use crate::cli::output::complain;
-use crate::cli::redis_client::{Connection, Reply, code};
+use crate::cli::redis_client::{Connection, code, first_error};
+use crate::cli::sourced_keys::{self, SourcedKeys};
 
 const BATCH_KEYS: usize = 1024;
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
@@ -21,6 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub(super) struct Writer<'a> {
     connection: &'a mut Connection,
     tally: &'a mut Tally,
+    sourced: SourcedKeys,
     overwrite: bool,
     database: u64,
     batch: Vec<(Key, Value)>,
@@ -44,14 +47,29 @@ enum Setback {
 }
 
 impl<'a> Writer<'a> {
-    pub(super) fn new(connection: &'a mut Connection, tally: &'a mut Tally, overwrite: bool) -> Self {
+    pub(super) fn new(
+        connection: &'a mut Connection,
+        tally: &'a mut Tally,
+        sourced: SourcedKeys,
+        overwrite: bool,
+    ) -> Self {
         let batch = Vec::new();
-        Self { connection, tally, overwrite, database: 0, batch, batch_bytes: 0, may_have_left_parts: false }
+        Self {
+            connection,
+            tally,
+            sourced,
+            overwrite,
+            database: 0,
+            batch,
+            batch_bytes: 0,
+            may_have_left_parts: false,
+        }
     }
 
     pub(super) fn add(&mut self, Entry { key, value }: Entry) -> Result<(), Failure> {
         match value {
             Err(reason) => self.tally.count(&key, Err(reason)),
+            Ok(_) if self.has_source(&key) == Some(true) => self.tally.count(&key, Err(Reason::Source)),
             Ok(value) => {
                 self.select(key.database)?;
                 self.batch_bytes += key.name.len() + value.bytes();
@@ -67,6 +85,12 @@ impl<'a> Writer<'a> {
         let overwrite = self.overwrite;
         let is_collection = |at: usize| matches!(batch[at].1, Value::Collection(..));
         let mut outcomes = vec![Outcome::default(); batch.len()];
+        // A node passes `SET` and `DEL` on to a source, but refuses `SET NX`, so that needs no probe.
+        let needs_probe =
+            |at: usize| self.has_source(&batch[at].0).is_none() && (overwrite || is_collection(at));
+        let needs_probe: Vec<bool> = (0..batch.len()).map(needs_probe).collect();
+        self.send(&mut outcomes, |at| needs_probe[at].then(|| requests::probe(&batch[at].0)))?;
+        self.check(&outcomes)?;
         if !overwrite {
             self.send(&mut outcomes, |at| is_collection(at).then(|| requests::exists(&batch[at].0)))?;
             self.check(&outcomes)?;
@@ -95,15 +119,16 @@ impl<'a> Writer<'a> {
         self.may_have_left_parts
     }
 
+    /// `None`: only a probe can tell.
+    fn has_source(&self, key: &Key) -> Option<bool> {
+        if key.database == 0 { self.sourced.contains(&key.name) } else { Some(false) }
+    }
+
     /// Not in a pipeline: if it is refused, what follows would land in another database.
     fn select(&mut self, database: u64) -> Result<(), Failure> {
         if database != self.database {
             self.flush()?;
-            if let Reply::Error(error) =
-                self.connection.call(&[b"SELECT", database.to_string().as_bytes()])?
-            {
-                return Err(self.connection.refusal(&error));
-            }
+            self.connection.require(&["SELECT", &database.to_string()])?;
             self.database = database;
         }
         Ok(())
@@ -125,7 +150,7 @@ impl<'a> Writer<'a> {
             let tagged =
                 |&at: &usize| requests_of(at).into_iter().map(move |(step, bytes)| ((at, step), bytes));
             let requests = open.iter().flat_map(tagged);
-            self.connection.pipeline(requests, |(at, step), reply| outcomes[at].note(step, reply))?;
+            self.connection.pipeline(requests, |(at, step), reply| outcomes[at].note(step, &reply))?;
             open.retain(|at| outcomes[*at].refusal().is_some_and(may_pass));
             let Some(error) = open.first().and_then(|at| outcomes[*at].refusal()) else { return Ok(()) };
             let since = refused_since.get_or_insert_with(|| {
@@ -146,13 +171,17 @@ impl<'a> Writer<'a> {
 }
 
 impl Outcome {
-    fn note(&mut self, step: Step, reply: Reply) {
-        let did_nothing = matches!(&reply, Reply::Error(error) if code(error) != "UNCONFIRMED");
+    fn note(&mut self, step: Step, reply: &Reply) {
+        let error = first_error(reply);
+        let did_nothing = error.as_ref().is_some_and(|error| code(error) != "UNCONFIRMED");
         self.begun |= step == Step::Add && !did_nothing;
-        let setback = match (step, reply) {
-            (_, Reply::Error(error)) => reason_of(&error).map_or(Setback::Refused(error), Setback::LeftOut),
-            (Step::Exists, Reply::Number(1..)) | (Step::Set, Reply::Nil) => Setback::LeftOut(Reason::Exists),
-            (Step::Count { expected }, Reply::Number(count)) if count < expected as i64 => {
+        let setback = match (step, reply, error) {
+            (Step::Probe, _, Some(error)) if sourced_keys::is_cleared(&error) => return,
+            (_, _, Some(error)) => reason_of(&error).map_or(Setback::Refused(error), Setback::LeftOut),
+            (Step::Exists, Reply::Int(1..), _) | (Step::Set, Reply::Nil, _) => {
+                Setback::LeftOut(Reason::Exists)
+            }
+            (Step::Count { expected }, Reply::Int(count), _) if *count < expected as i64 => {
                 Setback::LeftOut(Reason::Evicted)
             }
             _ => return,
@@ -168,7 +197,7 @@ impl Outcome {
     }
 
     fn is_part(&self) -> bool {
-        self.begun && !matches!(self.setback, None | Some(Setback::LeftOut(Reason::Exists)))
+        self.begun && !matches!(self.setback, None | Some(Setback::LeftOut(Reason::Exists | Reason::Source)))
     }
 }
 
@@ -179,6 +208,9 @@ fn may_pass(error: &str) -> bool {
 
 /// Errors that are about one key, after which the import goes on.
 fn reason_of(error: &str) -> Option<Reason> {
+    if sourced_keys::is_refused_for_source(error) {
+        return Some(Reason::Source);
+    }
     let reasons = [
         ("ERR the key would take", Reason::CollectionTooLarge),
         ("ERR the key has", Reason::NameTooLong),
@@ -219,7 +251,7 @@ mod tests {
         let mut connection =
             Connection::to_node(&addr, &Default::default()).map_err(Failure::into_text).unwrap();
         let mut tally = Tally::default();
-        let mut writer = Writer::new(&mut connection, &mut tally, false);
+        let mut writer = Writer::new(&mut connection, &mut tally, SourcedKeys::none(), false);
         let field = |name| Element {
             name: vec![name],
             value: vec![b'v'; requests::CHUNK_BYTES_LIMIT / 2],
@@ -249,6 +281,7 @@ mod tests {
         assert_eq!(against(&[":0", ":1", &full, ":1", ":1"]), [removed, "0 imported"]);
         assert_eq!(against(&[":0", ":1", ":1", ":1", ":1"]), [removed, "0 imported"]);
         assert_eq!(against(&[":0", ":1", "-OOM", ":1", ":1"]), [removed, "failed"]);
+        assert_eq!(against(&[":0", ":1", "*2\r\n:1\r\n-OOM", ":1", ":1"]), [removed, "failed"]);
         assert_eq!(against(&[":0", ":1"]), ["EXISTS HSET HSET", "failed with parts"]);
     }
 

@@ -43,7 +43,7 @@ const END: u8 = 255;
 pub(super) enum Error {
     #[error("{0}")]
     Io(io::Error),
-    #[error("it is no RDB file; unpack it if it is compressed, or make one with `redis-cli --rdb dump.rdb`")]
+    #[error("it is no RDB file; unpack it if it is compressed, or have the server write one with BGSAVE")]
     NoRdb,
     #[error("RDB version {0} is too old; load it into Redis 5 or later and save it there")]
     TooOld(u16),
@@ -55,9 +55,7 @@ pub(super) enum Error {
         "it has a record of the unknown type {0}; if it is not damaged, save it without the keys of that type"
     )]
     UnknownType(u8),
-    #[error(
-        "more follows its end, as in an append-only file; make a snapshot with `redis-cli --rdb dump.rdb`"
-    )]
+    #[error("more follows its end, as in an append-only file; have the server write an RDB file with BGSAVE")]
     Appended,
     #[error("it was saved while slots moved to its server; save it anew when they have arrived")]
     SlotsMoving,

@@ -30,12 +30,18 @@ pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-/// `RUMOUR.NAMESPACE LIST` replies what was said of each.
+/// `RUMOUR.NAMESPACE LIST` replies with the settings of each namespace, and with `source` if it has one.
 pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let namespaces = session.engine.namespace_settings();
     reply.array(namespaces.len());
     for settings in namespaces {
-        let rules = settings.rules();
+        let mut rules = settings.rules();
+        // The prefix itself is a key of the namespace.
+        let key = settings.prefix.as_bytes();
+        if session.engine.needs_source(key, false) {
+            let access = if session.engine.goes_to_source(key) { "read-write" } else { "read-only" };
+            rules.push(("source", access.to_owned()));
+        }
         reply.map(rules.len() + 2);
         let own = [("name", settings.name), ("prefix", settings.prefix)];
         for (rule, value) in own.into_iter().chain(rules) {

@@ -1,0 +1,86 @@
+//! Finds out which keys have a source at a node, so that `import` and `bench` leave them alone.
+
+use std::cmp::Reverse;
+
+use redis_rs::Value;
+
+use super::Failure;
+use super::redis_client::{Connection, encode, field, first_error, text};
+
+/// What a node has revealed about its sources. A key that it says nothing about has to be [probed](probe).
+pub(super) struct SourcedKeys {
+    /// Longest prefix first. The empty prefix stands for all other keys.
+    namespaces: Vec<Namespace>,
+}
+
+struct Namespace {
+    prefix: String,
+    has_source: Option<bool>,
+}
+
+impl SourcedKeys {
+    /// For a server that has no sources.
+    pub(super) fn none() -> Self {
+        Self { namespaces: vec![Namespace { prefix: String::new(), has_source: Some(false) }] }
+    }
+
+    /// For a server that does not list its namespaces.
+    pub(super) fn unknown() -> Self {
+        Self { namespaces: Vec::new() }
+    }
+
+    pub(super) fn ask(connection: &mut Connection) -> Result<Self, Failure> {
+        if connection.info("server", "rumour_version")? == Ok(None) {
+            return Ok(Self::none());
+        }
+        let Value::Array(listed) = connection.call(&["RUMOUR.NAMESPACE", "LIST"])? else {
+            return Ok(Self::unknown());
+        };
+        let namespace = |about| {
+            let prefix = text(field(about, "prefix")?)?.to_owned();
+            Some(Namespace { prefix, has_source: field(about, "source").map(|_| true) })
+        };
+        let Some(mut namespaces) = listed.iter().map(namespace).collect::<Option<Vec<_>>>() else {
+            return Ok(Self::unknown());
+        };
+        // A node of 0.2.0 does not list sources, so a missing field proves nothing. A prefix is itself a key of its namespace.
+        let probes = namespaces.iter_mut().filter(|one| one.has_source.is_none()).map(|one| {
+            let request = probe(one.prefix.as_bytes());
+            (one, request)
+        });
+        connection.pipeline(probes, |namespace, reply| {
+            let verdict =
+                first_error(&reply).filter(|error| is_cleared(error) || is_refused_for_source(error));
+            namespace.has_source = verdict.map(|error| is_refused_for_source(&error));
+        })?;
+        namespaces.extend(Self::none().namespaces);
+        namespaces.sort_by_key(|one| Reverse(one.prefix.len()));
+        Ok(Self { namespaces })
+    }
+
+    /// Whether a key of database 0 has a source, if that is known. Other databases have no sources.
+    pub(super) fn contains(&self, key: &[u8]) -> Option<bool> {
+        self.namespaces.iter().find(|one| key.starts_with(one.prefix.as_bytes()))?.has_source
+    }
+
+    pub(super) fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.namespaces.iter().map(|one| one.prefix.as_str())
+    }
+}
+
+/// A request that tests whether writes of a key go to a source, and needs no permission but that for `SET`.
+///
+/// It always fails and changes nothing, because its options contradict each other. A node checks for a source before it reads the options.
+pub(super) fn probe(key: &[u8]) -> Vec<u8> {
+    encode(&[b"SET", key, b"", b"NX", b"XX"])
+}
+
+/// Whether the error is how a node answers a [`probe`] of a key whose writes stay in the cache.
+pub(super) fn is_cleared(error: &str) -> bool {
+    error == "ERR syntax error"
+}
+
+/// Whether the error is how a node refuses a [`probe`], or any other conditional write, of a key whose writes go to a source.
+pub(super) fn is_refused_for_source(error: &str) -> bool {
+    error.starts_with("ERR keys that are written to a source")
+}
