@@ -10,7 +10,7 @@ groups:
           group by (job) (rumour_uptime_seconds < 300)
           unless on (job) changes(process_start_time_seconds{job=~".*rumour.*"}[30m]) > 2
 
-      # Nodes of the former release tell no version, and count as one more.
+      # Nodes of 0.1.0 report no version, and count as one more.
       - record: job:rumour_versions:count
         expr: count by (job) (group by (job, version) (rumour_build_info or on (job, instance) rumour_ready))
 

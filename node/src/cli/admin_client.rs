@@ -1,31 +1,40 @@
-//! Asking a node's admin door.
+//! The client of a node's admin port.
+
+pub(super) mod address;
+pub(super) mod http;
+mod target;
+pub(super) mod tls;
 
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use rumour_transport::certificates::explain;
+use rustls::CertificateError;
+use rustls::Error::{AlertReceived, InvalidCertificate, InvalidMessage};
 use serde::de::DeserializeOwned;
 use ureq::http::{Method, Request, Response, header};
-use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 use ureq::{Agent, Body};
 
+use self::address::Address;
+use self::target::Target;
+use self::tls::Tls;
 use super::client_tls::ClientCertificate;
-use super::{Failure, client_tls, text_file};
+use super::{Failure, text_file};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whom to ask.
+/// The node to ask, and the credentials for it.
 #[derive(Debug, Args)]
 pub(crate) struct AdminArgs {
-    /// The node's admin door
-    #[arg(long, env = "RUMOUR_ADMIN_URL", default_value = "http://127.0.0.1:7480", value_name = "URL")]
-    pub(crate) admin: String,
-    /// File with a token, if it asks for one
+    /// The node's admin port: a host, a port, both, or a URL [default: `RUMOUR_ADMIN`, the configuration file, or 127.0.0.1:7480]
+    #[arg(long, env = "RUMOUR_ADMIN_URL", hide_env_values = true, value_name = "ADDR")]
+    pub(crate) admin: Option<String>,
+    /// File with an admin token [default: the local node's own]
     #[arg(long, env = "RUMOUR_TOKEN_FILE", value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// Authorities (PEM) that its certificate comes from [default: those of the system]
+    /// Authorities (PEM) of the node's certificate; an address without a scheme then means HTTPS [default: those of the system]
     #[arg(long, env = "RUMOUR_ADMIN_TRUST_FILE", value_name = "FILE")]
     pub(crate) admin_ca_file: Option<PathBuf>,
     #[command(flatten)]
@@ -33,40 +42,41 @@ pub(crate) struct AdminArgs {
 }
 
 pub(super) struct AdminClient {
-    base: String,
+    address: Address,
     agent: Agent,
     token: Option<String>,
 }
 
 impl AdminClient {
     pub(super) fn new(args: &AdminArgs) -> Result<Self, Failure> {
-        let certificates = |path| {
-            let all = client_tls::certificates(path)?;
-            Ok::<Vec<_>, Failure>(all.iter().map(|der| Certificate::from_der(der).to_owned()).collect())
+        Self::of(args, Target::of(args, false)?)
+    }
+
+    /// A client for `/healthz` and `/readyz` only, which the metrics port also serves.
+    pub(super) fn for_health(args: &AdminArgs) -> Result<Self, Failure> {
+        Self::of(args, Target::of(args, true)?)
+    }
+
+    fn of(
+        args: &AdminArgs,
+        Target { address, certificate_file, token_files }: Target,
+    ) -> Result<Self, Failure> {
+        let authorities = args.admin_ca_file.as_deref().map(tls::read_authorities).transpose()?;
+        let identity =
+            args.client.files().map(|(certificate, key)| tls::read_identity(certificate, key)).transpose()?;
+        // Only the node's own user may be able to read its files. Others need the flags.
+        let pinned = certificate_file.and_then(|path| tls::read_pinned(&path).ok());
+        let tokens = match &args.token_file {
+            Some(path) => Some(text_file::read_tokens(path)?),
+            None => token_files.iter().find_map(|path| text_file::read_tokens(path).ok()),
         };
-        let roots = args.admin_ca_file.as_deref().map(certificates).transpose()?;
-        let mut own = None;
-        if let Some((certificate, key)) = args.client.files() {
-            let pem = text_file::read(key, "the key of the client's certificate")?;
-            let key = PrivateKey::from_pem(pem.as_bytes()).map_err(|_| client_tls::no_key(key))?;
-            own = Some(ClientCert::new_with_certs(&certificates(certificate)?, key));
-        }
-        let tls = TlsConfig::builder()
-            .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()))
-            .root_certs(roots.as_deref().map_or(RootCerts::PlatformVerifier, RootCerts::new_with_certs))
-            .client_cert(own);
-        // The door says in its body why it refuses.
-        let config = Agent::config_builder()
-            .tls_config(tls.build())
-            .http_status_as_error(false)
-            .timeout_connect(Some(TIMEOUT));
-        let token = args
-            .token_file
-            .as_deref()
-            .map(text_file::read_tokens)
-            .transpose()?
-            .and_then(|tokens| tokens.into_iter().next());
-        Ok(Self { base: args.admin.trim_end_matches('/').to_owned(), agent: config.build().into(), token })
+        let config = Agent::config_builder().timeout_connect(Some(TIMEOUT));
+        let agent = http::agent(&address.host, config, Tls { verifier: pinned.or(authorities), identity });
+        Ok(Self { address, agent, token: tokens.into_iter().flatten().next() })
+    }
+
+    pub(super) fn address(&self) -> &Address {
+        &self.address
     }
 
     /// The JSON at a path below `/api/v1/`.
@@ -79,7 +89,7 @@ impl AdminClient {
         answer.map_err(|error| {
             Failure::failed(format!(
                 "{}/api/v1/{path} does not answer like a rumour node: {error}",
-                without_login(&self.base)
+                self.address
             ))
         })
     }
@@ -101,14 +111,14 @@ impl AdminClient {
     }
 
     fn send(&self, method: Method, path: &str, within: Option<Duration>) -> Result<Response<Body>, Failure> {
-        let url = format!("{}/{path}", self.base);
+        let url = format!("{}/{path}", self.address.url());
         let mut request = Request::builder().method(method).uri(&url);
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        let request = request.body(()).map_err(|error| self.failed(&url, &error.into()))?;
+        let request = request.body(()).map_err(|error| self.failed(path, &error.into()))?;
         let request = self.agent.configure_request(request).timeout_global(within).build();
-        let mut response = self.agent.run(request).map_err(|error| self.failed(&url, &error))?;
+        let mut response = self.agent.run(request).map_err(|error| self.failed(path, &error))?;
         if response.status().is_success() {
             return Ok(response);
         }
@@ -116,39 +126,30 @@ impl AdminClient {
         let text = response.body_mut().read_to_string().unwrap_or_default();
         Err(match text.lines().next().filter(|_| is_said) {
             Some(why) => Failure::failed(why.replace(char::is_control, " ")),
-            None => self.failed(&url, &ureq::Error::StatusCode(response.status().as_u16())),
+            None => self.failed(path, &ureq::Error::StatusCode(response.status().as_u16())),
         })
     }
 
     /// Why a call failed, and what to do about it.
-    fn failed(&self, url: &str, error: &ureq::Error) -> Failure {
-        let advice = match error {
-            ureq::Error::BadUri(_) | ureq::Error::Http(_) => {
-                return Failure::usage(format!(
-                    "--admin {:?}: {error}; it looks like http://127.0.0.1:7480",
-                    without_login(&self.base)
-                ));
+    fn failed(&self, path: &str, error: &ureq::Error) -> Failure {
+        let why = match (tls::cause(error), error) {
+            (Some(InvalidCertificate(CertificateError::ApplicationVerificationFailure)), _) => {
+                "its certificate is not the one in the local node's --admin-cert-file; give --admin and --admin-ca-file".to_owned()
             }
-            _ if error.to_string().contains("invalid peer certificate") => {
-                "give its authority with --admin-ca-file, and use a name that it has"
+            (Some(InvalidCertificate(CertificateError::UnknownIssuer)), _) => {
+                "its certificate comes from an unknown authority; give that one with --admin-ca-file".to_owned()
             }
-            _ if error.to_string().contains("fatal alert") => {
-                "it may want --client-cert-file and --client-key-file"
+            (Some(cause @ InvalidCertificate(_)), _) => format!("its certificate {}", explain(cause)),
+            (Some(AlertReceived(_)), _) => format!("{error}; it may want --client-cert-file and --client-key-file"),
+            (Some(InvalidMessage(_)), _) => "it does not speak TLS; begin the address with http://".to_owned(),
+            (_, ureq::Error::Protocol(_)) if self.address.tls != Some(true) => {
+                format!("{error}; is this a node's admin address, and does it speak https?")
             }
-            ureq::Error::Protocol(_) if url.starts_with("http:") => {
-                "is this a node's admin address, and does it speak https?"
+            (_, ureq::Error::StatusCode(404)) => {
+                format!("{error}; is this a node's admin address, and does it run this release?")
             }
-            ureq::Error::StatusCode(404) => "is this a node's admin address, and does it run this release?",
-            _ => "is the node running, and is this its admin address?",
+            _ => format!("{error}; is the node running, and is this its admin address?"),
         };
-        Failure::failed(format!("no answer from {}: {error}; {advice}", without_login(url)))
-    }
-}
-
-/// A proxy may want a user and a password in the address, and no message is to show them.
-pub(super) fn without_login(url: &str) -> String {
-    match url.split_once("://").and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1))) {
-        Some((scheme, rest)) => format!("{scheme}://{rest}"),
-        None => url.to_owned(),
+        Failure::failed(format!("no answer from {}/{path}: {why}", self.address))
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use ureq::http::Method;
 
-use super::admin_client::{AdminClient, without_login};
+use super::admin_client::AdminClient;
 use super::args::{AskArgs, EventsArgs};
 use super::output::{print_json, say, time_text};
 use super::{Failure, conflicts};
@@ -28,16 +28,14 @@ pub(super) fn follow_events(
     path: &str,
     describe: fn(&Value) -> String,
 ) -> Result<(), Failure> {
-    for data in AdminClient::new(&ask.door)?.events(Method::GET, path)? {
+    let client = AdminClient::new(&ask.door)?;
+    for data in client.events(Method::GET, path)? {
         say!(
             "{}",
             if ask.json { data } else { describe(&serde_json::from_str(&data).map_err(Failure::failed)?) }
         )?;
     }
-    Err(Failure::failed(format!(
-        "{}/api/v1/{path} has ended: the node has stopped",
-        without_login(ask.door.admin.trim_end_matches('/'))
-    )))
+    Err(Failure::failed(format!("{}/api/v1/{path} has ended: the node has stopped", client.address())))
 }
 
 /// When, what, and the rest as it is.

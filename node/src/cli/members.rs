@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use rumour::NodeId;
+use rumour::admin::Overview;
 use rumour::internals::SlotRange;
 use rumour::status::MemberStatus;
 
@@ -15,7 +16,8 @@ use super::output::{print_json, say};
 const LIST_CHARS_LIMIT: usize = 60;
 
 pub(super) fn members(args: &AskArgs) -> Result<(), Failure> {
-    let members: Vec<MemberStatus> = AdminClient::new(&args.door)?.get("members")?;
+    let client = AdminClient::new(&args.door)?;
+    let members: Vec<MemberStatus> = client.get("members")?;
     if args.json {
         return print_json(&members);
     }
@@ -40,7 +42,14 @@ pub(super) fn members(args: &AskArgs) -> Result<(), Failure> {
             member.redis.as_deref().unwrap_or("-")
         )?;
     }
-    Ok(())
+    client.get("overview").map_or(Ok(()), |overview| print_problems(&overview))
+}
+
+/// Prints what `top` says about members that are not well. Tables of members lack those that have stopped but still own slots.
+pub(super) fn print_problems(overview: &Overview) -> Result<(), Failure> {
+    let mut problems =
+        overview.members.iter().filter_map(|member| Some((&member.node, member.problem.as_ref()?)));
+    problems.try_for_each(|(node, problem)| say!("{node}: {problem}"))
 }
 
 pub(super) fn slots(args: &AskArgs) -> Result<(), Failure> {

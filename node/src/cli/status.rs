@@ -1,26 +1,42 @@
-//! `rumour status` and `rumour health`: asks a node's admin door and prints what it says.
+//! `rumour status` and `rumour health`: ask a node's admin port and print its answer.
 
 use bytesize::ByteSize;
 use rumour::Status;
+use rumour::admin::{Overview, Verdict};
 use rumour::snapshot::SnapshotInfo;
 use rumour::status::MemberStatus;
+use serde::{Deserialize, Serialize};
 
 use super::Failure;
-use super::admin_client::{AdminClient, without_login};
+use super::admin_client::AdminClient;
 use super::args::{AdminArgs, AskArgs};
+use super::members::print_problems;
 use super::output::{print_json, say, time_text};
+use super::top::verdict_lines;
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    #[serde(flatten)]
+    status: Status,
+    verdict: Option<Verdict>,
+}
 
 pub(super) fn status(args: &AskArgs) -> Result<(), Failure> {
-    let status = AdminClient::new(&args.door)?.get("status")?;
-    if args.json { print_json(&status) } else { print(&status) }
+    let client = AdminClient::new(&args.door)?;
+    let mut report: Report = client.get("status")?;
+    // A node refuses its overview under a host name that it does not list, and the status is still worth printing.
+    let is_needed = !args.json || report.verdict.is_none();
+    let overview: Option<Overview> = is_needed.then(|| client.get("overview").ok()).flatten();
+    // Nodes of 0.2.0 have the verdict only there.
+    report.verdict = report.verdict.or_else(|| Some(overview.as_ref()?.verdict.clone()));
+    if args.json { print_json(&report) } else { print(&report, overview.as_ref()) }
 }
 
 pub(super) fn health(door: &AdminArgs, ready: bool) -> Result<(), Failure> {
-    match AdminClient::new(door)?.text(if ready { "readyz" } else { "healthz" })?.as_str() {
+    let client = AdminClient::for_health(door)?;
+    match client.text(if ready { "readyz" } else { "healthz" })?.as_str() {
         "ok\n" => say!("ok"),
-        _ => {
-            Err(Failure::failed(format!("{} does not answer like a rumour node", without_login(&door.admin))))
-        }
+        _ => Err(Failure::failed(format!("{} does not answer like a rumour node", client.address()))),
     }
 }
 
@@ -30,18 +46,19 @@ pub(super) fn describe_snapshot(snapshot: &SnapshotInfo) -> String {
     format!("snapshot {number} of {at}: {keys} keys, {size}, taken in {took_ms} ms")
 }
 
-fn print(status: &Status) -> Result<(), Failure> {
+fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Result<(), Failure> {
     let seconds = status.uptime_s as u64;
     say!(
         "{} in cluster {}: {}, up {}:{:02}:{:02}, version {}",
         status.node,
         status.cluster,
-        status.state,
+        verdict.as_ref().map_or_else(|| "health unknown".to_owned(), |verdict| verdict.health.to_string()),
         seconds / 3600,
         seconds / 60 % 60,
         seconds % 60,
         status.version
     )?;
+    verdict.iter().flat_map(verdict_lines).try_for_each(|line| say!("{line}"))?;
     match &status.configuration {
         Some(known) => {
             let recovered = match known.generation {
@@ -158,6 +175,7 @@ fn print(status: &Status) -> Result<(), Failure> {
     }
     say!("")?;
     print_members(&status.members)?;
+    overview.map_or(Ok(()), print_problems)?;
     for seed in status.seeds.iter().filter(|seed| !seed.reached) {
         match &seed.error {
             Some(error) => {
@@ -180,7 +198,7 @@ fn print(status: &Status) -> Result<(), Failure> {
     {
         say!("{member} is in maintenance until {}", time_text(until_ms))?;
     }
-    for warning in &status.warnings {
+    for warning in overview.map_or(&status.warnings, |overview| &overview.warnings) {
         say!("warning: {}. {}", warning.cause.replace(char::is_control, " "), warning.action)?;
     }
     Ok(())

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use bytesize::ByteSize;
-use rumour::admin::{MemberOverview, Overview, Sample};
+use rumour::admin::{MemberOverview, Overview, Sample, Verdict};
 
 use super::admin_client::AdminClient;
 use super::args::AskArgs;
@@ -42,16 +42,9 @@ pub(super) fn top(args: &AskArgs) -> Result<(), Failure> {
 
 fn screen(overview: &Overview, members_shown: usize) -> String {
     let Overview { cluster, node, verdict, slots, members, samples, .. } = overview;
-    let health = format!("{:?}", verdict.health).to_uppercase();
-    let mut lines = vec![
-        format!("{cluster}, seen from {node} at {}", time_text(overview.at_ms / 1000 * 1000)),
-        format!(
-            "{health}, {} more may fail{}",
-            verdict.may_fail,
-            verdict.cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default()
-        ),
-    ];
-    lines.extend(verdict.action.clone());
+    let mut lines =
+        vec![format!("{cluster}, seen from {node} at {}", time_text(overview.at_ms / 1000 * 1000))];
+    lines.extend(verdict_lines(verdict));
     lines.extend(overview.warnings.iter().map(|warning| format!("! {}. {}", warning.cause, warning.action)));
     lines.push(format!(
         "slots: {} complete, {} short, {} without an owner",
@@ -85,6 +78,14 @@ fn screen(overview: &Overview, members_shown: usize) -> String {
     lines.extend(overview.events.iter().take(EVENTS_SHOWN).map(events::describe));
     // Names are the users' text, and must not steer the terminal.
     lines.iter().map(|line| line.trim_end().replace(char::is_control, " ")).collect::<Vec<_>>().join("\n")
+}
+
+/// The verdict and what to do about it, as `top` and `status` print them.
+pub(super) fn verdict_lines(verdict: &Verdict) -> impl Iterator<Item = String> {
+    let Verdict { health, may_fail, cause, action, .. } = verdict;
+    let cause = cause.as_ref().map(|cause| format!(": {cause}")).unwrap_or_default();
+    let summary = format!("{}, {may_fail} more may fail{cause}", health.to_string().to_uppercase());
+    [summary].into_iter().chain(action.clone()).map(|line| line.replace(char::is_control, " "))
 }
 
 fn chart(name: &str, values: &[Option<f64>]) -> String {

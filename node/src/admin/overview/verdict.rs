@@ -1,6 +1,7 @@
 //! Whether an operator has to act, why, and how.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,16 @@ pub enum Health {
     Degraded,
     /// Some keys or some operations are not served at the node that was asked.
     Unavailable,
+}
+
+impl fmt::Display for Health {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
+        })
+    }
 }
 
 /// The answer to "must I act?".
