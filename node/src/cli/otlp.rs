@@ -1,55 +1,81 @@
-//! Sends spans to a collector of OpenTelemetry, as OTLP over HTTP with JSON.
+//! Exports spans to an OpenTelemetry collector, as OTLP/HTTP with JSON.
 //!
-//! The spans are whole when they come here, so of its libraries only the encoding would be used.
+//! A thread of its own sends one batch at a time, so no client ever waits for the collector.
 
+mod collector;
+mod request;
+mod retry;
+mod settings;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::time::{Duration, SystemTime};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant, SystemTime};
 
-use rumour::traces::{Span, SpanKind, SpanSink};
-use serde_json::{Value, json};
-use ureq::tls::{RootCerts, TlsConfig};
+use parking_lot::Mutex;
+use rumour::traces::{Span, SpanSink};
+use tokio::sync::oneshot;
 
+use self::collector::{Collector, Outcome};
+use self::request::Ended;
+use self::retry::Backoff;
+use self::settings::Settings;
 use super::Failure;
+use super::args::RunArgs;
 
-/// Spans that wait at most; further ones are lost, and no client waits for the collector.
-const WAITING_LIMIT: usize = 8_192;
+/// Spans that do not fit into the queue are lost.
+const QUEUE_LIMIT: usize = 8_192;
 const BATCH_LIMIT: usize = 1_024;
-const GATHERING: Duration = Duration::from_millis(250);
-const TIMEOUT: Duration = Duration::from_secs(10);
+const BATCH_DELAY: Duration = Duration::from_millis(250);
+/// How long one batch is retried.
+const RETRY_LIMIT: Duration = Duration::from_secs(60);
+/// How long a stopping node waits for the collector.
+const FLUSH_LIMIT: Duration = Duration::from_secs(3);
+/// The least time between two warnings with the same message.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Spans that the collector has not got.
 static LOST: AtomicU64 = AtomicU64::new(0);
+/// Tells the thread to stop, and learns that it has.
+static STOP: Mutex<Option<(SyncSender<()>, oneshot::Receiver<()>)>> = Mutex::new(None);
 
+/// The number of spans that were dropped, or rejected by the collector.
 pub(super) fn lost() -> u64 {
     LOST.load(Relaxed)
 }
 
+/// Starts the exporter if the settings or the environment ask for traces. Returns it with the share of commands to trace.
+pub(super) fn start(args: &RunArgs, node: &str) -> Result<Option<(Arc<Exporter>, f64)>, Failure> {
+    let Some(Settings { collector, resource, share }) = Settings::read(args, node)? else { return Ok(None) };
+    let ((sender, queue), (stop_sender, stop)) = (sync_channel(QUEUE_LIMIT), sync_channel(1));
+    let (done_sender, done) = oneshot::channel();
+    let worker = Worker { collector, resource, queue, stop, is_stopping: false, warned: BTreeMap::new() };
+    let work = move || {
+        worker.run();
+        _ = done_sender.send(());
+    };
+    std::thread::Builder::new().name("otlp".into()).spawn(work).map_err(Failure::failed)?;
+    *STOP.lock() = Some((stop_sender, done));
+    Ok(Some((Arc::new(Exporter(sender)), share)))
+}
+
+/// Sends the queued spans and stops the exporter, if one runs.
+pub(super) async fn flush() {
+    let Some((stop, done)) = STOP.lock().take() else { return };
+    _ = stop.try_send(());
+    if tokio::time::timeout(FLUSH_LIMIT, done).await.is_err() {
+        tracing::warn!("the last spans are lost: the collector did not accept them within {FLUSH_LIMIT:?}");
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct Exporter(SyncSender<(Span, SystemTime)>);
+pub(super) struct Exporter(SyncSender<Ended>);
 
 impl Exporter {
+    /// Starts an exporter for `--otlp`. If the environment turns traces off, it drops all spans.
     pub(super) fn start(url: &str, node: &str) -> Result<Arc<Self>, Failure> {
-        let parsed = url::Url::parse(url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-        let mut url = parsed.ok_or_else(|| {
-            Failure::usage("--otlp takes the address of a collector, such as http://127.0.0.1:4318")
-        })?;
-        if url.path() == "/" {
-            url.set_path("/v1/traces");
-        }
-        let attributes = [
-            ("service.name", "rumour"),
-            ("service.instance.id", node),
-            ("service.version", env!("CARGO_PKG_VERSION")),
-        ];
-        let (resource, (sender, spans)) =
-            (json!({ "attributes": attributes.map(attribute) }), sync_channel(WAITING_LIMIT));
-        std::thread::Builder::new()
-            .name("otlp".into())
-            .spawn(move || export(url.as_str(), &resource, &spans))
-            .map_err(Failure::failed)?;
-        Ok(Arc::new(Self(sender)))
+        let started = start(&RunArgs { otlp: Some(url.to_owned()), ..RunArgs::default() }, node)?;
+        Ok(started.map_or_else(|| Arc::new(Self(sync_channel(0).0)), |(exporter, _)| exporter))
     }
 }
 
@@ -62,47 +88,86 @@ impl SpanSink for Exporter {
     }
 }
 
+struct Worker {
+    collector: Collector,
+    resource: BTreeMap<String, String>,
+    queue: Receiver<Ended>,
+    stop: Receiver<()>,
+    is_stopping: bool,
+    /// When each message was last logged.
+    warned: BTreeMap<&'static str, Instant>,
+}
+
 #[expect(clippy::disallowed_methods, reason = "a thread of its own, outside the node")]
-fn export(url: &str, resource: &Value, waiting: &Receiver<(Span, SystemTime)>) {
-    let tls = TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::ring::default_provider()));
-    let config =
-        ureq::Agent::config_builder().tls_config(tls.root_certs(RootCerts::PlatformVerifier).build());
-    let (agent, mut is_failing): (ureq::Agent, _) =
-        (config.timeout_global(Some(TIMEOUT)).build().into(), false);
-    while let Ok(first) = waiting.recv() {
-        let spans: Vec<Value> =
-            [first].into_iter().chain(waiting.try_iter()).take(BATCH_LIMIT).map(encode).collect();
-        let body = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "scope": { "name": "rumour" }, "spans": spans }] }] });
-        let sent = agent.post(url).content_type("application/json").send(body.to_string());
-        if let Err(error) = &sent {
-            LOST.fetch_add(spans.len() as u64, Relaxed);
-            if !is_failing {
-                tracing::warn!(%error, "spans are lost until the collector at --otlp takes them");
+impl Worker {
+    fn run(mut self) {
+        loop {
+            let is_last = self.is_stopping;
+            let batch: Vec<Ended> = self.queue.try_iter().take(BATCH_LIMIT).collect();
+            if !batch.is_empty() {
+                self.export(&batch);
+            }
+            match batch.len() < BATCH_LIMIT {
+                true if is_last => return,
+                true if !self.is_stopping => _ = self.wait(BATCH_DELAY),
+                _ => {}
             }
         }
-        is_failing = sent.is_err();
-        if spans.len() < BATCH_LIMIT {
-            std::thread::sleep(GATHERING);
+    }
+
+    fn export(&mut self, batch: &[Ended]) {
+        let (body, spans) = (request::body(&self.resource, batch), batch.len() as u64);
+        let (began, mut backoff) = (Instant::now(), Backoff::default());
+        loop {
+            let (reason, retry_after) = match self.collector.send(&body) {
+                Outcome::Accepted { rejected: 0, message } if message.is_empty() => return,
+                Outcome::Accepted { rejected: 0, message } => {
+                    return self.warn("the collector accepted spans with a warning", &message);
+                }
+                Outcome::Accepted { rejected, message } => {
+                    return self.lose(rejected.min(spans), "the collector rejected some spans", &message);
+                }
+                Outcome::Failed(reason) => {
+                    return self.lose(spans, "spans are lost: the export to the collector failed", &reason);
+                }
+                Outcome::Retryable { reason, retry_after } => (reason, retry_after),
+            };
+            let not_before = Instant::now() + retry::retry_after(retry_after.as_deref(), SystemTime::now());
+            let gives_up = began.elapsed() >= RETRY_LIMIT;
+            match gives_up {
+                true => self.lose(spans, "spans are lost: the collector is still unavailable", &reason),
+                false => self.warn("the collector is unavailable; retrying", &reason),
+            }
+            // A stopping node has little time, so it skips its own delay. The collector's holds, also for the next batch.
+            if self.wait(backoff.next_delay()) {
+                backoff = Backoff::default();
+            }
+            std::thread::sleep(not_before.saturating_duration_since(Instant::now()));
+            if gives_up {
+                return;
+            }
         }
     }
-}
 
-fn attribute((key, value): (&str, &str)) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
-}
+    /// Returns early, with `true`, if the node begins to stop.
+    fn wait(&mut self, time: Duration) -> bool {
+        if self.is_stopping {
+            std::thread::sleep(time);
+            return false;
+        }
+        self.is_stopping = self.stop.recv_timeout(time) != Err(RecvTimeoutError::Timeout);
+        self.is_stopping
+    }
 
-fn encode((span, ended): (Span, SystemTime)) -> Value {
-    let ended = ended.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    json!({
-        "traceId": format!("{:032x}", span.context.trace_id),
-        "spanId": format!("{:016x}", span.context.span_id),
-        "parentSpanId": span.parent_id.map(|id| format!("{id:016x}")).unwrap_or_default(),
-        "name": span.name,
-        "kind": match span.kind { SpanKind::Server => 2, SpanKind::Client => 3, _ => 1 },
-        "startTimeUnixNano": ended.saturating_sub(span.took).as_nanos().to_string(),
-        "endTimeUnixNano": ended.as_nanos().to_string(),
-        "attributes": span.peer.iter().map(|peer| attribute(("rumour.peer", peer.as_str()))).collect::<Value>(),
-        "status": span.error.map_or(json!({}), |error| json!({ "code": 2, "message": error })),
-    })
+    fn lose(&mut self, spans: u64, message: &'static str, reason: &str) {
+        LOST.fetch_add(spans, Relaxed);
+        self.warn(message, reason);
+    }
+
+    fn warn(&mut self, message: &'static str, reason: &str) {
+        if self.warned.get(message).is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+            self.warned.insert(message, Instant::now());
+            tracing::warn!(collector = %self.collector.origin(), reason, "{message}");
+        }
+    }
 }

@@ -133,12 +133,14 @@ impl Server {
     }
 }
 
+/// Closes the ports, and then exports the last spans, because no more can begin.
 async fn close(mut doors: JoinSet<()>, stop: &CancellationToken) {
     stop.cancel();
     let closed = async { while doors.join_next().await.is_some() {} };
     if tokio::time::timeout(DOORS_TIMEOUT, closed).await.is_err() {
         tracing::warn!("a door did not close in time");
     }
+    otlp::flush().await;
 }
 
 /// Shows in the status what the Redis door turns away.
