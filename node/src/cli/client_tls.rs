@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rumour_transport::certificates::{self, OwnCertificate, Verifier};
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
-use rustls::sign::SingleCertAndKey;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::{Failure, text_file};
 
@@ -34,27 +34,25 @@ impl ClientCertificate {
             .map_err(Failure::failed)?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        Ok(Arc::new(match self.read()? {
-            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own.certified))),
+        let identity = self.files().map(|(certificate, key)| read_identity(certificate, key)).transpose()?;
+        Ok(Arc::new(match identity {
+            Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
             None => builder.with_no_client_auth(),
         }))
     }
+}
 
-    fn read(&self) -> Result<Option<OwnCertificate>, Failure> {
-        let Some((certificate, key)) = self.files() else { return Ok(None) };
-        let certificate_pem = text_file::read(certificate, "the client's certificate")?;
-        let key_pem = text_file::read(key, "the key of the client's certificate")?;
-        OwnCertificate::from_pem(certificate_pem.as_bytes(), key_pem.as_bytes()).map(Some).map_err(|error| {
-            Failure::failed(format!("cannot use {} with {}: {error}", certificate.display(), key.display()))
-        })
-    }
+/// A client's certificate chain with its key.
+pub(super) fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Failure> {
+    let certificate_pem = text_file::read(certificate, "the client's certificate")?;
+    let key_pem = text_file::read(key, "the key of the client's certificate")?;
+    let own = OwnCertificate::from_pem(certificate_pem.as_bytes(), key_pem.as_bytes()).map_err(|error| {
+        Failure::failed(format!("cannot use {} with {}: {error}", certificate.display(), key.display()))
+    })?;
+    Ok(own.certified)
 }
 
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
     certificates::authorities(text_file::read(path, "the authorities")?.as_bytes())
         .map_err(|error| Failure::failed(format!("{}: {error}", path.display())))
-}
-
-pub(super) fn no_key(path: &Path) -> Failure {
-    Failure::failed(format!("{} holds no private key in PEM", path.display()))
 }

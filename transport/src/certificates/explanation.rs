@@ -11,6 +11,7 @@ use super::algorithms::signature_problem;
 use super::fields::{Fields, Purpose};
 
 pub(super) const NO_NAMES: &str = "has no subjectAltName, and its common name does not count: issue one with the extension `subjectAltName=DNS:NAME,IP:ADDRESS`";
+const VERSION_1: &str = "is X.509 version 1, which `openssl x509 -req` makes without extensions: sign it again with `-extfile FILE`, where FILE has the line `subjectAltName=DNS:NAME`";
 
 /// webpki follows no longer chain.
 const CHAIN_LIMIT: usize = 8;
@@ -31,7 +32,7 @@ pub(super) fn refusal(problem: String) -> rustls::Error {
     CertificateError::Other(OtherError(Arc::new(Problem(problem)))).into()
 }
 
-/// The cause of an error of [`Verifier`](super::Verifier) and its remedy, to follow words like "the client's certificate".
+/// The cause of a certificate error and its remedy, to follow words like "the client's certificate".
 #[must_use]
 pub fn explain(error: &rustls::Error) -> String {
     let rustls::Error::InvalidCertificate(error) = error else { return format!("is refused: {error}") };
@@ -52,8 +53,11 @@ pub fn explain(error: &rustls::Error) -> String {
             expected.to_str(),
             presented.join(", ").replace(char::is_control, " "),
         ),
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => "has a signature in its chain that is not supported, such as SHA-1 or P-521: use SHA-256 with a P-256 or RSA key".to_owned(),
         CertificateError::Other(OtherError(other)) => match (other.downcast_ref(), other.downcast_ref()) {
             (Some(Problem(problem)), _) => problem.clone(),
+            (_, Some(webpki::Error::UnsupportedCertVersion)) => VERSION_1.to_owned(),
             (_, Some(webpki::Error::CaUsedAsEndEntity)) => "is an authority's (CA:TRUE): issue one with `basicConstraints=CA:FALSE`".to_owned(),
             (_, Some(webpki::Error::EndEntityUsedAsCa)) => "has an issuer that is not an authority: issue that one with `basicConstraints=CA:TRUE`".to_owned(),
             (_, Some(webpki::Error::UnsupportedCriticalExtension)) => "has a critical extension that is not supported: issue one in which it is not critical".to_owned(),
@@ -68,8 +72,7 @@ pub(super) fn not_valid_yet(not_before: UnixTime) -> String {
 }
 
 pub(crate) fn version_problem(der: &[u8]) -> Option<String> {
-    let problem = "is X.509 version 1, which `openssl x509 -req` makes without extensions: sign it again with `-extfile FILE`, where FILE has the line `subjectAltName=DNS:NAME`";
-    Fields::parse(der)?.is_version_1.then(|| problem.to_owned())
+    Fields::parse(der)?.is_version_1.then(|| VERSION_1.to_owned())
 }
 
 /// The first version, key or signature on the way from `leaf` to an authority that webpki does not support.

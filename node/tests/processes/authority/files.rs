@@ -13,8 +13,10 @@ const PEERS: Place = "config check --name a --cert-file CERT --cert-key-file KEY
 const REDIS: Place = "config check --name a --key-file cluster.key --redis-cert-file CERT --redis-cert-key-file KEY --redis-ca-file CA";
 const ADMIN: Place = "config check --name a --key-file cluster.key --admin-cert-file CERT --admin-cert-key-file KEY --admin-ca-file CA";
 const BENCH: Place = "bench --redis ADDRESS --client-cert-file CERT --client-key-file KEY --redis-ca-file CA";
+const STATUS: Place =
+    "status --admin ADDRESS --client-cert-file CERT --client-key-file KEY --admin-ca-file CA";
 const NODE: &[Place] = &[PEERS, REDIS, ADMIN];
-const ALL: &[Place] = &[PEERS, REDIS, ADMIN, BENCH];
+const ALL: &[Place] = &[PEERS, REDIS, ADMIN, BENCH, STATUS];
 
 /// Each case has the places, the three files, and a part of the expected output.
 fn check(dir: &TempDir, cases: &[(&[Place], &str, &str)]) {

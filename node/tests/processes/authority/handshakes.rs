@@ -122,6 +122,25 @@ fn one_self_signed_certificate_serves_the_port_and_its_client() {
 }
 
 #[test]
+fn commands_accept_a_self_signed_admin_certificate_unless_it_has_only_a_common_name() {
+    let dir = TempDir::new();
+    self_signed(&dir, "localhost", |_| ());
+    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"))
+        .with("--admin-cert-file", "localhost.pem")
+        .with("--admin-cert-key-file", "localhost.key")
+        .start();
+    let url = format!("https://localhost:{}", node.spec.admin());
+    let health = || run(dir.path(), &["health", "--admin", &url, "--admin-ca-file", "localhost.pem"]);
+    wait_for("it is trusted", PATIENCE, || match health() {
+        output if output.status.success() => Ok(()),
+        output => Err(format!("{output:?}")),
+    });
+    self_signed(&dir, "localhost", |params| params.subject_alt_names.clear());
+    wait_for_log(&node, "some clients will refuse the new certificate");
+    assert!(one_line(&health(), 1).contains("its common name does not count"));
+}
+
+#[test]
 fn peers_with_listed_self_signed_certificates_meet_until_one_is_taken_off_the_list() {
     let dir = TempDir::new();
     let [a, b] = ["a", "b"].map(|name| self_signed(&dir, name, |_| ()));
