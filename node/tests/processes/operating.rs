@@ -217,13 +217,20 @@ fn a_bench_counts_the_requests_that_a_stall_has_held_back() {
     );
     output(&dir, &format!("{bench} --time 100ms --rate 4000000000"));
     let report: Value = std::thread::scope(|threads| {
+        let bench = threads
+            .spawn(|| output(&dir, &format!("{bench} --time 2s --rate 200 --work write --prefix stall:")));
+        // The bench asks the node for its sources before it starts to measure.
+        let mut client = node.client();
+        wait_for("the bench writes", PATIENCE, || match client.say("EXISTS stall:0") {
+            Reply::Number(1) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
         node.signal("STOP");
-        let bench = threads.spawn(|| output(&dir, &format!("{bench} --time 1s --rate 200 --work write")));
         std::thread::sleep(std::time::Duration::from_secs(4));
         node.signal("CONT");
         serde_json::from_str(&bench.join().unwrap()).unwrap()
     });
-    // Only two were sent, and all have waited.
+    // Few were sent, and most have waited.
     assert!(
         report["latency_us"]["p50"].as_u64() > Some(100_000)
             && report["answered_per_s"].as_f64() < Some(100.0),
