@@ -21,7 +21,7 @@ use self::address::Address;
 use self::target::Target;
 use self::tls::Tls;
 use super::client_tls::ClientCertificate;
-use super::{Failure, text_file};
+use super::{Failure, client_tls, text_file};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -62,8 +62,11 @@ impl AdminClient {
         Target { address, certificate_file, token_files }: Target,
     ) -> Result<Self, Failure> {
         let authorities = args.admin_ca_file.as_deref().map(tls::read_authorities).transpose()?;
-        let identity =
-            args.client.files().map(|(certificate, key)| tls::read_identity(certificate, key)).transpose()?;
+        let identity = args
+            .client
+            .files()
+            .map(|(certificate, key)| client_tls::read_identity(certificate, key))
+            .transpose()?;
         // Only the node's own user may be able to read its files. Others need the flags.
         let pinned = certificate_file.and_then(|path| tls::read_pinned(&path).ok());
         let tokens = match &args.token_file {

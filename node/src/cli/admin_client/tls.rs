@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use rumour_transport::certificates::{OwnCertificate, Verifier};
+use rumour_transport::certificates::Verifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -18,7 +18,7 @@ use ureq::unversioned::transport::{
     Buffers, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout, Transport, TransportAdapter,
 };
 
-use crate::cli::{Failure, client_tls, text_file};
+use crate::cli::{Failure, client_tls};
 
 #[derive(Debug)]
 pub(in crate::cli) struct Tls {
@@ -38,15 +38,6 @@ pub(in crate::cli) fn read_authorities(path: &Path) -> Result<Arc<dyn ServerCert
 pub(super) fn read_pinned(path: &Path) -> Result<Arc<dyn ServerCertVerifier>, Failure> {
     let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
     Ok(Arc::new(Pinned { certificates: client_tls::certificates(path)?, algorithms }))
-}
-
-pub(in crate::cli) fn read_identity(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey>, Failure> {
-    let certificate_pem = text_file::read(certificate, "the client's certificate")?;
-    let key_pem = text_file::read(key, "the key of the client's certificate")?;
-    let own = OwnCertificate::from_pem(certificate_pem.as_bytes(), key_pem.as_bytes()).map_err(|error| {
-        Failure::failed(format!("cannot use {} with {}: {error}", certificate.display(), key.display()))
-    })?;
-    Ok(own.certified)
 }
 
 /// The TLS error that made a request fail, if any.

@@ -13,12 +13,12 @@ use ureq::http::{HeaderMap, HeaderName, HeaderValue};
 use url::Url;
 
 use super::collector::Collector;
-use crate::cli::Failure;
 use crate::cli::admin_client::address::Address;
 use crate::cli::admin_client::http;
 use crate::cli::admin_client::tls::{self, Tls};
 use crate::cli::args::RunArgs;
 use crate::cli::output::complain;
+use crate::cli::{Failure, client_tls};
 
 const DEFAULT_PORT: u16 = 4318;
 const DEFAULT_SHARE: f64 = 0.001;
@@ -217,7 +217,7 @@ fn agent(url: &Url) -> Agent {
     });
     let identity = match (file("CLIENT_CERTIFICATE"), file("CLIENT_KEY")) {
         (Some(certificate), Some(key)) => {
-            tls::read_identity(Path::new(&certificate.value), Path::new(&key.value))
+            client_tls::read_identity(Path::new(&certificate.value), Path::new(&key.value))
                 .map_err(|error| {
                     complain(&format!(
                         "ignoring {} and {}: {}",
