@@ -26,9 +26,9 @@ impl Target {
         let mut address = match &args.admin {
             Some(given) => parse("--admin or RUMOUR_ADMIN_URL", given)?,
             None => {
-                let is_off = node.admin.as_deref() == Some("off");
+                let is_off = node.admin.as_deref().is_some_and(|admin| admin.eq_ignore_ascii_case("off"));
                 let lacks_certificate = node.admin_ca_file.is_some() && args.client.files().is_none();
-                match node.metrics.as_deref().filter(|metrics| *metrics != "off") {
+                match node.metrics.as_deref().filter(|metrics| !metrics.eq_ignore_ascii_case("off")) {
                     Some(metrics) if metrics_suffice && (is_off || lacks_certificate) => {
                         return parse("RUMOUR_METRICS or the setting `metrics`", metrics).map(Self::at);
                     }
@@ -67,7 +67,7 @@ fn admin_address(node: &RunArgs) -> Result<Address, Failure> {
 }
 
 fn parse(origin: &str, text: &str) -> Result<Address, Failure> {
-    Address::parse(text, DEFAULT_PORT).filter(|_| text != "off").ok_or_else(|| {
+    Address::parse(text, DEFAULT_PORT).filter(|_| !text.eq_ignore_ascii_case("off")).ok_or_else(|| {
         let without_login = text.rsplit('@').next().unwrap_or_default();
         Failure::usage(format!(
             "{origin}: {without_login:?} is not an address; give one such as cache-1, 127.0.0.1:7480, [::1]:7480 or http://127.0.0.1:7480"
