@@ -9,6 +9,7 @@ use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local
 
 mod conflicts;
 mod isolation;
+mod login;
 mod restarts;
 mod tls;
 

@@ -25,3 +25,20 @@ fn keys_and_rows_outside_the_encoding_are_missing_and_pause_nothing() {
     assert_fails(&client.say("MSET k:d 4 k:ж 5 k:e ж"), "WIN1252");
     assert_eq!(database.sql_at(&url, "SELECT string_agg(key, ' ' ORDER BY key) FROM k"), "b c d");
 }
+
+#[test]
+fn a_value_too_large_for_the_cache_pauses_nothing() {
+    let dir = TempDir::new();
+    let url = sqlite_url(&dir);
+    sqlite(
+        &url,
+        "CREATE TABLE k (key text, value); INSERT INTO k VALUES ('a', 1), ('huge', zeroblob(9000000))",
+    );
+    configure(&dir, &url, &["k"], "");
+    let node = alone(&dir).serve();
+    let mut client = node.client();
+    for _ in 0..2 {
+        assert_fails(&client.say("GET k:huge"), "limit");
+    }
+    assert_eq!(client.say("GET k:a"), Reply::bulk("1"));
+}

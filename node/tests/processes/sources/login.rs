@@ -1,0 +1,23 @@
+//! What a PostgreSQL URL leaves out comes from libpq's variables and its password file.
+
+use std::fs::{Permissions, set_permissions};
+use std::os::unix::fs::PermissionsExt;
+
+use super::*;
+use crate::postgres::PASSWORD;
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_password_may_come_from_a_variable_or_a_file() {
+    let (dir, database) = users("");
+    change_settings(&dir, &format!("rumour:{PASSWORD}@"), "");
+    database.sql(r"CREATE USER app SUPERUSER PASSWORD 'a:b\c'");
+    let file = dir.write(".pgpass", "# comment\n*:*:*:other:wrong\n127.0.0.1:*:postgres:app:a\\:b\\\\c\n");
+    set_permissions(file, Permissions::from_mode(0o600)).unwrap();
+    let spec = alone(&dir);
+    for variables in [[("PGUSER", "rumour"), ("PGPASSWORD", PASSWORD)], [("PGUSER", "app"), ("HOME", ".")]] {
+        let node = spec.start_as(|command| _ = command.envs(variables));
+        node.wait_ready(PATIENCE);
+        assert_eq!(node.client().say("GET user:1"), Reply::bulk("ada"));
+    }
+}
