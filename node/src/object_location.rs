@@ -1,15 +1,26 @@
 //! Opens a folder or a bucket, for snapshots and sources alike. It knows nothing of what they keep there.
 
+mod aws_profile;
+mod aws_settings;
+mod credentials;
+mod replies;
+mod xml;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{env, fmt, fs, io, iter};
+use std::{fmt, fs, io, iter};
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::AmazonS3ConfigKey;
+use object_store::client::HttpError;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{BackoffConfig, Error, ObjectStore, RetryConfig};
 use url::Url;
+
+use self::aws_profile::Values;
+use self::credentials::{NoCredentials, RoleCredentials};
+use self::replies::{CheckingConnector, ErrorReply};
 
 const FORMS: &str = "give a folder, file:///folder or s3://bucket/prefix";
 
@@ -53,7 +64,7 @@ impl ObjectLocation {
                 let folder = url.and_then(|url| url.to_file_path().ok());
                 Self::in_folder(&folder.ok_or_else(|| format!("the URL names no local folder: {FORMS}"))?)
             }
-            Some(("s3", rest)) => Self::in_bucket(rest, AmazonS3Builder::from_env()),
+            Some(("s3", rest)) => Self::in_bucket(rest, aws_settings::environment()),
             Some(_) => Err(format!("this kind of location is unknown: {FORMS}")),
         }
     }
@@ -71,7 +82,7 @@ impl ObjectLocation {
         })
     }
 
-    fn in_bucket(place: &str, mut settings: AmazonS3Builder) -> Result<Self, String> {
+    fn in_bucket(place: &str, variables: Values) -> Result<Self, String> {
         let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
         if !is_plain_name(bucket) || prefix.contains('?') {
             return Err("write s3://bucket/prefix and no more; credentials belong in AWS_ACCESS_KEY_ID and \
@@ -81,24 +92,22 @@ impl ObjectLocation {
         let shown = format!("s3://{place}");
         let prefix =
             Path::parse(prefix).map_err(|_| format!("{shown}: give a prefix without `//`, `.` or `..`"))?;
-        check_header_values(&settings)?;
-        // As with AWS's own tools, who writes http:// means it.
-        if endpoint(&settings)?.is_some_and(|url| url.scheme() == "http")
-            && env::var_os("AWS_ALLOW_HTTP").is_none()
-        {
-            settings = settings.with_allow_http(true);
-        }
         // reqwest panics without a default. One that an embedding service has installed stays.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let store = settings
+        let mut settings = aws_settings::builder(variables)
+            .map_err(|problem| format!("cannot use {shown}: {problem}"))?
             .with_bucket_name(bucket)
             .with_retry(RETRIES)
             // Every server that speaks S3 knows the plain DELETE.
-            .with_disable_bulk_delete(true)
-            .build()
-            .map_err(|error| {
-                format!("cannot use {shown}: {}; check the AWS_* variables", with_cause(&error))
-            })?;
+            .with_disable_bulk_delete(true);
+        let unusable =
+            |error| format!("cannot use {shown}: {}; check the AWS_* variables", with_cause(&error));
+        if settings.get_config_value(&AmazonS3ConfigKey::AccessKeyId).is_none() {
+            // Services that provide credentials do not speak S3, so they get a client that checks no replies.
+            let provider = Arc::clone(settings.clone().build().map_err(unusable)?.credentials());
+            settings = settings.with_credentials(Arc::new(RoleCredentials(provider)));
+        }
+        let store = settings.with_http_connector(CheckingConnector).build().map_err(unusable)?;
         Ok(Self { store: Arc::new(store), prefix, folder: None, shown })
     }
 
@@ -117,15 +126,25 @@ impl ObjectLocation {
 
     /// Where it went wrong, what to do, and the store's own words.
     pub(crate) fn explain(&self, error: &Error) -> String {
-        let advice = match error {
+        if let Some(problem) = cause::<NoCredentials>(error) {
+            return format!(
+                "{self}: {problem}; set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or check the role of this machine"
+            );
+        }
+        let text = with_cause(error);
+        let advice = match (error, cause::<ErrorReply>(error)) {
             _ if self.folder.is_some() => "check the folder's permissions and free space",
-            _ if lacks_bucket(error) => "create the bucket, or correct its name",
-            Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
-                "check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and what the bucket allows them"
+            (_, Some(reply)) => reply.advice(),
+            (Error::AlreadyExists { .. } | Error::Precondition { .. }, _) => {
+                "other writers keep changing it: try again"
             }
-            _ => "check the bucket's name, AWS_ENDPOINT, AWS_REGION and the credentials",
+            _ if text.contains("invalid peer certificate") => {
+                "check the server's certificate, or name its authority in AWS_CA_BUNDLE"
+            }
+            _ if cause::<HttpError>(error).is_some() => "check the network, AWS_ENDPOINT and AWS_REGION",
+            _ => "check that AWS_ENDPOINT names an S3 server",
         };
-        format!("{self}: {}; {advice}", without_echo(&with_cause(error)))
+        format!("{self}: {text}; {advice}")
     }
 }
 
@@ -135,18 +154,19 @@ impl fmt::Display for ObjectLocation {
     }
 }
 
-/// Whether the object is missing, and not all of its bucket: both come as 404.
-pub(crate) fn lacks_object(error: &Error) -> bool {
-    matches!(error, Error::NotFound { .. }) && !lacks_bucket(error)
+/// Whether the server refuses because of wrong settings or permissions, so that waiting does not help.
+pub(crate) fn is_refusal(error: &Error) -> bool {
+    cause(error).is_some_and(ErrorReply::is_refusal)
 }
 
-fn lacks_bucket(error: &Error) -> bool {
-    causes(error).skip(1).any(|cause| cause.to_string().contains("<Code>NoSuchBucket<"))
+/// Whether the object is in a storage class from which it cannot be read directly.
+pub(crate) fn is_archived(error: &Error) -> bool {
+    cause(error).is_some_and(ErrorReply::is_archived)
 }
 
 /// What the operating system said, if it was asked.
 pub(crate) fn io_kind(error: &Error) -> Option<io::ErrorKind> {
-    causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind))
+    cause(error).map(io::Error::kind)
 }
 
 /// A local file is written as `name#1` and gets its name when it is whole.
@@ -176,26 +196,8 @@ fn is_plain_name(name: &str) -> bool {
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
 }
 
-/// object_store would panic on a malformed one, at the first request.
-fn endpoint(settings: &AmazonS3Builder) -> Result<Option<Url>, String> {
-    let keys = [AmazonS3ConfigKey::S3Endpoint, AmazonS3ConfigKey::Endpoint];
-    let Some(text) = keys.iter().find_map(|key| settings.get_config_value(key)) else { return Ok(None) };
-    let is_plain = ["http://", "https://"].iter().any(|scheme| text.starts_with(scheme))
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._~:/[]%".contains(c));
-    match Url::parse(&text) {
-        Ok(url) if is_plain => Ok(Some(url)),
-        _ => Err("write AWS_ENDPOINT (or AWS_ENDPOINT_URL) as https://host:port, without credentials".into()),
-    }
-}
-
-/// It would panic on these too, and a line break easily comes along with a mounted secret.
-fn check_header_values(settings: &AmazonS3Builder) -> Result<(), String> {
-    for key in [AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::Token, AmazonS3ConfigKey::Region] {
-        if settings.get_config_value(&key).is_some_and(|value| !value.bytes().all(|b| b.is_ascii_graphic())) {
-            return Err(format!("take blanks and line breaks out of {}", key.as_ref().to_uppercase()));
-        }
-    }
-    Ok(())
+fn cause<T: std::error::Error + 'static>(error: &Error) -> Option<&T> {
+    causes(error).find_map(|cause| cause.downcast_ref())
 }
 
 fn causes(error: &Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
@@ -211,23 +213,17 @@ fn with_cause(error: &Error) -> String {
     }
 }
 
-/// Cuts S3's answer down to its code and message: the rest may repeat the request with its session token.
-fn without_echo(text: &str) -> String {
-    let Some(start) = text.find("<?xml").or_else(|| text.find("<Error>")) else { return text.into() };
-    let (head, answer) = text.split_at(start);
-    let field = |tag| answer.split_once(tag).and_then(|(_, rest)| rest.split('<').next()).unwrap_or_default();
-    format!("{head}{} ({})", field("<Code>"), field("<Message>"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn settings() -> AmazonS3Builder {
-        AmazonS3Builder::new()
-            .with_endpoint("http://127.0.0.1")
-            .with_access_key_id("a")
-            .with_secret_access_key("b")
+    fn settings() -> Values {
+        let variables = [
+            ("AWS_ENDPOINT", "http://127.0.0.1"),
+            ("AWS_ACCESS_KEY_ID", "a"),
+            ("AWS_SECRET_ACCESS_KEY", "b"),
+        ];
+        variables.map(|(name, value)| (name.into(), value.into())).into()
     }
 
     #[test]
@@ -254,16 +250,8 @@ mod tests {
             ["", "file://", "file://relative/folder", "ftp://me:hush@host"].map(ObjectLocation::open);
         let places = ["", "me:hush@bucket", "bucket/a?key=hush", "bucket/../a"]
             .map(|place| ObjectLocation::in_bucket(place, settings()));
-        let variables = [
-            settings().with_endpoint("localhost:9000"),
-            settings().with_endpoint("http://me:hush@localhost"),
-            settings().with_token("hush\n"),
-        ]
-        .map(|settings| ObjectLocation::in_bucket("bucket", settings));
-        for result in locations.into_iter().chain(places).chain(variables) {
+        for result in locations.into_iter().chain(places) {
             assert!(!result.err().unwrap().contains("hush"));
         }
-        let answer = "400: <Error><Code>ExpiredToken</Code><Message>Old</Message><Token-0>hush</Token-0>";
-        assert_eq!(without_echo(answer), "400: ExpiredToken (Old)");
     }
 }

@@ -13,7 +13,7 @@ pub enum SnapshotError {
         node: String,
     },
     /// The folder or the object store failed.
-    #[error("{0}; see to it that the place for snapshots is within reach, permitted and not full")]
+    #[error("{0}")]
     Storage(String),
     /// A file is damaged or missing, or needs another key or release. The text says what to do.
     #[error("{file} {problem}")]

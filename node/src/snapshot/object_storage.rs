@@ -1,8 +1,9 @@
 //! Snapshots in a folder or a bucket.
 //!
 //! Folders are listed and removed here and not by `object_store`, which takes a missing root for an empty one, fails on
-//! `lost+found`, and does not see its own staging files.
+//! foreign entries such as `lost+found`, and does not see its own staging files.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -14,8 +15,8 @@ use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt, PutMode};
 use tokio::fs;
 
-use super::SnapshotStorage;
-use crate::object_location::{ObjectLocation, io_kind, is_staging, lacks_object};
+use super::{SnapshotId, SnapshotStorage};
+use crate::object_location::{ObjectLocation, io_kind, is_staging};
 
 pub(super) struct ObjectStorage {
     location: ObjectLocation,
@@ -37,9 +38,7 @@ impl ObjectStorage {
             Error::AlreadyExists { path, .. } => {
                 io::Error::new(ErrorKind::AlreadyExists, format!("{path} exists already"))
             }
-            Error::NotFound { path, .. } if lacks_object(error) => {
-                io::Error::new(ErrorKind::NotFound, format!("{path} is missing"))
-            }
+            Error::NotFound { path, .. } => io::Error::new(ErrorKind::NotFound, format!("{path} is missing")),
             _ => {
                 // Callers act on these two, so they must be about the file itself.
                 let kind = io_kind(error)
@@ -76,20 +75,20 @@ impl SnapshotStorage for ObjectStorage {
 
     async fn list(&self) -> io::Result<Vec<String>> {
         let ObjectLocation { store, prefix, folder, .. } = &self.location;
-        let mut names = match folder {
-            Some(root) => files_below(root).await?,
-            None => {
-                let objects = store.list(Some(prefix)).try_collect::<Vec<_>>().await;
-                let objects = objects.map_err(|error| io::Error::other(self.location.explain(&error)))?;
-                let below = objects.iter().filter_map(|object| object.location.prefix_match(prefix));
-                below
-                    .map(|parts| parts.collect::<Path>().to_string())
-                    .filter(|name| !name.is_empty())
-                    .collect()
+        if let Some(root) = folder {
+            return files_below(root).await;
+        }
+        // A set, so that a server that repeats a page for ever cannot fill the memory.
+        let (mut names, mut objects) = (BTreeSet::new(), store.list(Some(prefix)));
+        while let Some(object) = objects.try_next().await.map_err(|error| self.failure(&error))? {
+            let parts: Vec<_> = object.location.prefix_match(prefix).into_iter().flatten().collect();
+            if let [folder, file] = &parts[..]
+                && SnapshotId::of_folder(folder.as_ref()).is_some()
+            {
+                names.insert(format!("{}/{}", folder.as_ref(), file.as_ref()));
             }
-        };
-        names.sort_unstable();
-        Ok(names)
+        }
+        Ok(names.into_iter().collect())
     }
 
     async fn remove(&self, name: &str) -> io::Result<()> {
@@ -127,36 +126,35 @@ impl fmt::Display for ObjectStorage {
     }
 }
 
+/// Opens only the folders of snapshots: other entries may be unreadable, huge, or links that form a loop.
 async fn files_below(root: &std::path::Path) -> io::Result<Vec<String>> {
-    let (mut files, mut prefixes) = (Vec::new(), vec![String::new()]);
-    while let Some(prefix) = prefixes.pop() {
-        let folder = root.join(&prefix);
-        let entries = match entries_of(&folder).await {
-            Ok(entries) => entries,
-            Err(error) if is_gone(&error) && !prefix.is_empty() => continue,
-            // It may hold the latest snapshot.
-            Err(error) => return Err(cannot("list", &folder, &error)),
-        };
-        for (name, metadata) in entries {
-            if metadata.is_dir() {
-                prefixes.push(format!("{prefix}{name}/"));
-            } else {
-                files.push(format!("{prefix}{name}"));
+    let mut names = Vec::new();
+    let entries = entries_of(root).await.map_err(|error| cannot("list", root, &error))?;
+    for (folder, _) in entries.iter().filter(|(name, _)| SnapshotId::of_folder(name).is_some()) {
+        let path = root.join(folder);
+        match entries_of(&path).await {
+            Ok(entries) => {
+                let files = entries.iter().filter(|(_, is_folder)| !is_folder);
+                names.extend(files.map(|(file, _)| format!("{folder}/{file}")));
             }
+            Err(error) if is_gone(&error) || error.kind() == ErrorKind::NotADirectory => {}
+            // It may hold the latest snapshot.
+            Err(error) => return Err(cannot("list", &path, &error)),
         }
     }
-    Ok(files)
+    names.sort_unstable();
+    Ok(names)
 }
 
-async fn entries_of(folder: &std::path::Path) -> io::Result<Vec<(String, std::fs::Metadata)>> {
+/// The entries with UTF-8 names, and whether each is a folder.
+async fn entries_of(folder: &std::path::Path) -> io::Result<Vec<(String, bool)>> {
     let (mut found, mut entries) = (Vec::new(), fs::read_dir(folder).await?);
     while let Some(entry) = entries.next_entry().await? {
         if let Ok(name) = entry.file_name().into_string()
-            && name != "lost+found"
             && !is_staging(&name)
-            && let Some(metadata) = if_there(fs::metadata(entry.path()).await)?
+            && let Some(kind) = if_there(entry.file_type().await)?
         {
-            found.push((name, metadata));
+            found.push((name, kind.is_dir()));
         }
     }
     Ok(found)
@@ -184,6 +182,9 @@ mod tests {
 
     use super::*;
 
+    const ONE: &str = "000001-0000000000000000";
+    const TEN: &str = "000010-0000000000000000";
+
     fn in_folder() -> (TempDir, ObjectStorage) {
         let root = tempfile::tempdir().unwrap();
         let storage = ObjectStorage::open(root.path().to_str().unwrap()).unwrap();
@@ -191,24 +192,30 @@ mod tests {
     }
 
     async fn keeps_the_contract(storage: &ObjectStorage) {
-        for name in ["1/a", "1/b", "10/a"] {
+        for name in [&format!("{ONE}/a"), &format!("{ONE}/b"), &format!("{TEN}/a")] {
             storage.create(name, "hello".into()).await.unwrap();
         }
-        assert_eq!(storage.create("1/a", "x".into()).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
-        assert_eq!(storage.read("1/a", None).await.unwrap(), "hello");
+        assert_eq!(
+            storage.create(&format!("{ONE}/a"), "x".into()).await.unwrap_err().kind(),
+            ErrorKind::AlreadyExists
+        );
+        assert_eq!(storage.read(&format!("{ONE}/a"), None).await.unwrap(), "hello");
         for (range, part) in [(1..3, "el"), (3..99, "lo"), (5..9, ""), (7..9, ""), (2..2, "")] {
-            assert_eq!(storage.read("1/a", Some(range.clone())).await.unwrap(), part);
-            assert_eq!(storage.read("1/c", Some(range)).await.unwrap_err().kind(), ErrorKind::NotFound);
+            assert_eq!(storage.read(&format!("{ONE}/a"), Some(range.clone())).await.unwrap(), part);
+            assert_eq!(
+                storage.read(&format!("{ONE}/c"), Some(range)).await.unwrap_err().kind(),
+                ErrorKind::NotFound
+            );
         }
         assert!(storage.remove_folder("").await.is_err());
-        storage.remove("1/b").await.unwrap();
-        assert_eq!(storage.list().await.unwrap(), ["1/a", "10/a"]);
+        storage.remove(&format!("{ONE}/b")).await.unwrap();
+        assert_eq!(storage.list().await.unwrap(), [format!("{ONE}/a"), format!("{TEN}/a")]);
         for _ in 0..2 {
-            storage.remove_folder("1").await.unwrap();
-            storage.remove("1/b").await.unwrap();
+            storage.remove_folder(ONE).await.unwrap();
+            storage.remove(&format!("{ONE}/b")).await.unwrap();
         }
-        assert_eq!(storage.list().await.unwrap(), ["10/a"]);
-        storage.remove_folder("10").await.unwrap();
+        assert_eq!(storage.list().await.unwrap(), [format!("{TEN}/a")]);
+        storage.remove_folder(TEN).await.unwrap();
     }
 
     #[tokio::test]
@@ -228,17 +235,17 @@ mod tests {
     #[tokio::test]
     async fn staging_files_are_not_listed_and_go_with_their_folder() {
         let (root, storage) = in_folder();
-        storage.create("1/a", "x".into()).await.unwrap();
-        fs::write(root.path().join("1/b#1"), "half").unwrap();
-        assert_eq!(storage.list().await.unwrap(), ["1/a"]);
-        storage.remove_folder("1").await.unwrap();
+        storage.create(&format!("{ONE}/a"), "x".into()).await.unwrap();
+        fs::write(root.path().join(format!("{ONE}/b#1")), "half").unwrap();
+        assert_eq!(storage.list().await.unwrap(), [format!("{ONE}/a")]);
+        storage.remove_folder(ONE).await.unwrap();
         assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
     }
 
     #[tokio::test]
-    async fn only_lost_and_found_may_be_unreadable() {
+    async fn only_foreign_folders_may_be_unreadable() {
         let (root, storage) = in_folder();
-        for (name, matters) in [("lost+found", false), ("1", true), ("", true)] {
+        for (name, matters) in [("lost+found", false), ("1", false), (ONE, true), ("", true)] {
             let folder = root.path().join(name);
             fs::create_dir_all(&folder).unwrap();
             fs::set_permissions(&folder, fs::Permissions::from_mode(0o000)).unwrap();
@@ -254,9 +261,9 @@ mod tests {
     async fn folders_may_vanish_meanwhile() {
         let (root, storage) = in_folder();
         for _ in 0..50 {
-            fs::create_dir(root.path().join("1")).unwrap();
-            (0..20).for_each(|n| fs::write(root.path().join(format!("1/{n}")), "").unwrap());
-            tokio::try_join!(storage.list(), storage.remove_folder("1"), storage.remove_folder("1")).unwrap();
+            fs::create_dir(root.path().join(ONE)).unwrap();
+            (0..20).for_each(|n| fs::write(root.path().join(format!("{ONE}/{n}")), "").unwrap());
+            tokio::try_join!(storage.list(), storage.remove_folder(ONE), storage.remove_folder(ONE)).unwrap();
         }
     }
 }

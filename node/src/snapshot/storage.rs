@@ -17,7 +17,7 @@ pub trait SnapshotStorage: Display + Send + Sync + 'static {
     /// Reads a file, or as much of a range as it has. Fails with [`io::ErrorKind::NotFound`] if there is none.
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> io::Result<Bytes>;
 
-    /// The names of all files.
+    /// The names of all files in the folders of snapshots. Other names may be among them.
     async fn list(&self) -> io::Result<Vec<String>>;
 
     /// Removes a file, if it is there.

@@ -10,7 +10,7 @@ use object_store::path::Path;
 use object_store::{Error, ObjectStoreExt};
 
 use super::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode};
-use crate::object_location::{ObjectLocation, io_kind, lacks_object};
+use crate::object_location::{ObjectLocation, io_kind, is_archived, is_refusal};
 
 mod stamps;
 #[cfg(test)]
@@ -47,12 +47,12 @@ pub struct Objects {
 impl Objects {
     /// Opens a folder, which is made if it is missing, `file:///folder` or `s3://bucket/prefix`. No request is sent yet.
     ///
-    /// A bucket takes its settings from `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`, `AWS_ENDPOINT` and their like;
-    /// without keys, the role of the machine or pod is used. It must allow listing, or S3 does not say that an object is missing.
+    /// A bucket takes its settings from the `AWS_*` variables and from the profile in `~/.aws` that `AWS_PROFILE` selects. Without
+    /// keys, the role of the machine or pod is used. The bucket must allow listing, or S3 does not say that an object is missing.
     /// Opening one makes ring the default provider of rustls, unless the process has one.
     ///
     /// # Errors
-    /// A permanent one if the location or a variable is malformed, or the folder cannot be made.
+    /// A permanent one if the location or an AWS setting is unusable, or the folder cannot be made.
     pub fn open(location: impl AsRef<str>) -> Result<Self, SourceError> {
         let location = ObjectLocation::open(location.as_ref()).map_err(SourceError::permanent)?;
         Ok(Self { location, is_stamped: false })
@@ -119,7 +119,7 @@ impl Objects {
 
     /// Passes if the error says no more than that there is no such object.
     async fn check_absent(&self, error: &Error) -> Result<(), SourceError> {
-        if lacks_object(error) || is_no_file(error) {
+        if matches!(error, Error::NotFound { .. }) || is_no_file(error) {
             self.check_folder().await
         } else {
             Err(self.failure(error))
@@ -154,7 +154,9 @@ impl Objects {
     /// A store that answers and says no is set up wrongly; one that does not answer may come.
     fn failure_at_start(&self, error: &Error) -> SourceError {
         match error {
-            Error::Generic { .. } if self.location.folder.is_none() => self.failure(error),
+            Error::Generic { .. } if self.location.folder.is_none() && !is_refusal(error) => {
+                self.failure(error)
+            }
             _ => SourceError::permanent(self.location.explain(error)),
         }
     }
@@ -170,6 +172,8 @@ impl BackingStore for Objects {
                 self.check_size(object.meta.size)?;
                 object.bytes().await.map(Some).map_err(|error| self.failure(&error))
             }
+            // It concerns this key alone, and must not pause the source.
+            Err(error) if is_archived(&error) => Err(SourceError::permanent(self.location.explain(&error))),
             Err(error) => self.check_absent(&error).await.map(|()| None),
         }
     }
@@ -199,8 +203,8 @@ impl BackingStore for Objects {
         let store = &*self.location.store;
         let probe = self.location.path(PROBE).ok_or_else(|| self.refusal("choose a shorter prefix"))?;
         match store.get(&probe).await {
-            Err(error) if !lacks_object(&error) => return Err(self.failure_at_start(&error)),
-            _ => self.check_folder().await?,
+            Ok(_) | Err(Error::NotFound { .. }) => self.check_folder().await?,
+            Err(error) => return Err(self.failure_at_start(&error)),
         }
         if needs_stamps
             && !stamps::heeds_conditions(store, &probe)
