@@ -1,19 +1,22 @@
-//! `PUT /api/v1/snapshots` and `PUT /api/v1/snapshots/restore`: both tell how it goes until it is over.
+//! The routes under `/api/v1/snapshots`. Those that take long report their progress as server-sent events.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
+use axum::Json;
 use axum::extract::{Query, State};
+use axum::http::StatusCode;
 use axum::response::sse::Event as Sent;
 use axum::response::{IntoResponse, Response, Sse};
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::unfold;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::engine::{Engine, Snapshotter};
-use crate::snapshot::{RestoreOptions, SnapshotError};
+use crate::snapshot::{Progress, RestoreOptions, SnapshotError};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,37 +26,76 @@ pub(super) struct Restore {
     number: Option<u64>,
     prefix: String,
     overwrite: bool,
+    replay_writes: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Check {
+    number: Option<u64>,
+}
+
+type Work<T> = BoxFuture<'static, Result<T, SnapshotError>>;
+
+pub(super) async fn list(State(engine): State<Engine>) -> Response {
+    let listed = async { engine.snapshotter()?.archive()?.list().await };
+    match listed.await {
+        Ok(listed) => Json(listed).into_response(),
+        Err(error @ SnapshotError::NotConfigured { .. }) => {
+            (StatusCode::CONFLICT, format!("{error}\n")).into_response()
+        }
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
+    }
+}
+
+/// Changes nothing, but reads a whole snapshot, which a read-only token should not be able to cause.
+pub(super) async fn check(State(engine): State<Engine>, Query(asked): Query<Check>) -> Response {
+    let (report, progress) = watch::channel(None);
+    let work = async move {
+        let archive = engine.snapshotter()?.archive()?;
+        archive.check(asked.number, |progress| _ = report.send_replace(Some(progress))).await
+    };
+    stream(Box::pin(work), move || *progress.borrow())
 }
 
 pub(super) async fn create(State(engine): State<Engine>) -> Response {
-    tell(engine, |snapshotter| snapshotter.take())
+    run(engine, |snapshotter| snapshotter.take())
 }
 
 pub(super) async fn restore(State(engine): State<Engine>, Query(asked): Query<Restore>) -> Response {
-    let options =
-        RestoreOptions { number: asked.number, prefix: asked.prefix.into(), overwrites: asked.overwrite };
+    let options = RestoreOptions {
+        number: asked.number,
+        prefix: asked.prefix.into(),
+        overwrites: asked.overwrite,
+        replays_writes: asked.replay_writes,
+    };
     tracing::warn!(?options, "restoring a snapshot, as an operator says");
-    tell(engine, |snapshotter| snapshotter.restore(options))
+    run(engine, |snapshotter| snapshotter.restore(options))
 }
 
-/// Server-sent events: objects with `progress`, and at last one with `done` or `error`.
-fn tell<T: Serialize + Send + 'static>(
+/// Starts work whose progress is part of the node's status.
+fn run<T: Serialize + Send + 'static>(
     engine: Engine,
-    begin: impl FnOnce(&dyn Snapshotter) -> BoxFuture<'static, Result<T, SnapshotError>>,
+    begin: impl FnOnce(&dyn Snapshotter) -> Work<T>,
 ) -> Response {
     let work = match engine.snapshotter() {
         Ok(snapshotter) => begin(snapshotter),
         Err(error) => Box::pin(ready(Err(error))),
     };
-    let told = unfold(Some((engine, work)), |working| async move {
-        let (engine, mut work) = working?;
+    stream(work, move || engine.status().snapshots?.progress)
+}
+
+/// Server-sent events: objects with `progress`, and at last one with `done` or `error`.
+fn stream<T: Serialize + Send + 'static>(
+    work: Work<T>,
+    progress: impl Fn() -> Option<Progress> + Send + 'static,
+) -> Response {
+    let told = unfold(Some((progress, work)), |working| async move {
+        let (progress, mut work) = working?;
         let (said, working) = match timeout(PROGRESS_INTERVAL, &mut work).await {
             Ok(Ok(done)) => (json!({ "done": done }), None),
             Ok(Err(error)) => (json!({ "error": error.to_string() }), None),
-            Err(_) => (
-                json!({ "progress": engine.status().snapshots.and_then(|status| status.progress) }),
-                Some((engine, work)),
-            ),
+            Err(_) => (json!({ "progress": progress() }), Some((progress, work))),
         };
         Some((Ok::<_, Infallible>(Sent::default().data(said.to_string())), working))
     });

@@ -1,16 +1,17 @@
-//! `rumour snapshot`: has a running node take or restore one, or looks at them where they lie.
+//! `rumour snapshot`: has a running node take or restore one, and lists or checks them with or without a node.
 
+use std::env;
 use std::path::Path;
 
-use rumour::snapshot::{Archive, Progress, Restored, SnapshotInfo, SnapshotSettings};
+use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo, SnapshotSettings};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use ureq::http::Method;
 
 use super::admin_client::AdminClient;
-use super::args::{AskArgs, RestoreArgs, RunArgs, SnapshotCommand};
+use super::args::{ArchiveArgs, AskArgs, RestoreArgs, RunArgs, SnapshotCommand};
 use super::output::{complain, print_json, say};
-use super::settings::Written;
+use super::settings::{Source, Written};
 use super::status::describe_snapshot;
 use super::{Failure, run_nodes, text_file};
 
@@ -20,8 +21,8 @@ pub(super) fn snapshot(command: SnapshotCommand, written: &Written) -> Result<()
             let snapshot: SnapshotInfo = have_done(&ask, "snapshots")?;
             if ask.json { print_json(&snapshot) } else { say!("{}", describe_snapshot(&snapshot)) }
         }
-        SnapshotCommand::List(archive) => run_nodes(list(written, archive.json)),
-        SnapshotCommand::Check { number, archive } => run_nodes(check(written, number, archive.json)),
+        SnapshotCommand::List(ArchiveArgs { ask, .. }) => list(&ask, written),
+        SnapshotCommand::Check { number, archive } => check(number, &archive.ask, written),
         SnapshotCommand::Restore(args) => restore(args),
     }
 }
@@ -39,6 +40,9 @@ pub(super) fn settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, Failu
     }
     if let Some(keep) = args.snapshot_keep {
         settings = settings.keep(keep);
+    }
+    if let Some(age) = args.snapshot_keep_for {
+        settings = settings.keep_for(age.into());
     }
     if let Some(path) = &args.snapshot_key_file {
         settings = settings.encrypted(text_file::read_key(path, "the key of the snapshots")?);
@@ -63,17 +67,41 @@ pub(super) fn missing_folder(args: &RunArgs) -> Result<Option<&str>, Failure> {
     }
 }
 
-fn open(written: &Written) -> Result<Archive, Failure> {
+/// The snapshots to read directly, or `None` if a node is to be asked. Flags decide first, then a configured location.
+fn open(written: &Written) -> Result<Option<Archive>, Failure> {
+    let is_flag = |key| written.0.get(key).is_some_and(|(_, source)| *source == Source::Flag);
+    match (is_flag("admin"), is_flag("snapshots")) {
+        (true, true) => return Err(Failure::usage("give --admin or --snapshots, not both")),
+        (true, false) => return Ok(None),
+        (false, _) => {}
+    }
     let args = written.complete()?.args;
+    if args.snapshots.is_none() {
+        let is_set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
+        return match ["RUMOUR_ADMIN_URL", "RUMOUR_ADMIN"].into_iter().any(is_set) {
+            true => Ok(None),
+            false => Err(Failure::usage(
+                "say which snapshots: --admin HOST:PORT to ask a node, --snapshots FOLDER, --snapshots s3://bucket/prefix, or --config FILE",
+            )),
+        };
+    }
     // A node would make it.
     if let Some(folder) = missing_folder(&args)? {
         return Err(Failure::failed(format!("there is no folder {folder:?}")));
     }
-    settings(&args)?.map(Archive::new).ok_or_else(nowhere)
+    Ok(settings(&args)?.map(Archive::new))
 }
 
-async fn list(written: &Written, json: bool) -> Result<(), Failure> {
-    let listed = open(written)?.list().await.map_err(Failure::failed)?;
+fn list(ask: &AskArgs, written: &Written) -> Result<(), Failure> {
+    match open(written)? {
+        Some(archive) => {
+            run_nodes(async { print_list(&archive.list().await.map_err(Failure::failed)?, ask.json) })
+        }
+        None => print_list(&AdminClient::new(&ask.door)?.get::<Vec<Listed>>("snapshots")?, ask.json),
+    }
+}
+
+fn print_list(listed: &[Listed], json: bool) -> Result<(), Failure> {
     if json {
         return print_json(&listed);
     }
@@ -81,34 +109,46 @@ async fn list(written: &Written, json: bool) -> Result<(), Failure> {
         say!("there are no snapshots")?;
     }
     for one in listed {
-        say!(
-            "{}  {}",
-            one.folder,
-            one.snapshot.as_ref().map(describe_snapshot).or(one.problem).unwrap_or_default()
-        )?;
+        let text = one.snapshot.as_ref().map(describe_snapshot).or_else(|| one.problem.clone());
+        say!("{}  {}{}", one.folder, text.unwrap_or_default(), if one.at_stop { " (at stop)" } else { "" })?;
     }
     Ok(())
 }
 
-async fn check(written: &Written, number: Option<u64>, json: bool) -> Result<(), Failure> {
-    let mut told = tokio::time::Instant::now();
-    let tell = |progress: Progress| {
-        if told.elapsed().as_secs() > 0 {
-            told = tokio::time::Instant::now();
-            complain(&progress.to_string());
-        }
+fn check(number: Option<u64>, ask: &AskArgs, written: &Written) -> Result<(), Failure> {
+    let print = |snapshot: SnapshotInfo| {
+        if ask.json { print_json(&snapshot) } else { say!("whole: {}", describe_snapshot(&snapshot)) }
     };
-    let snapshot = open(written)?.check(number, tell).await.map_err(Failure::failed)?;
-    if json { print_json(&snapshot) } else { say!("whole: {}", describe_snapshot(&snapshot)) }
+    let Some(archive) = open(written)? else {
+        let query = number.map(|number| format!("?number={number}")).unwrap_or_default();
+        return print(have_done(ask, &format!("snapshots/check{query}"))?);
+    };
+    run_nodes(async {
+        let mut reported = tokio::time::Instant::now();
+        let report = |progress: Progress| {
+            if reported.elapsed().as_secs() > 0 {
+                reported = tokio::time::Instant::now();
+                complain(&progress.to_string());
+            }
+        };
+        print(archive.check(number, report).await.map_err(Failure::failed)?)
+    })
 }
 
 fn restore(args: RestoreArgs) -> Result<(), Failure> {
     let mut query = vec![("overwrite", args.overwrite.to_string())];
     query.extend(args.number.map(|number| ("number", number.to_string())));
     query.extend(args.prefix.map(|prefix| ("prefix", prefix)));
+    // Sent only when it is set, because 0.2.0 refuses unknown parameters.
+    query.extend(args.replay_writes.then(|| ("replay_writes", true.to_string())));
     let query = url::form_urlencoded::Serializer::new(String::new()).extend_pairs(query).finish();
     let restored: Restored = have_done(&args.ask, &format!("snapshots/restore?{query}"))?;
-    let Restored { number, written, skipped, .. } = restored;
+    let Restored { number, written, skipped, withheld_writes, .. } = restored;
+    if withheld_writes > 0 {
+        complain(&format!(
+            "{withheld_writes} queued writes were not sent to their sources again; if all their owners were lost, restore the latest snapshot with --replay-writes"
+        ));
+    }
     match restored.founded {
         _ if args.ask.json => print_json(&restored),
         true => say!("the cluster is founded from snapshot {number}, with {written} keys"),

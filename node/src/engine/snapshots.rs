@@ -8,11 +8,13 @@ use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::error::CacheError;
 use crate::invalidations::Hidden;
-use crate::snapshot::{Part, RestoreOptions, Restored, SnapshotError, SnapshotInfo};
+use crate::snapshot::{Archive, Part, RestoreOptions, Restored, SnapshotError, SnapshotInfo};
 use crate::store::{Brought, Held};
 
 /// Takes and restores snapshots. The work begins with the call, and goes on if nobody waits for it.
 pub(crate) trait Snapshotter: Send + Sync {
+    fn archive(&self) -> Result<Archive, SnapshotError>;
+
     fn take(&self) -> BoxFuture<'static, Result<SnapshotInfo, SnapshotError>>;
 
     fn restore(&self, options: RestoreOptions) -> BoxFuture<'static, Result<Restored, SnapshotError>>;

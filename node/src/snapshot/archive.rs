@@ -6,9 +6,10 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::{StreamExt, stream};
 use rumour_transport::NodeId;
 use serde::Serialize;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::envelope::{self, Unreadable};
 use super::{
@@ -22,6 +23,11 @@ const MANIFEST: &str = "manifest";
 const MARKER: &str = "begun";
 /// How long the storage may take for one file.
 const STORAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const CREATE_ATTEMPTS: u32 = 4;
+/// The pause after the first attempt. It grows with each one.
+const CREATE_PAUSE: Duration = Duration::from_millis(100);
+/// Retention by age can keep thousands of snapshots.
+const MANIFESTS_AT_ONCE: usize = 16;
 
 /// The snapshots in a folder or a bucket. It needs no running node.
 #[derive(Debug, Clone)]
@@ -49,16 +55,26 @@ impl Archive {
     /// # Errors
     /// [`SnapshotError::Storage`].
     pub async fn list(&self) -> Result<Vec<Listed>, SnapshotError> {
-        let mut listed = Vec::new();
-        for (id, folder) in self.folders().await? {
-            let read = match folder.has_manifest {
-                true => self.manifest(id).await.map_err(|error| error.to_string()),
-                false => Err("not finished".to_owned()),
+        let listed = |(id, read): (SnapshotId, Option<Result<Manifest, SnapshotError>>)| {
+            let (snapshot, problem) = match read {
+                Some(Ok(manifest)) => (Some(manifest.info()), None),
+                Some(Err(error)) => (None, Some(error.to_string())),
+                None => (None, Some("not finished".to_owned())),
             };
-            let snapshot = read.as_ref().ok().map(Manifest::info);
-            listed.push(Listed { folder: id.to_string(), snapshot, problem: read.err() });
-        }
-        Ok(listed)
+            Listed { folder: id.to_string(), snapshot, problem, at_stop: id.is_at_stop() }
+        };
+        self.map_manifests(listed).await
+    }
+
+    /// Maps each folder with its manifest, if it has one, oldest first.
+    async fn map_manifests<T>(
+        &self,
+        map: impl FnMut((SnapshotId, Option<Result<Manifest, SnapshotError>>)) -> T,
+    ) -> Result<Vec<T>, SnapshotError> {
+        let read = |(id, folder): (SnapshotId, Folder)| async move {
+            (id, if folder.has_manifest { Some(self.manifest(id).await) } else { None })
+        };
+        Ok(stream::iter(self.folders().await?).map(read).buffered(MANIFESTS_AT_ONCE).map(map).collect().await)
     }
 
     /// Reads all of a snapshot, the latest by default. Where nodes have folders of their own, that is what lies in this one.
@@ -134,7 +150,7 @@ impl Archive {
     }
 
     pub(crate) async fn mark(&self, id: SnapshotId) -> Result<(), SnapshotError> {
-        self.create(&format!("{id}/{MARKER}"), &()).await.map(drop)
+        self.create(&format!("{id}/{MARKER}"), &(), |_| false).await.map(drop)
     }
 
     pub(crate) async fn is_marked(&self, id: SnapshotId) -> Result<bool, SnapshotError> {
@@ -151,7 +167,7 @@ impl Archive {
         slots: Option<(u16, u16)>,
         part: &Part,
     ) -> Result<PartFile, SnapshotError> {
-        let file = self.create(&part_name(id, writer, number), part).await?;
+        let file = self.create(&part_name(id, writer, number), part, |_| false).await?;
         Ok(PartFile { number, slots, bytes: file.len() as u64, checksum: envelope::checksum_of(&file) })
     }
 
@@ -182,26 +198,34 @@ impl Archive {
 
     /// Makes a snapshot of the parts that were written.
     pub(crate) async fn commit(&self, manifest: &Manifest) -> Result<(), SnapshotError> {
-        self.create(&format!("{}/{MANIFEST}", manifest.id), manifest).await.map(drop)
+        // A node that shares the folder may write the same manifest first. Encrypted, its bytes differ.
+        let is_whole = |file: &[u8]| {
+            !matches!(envelope::open::<Manifest>(file, self.settings.key.as_ref()), Err(Unreadable::Damaged))
+        };
+        self.create(&format!("{}/{MANIFEST}", manifest.id), manifest, is_whole).await.map(drop)
     }
 
-    /// Removes what is older than the snapshots that are kept. What this node cannot read stays and does not count, and so does what
-    /// has data that the cluster of the `latest` one never had.
+    /// Removes the snapshots that are no longer retained. Those that this node cannot read stay and do not count, and so do those
+    /// with data that the cluster of the `latest` one never had.
     pub(crate) async fn prune(&self, latest: &Manifest) -> Result<(), SnapshotError> {
-        let mut kept = 0;
-        for (id, folder) in self.folders().await?.into_iter().rev() {
-            let is_ours =
-                |manifest: Manifest| (&manifest.cluster, manifest.origin) == (&latest.cluster, latest.origin);
-            if folder.has_manifest && !self.manifest(id).await.is_ok_and(is_ours) {
-                continue;
+        let is_ours =
+            |manifest: &Manifest| (&manifest.cluster, manifest.origin) == (&latest.cluster, latest.origin);
+        let snapshots = self.map_manifests(|(id, read)| match read {
+            Some(read) => read.ok().filter(is_ours).map(|manifest| (id, Some(manifest.began_ms))),
+            None => Some((id, None)),
+        });
+        let snapshots: Vec<_> = snapshots.await?.into_iter().flatten().rev().collect();
+        let remove_all = async {
+            let mut outcome = Ok(());
+            for id in self.settings.retention.expired(&snapshots, latest.began_ms) {
+                // One that cannot be removed must not keep all older ones.
+                outcome = outcome.and(self.remove(id).await);
             }
-            if kept < self.settings.keep.get() {
-                kept += usize::from(folder.has_manifest);
-            } else {
-                self.remove(id).await?;
-            }
-        }
-        Ok(())
+            outcome
+        };
+        // The round waits for this. What is left goes after the next snapshot.
+        let timed_out = |_| self.failed("remove snapshots in", "", &ErrorKind::TimedOut.into());
+        timeout(STORAGE_TIMEOUT, remove_all).await.map_err(timed_out)?
     }
 
     /// Removes a round that has failed, and those before it that were not finished, from this number on.
@@ -225,14 +249,36 @@ impl Archive {
         in_time(remove).await.map_err(|error| self.failed("remove", &folder, &error))
     }
 
-    async fn create(&self, name: &str, contents: &impl Serialize) -> Result<Bytes, SnapshotError> {
+    /// Writes a file and returns its bytes. `is_equivalent` decides whether other bytes that are there already will do.
+    async fn create(
+        &self,
+        name: &str,
+        contents: &impl Serialize,
+        is_equivalent: impl Fn(&[u8]) -> bool,
+    ) -> Result<Bytes, SnapshotError> {
         let file = worker::occupy(|| envelope::seal(contents, self.settings.key.as_ref()));
         let file = file.map_err(|error| self.failed("write", name, &io::Error::other(error)))?;
-        match in_time(self.settings.storage.create(name, file.clone())).await {
-            // A name is of one round: that is an earlier attempt, or the same manifest by a node that shares the folder.
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(self.failed("write", name, &error)),
-            _ => Ok(file),
-        }
+        let storage = &self.settings.storage;
+        let create = async {
+            for attempt in 1..=CREATE_ATTEMPTS {
+                match storage.create(name, file.clone()).await {
+                    Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                    created => return created,
+                }
+                // An earlier attempt may have stored it, but S3 also reports a conflict when nothing was stored.
+                match storage.read(name, None).await {
+                    Ok(stored) if stored == file || is_equivalent(&stored) => return Ok(()),
+                    Ok(_) => return Err(io::Error::other("a file with other contents is there already")),
+                    Err(error) if error.kind() == ErrorKind::NotFound => sleep(attempt * CREATE_PAUSE).await,
+                    Err(error) => return Err(error),
+                }
+            }
+            Err(io::Error::other(
+                "the storage keeps reporting a conflict and stores nothing; try again later",
+            ))
+        };
+        in_time(create).await.map_err(|error| self.failed("write", name, &error))?;
+        Ok(file)
     }
 
     async fn read(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, SnapshotError> {

@@ -17,11 +17,39 @@ use crate::invalidations::Invalidation;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct SnapshotId {
     pub(crate) number: u64,
-    /// The random number of its round.
+    /// The random number of its round, which also records the [`Occasion`].
     pub(crate) round: u64,
 }
 
+/// Why a snapshot is taken.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Occasion {
+    /// It is scheduled or requested.
+    Regular,
+    /// A node stops.
+    Stop,
+}
+
+/// The high half of the number of a round at a stop. Nodes of 0.2.0 accept no new fields, but pass this number on and name the
+/// folder after it.
+const STOP_MARK: u64 = u32::from_be_bytes(*b"stop") as u64;
+
+impl Occasion {
+    /// The number for a new round.
+    pub(crate) fn round(self, random: u64) -> u64 {
+        match self {
+            Self::Stop => (STOP_MARK << 32) | (random >> 32),
+            Self::Regular if random >> 32 == STOP_MARK => !random,
+            Self::Regular => random,
+        }
+    }
+}
+
 impl SnapshotId {
+    pub(crate) fn is_at_stop(self) -> bool {
+        self.round >> 32 == STOP_MARK
+    }
+
     pub(super) fn of_folder(folder: &str) -> Option<Self> {
         let (number, round) = folder.split_once('-')?;
         let id = Self { number: number.parse().ok()?, round: u64::from_str_radix(round, 16).ok()? };

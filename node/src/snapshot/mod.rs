@@ -12,6 +12,7 @@ mod object_storage;
 pub(crate) mod plan;
 pub(crate) mod protocol;
 mod report;
+mod retention;
 mod settings;
 mod storage;
 #[cfg(test)]
@@ -19,7 +20,7 @@ mod tests;
 
 pub use archive::Archive;
 pub use error::SnapshotError;
-pub(crate) use manifest::{Manifest, Part, PartFile, Portion, SnapshotId};
+pub(crate) use manifest::{Manifest, Occasion, Part, PartFile, Portion, SnapshotId};
 pub use report::{Activity, Listed, Progress, Restored, SnapshotInfo, SnapshotStatus};
 pub use settings::{RestoreOptions, SnapshotSettings};
 #[doc(hidden)]

@@ -22,7 +22,7 @@ pub struct SnapshotInfo {
 }
 
 /// The folder of a snapshot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Listed {
     /// Its name.
@@ -31,6 +31,8 @@ pub struct Listed {
     pub snapshot: Option<SnapshotInfo>,
     /// Why that is not known.
     pub problem: Option<String>,
+    /// Whether it was taken because a node stopped. Version 0.2.0 did not record that.
+    pub at_stop: bool,
 }
 
 /// How snapshots go at one node.
@@ -102,4 +104,8 @@ pub struct Restored {
     pub written: u64,
     /// Keys that were left as they are.
     pub skipped: u64,
+    /// Of the skipped keys, those with a queued write that was not sent to its source again. See
+    /// [`RestoreOptions::replay_writes`](super::RestoreOptions::replay_writes).
+    #[serde(default)]
+    pub withheld_writes: u64,
 }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use rumour_transport::ClusterKey;
 
 use super::SnapshotStorage;
+use super::retention::Retention;
 
 const KEPT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 
@@ -18,13 +19,13 @@ const KEPT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 pub struct SnapshotSettings {
     pub(crate) storage: Arc<dyn SnapshotStorage>,
     pub(crate) every: Option<Duration>,
-    pub(crate) keep: NonZeroUsize,
+    pub(crate) retention: Retention,
     pub(crate) key: Option<ClusterKey>,
     pub(crate) at_stop: bool,
 }
 
 impl SnapshotSettings {
-    /// Snapshots in a folder, or under `s3://bucket/prefix` with the usual `AWS_` variables. Nodes may share the place or each have
+    /// Snapshots in a folder, or under `s3://bucket/prefix` with the `AWS_*` variables and profile. Nodes may share the place or each have
     /// their own; two clusters must not share one. Only with the feature `objects`.
     ///
     /// ```no_run
@@ -47,7 +48,8 @@ impl SnapshotSettings {
     /// The same in any storage, for the simulator. No part of the public API.
     #[doc(hidden)]
     pub fn in_storage(storage: Arc<dyn SnapshotStorage>) -> Self {
-        Self { storage, every: Some(Duration::from_secs(3600)), keep: KEPT, key: None, at_stop: true }
+        let retention = Retention { count: KEPT, age: Duration::ZERO };
+        Self { storage, every: Some(Duration::from_secs(3600)), retention, key: None, at_stop: true }
     }
 
     /// Sets the time from the end of one snapshot to the beginning of the next; zero: they are not scheduled. Default 1 h.
@@ -56,9 +58,18 @@ impl SnapshotSettings {
         self
     }
 
-    /// Sets how many snapshots are kept. There must be room for one more. Default 3.
+    /// Sets how many scheduled or requested snapshots are kept. Default 3.
+    ///
+    /// A snapshot taken at a stop does not displace those, and is kept while it is among this many newest of any kind. There must
+    /// be room for twice this number, and one more.
     pub fn keep(mut self, snapshots: NonZeroUsize) -> Self {
-        self.keep = snapshots;
+        self.retention.count = snapshots;
+        self
+    }
+
+    /// Also keeps every snapshot that is younger than `age`, however many there are. By default only the number counts.
+    pub fn keep_for(mut self, age: Duration) -> Self {
+        self.retention.age = age;
         self
     }
 
@@ -90,6 +101,7 @@ pub struct RestoreOptions {
     pub(crate) number: Option<u64>,
     pub(crate) prefix: Bytes,
     pub(crate) overwrites: bool,
+    pub(crate) replays_writes: bool,
 }
 
 impl RestoreOptions {
@@ -108,6 +120,15 @@ impl RestoreOptions {
     /// Replaces keys that are there.
     pub fn overwrite(mut self) -> Self {
         self.overwrites = true;
+        self
+    }
+
+    /// Sends the write-behind queue of the latest snapshot to the sources, even if this cluster took or loaded that snapshot.
+    ///
+    /// Use it after all owners of some keys were lost. Otherwise the sources already have those writes, and repeating them undoes
+    /// what other applications have changed there since.
+    pub fn replay_writes(mut self) -> Self {
+        self.replays_writes = true;
         self
     }
 }

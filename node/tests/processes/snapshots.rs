@@ -1,22 +1,49 @@
 //! All nodes are gone, and the cluster comes back from a snapshot.
 
+mod aws_settings;
+mod bucket;
+mod mock_s3;
+mod retention;
+mod source_writes;
+
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
 
+use self::mock_s3::MockS3;
 use crate::support::{
     Node, PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, one_line, run, wait_for,
     with_small_files, write_keys, written,
 };
 
+fn without_location(dir: &TempDir) -> Spec {
+    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+}
+
 fn alone(dir: &TempDir) -> Spec {
-    Spec::new(dir, "a", &keygen(dir, "cluster.key")).with("--snapshots", "saved")
+    without_location(dir).with("--snapshots", "saved")
+}
+
+#[track_caller]
+fn stop(node: &mut Node) {
+    node.client().send(b"SHUTDOWN\r\n");
+    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
+}
+
+#[track_caller]
+fn await_object(s3: &MockS3, key: &str, expected: &str) {
+    wait_for(key, PATIENCE, || match s3.text(key) {
+        Some(text) if text == expected => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
 }
 
 fn start_again(nodes: &mut [Node]) {
@@ -105,6 +132,7 @@ fn all_nodes_are_killed_under_load_and_come_back_with_the_latest_snapshot() {
 }
 
 #[test]
+#[ignore = "needs the kill program"]
 fn nodes_with_folders_of_their_own_stop_together_and_one_goes_on_alone_when_it_is_told_to() {
     let dir = TempDir::new();
     let mut nodes = cluster_with(&dir, 2, |spec| {
@@ -136,8 +164,7 @@ fn what_is_half_damaged_or_unknown_never_starts_a_node_without_data() {
     node.client().say("SET key first");
     save(&node);
     node.client().say("SET key second");
-    node.client().send(b"SHUTDOWN\r\n");
-    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
+    stop(&mut node);
     let [first, second] = &folders(&dir)[..] else { panic!("there are two") };
     for (file, at, problem) in [
         ("a-00000.part", 20, "is damaged"),
@@ -189,6 +216,49 @@ fn chosen_keys_are_restored_into_a_living_cluster() {
 }
 
 #[test]
+fn a_running_node_lists_and_checks_its_snapshots() {
+    let dir = TempDir::new();
+    let node = alone(&dir).serve();
+    save(&node);
+    // The directory of the command has no snapshots, and its configuration file names another place.
+    let elsewhere = TempDir::new();
+    elsewhere.write("rumour.toml", "snapshots = 'missing'");
+    for command in ["list", "check", "check 1"] {
+        assert_eq!(
+            snapshot(&elsewhere, &format!("{command} {}", admin(&node))),
+            snapshot(&dir, &format!("{command} --snapshots saved"))
+        );
+    }
+    let fails = |words: &str, code| {
+        let words = format!("snapshot {words} {}", admin(&node));
+        one_line(&run(elsewhere.path(), &words.split(' ').collect::<Vec<_>>()), code)
+    };
+    assert!(fails("check 2", 1).contains("no such snapshot"));
+    assert!(fails("list --snapshots saved", 2).contains("not both"));
+    fs::remove_dir_all(dir.path().join("saved")).unwrap();
+    assert!(fails("list", 1).contains("cannot list"));
+}
+
+#[test]
+fn foreign_files_do_not_prevent_a_cold_start() {
+    let dir = TempDir::new();
+    let mut node = alone(&dir).serve();
+    node.client().say("SET key kept");
+    stop(&mut node);
+    let root = dir.path().join("saved");
+    for folder in [&folders(&dir)[0], &root] {
+        for name in [&b"a\tb"[..], b"\xff\xfe", b"000008-0000000000000000"] {
+            fs::write(folder.join(OsStr::from_bytes(name)), "foreign").unwrap();
+        }
+        symlink("loop", folder.join("loop")).unwrap();
+        symlink(".", folder.join("here")).unwrap();
+    }
+    fs::create_dir_all(root.join("000009-0000000000000000/manifest")).unwrap();
+    assert_eq!(snapshot(&dir, "list --snapshots saved").as_array().unwrap().len(), 1);
+    assert_eq!(node.spec.serve().client().say("GET key"), Reply::bulk("kept"));
+}
+
+#[test]
 fn scheduled_snapshots_take_the_place_of_older_ones() {
     let dir = TempDir::new();
     let mut node = alone(&dir).with("--snapshot-every", "100ms").with("--snapshot-keep", "2").serve();
@@ -197,11 +267,15 @@ fn scheduled_snapshots_take_the_place_of_older_ones() {
         if status["snapshots"]["taken"].as_u64() > Some(3) { Ok(()) } else { Err(status.to_string()) }
     });
     assert!(matches!(node.client().say("LASTSAVE"), Reply::Number(seconds) if seconds > 1_700_000_000));
-    node.signal("TERM");
-    node.wait_end(PATIENCE);
+    stop(&mut node);
     let listed = snapshot(&dir, "list --snapshots saved");
     assert_eq!(
-        listed.as_array().unwrap().iter().filter(|one| one["problem"].is_null()).count(),
+        listed
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|one| one["problem"].is_null() && one["at_stop"] == false)
+            .count(),
         2,
         "{listed}"
     );
@@ -245,6 +319,7 @@ fn a_cluster_that_has_outgrown_the_members_of_its_snapshot_takes_another() {
 }
 
 #[test]
+#[ignore = "needs setpriv when run as root"]
 fn a_folder_that_takes_nothing_fails_the_snapshot_and_nothing_else() {
     let dir = TempDir::new();
     let mut node = alone(&dir).start_as(with_small_files);
@@ -273,7 +348,7 @@ fn a_folder_that_takes_nothing_fails_the_snapshot_and_nothing_else() {
     fs::create_dir(&interrupted).unwrap();
     fs::write(interrupted.join("a-00000.part"), "it may be what fills the disk").unwrap();
     fails("too large");
-    node.signal("TERM");
+    client.send(b"SHUTDOWN\r\n");
     assert_eq!(node.wait_end(PATIENCE).code(), Some(1));
     assert_eq!(folders(&dir).len(), 1, "what has failed takes no room");
     permit(0o000);
@@ -284,12 +359,13 @@ fn a_folder_that_takes_nothing_fails_the_snapshot_and_nothing_else() {
 
 /// These files are never written again: see the README beside them.
 #[test]
+#[ignore = "needs redis-cli"]
 fn snapshots_of_every_format_version_open_whole() {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/snapshots");
     let text = |name: &str| files.join(name).display().to_string();
     for place in ["v1", "v1-encrypted"] {
         let dir = TempDir::new();
-        let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--snapshots", &text(place));
+        let spec = without_location(&dir).with("--snapshots", &text(place));
         if place.ends_with("encrypted") {
             assert!(spec.fails(1).contains("--snapshot-key-file"));
         }

@@ -29,6 +29,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
+const KEPT: NonZeroUsize = NonZeroUsize::new(2).unwrap();
 const KEYS: usize = 56;
 const FAMILIES: usize = 6;
 const START_BOUND: Duration = Duration::from_secs(90);
@@ -55,7 +56,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let of_nodes = disks.clone();
     cluster.add_stores(move |node, builder| {
         let settings = SnapshotSettings::in_storage(Arc::new(of_nodes[node % places].clone()));
-        builder.snapshots(settings.keep(NonZeroUsize::MIN.saturating_add(1)))
+        builder.snapshots(settings.keep(KEPT))
     });
     skew_clocks(&cluster, &mut rng);
     cluster.start_all().await;
@@ -69,7 +70,8 @@ async fn script(world: World, nodes: usize) -> Figures {
             world.violation("a cluster that is well takes a snapshot", error);
         }
     }
-    let endings = ["cut", "disk", "midway", "stopped", "stopped in turn", "one by one", "lives"];
+    let endings =
+        ["cut", "disk", "midway", "stopped", "stopped in turn", "rolling restart", "one by one", "lives"];
     let ending = endings[run.rng.random_range(0..endings.len())];
     world.parameter("ending", ending);
     match ending {
@@ -80,6 +82,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
         "stopped" => run.restart_together().await,
         "stopped in turn" => run.stop_in_turn().await,
+        "rolling restart" => run.restart_in_turn().await,
         "one by one" => run.crash_while_others_start().await,
         _ => run.restart_one().await,
     }
@@ -147,6 +150,38 @@ impl Run {
         for node in 0..self.cluster.len() {
             let _ = self.cluster.stop(node).await;
             sleep(Duration::from_millis(self.rng.random_range(0..6_000))).await;
+        }
+    }
+
+    /// Each node takes a snapshot when it stops. One is also requested during the first stop, and must outlast them all.
+    async fn restart_in_turn(&mut self) {
+        let (cluster, asked_after_ms) = (&self.cluster, self.rng.random_range(0..400));
+        let request = async {
+            sleep(Duration::from_millis(asked_after_ms)).await;
+            cluster.engine(1)?.take_cluster_snapshot().await.ok()
+        };
+        let restart = async {
+            for node in 0..cluster.len() {
+                let _ = cluster.stop(node).await;
+                start(cluster, node).await;
+                all_count(cluster, &cluster.running()).await;
+            }
+        };
+        let (requested, ()) = tokio::join!(request, restart);
+        let number = requested.map(|snapshot| snapshot.number);
+        self.check_retention(number.or(self.confirmed.last().map(|(number, _)| *number)));
+    }
+
+    fn check_retention(&self, requested: Option<u64>) {
+        let number_of = |name: String| name.strip_suffix("/manifest")?.split_once('-')?.0.parse::<u64>().ok();
+        for disk in &self.disks {
+            let kept: Vec<u64> = disk.files().into_keys().filter_map(number_of).collect();
+            let detail = format!("{requested:?} was requested, and {kept:?} are kept");
+            if requested.is_some_and(|number| !kept.contains(&number)) {
+                self.cluster.world().violation("snapshots at stop displace no requested one", detail);
+            } else if kept.len() > 2 * KEPT.get() {
+                self.cluster.world().violation("snapshots at stop are bounded", detail);
+            }
         }
     }
 

@@ -150,9 +150,12 @@ pub(crate) struct RunArgs {
     /// Time between two snapshots, such as 15m; 0s: only when asked for [default: 1h]
     #[arg(long, env = "RUMOUR_SNAPSHOT_EVERY", value_name = "TIME")]
     pub(crate) snapshot_every: Option<humantime::Duration>,
-    /// How many snapshots are kept [default: 3]
+    /// How many scheduled or requested snapshots are kept; up to as many taken at a stop come on top [default: 3]
     #[arg(long, env = "RUMOUR_SNAPSHOT_KEEP", value_name = "N")]
     pub(crate) snapshot_keep: Option<NonZeroUsize>,
+    /// Also keep every snapshot that is younger than this, such as 24h [default: 0s]
+    #[arg(long, env = "RUMOUR_SNAPSHOT_KEEP_FOR", value_name = "TIME")]
+    pub(crate) snapshot_keep_for: Option<humantime::Duration>,
     /// File with a key, as `rumour keygen` makes it, to encrypt snapshots with
     #[arg(long, env = "RUMOUR_SNAPSHOT_KEY_FILE", value_name = "FILE")]
     pub(crate) snapshot_key_file: Option<PathBuf>,

@@ -10,9 +10,9 @@ use super::AskArgs;
 pub(crate) enum SnapshotCommand {
     /// Have a running cluster take a snapshot
     Create(AskArgs),
-    /// List the snapshots in a folder or a bucket; needs no node
+    /// List the snapshots in a folder or a bucket, or those of the node at --admin
     List(ArchiveArgs),
-    /// Read all of a snapshot to see that it is whole; needs no node
+    /// Read all of a snapshot to see that it is whole, or have the node at --admin do that
     Check {
         /// Its number [default: the latest]
         number: Option<u64>,
@@ -34,9 +34,8 @@ pub(crate) struct ArchiveArgs {
     /// Configuration file of a node [default: ./rumour.toml if there is one]
     #[arg(long, env = "RUMOUR_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Print JSON
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) ask: AskArgs,
 }
 
 #[derive(Debug, Args)]
@@ -49,6 +48,9 @@ pub(crate) struct RestoreArgs {
     /// Replace keys that are there
     #[arg(long)]
     pub(crate) overwrite: bool,
+    /// Send the write-behind queue of the latest snapshot to the sources again, after all owners of some keys were lost
+    #[arg(long)]
+    pub(crate) replay_writes: bool,
     #[command(flatten)]
     pub(crate) ask: AskArgs,
 }

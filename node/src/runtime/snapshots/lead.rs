@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use rand::RngExt;
 use rumour_transport::NodeId;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Outcome, Party, Snapshots};
 use crate::cluster::placement::Configuration;
@@ -16,13 +16,15 @@ use crate::error::NotReady;
 use crate::events::Event;
 use crate::runtime::Runtime;
 use crate::snapshot::protocol::{Reply, Request, Step};
-use crate::snapshot::{Manifest, Portion, SnapshotError, SnapshotId, SnapshotInfo, plan};
+use crate::snapshot::{Manifest, Occasion, Portion, SnapshotError, SnapshotId, SnapshotInfo, plan};
 
 /// For how long rounds are tried that fail because members come and go.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long one waits for the rounds of others.
 const BUSY_LIMIT: Duration = Duration::from_secs(6 * 3600);
 const TICK: Duration = Duration::from_millis(250);
+/// How long a node without peers writes to its sources before its snapshot at a stop.
+const FLUSH_ALONE: Duration = Duration::from_secs(2);
 /// A scheduled snapshot that failed is tried again after this, unless the schedule is shorter.
 const RETRY: Duration = Duration::from_secs(60);
 /// A cluster that goes on for longer without some slots is not being stopped node by node.
@@ -41,11 +43,11 @@ impl Runtime {
                 () = self.outgrown(snapshots), if !has_failed => since = Instant::now(),
             }
             // A round that another node has led meanwhile is as good.
-            let taken = self.snapshot_after(since).await;
+            let taken = self.snapshot_after(since, Occasion::Regular).await;
             has_failed = taken.is_err();
             pause = match taken {
                 Ok(_) => snapshots
-                    .latest_round
+                    .latest_regular_round
                     .lock()
                     .map_or(every, |(_, ended)| every.saturating_sub(ended.elapsed())),
                 Err(_) => every.min(RETRY),
@@ -79,9 +81,13 @@ impl Runtime {
         self.engine.phase.close();
         let (runtime, closed) = (self.clone(), Instant::now());
         tracing::info!("taking a snapshot before the node stops");
+        // A cold start repeats the queued writes in the snapshot, even if the source has changed since. Peers that stop too do not
+        // wait long, and the stop writes the rest afterwards.
+        let _ =
+            timeout(if self.parties().len() > 1 { TICK } else { FLUSH_ALONE }, self.write_all_dirty()).await;
         // Nodes that are stopped together need one round.
-        sleep(TICK).await;
-        let saved = self.detached(async move { runtime.snapshot_after(closed).await }).await;
+        sleep_until(closed + TICK).await;
+        let saved = self.detached(async move { runtime.snapshot_after(closed, Occasion::Stop).await }).await;
         // One that was stopped a moment later needs another round, and this node for that.
         if self.parties().len() > 1 {
             self.snapshots()?.round_ended().await;
@@ -113,16 +119,24 @@ impl Runtime {
     }
 
     /// Gives a snapshot that began after `since`, whoever has led its round.
-    pub(super) async fn snapshot_after(self: &Arc<Self>, since: Instant) -> Outcome<SnapshotInfo> {
+    pub(super) async fn snapshot_after(
+        self: &Arc<Self>,
+        since: Instant,
+        occasion: Occasion,
+    ) -> Outcome<SnapshotInfo> {
         let snapshots = self.snapshots()?;
+        let latest_round = match occasion {
+            Occasion::Regular => &snapshots.latest_regular_round,
+            Occasion::Stop => &snapshots.latest_round,
+        };
         let _leading = snapshots.leading.lock().await;
         let (asked, mut failing_since) = (Instant::now(), None);
         let error = loop {
-            let is_there = snapshots.latest_round.lock().is_some_and(|(joined, _)| joined > since);
+            let is_there = latest_round.lock().is_some_and(|(joined, _)| joined > since);
             if let Some(latest) = snapshots.status.lock().latest.clone().filter(|_| is_there) {
                 return Ok(latest);
             }
-            match self.lead_round().await {
+            match self.lead_round(occasion).await {
                 Ok(snapshot) => return Ok(snapshot),
                 Err(SnapshotError::Busy) if asked.elapsed() < BUSY_LIMIT => {}
                 Err(SnapshotError::Unavailable(_))
@@ -140,11 +154,11 @@ impl Runtime {
         Err(error)
     }
 
-    async fn lead_round(self: &Arc<Self>) -> Outcome<SnapshotInfo> {
+    async fn lead_round(self: &Arc<Self>, occasion: Occasion) -> Outcome<SnapshotInfo> {
         if self.snapshots()?.round.lock().is_some() {
             return Err(SnapshotError::Busy);
         }
-        let round = self.rng.lock().random();
+        let round = occasion.round(self.rng.lock().random());
         let mut leader = Leader { runtime: self, round, parties: self.parties(), highest_finished: 0 };
         let (outcome, removes_from) = match leader.write().await {
             // A manifest that seems to have failed may be there all the same.

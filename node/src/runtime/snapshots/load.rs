@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use futures_util::future::try_join_all;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::{StreamExt, stream};
+use rumour_crdt::Entry;
 use rumour_transport::NodeId;
 
 use super::{Job, Outcome, Party, Snapshots, ask};
@@ -16,6 +18,7 @@ use crate::runtime::Runtime;
 use crate::snapshot::plan::{self, Reading};
 use crate::snapshot::protocol::{Located, Reply, Request};
 use crate::snapshot::{Activity, Manifest, Part, SnapshotError, SnapshotId, SnapshotInfo};
+use crate::source::journal;
 use crate::worker;
 
 /// So much of a file goes to a peer at a time.
@@ -114,6 +117,9 @@ impl Runtime {
         loaded: Arc<tokio::sync::Mutex<SlotSet>>,
     ) -> Outcome<Reply> {
         let (snapshots, manifest) = (self.snapshots()?, &located.manifest);
+        // An operator may choose an older snapshot. Sources may have forgotten the deletes since then, and would accept its
+        // queued writes.
+        let is_latest = self.is_latest_of_waiting(manifest).await;
         let mut loaded = loaded.lock().await;
         let wanted = &Owners::of(&configuration).slots_of(self.me.incarnation) & &!&*loaded;
         let readings = plan::readings(&located, &wanted, self.me.incarnation)?;
@@ -123,7 +129,7 @@ impl Runtime {
         // What was invalidated has to be known before the entries come.
         let stages: (Vec<_>, Vec<_>) = readings.into_iter().partition(|reading| reading.file.slots.is_none());
         for readings in <[_; 2]>::from(stages) {
-            let load = |reading| self.detached(self.clone().load_file(manifest.id, reading));
+            let load = |reading| self.detached(self.clone().load_file(manifest.id, reading, is_latest));
             let mut loads = stream::iter(readings).map(load).buffered(FILES_AT_ONCE);
             while let Some(outcome) = loads.next().await {
                 done += 1;
@@ -141,8 +147,27 @@ impl Runtime {
         Ok(Reply::Done)
     }
 
-    async fn load_file(self: Arc<Self>, id: SnapshotId, reading: Reading) -> Outcome<()> {
-        let part = self.read_part(id, &reading).await?;
+    /// Whether no node that waits has a later snapshot. Boxed, because answering a request can lead here again.
+    fn is_latest_of_waiting<'a>(self: &'a Arc<Self>, manifest: &'a Manifest) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let (_, states) = self.start_states().await;
+            plan::latest(&states)
+                .is_none_or(|latest| (latest.until(), latest.id) <= (manifest.until(), manifest.id))
+        })
+    }
+
+    async fn load_file(self: Arc<Self>, id: SnapshotId, reading: Reading, keeps_queue: bool) -> Outcome<()> {
+        let mut part = self.read_part(id, &reading).await?;
+        let is_queued = |(key, entry): &mut (Bytes, Entry)| {
+            journal::subject_of(key).is_some() && journal::unwritten(entry).is_some()
+        };
+        let writes = if keeps_queue { 0 } else { part.entries.extract_if(.., is_queued).count() };
+        if writes > 0 {
+            tracing::warn!(
+                writes,
+                "queued writes are not sent to their sources again, because there is a later snapshot"
+            );
+        }
         let _pinned = self.engine.ready_to_merge(&part.entries).await;
         // What was read for a plan that was given up must not come into the cluster that lives by now.
         if self.awaits_snapshot() {

@@ -27,8 +27,8 @@ use crate::error::CacheError;
 use crate::message::{VERSION_2, kind};
 use crate::snapshot::protocol::{Reply, Request};
 use crate::snapshot::{
-    Activity, Archive, Progress, RestoreOptions, Restored, SnapshotError, SnapshotInfo, SnapshotSettings,
-    SnapshotStatus,
+    Activity, Archive, Occasion, Progress, RestoreOptions, Restored, SnapshotError, SnapshotInfo,
+    SnapshotSettings, SnapshotStatus,
 };
 
 /// How long a node may take for an answer: longer than its storage may.
@@ -45,6 +45,8 @@ pub(super) struct Snapshots {
     status: Mutex<SnapshotStatus>,
     /// When this node joined the latest round that ended well, and when that ended.
     latest_round: Mutex<Option<(Instant, Instant)>>,
+    /// Like `latest_round`, but without rounds at a stop: their snapshots are not kept as long.
+    latest_regular_round: Mutex<Option<(Instant, Instant)>>,
     /// When a member was last stopped while no owner of some slot lived.
     slots_lost: Mutex<Option<Instant>>,
     round: Mutex<Option<round::Round>>,
@@ -69,6 +71,7 @@ impl Snapshots {
             archive: Archive::new(settings),
             cluster,
             latest_round: Mutex::default(),
+            latest_regular_round: Mutex::default(),
             slots_lost: Mutex::default(),
             round: Mutex::default(),
             leading: Arc::default(),
@@ -104,13 +107,17 @@ impl Snapshots {
 struct Desk(Weak<Runtime>);
 
 impl Snapshotter for Desk {
+    fn archive(&self) -> Outcome<Archive> {
+        Ok(self.0.upgrade().ok_or_else(closed)?.snapshots()?.archive.clone())
+    }
+
     fn take(&self) -> BoxFuture<'static, Outcome<SnapshotInfo>> {
         self.run(|runtime| {
             let asked = Instant::now();
             let waiting = runtime.snapshots().map(|snapshots| snapshots.leading.clone());
             async move {
                 let _waiting = waiting;
-                runtime.snapshot_after(asked).await
+                runtime.snapshot_after(asked, Occasion::Regular).await
             }
         })
     }

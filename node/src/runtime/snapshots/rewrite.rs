@@ -28,13 +28,22 @@ impl Runtime {
         let manifest = snapshots.archive.find(options.number).await?;
         let located = self.locate(&manifest, &self.parties()).await?;
         let readings = plan::readings(&located, &SlotSet::all(), self.me.incarnation)?;
+        self.origin(snapshots).await;
+        // The cluster that queued a write has delivered it or still holds it, unless all owners of the key were lost.
+        let may_be_undelivered = options.replays_writes || !self.shares_origin(snapshots, &manifest);
         let mut rewriter = Rewriter {
             engine: Engine::new(self.engine.clone()),
             overwrites: options.overwrites,
-            is_latest: self.is_latest(&manifest).await?,
+            replays_writes: may_be_undelivered && self.is_latest(&manifest).await?,
             flushed: manifest.flushed(),
             invalidations: Invalidations::default(),
-            restored: Restored { number: manifest.id.number, founded: false, written: 0, skipped: 0 },
+            restored: Restored {
+                number: manifest.id.number,
+                founded: false,
+                written: 0,
+                skipped: 0,
+                withheld_writes: 0,
+            },
         };
         // What was on its way to the owners, until what they wrote of the same key is read.
         let mut under_way: BTreeMap<Bytes, Entry> = BTreeMap::new();
@@ -59,12 +68,14 @@ impl Runtime {
         tracing::info!(
             number = manifest.id.number,
             keys = rewriter.restored.written,
+            withheld_writes = rewriter.restored.withheld_writes,
             "keys of a snapshot were written anew"
         );
         Ok(rewriter.restored)
     }
 
-    /// Whether no node knows of a later snapshot. This node's folder may lack some.
+    /// Whether no node knows of a later snapshot; this node's folder may lack some. Only then do sources still know of all later
+    /// deletes, and refuse older writes.
     async fn is_latest(self: &Arc<Self>, manifest: &Manifest) -> Outcome<bool> {
         let parties = self.parties();
         let replies =
@@ -78,8 +89,8 @@ impl Runtime {
 struct Rewriter {
     engine: Engine,
     overwrites: bool,
-    /// Only then do sources still know of all later deletes, and refuse what is older.
-    is_latest: bool,
+    /// Whether the writes that are queued in the snapshot go to their sources.
+    replays_writes: bool,
     /// What was flushed and invalidated while the snapshot was written.
     flushed: Stamp,
     invalidations: Invalidations,
@@ -95,17 +106,18 @@ impl Rewriter {
         let now_ms = self.engine.now_ms();
         let mut waiting: Vec<_> = entries.extract_if(.., |(key, _)| database_of(key) == JOURNAL).collect();
         waiting.retain(|(_, entry)| journal::unwritten(entry).is_some());
+        if !self.replays_writes {
+            self.restored.withheld_writes += waiting.len() as u64;
+            self.restored.skipped += waiting.len() as u64;
+            waiting.clear();
+        }
         for waiting in waiting.chunks(BATCH_LIMIT) {
-            let taken = match self.is_latest {
-                true => {
-                    self.engine.write_saved_journal(waiting).await.map_err(|error| self.failed(&error))?
-                }
-                false => 0,
-            };
+            let taken =
+                self.engine.write_saved_journal(waiting).await.map_err(|error| self.failed(&error))?;
             if taken < waiting.len() {
                 tracing::warn!(
                     writes = waiting.len() - taken,
-                    "writes that wait in the snapshot did not reach their source: it refused them, or there is a later snapshot"
+                    "sources refused writes that were queued in the snapshot"
                 );
             }
             self.restored.written += taken as u64;

@@ -162,7 +162,11 @@ impl Runtime {
             (status.latest, status.error) = (Some(snapshot), None);
             status.taken += 1;
         }
-        *snapshots.latest_round.lock() = Some((joined, Instant::now()));
+        let times = Some((joined, Instant::now()));
+        *snapshots.latest_round.lock() = times;
+        if !manifest.id.is_at_stop() {
+            *snapshots.latest_regular_round.lock() = times;
+        }
         Ok(())
     }
 

@@ -184,7 +184,13 @@ impl Runtime {
             None => snapshots.archive.find(options.number).await?,
         };
         self.lead_load(&manifest, waiting(parties, &states)).await?;
-        Ok(Restored { number: manifest.id.number, founded: true, written: manifest.info().keys, skipped: 0 })
+        Ok(Restored {
+            number: manifest.id.number,
+            founded: true,
+            written: manifest.info().keys,
+            skipped: 0,
+            withheld_writes: 0,
+        })
     }
 
     pub(super) async fn start_states(self: &Arc<Self>) -> (Vec<Party>, BTreeMap<NodeId, State>) {
@@ -204,6 +210,12 @@ impl Runtime {
             }
         }
         snapshots.origin.get().copied()
+    }
+
+    /// Whether this cluster took the snapshot, or descends from the one that did. Call [`Self::origin`] first.
+    pub(super) fn shares_origin(&self, snapshots: &Snapshots, manifest: &Manifest) -> bool {
+        let founder = self.engine.cluster.lock().configuration().map(|known| known.lineage().founder);
+        snapshots.origin.get().copied().or(founder) == Some(manifest.origin)
     }
 
     async fn state_of(self: &Arc<Self>, party: &Party) -> State {
@@ -297,14 +309,13 @@ impl Runtime {
     /// Looks up the latest snapshot of a cluster that was joined, for the status.
     async fn note_latest(self: &Arc<Self>, snapshots: &Snapshots) {
         // Now: those who know it may be replaced before the next snapshot.
-        let origin = self.origin(snapshots).await;
+        self.origin(snapshots).await;
         if snapshots.status.lock().latest.is_some() {
             return;
         }
         match snapshots.archive.find(None).await {
             Ok(latest) => {
-                let founder = self.engine.cluster.lock().configuration().map(|known| known.lineage().founder);
-                if origin.or(founder) == Some(latest.origin) {
+                if self.shares_origin(snapshots, &latest) {
                     snapshots.status.lock().latest.get_or_insert(latest.info());
                 } else {
                     tracing::warn!(
