@@ -259,7 +259,7 @@ fn clients_are_listed_while_they_are_connected() {
 fn help_lists_what_there_is() {
     let door = Door::open();
     let help = door.client().say("client help");
-    assert_eq!(help.items()[0], line("+CLIENT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
+    assert_eq!(help.items()[0], line("+CLIENT takes one of these subcommands:"));
     assert!(help.items().contains(&line("+SETNAME")) && help.items().contains(&line("+HELP")));
 }
 
@@ -293,6 +293,7 @@ fn info_tells_what_clients_look_for() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn numbers_keys_and_errors_are_told_as_redis_does() {
     let mut beside = Beside::open();
     for protocol in ["2", "3"] {

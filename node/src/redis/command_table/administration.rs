@@ -1,70 +1,81 @@
 //! Commands about users, and those that look into the server.
 
 use super::common::{ALL_NODES, ANYWHERE, UNSTABLE, help};
+use super::cost;
 use crate::redis::command::flag::{ADMIN, READONLY};
 use crate::redis::command::{Command, Keys};
 use crate::redis::commands::server::{acl, diagnostics};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("acl", -2, 0, 0)
-        .doc("server", "6.0.0", "Depends on subcommand.", "A container for commands about users.")
+        .doc("server", "6.0.0", cost::BY_SUBCOMMAND, "Manages the users of this node and their permissions.")
         .containing(ACL),
     Command::new("latency", -2, 0, 0)
-        .doc("server", "2.8.13", "Depends on subcommand.", "A container for commands about latency.")
+        .doc("server", "2.8.13", cost::BY_SUBCOMMAND, "Reports command execution times.")
         .containing(LATENCY),
     Command::new("memory", -2, 0, 0)
-        .doc("server", "4.0.0", "Depends on subcommand.", "A container for commands about memory.")
+        .doc("server", "4.0.0", cost::BY_SUBCOMMAND, "Reports memory use.")
         .containing(MEMORY),
     Command::new("monitor", 1, ADMIN | ANYWHERE, 0)
-        .doc("server", "1.0.0", "O(1)", "Shows the requests of all clients of this node.")
+        .doc(
+            "server",
+            "1.0.0",
+            cost::CONSTANT,
+            "Streams the commands that this node executes for its clients.",
+        )
         .run(diagnostics::monitor),
 ];
 
 const ACL: &[Command] = &[
     Command::new("acl|cat", -2, ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Returns the categories, or the commands of one.")
+        .doc("server", "6.0.0", cost::COMMANDS, "Lists the permission categories, or the commands in one.")
         .introspects(acl::categories),
     Command::new("acl|deluser", -3, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Removes users, and closes their connections.")
+        .doc("server", "6.0.0", cost::USERS, "Deletes users and disconnects their clients.")
         .run(acl::delete_users),
     Command::new("acl|genpass", -2, ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(1)", "Returns a random password.")
+        .doc("server", "6.0.0", cost::CONSTANT, "Returns a random password.")
         .run(acl::generate_password),
     Command::new("acl|getuser", 3, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Describes a user.")
+        .doc("server", "6.0.0", cost::RULES, "Returns one user's flags and permissions.")
         .run(acl::get_user),
     help("acl|help", 0),
     Command::new("acl|list", 2, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Returns the rules of all users.")
+        .doc("server", "6.0.0", cost::USERS, "Lists every user with its rules.")
         .run(acl::list),
     Command::new("acl|load", 2, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Replaces the users by those of the users file.")
+        .doc("server", "6.0.0", cost::USERS, "Replaces all users with those in the users file.")
         .run(acl::load),
     Command::new("acl|log", -2, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Returns what was refused lately.")
+        .doc("server", "6.0.0", cost::LOG, "Lists or clears recently denied commands and logins.")
         .run(acl::log),
     Command::new("acl|save", 2, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Writes the users file.")
+        .doc("server", "6.0.0", cost::USERS, "Writes all users to the users file.")
         .run(acl::save),
     Command::new("acl|setuser", -3, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Makes or changes a user.")
+        .doc("server", "6.0.0", cost::RULES, "Applies rules to a user, creating it if needed.")
         .run(acl::set_user),
     Command::new("acl|users", 2, ADMIN | ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(N)", "Returns the names of all users.")
+        .doc("server", "6.0.0", cost::USERS, "Lists the user names.")
         .run(acl::users),
     Command::new("acl|whoami", 2, ANYWHERE, 0)
-        .doc("server", "6.0.0", "O(1)", "Returns the user of the connection.")
+        .doc("server", "6.0.0", cost::CONSTANT, "Returns the name of this connection's user.")
         .run(acl::who_am_i),
 ];
 
 const LATENCY: &[Command] = &[
     help("latency|help", 0),
     Command::new("latency|histogram", -2, ADMIN | ANYWHERE, 0)
-        .doc("server", "7.0.0", "O(N)", "Returns how long commands took to execute.")
+        .doc(
+            "server",
+            "7.0.0",
+            cost::COMMANDS,
+            "Returns execution times per command, in power-of-two buckets.",
+        )
         .tips(&[UNSTABLE, ALL_NODES, "response_policy:special"])
         .run(diagnostics::histogram),
     Command::new("latency|latest", 2, ADMIN | ANYWHERE, 0)
-        .doc("server", "2.8.13", "O(1)", "Returns no events: this server has no latency monitor.")
+        .doc("server", "2.8.13", cost::CONSTANT, "Returns an empty list: rumour records no latency events.")
         .tips(&[UNSTABLE, ALL_NODES, "response_policy:special"])
         .run(diagnostics::latest),
 ];
@@ -72,7 +83,7 @@ const LATENCY: &[Command] = &[
 const MEMORY: &[Command] = &[
     help("memory|help", 0),
     Command::new("memory|usage", -3, READONLY, 0)
-        .doc("server", "4.0.0", "O(1)", "Returns about how many bytes a key takes.")
+        .doc("server", "4.0.0", cost::CONSTANT, "Estimates how many bytes a key takes on this node.")
         .keys(Keys::SECOND)
         .run(diagnostics::memory_usage),
 ];

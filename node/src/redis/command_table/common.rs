@@ -6,7 +6,6 @@ use crate::redis::commands::help;
 
 pub(super) const ANYWHERE: u32 = NOSCRIPT | LOADING | STALE;
 pub(super) const GREETING: u32 = ANYWHERE | FAST | NO_AUTH | ALLOW_BUSY;
-pub(super) const PER_KEY: &str = "O(N) where N is the number of keys.";
 pub(super) const ALL_NODES: &str = "request_policy:all_nodes";
 pub(super) const ALL_SHARDS: &str = "request_policy:all_shards";
 pub(super) const MULTI_SHARD: &str = "request_policy:multi_shard";
@@ -18,6 +17,6 @@ pub(super) const UNORDERED: &str = "nondeterministic_output_order";
 /// The row of a container's `HELP`.
 pub(super) const fn help(name: &'static str, categories: u16) -> Command {
     Command::new(name, 2, LOADING | STALE, categories)
-        .doc("server", "5.0.0", "O(1)", "Prints this help.")
+        .doc("server", "5.0.0", "O(N) for N subcommands.", "Lists the subcommands with their summaries.")
         .introspects(help::help)
 }

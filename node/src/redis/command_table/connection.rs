@@ -1,6 +1,7 @@
 //! Commands about connections.
 
 use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNSTABLE, help};
+use super::cost;
 use crate::redis::command::category::CONNECTION;
 use crate::redis::command::flag::{ADMIN, FAST, LOADING, NO_MULTI, NOSCRIPT, PUBSUB, STALE};
 use crate::redis::command::{Command, Control};
@@ -8,57 +9,52 @@ use crate::redis::commands::connection::{auth, client, consistency, ping, quit, 
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("auth", -2, GREETING, CONNECTION)
-        .doc("connection", "1.0.0", "O(1)", "Authenticates the connection as a user.")
+        .doc("connection", "1.0.0", cost::CONSTANT, "Logs the connection in as a user.")
         .run(auth::auth),
     Command::new("client", -2, 0, 0)
-        .doc("connection", "2.4.0", "Depends on subcommand.", "A container for client connection commands.")
+        .doc("connection", "2.4.0", cost::BY_SUBCOMMAND, "Inspects and configures connections.")
         .containing(CLIENT),
     Command::new("echo", 2, LOADING | STALE | FAST, CONNECTION)
-        .doc("connection", "1.0.0", "O(1)", "Returns its argument.")
+        .doc("connection", "1.0.0", cost::VALUE, "Replies with its argument.")
         .run(ping::echo),
     Command::new("hello", -1, GREETING, CONNECTION)
-        .doc("connection", "6.0.0", "O(1)", "Greets the server: chooses the protocol, may authenticate.")
+        .doc(
+            "connection",
+            "6.0.0",
+            cost::CONSTANT,
+            "Selects RESP2 or RESP3, and can log in and name the connection.",
+        )
         .run(auth::hello),
     Command::new("ping", -1, FAST, CONNECTION)
-        .doc("connection", "1.0.0", "O(1)", "Returns PONG, or its argument.")
+        .doc("connection", "1.0.0", cost::CONSTANT, "Replies with PONG, or with its argument.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
         .run(ping::ping),
     Command::new("quit", -1, GREETING, CONNECTION)
-        .doc("connection", "1.0.0", "O(1)", "Closes the connection.")
+        .doc("connection", "1.0.0", cost::CONSTANT, "Replies OK and disconnects.")
         .never_queued()
         .run(quit::quit),
     Command::new("reset", 1, GREETING, CONNECTION)
-        .doc("connection", "6.2.0", "O(1)", "Makes the connection as if it were new.")
+        .doc("connection", "6.2.0", cost::CONSTANT, "Returns the connection to its initial state.")
         .never_queued()
         .controls(Control::Reset),
     Command::new("rumour.consistency", -1, ANYWHERE | NO_MULTI, CONNECTION)
-        .doc(
-            "connection",
-            "7.4.0",
-            "O(1)",
-            "Says, or sets, how many owners take part in what the connection reads and writes.",
-        )
+        .doc("connection", "7.4.0", cost::CONSTANT, "Shows or sets this connection's consistency levels.")
         .run(consistency::consistency),
     Command::new("select", 2, LOADING | STALE | FAST, CONNECTION)
-        .doc("connection", "1.0.0", "O(1)", "Selects one of 16 databases.")
+        .doc("connection", "1.0.0", cost::CONSTANT, "Switches to one of the 16 databases.")
         .run(select::select),
     Command::new("subscribe", -2, PUBSUB | ANYWHERE, 0)
-        .doc(
-            "pubsub",
-            "2.0.0",
-            "O(1)",
-            "Has the connection hear of changes in place of one that redirects them.",
-        )
+        .doc("pubsub", "2.0.0", cost::ARGUMENTS, "Subscribes to __redis__:invalidate, the only channel.")
         .run(tracking::subscribe),
     Command::new("unsubscribe", -1, PUBSUB | ANYWHERE, 0)
-        .doc("pubsub", "2.0.0", "O(1)", "Ends a subscription.")
+        .doc("pubsub", "2.0.0", cost::ARGUMENTS, "Stops receiving messages from __redis__:invalidate.")
         .run(tracking::unsubscribe),
     Command::new("wait", 3, NOSCRIPT, CONNECTION)
         .doc(
             "generic",
             "3.0.0",
-            "O(1)",
-            "Waits until so many other members hold what was written here before.",
+            "O(N) for N members, plus the waiting time.",
+            "Waits until enough other members have this node's earlier writes.",
         )
         .tips(&[ALL_SHARDS, "response_policy:agg_min"])
         .run(wait::wait),
@@ -69,63 +65,58 @@ const CLIENT: &[Command] = &[
         .doc(
             "connection",
             "6.0.0",
-            "O(1)",
-            "Says whether the connection keeps a copy of what the next request reads.",
+            cost::CONSTANT,
+            "Includes the next command's keys in tracking, or excludes them.",
         )
         .run(tracking::caching),
     Command::new("client|getname", 2, ANYWHERE, CONNECTION)
-        .doc("connection", "2.6.9", "O(1)", "Returns the name of the connection.")
+        .doc("connection", "2.6.9", cost::CONSTANT, "Returns the name given with CLIENT SETNAME.")
         .run(client::get_name),
     Command::new("client|getredir", 2, ANYWHERE, CONNECTION)
         .doc(
             "connection",
             "6.0.0",
-            "O(1)",
-            "Returns which connection is told of changes in place of this one.",
+            cost::CONSTANT,
+            "Returns the ID of the connection that gets this one's invalidations.",
         )
         .run(tracking::get_redirection),
     help("client|help", CONNECTION),
     Command::new("client|id", 2, ANYWHERE, CONNECTION)
-        .doc("connection", "5.0.0", "O(1)", "Returns the number of the connection.")
+        .doc("connection", "5.0.0", cost::CONSTANT, "Returns this connection's ID.")
         .run(client::id),
     Command::new("client|info", 2, ANYWHERE, CONNECTION)
-        .doc("connection", "6.2.0", "O(1)", "Describes the connection.")
+        .doc("connection", "6.2.0", cost::CONSTANT, "Describes this connection in one line.")
         .tips(&[UNSTABLE])
         .run(client::info),
     Command::new("client|kill", -3, ADMIN | ANYWHERE, CONNECTION)
-        .doc("connection", "2.4.0", "O(N) where N is the number of connections.", "Closes connections.")
+        .doc("connection", "2.4.0", cost::CLIENTS, "Disconnects the clients that match the filters.")
         .run(client::kill),
     Command::new("client|list", -2, ADMIN | ANYWHERE, CONNECTION)
-        .doc(
-            "connection",
-            "2.4.0",
-            "O(N) where N is the number of connections.",
-            "Describes open connections.",
-        )
+        .doc("connection", "2.4.0", cost::CLIENTS, "Describes each connection to this node in one line.")
         .tips(&[UNSTABLE])
         .run(client::list),
     Command::new("client|no-evict", 3, ADMIN | ANYWHERE, CONNECTION)
-        .doc("connection", "7.0.0", "O(1)", "Noted only: this server evicts no connection.")
+        .doc("connection", "7.0.0", cost::CONSTANT, "Only sets a flag: rumour never evicts connections.")
         .run(client::no_evict),
     Command::new("client|no-touch", 3, ANYWHERE, CONNECTION)
-        .doc("connection", "7.2.0", "O(1)", "Noted only: reads do not change what is kept.")
+        .doc("connection", "7.2.0", cost::CONSTANT, "Only sets a flag: reads still count as use of a key.")
         .run(client::no_touch),
     Command::new("client|setinfo", 4, ANYWHERE, CONNECTION)
-        .doc("connection", "7.2.0", "O(1)", "Tells the name or the version of the client's library.")
+        .doc("connection", "7.2.0", cost::CONSTANT, "Records the name or version of the client library.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(client::set_info),
     Command::new("client|setname", 3, ANYWHERE, CONNECTION)
-        .doc("connection", "2.6.9", "O(1)", "Names the connection.")
+        .doc("connection", "2.6.9", cost::CONSTANT, "Gives this connection a name for CLIENT LIST.")
         .run(client::set_name),
     Command::new("client|tracking", -3, ANYWHERE, CONNECTION)
         .doc(
             "connection",
             "6.0.0",
-            "O(1). Some options may introduce additional complexity.",
-            "Tells the connection when keys change that it has read.",
+            "O(P^2) for P prefixes, which are checked for overlap.",
+            "Turns invalidation messages for client-side caches on or off.",
         )
         .run(tracking::tracking),
     Command::new("client|trackinginfo", 2, ANYWHERE, CONNECTION)
-        .doc("connection", "6.2.0", "O(1)", "Returns what the connection is told of.")
+        .doc("connection", "6.2.0", "O(P) for P prefixes.", "Returns this connection's tracking options.")
         .run(tracking::info),
 ];

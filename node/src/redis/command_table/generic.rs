@@ -1,6 +1,7 @@
 //! Commands about keys, whatever their values.
 
-use super::common::{ALL_SHARDS, MULTI_SHARD, PER_KEY, SUM, UNORDERED, UNSTABLE, help};
+use super::common::{ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, help};
+use super::cost;
 use crate::redis::command::category::{DANGEROUS, KEYSPACE};
 use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
@@ -8,54 +9,39 @@ use crate::redis::commands::generic::{copy, del, exists, expire, key_type, objec
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("copy", -3, WRITE | DENYOOM, KEYSPACE)
-        .doc(
-            "generic",
-            "6.2.0",
-            "O(N) worst case for collections, where N is the number of nested items. O(1) for string values.",
-            "Copies the value of a key to another.",
-        )
+        .doc("generic", "6.2.0", cost::COPY, "Duplicates a key with its expiry and tags.")
         .keys(Keys::TWO)
         .stores_result()
         .run(copy::copy),
     Command::new("del", -2, WRITE, KEYSPACE)
-        .doc("generic", "1.0.0", PER_KEY, "Deletes keys; returns how many had a value.")
+        .doc("generic", "1.0.0", cost::DELETE, "Deletes keys and returns how many existed.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
         .deletes()
         .run(del::del),
     Command::new("exists", -2, READONLY | FAST, KEYSPACE)
-        .doc(
-            "generic",
-            "1.0.0",
-            PER_KEY,
-            "Counts the keys that have a value; a key named twice counts twice.",
-        )
+        .doc("generic", "1.0.0", cost::KEYS, "Counts the given keys that exist, repeats included.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
         .run(exists::exists),
     Command::new("expire", -3, WRITE | FAST, KEYSPACE)
-        .doc("generic", "1.0.0", "O(1)", "Makes a key expire after so many seconds.")
+        .doc("generic", "1.0.0", cost::CONSTANT, "Makes a key expire after a number of seconds.")
         .keys(Keys::ONE)
         .run(expire::expire),
     Command::new("expireat", -3, WRITE | FAST, KEYSPACE)
-        .doc("generic", "1.2.0", "O(1)", "Makes a key expire at a time in seconds.")
+        .doc("generic", "1.2.0", cost::CONSTANT, "Makes a key expire at a Unix time in seconds.")
         .keys(Keys::ONE)
         .run(expire::expireat),
     Command::new("expiretime", 2, READONLY | FAST, KEYSPACE)
-        .doc("generic", "7.0.0", "O(1)", "Returns at what time in seconds a key expires.")
+        .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix seconds.")
         .keys(Keys::ONE)
         .run(expire::expiretime),
     Command::new("keys", 2, READONLY, KEYSPACE | DANGEROUS)
-        .doc(
-            "generic",
-            "1.0.0",
-            "O(N) where N is the number of keys.",
-            "Returns all keys that match a pattern.",
-        )
+        .doc("generic", "1.0.0", cost::NODE_KEYS, "Lists the cluster's keys that match a glob pattern.")
         .tips(&[ALL_SHARDS, UNORDERED])
         .run(scan::keys),
     Command::new("move", 3, WRITE | FAST, KEYSPACE)
-        .doc("generic", "1.0.0", "O(1)", "Moves a key to another database, if that has none of its name.")
+        .doc("generic", "1.0.0", cost::COPY, "Transfers a key to another database, unless it exists there.")
         .keys(Keys::ONE)
         // The key in the other database takes the place of that one's index.
         .rewritten_keys(Keys::TWO)
@@ -63,75 +49,75 @@ pub(super) static COMMANDS: &[Command] = &[
         .prepare(rename::build)
         .run(rename::move_key),
     Command::new("object", -2, 0, 0)
-        .doc(
-            "generic",
-            "2.2.3",
-            "Depends on subcommand.",
-            "A container for commands about how values are held.",
-        )
+        .doc("generic", "2.2.3", cost::BY_SUBCOMMAND, "Inspects how a key is stored and used.")
         .containing(OBJECT),
     Command::new("persist", 2, WRITE | FAST, KEYSPACE)
-        .doc("generic", "2.2.0", "O(1)", "Takes a key's expiry away.")
+        .doc("generic", "2.2.0", cost::CONSTANT, "Stops a key from expiring.")
         .keys(Keys::ONE)
         .run(expire::persist),
     Command::new("pexpire", -3, WRITE | FAST, KEYSPACE)
-        .doc("generic", "2.6.0", "O(1)", "Makes a key expire after so many milliseconds.")
+        .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
         .keys(Keys::ONE)
         .run(expire::pexpire),
     Command::new("pexpireat", -3, WRITE | FAST, KEYSPACE)
-        .doc("generic", "2.6.0", "O(1)", "Makes a key expire at a time in milliseconds.")
+        .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
         .run(expire::pexpireat),
     Command::new("pexpiretime", 2, READONLY | FAST, KEYSPACE)
-        .doc("generic", "7.0.0", "O(1)", "Returns at what time in milliseconds a key expires.")
+        .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix milliseconds.")
         .keys(Keys::ONE)
         .run(expire::pexpiretime),
     Command::new("pttl", 2, READONLY | FAST, KEYSPACE)
-        .doc("generic", "2.6.0", "O(1)", "Returns in how many milliseconds a key expires.")
+        .doc("generic", "2.6.0", cost::CONSTANT, "Returns the milliseconds left until a key expires.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(expire::pttl),
     Command::new("randomkey", 1, READONLY, KEYSPACE)
-        .doc("generic", "1.0.0", "O(1)", "Returns any key.")
+        .doc(
+            "generic",
+            "1.0.0",
+            "O(1), but up to O(N) if few of the node's N keys are in this database.",
+            "Picks a key of the selected database at random.",
+        )
         .tips(&[ALL_SHARDS, UNSTABLE])
         .run(randomkey::randomkey),
     Command::new("rename", 3, WRITE, KEYSPACE)
-        .doc("generic", "1.0.0", "O(1)", "Renames a key, whatever the new name held.")
+        .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, replacing any key of that name.")
         .keys(Keys::TWO)
         .exclusive()
         .prepare(rename::build)
         .run(rename::rename),
     Command::new("renamenx", 3, WRITE | FAST, KEYSPACE)
-        .doc("generic", "1.0.0", "O(1)", "Renames a key if the new name holds nothing.")
+        .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, unless that name is taken.")
         .keys(Keys::TWO)
         .exclusive()
         .prepare(rename::build)
         .run(rename::renamenx),
     Command::new("scan", -2, READONLY, KEYSPACE)
-        .doc("generic", "2.8.0", "O(1) a call, O(N) for all.", "Walks over the keys.")
+        .doc(
+            "generic",
+            "2.8.0",
+            "O(C) per call for COUNT C, plus the keys of the slots that it visits.",
+            "Lists the cluster's keys page by page.",
+        )
         .tips(&[UNSTABLE, "request_policy:special"])
         .run(scan::scan),
     Command::new("touch", -2, READONLY | FAST, KEYSPACE)
-        .doc(
-            "generic",
-            "3.2.1",
-            "O(N) where N is the number of keys that will be touched.",
-            "Counts the keys that have a value.",
-        )
+        .doc("generic", "3.2.1", cost::KEYS, "Marks keys as used and counts those that exist.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
         .run(exists::exists),
     Command::new("ttl", 2, READONLY | FAST, KEYSPACE)
-        .doc("generic", "1.0.0", "O(1)", "Returns in how many seconds a key expires.")
+        .doc("generic", "1.0.0", cost::CONSTANT, "Returns the seconds left until a key expires.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(expire::ttl),
     Command::new("type", 2, READONLY | FAST, KEYSPACE)
-        .doc("generic", "1.0.0", "O(1)", "Returns the type of a key's value.")
+        .doc("generic", "1.0.0", cost::CONSTANT, "Returns which data type a key holds.")
         .keys(Keys::ONE)
         .run(key_type::kind),
     Command::new("unlink", -2, WRITE | FAST, KEYSPACE)
-        .doc("generic", "4.0.0", PER_KEY, "Deletes keys, as DEL does; returns how many had a value.")
+        .doc("generic", "4.0.0", cost::DELETE, "Deletes keys exactly as DEL does.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
         .deletes()
@@ -140,23 +126,28 @@ pub(super) static COMMANDS: &[Command] = &[
 
 const OBJECT: &[Command] = &[
     Command::new("object|encoding", 3, READONLY, KEYSPACE)
-        .doc("generic", "2.2.3", "O(1)", "Returns how Redis would hold the value of a key.")
+        .doc(
+            "generic",
+            "2.2.3",
+            "O(1): at most a few hundred elements are inspected.",
+            "Names the encoding that Redis would use for the value.",
+        )
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .run(object::encoding),
     Command::new("object|freq", 3, READONLY, KEYSPACE)
-        .doc("generic", "2.2.3", "O(1)", "Returns how often a key is used, if eviction goes by that.")
+        .doc("generic", "2.2.3", cost::CONSTANT, "Returns a key's use count under allkeys-lfu.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .run(object::freq),
     help("object|help", KEYSPACE),
     Command::new("object|idletime", 3, READONLY, KEYSPACE)
-        .doc("generic", "2.2.3", "O(1)", "Returns how many seconds ago a key was used.")
+        .doc("generic", "2.2.3", cost::CONSTANT, "Returns the seconds since this node last used a key.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .run(object::idletime),
     Command::new("object|refcount", 3, READONLY, KEYSPACE)
-        .doc("generic", "2.2.3", "O(1)", "Returns how many keys share the value: one.")
+        .doc("generic", "2.2.3", cost::CONSTANT, "Returns 1 for any key that exists.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .run(object::refcount),

@@ -1,6 +1,7 @@
 //! Commands about hashes.
 
 use super::common::{UNORDERED, UNSTABLE};
+use super::cost;
 use crate::redis::command::category::HASH;
 use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
@@ -8,109 +9,114 @@ use crate::redis::commands::hashes::{expire, get, incr, random, scan, set};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("hdel", -3, WRITE | FAST, HASH)
-        .doc("hash", "2.0.0", "O(N) where N is the number of fields to be removed.", "Deletes fields of a map; returns how many there were.")
+        .doc("hash", "2.0.0", cost::ELEMENTS, "Deletes hash fields and returns how many existed.")
         .keys(Keys::ONE)
         .run(set::hdel),
     Command::new("hexists", 3, READONLY | FAST, HASH)
-        .doc("hash", "2.0.0", "O(1)", "Tells whether a map has a field.")
+        .doc("hash", "2.0.0", cost::ELEMENT, "Checks whether a hash has a field.")
         .keys(Keys::ONE)
         .run(get::hexists),
     Command::new("hexpire", -6, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Makes fields expire after so many seconds.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of seconds.")
         .keys(Keys::ONE)
         .run(expire::hexpire),
     Command::new("hexpireat", -6, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Makes fields expire at a time in seconds.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in seconds.")
         .keys(Keys::ONE)
         .run(expire::hexpireat),
     Command::new("hexpiretime", -5, READONLY | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Returns at what time in seconds fields expire.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix seconds.")
         .keys(Keys::ONE)
         .run(expire::hexpiretime),
     Command::new("hget", 3, READONLY | FAST, HASH)
-        .doc("hash", "2.0.0", "O(1)", "Returns a field of a map.")
+        .doc("hash", "2.0.0", cost::ELEMENT, "Reads one hash field.")
         .keys(Keys::ONE)
         .run(get::hget),
     Command::new("hgetall", 2, READONLY, HASH)
-        .doc("hash", "2.0.0", "O(N) where N is the size of the hash.", "Returns all fields of a map with their values.")
+        .doc("hash", "2.0.0", cost::COLLECTION, "Reads every field of a hash with its value.")
         .keys(Keys::ONE)
         .tips(&[UNORDERED])
         .run(get::hgetall),
     Command::new("hincrby", 4, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "2.0.0", "O(1)", "Adds to the number that a field holds; what two nodes add adds up.")
+        .doc(
+            "hash",
+            "2.0.0",
+            cost::ELEMENT,
+            "Adds an integer to a hash field. Concurrent additions are summed.",
+        )
         .keys(Keys::ONE)
         .run(incr::hincrby),
     Command::new("hincrbyfloat", 4, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "2.6.0", "O(1)", "Adds a number with a fraction to the number that a field holds.")
+        .doc("hash", "2.6.0", cost::ELEMENT, "Adds a float to a hash field. Concurrent additions are summed.")
         .keys(Keys::ONE)
         .run(incr::hincrbyfloat),
     Command::new("hkeys", 2, READONLY, HASH)
-        .doc("hash", "2.0.0", "O(N) where N is the size of the hash.", "Returns the names of all fields of a map.")
+        .doc("hash", "2.0.0", cost::COLLECTION, "Lists the field names of a hash.")
         .keys(Keys::ONE)
         .tips(&[UNORDERED])
         .run(get::hkeys),
     Command::new("hlen", 2, READONLY | FAST, HASH)
-        .doc("hash", "2.0.0", "O(1)", "Returns how many fields a map has.")
+        .doc("hash", "2.0.0", cost::CONSTANT, "Counts the fields of a hash.")
         .keys(Keys::ONE)
         .run(get::hlen),
     Command::new("hmget", -3, READONLY | FAST, HASH)
-        .doc("hash", "2.0.0", "O(N) where N is the number of fields being requested.", "Returns several fields of a map.")
+        .doc("hash", "2.0.0", cost::ELEMENTS, "Reads several hash fields.")
         .keys(Keys::ONE)
         .run(get::hmget),
     Command::new("hmset", -4, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "2.0.0", "O(N) where N is the number of fields being set.", "Sets fields of a map.")
+        .doc("hash", "2.0.0", cost::ELEMENTS, "Writes hash fields and replies OK.")
         .keys(Keys::ONE)
         .run(set::hmset),
     Command::new("hpersist", -5, WRITE | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Takes the expiry of fields away.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Stops hash fields from expiring.")
         .keys(Keys::ONE)
         .run(expire::hpersist),
     Command::new("hpexpire", -6, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Makes fields expire after so many milliseconds.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of milliseconds.")
         .keys(Keys::ONE)
         .run(expire::hpexpire),
     Command::new("hpexpireat", -6, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Makes fields expire at a time in milliseconds.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
         .run(expire::hpexpireat),
     Command::new("hpexpiretime", -5, READONLY | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Returns at what time in milliseconds fields expire.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix milliseconds.")
         .keys(Keys::ONE)
         .run(expire::hpexpiretime),
     Command::new("hpttl", -5, READONLY | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Returns in how many milliseconds fields expire.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Returns the milliseconds left until hash fields expire.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(expire::hpttl),
     Command::new("hrandfield", -2, READONLY, HASH)
-        .doc("hash", "6.2.0", "O(N) where N is the number of fields returned", "Returns fields of a map that are chosen by chance.")
+        .doc("hash", "6.2.0", cost::RANDOM, "Picks hash fields at random.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(random::hrandfield),
     Command::new("hscan", -3, READONLY, HASH)
-        .doc("hash", "2.8.0", "O(1) for every call. O(N) for a complete iteration, including enough command calls for the cursor to return back to 0. N is the number of elements inside the collection..", "Walks over the fields of a map.")
+        .doc("hash", "2.8.0", cost::SCAN, "Lists the fields of a hash page by page.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(scan::hscan),
     Command::new("hset", -4, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "2.0.0", "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called with multiple field/value pairs.", "Sets fields of a map; returns how many are new.")
+        .doc("hash", "2.0.0", cost::ELEMENTS, "Writes hash fields and returns how many are new.")
         .keys(Keys::ONE)
         .run(set::hset),
     Command::new("hsetnx", 4, WRITE | DENYOOM | FAST, HASH)
-        .doc("hash", "2.0.0", "O(1)", "Sets a field of a map if it is not there.")
+        .doc("hash", "2.0.0", cost::ELEMENT, "Writes a hash field unless it exists.")
         .keys(Keys::ONE)
         .run(set::hsetnx),
     Command::new("hstrlen", 3, READONLY | FAST, HASH)
-        .doc("hash", "3.2.0", "O(1)", "Returns the length of the value of a field.")
+        .doc("hash", "3.2.0", cost::ELEMENT, "Returns the size of a hash field's value in bytes.")
         .keys(Keys::ONE)
         .run(get::hstrlen),
     Command::new("httl", -5, READONLY | FAST, HASH)
-        .doc("hash", "7.4.0", "O(N) where N is the number of fields.", "Returns in how many seconds fields expire.")
+        .doc("hash", "7.4.0", cost::ELEMENTS, "Returns the seconds left until hash fields expire.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .run(expire::httl),
     Command::new("hvals", 2, READONLY, HASH)
-        .doc("hash", "2.0.0", "O(N) where N is the size of the hash.", "Returns the values of all fields of a map.")
+        .doc("hash", "2.0.0", cost::COLLECTION, "Lists the values of a hash.")
         .keys(Keys::ONE)
         .tips(&[UNORDERED])
         .run(get::hvals),

@@ -1,5 +1,6 @@
 //! Commands with which clients load what is not in the cache, one for all.
 
+use super::cost;
 use crate::redis::command::category::{KEYSPACE, STRING};
 use crate::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
@@ -10,8 +11,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(
             "string",
             "7.4.0",
-            "O(1)",
-            "Returns the value of a key, or the leave to load it for all who ask.",
+            cost::VALUE,
+            "Returns a key's value, or a token that lets this client load it.",
         )
         .keys(Keys::ONE)
         .run(loading::fetch),
@@ -19,31 +20,26 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(
             "server",
             "7.4.0",
-            "O(1)",
-            "Hides all that was written before and has a tag, or whose key begins like this or matches a pattern.",
+            "O(1) for the reply. Each node then checks its N keys in the background.",
+            "Invalidates earlier values by tag, key prefix or pattern.",
         )
         .run(loading::invalidate),
     Command::new("rumour.release", -4, WRITE | FAST | NO_MULTI, STRING)
         .doc(
             "string",
             "7.4.0",
-            "O(1)",
-            "Gives back the leave to load a key, or says that there is nothing to load, or that it failed.",
+            cost::CONSTANT,
+            "Gives up a load token, optionally reporting a miss or a failure.",
         )
         .keys(Keys::ONE)
         .run(loading::release),
     Command::new("rumour.set", -3, WRITE | DENYOOM | NO_MULTI, STRING)
-        .doc(
-            "string",
-            "7.4.0",
-            "O(1)",
-            "Sets the value of a key that was loaded, unless the key has changed since.",
-        )
+        .doc("string", "7.4.0", cost::VALUE, "Stores a value with tags, dependencies or a load token.")
         .keys(Keys::ONE)
         .further_keys(set_clauses::parents)
         .run(loading::set),
     Command::new("rumour.tags", -2, READONLY, STRING)
-        .doc("string", "7.4.0", "O(N) where N is the number of tags", "Returns which tags a value has.")
+        .doc("string", "7.4.0", cost::ARGUMENTS, "Checks which of the given tags a value has.")
         .keys(Keys::ONE)
         .run(loading::tags),
 ];

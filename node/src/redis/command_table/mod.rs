@@ -1,11 +1,12 @@
 //! The command table: dispatch, the check of arity, `COMMAND` and `HELP` go by it.
 //!
-//! Arity, flags, keys, categories and tips are those of Redis.
+//! Arity, flags, keys, categories and tips match Redis, because clients act on them. Summaries and complexities describe rumour.
 
 mod administration;
 mod cluster;
 mod common;
 mod connection;
+mod cost;
 mod generic;
 mod hashes;
 mod loading;

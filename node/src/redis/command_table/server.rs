@@ -1,6 +1,7 @@
 //! Commands about the server.
 
 use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, SUM, UNORDERED, UNSTABLE, help};
+use super::cost;
 use crate::redis::command::Command;
 use crate::redis::command::category::{ADMINISTRATION, CONNECTION, DANGEROUS, KEYSPACE};
 use crate::redis::command::flag::{
@@ -11,106 +12,96 @@ use crate::redis::commands::server::{command, config, dbsize, flush, info, names
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("bgsave", -1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING, 0)
-        .doc("server", "1.0.0", "O(1)", "Begins a snapshot of the whole cluster.")
+        .doc(
+            "server",
+            "1.0.0",
+            "O(1) for the reply. Each node then writes its N keys in the background.",
+            "Starts a snapshot of the whole cluster.",
+        )
         .run(save::save_in_background),
     Command::new("command", -1, LOADING | STALE, CONNECTION)
-        .doc("server", "2.8.13", "O(N) where N is the number of commands.", "Describes all commands.")
+        .doc("server", "2.8.13", cost::COMMANDS, "Describes every command that rumour supports.")
         .tips(&[UNORDERED])
         .introspects(command::command)
         .containing(COMMAND),
     Command::new("config", -2, 0, 0)
-        .doc("server", "2.0.0", "Depends on subcommand.", "A container for server configuration commands.")
+        .doc("server", "2.0.0", cost::BY_SUBCOMMAND, "Shows and changes this node's settings.")
         .containing(CONFIG),
     Command::new("dbsize", 1, READONLY | FAST, KEYSPACE)
-        .doc("server", "1.0.0", "O(1)", "Returns how many keys have a value on this node.")
+        .doc("server", "1.0.0", cost::CONSTANT, "Counts this node's keys in the selected database.")
         .tips(&[ALL_SHARDS, SUM])
         .run(dbsize::dbsize),
     Command::new("flushall", -1, WRITE, KEYSPACE | DANGEROUS)
-        .doc("server", "1.0.0", "O(N) where N is the number of keys.", "Removes every key of the cluster.")
+        .doc("server", "1.0.0", cost::NODE_KEYS, "Empties every database on every node.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
         .run(flush::flush_all),
     Command::new("flushdb", -1, WRITE, KEYSPACE | DANGEROUS)
-        .doc(
-            "server",
-            "1.0.0",
-            "O(N) where N is the number of keys.",
-            "Removes every key that the cluster has in the selected database.",
-        )
+        .doc("server", "1.0.0", cost::NODE_KEYS, "Empties the selected database on every node.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
         .run(flush::flush_database),
     Command::new("info", -1, LOADING | STALE, DANGEROUS)
-        .doc("server", "1.0.0", "O(1)", "Returns facts and statistics about the server.")
-        .tips(&[UNSTABLE, ALL_SHARDS, "response_policy:special"])
-        .run(info::info),
-    Command::new("lastsave", 1, LOADING | STALE | FAST, ADMINISTRATION | DANGEROUS)
-        .doc("server", "1.0.0", "O(1)", "Returns the Unix time at which the latest snapshot was complete.")
-        .tips(&[UNSTABLE])
-        .run(save::last_save),
-    Command::new("rumour.namespace", -2, 0, 0)
-        .doc("server", "7.4.0", "Depends on subcommand.", "A container for commands about namespaces.")
-        .containing(NAMESPACE),
-    Command::new("save", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0)
         .doc(
             "server",
             "1.0.0",
-            "O(N) where N is the number of keys.",
-            "Takes a snapshot of the whole cluster.",
+            "O(N) for N members, namespaces and commands.",
+            "Reports this node's state and counters.",
         )
+        .tips(&[UNSTABLE, ALL_SHARDS, "response_policy:special"])
+        .run(info::info),
+    Command::new("lastsave", 1, LOADING | STALE | FAST, ADMINISTRATION | DANGEROUS)
+        .doc("server", "1.0.0", cost::CONSTANT, "Returns when the latest snapshot finished, in Unix seconds.")
+        .tips(&[UNSTABLE])
+        .run(save::last_save),
+    Command::new("rumour.namespace", -2, 0, 0)
+        .doc("server", "7.4.0", cost::BY_SUBCOMMAND, "Manages this node's rules for key prefixes.")
+        .containing(NAMESPACE),
+    Command::new("save", 1, ADMIN | NOSCRIPT | NO_ASYNC_LOADING | NO_MULTI, 0)
+        .doc("server", "1.0.0", cost::NODE_KEYS, "Takes a snapshot of the whole cluster and waits for it.")
         .run(save::save),
     Command::new("shutdown", -1, ADMIN | ANYWHERE | NO_MULTI | ALLOW_BUSY, 0)
-        .doc("server", "1.0.0", "O(N) with a snapshot, where N is the number of keys.", "Stops this node.")
+        .doc("server", "1.0.0", "O(N) for N keys if a snapshot is taken.", "Stops this node.")
         .run(save::shutdown),
     Command::new("slowlog", -2, 0, 0)
-        .doc("server", "2.2.12", "Depends on subcommand.", "A container for slow log commands.")
+        .doc("server", "2.2.12", cost::BY_SUBCOMMAND, "Inspects the log of slow requests.")
         .containing(SLOW_LOG),
     Command::new("swapdb", 3, WRITE | FAST, KEYSPACE | DANGEROUS)
-        .doc("server", "4.0.0", "O(1)", "Not supported: the reply says what to do instead.")
+        .doc("server", "4.0.0", cost::CONSTANT, "Always fails: rumour cannot swap databases.")
         .run(select::swap),
     Command::new("time", 1, LOADING | STALE | FAST, 0)
-        .doc("server", "2.6.0", "O(1)", "Returns the time by which this node's keys end.")
+        .doc("server", "2.6.0", cost::CONSTANT, "Returns the clock by which this node expires keys.")
         .tips(&[UNSTABLE])
         .run(time::time),
 ];
 
 const COMMAND: &[Command] = &[
     Command::new("command|count", 2, LOADING | STALE, CONNECTION)
-        .doc("server", "2.8.13", "O(1)", "Returns how many commands there are.")
+        .doc("server", "2.8.13", cost::CONSTANT, "Counts the supported commands.")
         .introspects(command::count),
     Command::new("command|docs", -2, LOADING | STALE, CONNECTION)
-        .doc(
-            "server",
-            "7.0.0",
-            "O(N) where N is the number of commands.",
-            "Returns documentation of commands.",
-        )
+        .doc("server", "7.0.0", cost::COMMANDS, "Returns the summary and complexity of commands.")
         .tips(&[UNORDERED])
         .introspects(command::docs),
     Command::new("command|getkeys", -4, LOADING | STALE, CONNECTION)
-        .doc("server", "2.8.13", "O(N) where N is the number of arguments.", "Returns the keys of a request.")
+        .doc("server", "2.8.13", cost::ARGUMENTS, "Lists which arguments of a request are keys.")
         .introspects(command::get_keys),
     help("command|help", CONNECTION),
     Command::new("command|info", -2, LOADING | STALE, CONNECTION)
-        .doc("server", "2.8.13", "O(N) where N is the number of commands.", "Describes commands.")
+        .doc("server", "2.8.13", cost::COMMANDS, "Returns the arity, flags and key positions of commands.")
         .tips(&[UNORDERED])
         .introspects(command::info),
 ];
 
 const CONFIG: &[Command] = &[
     Command::new("config|get", -3, ADMIN | ANYWHERE, 0)
-        .doc(
-            "server",
-            "2.0.0",
-            "O(N) where N is the number of settings.",
-            "Returns settings by name or pattern.",
-        )
+        .doc("server", "2.0.0", cost::SETTINGS, "Returns the settings that match names or patterns.")
         .run(config::get),
     help("config|help", 0),
     Command::new("config|set", -4, ADMIN | ANYWHERE, 0)
-        .doc("server", "2.0.0", "O(N) where N is the number of settings.", "Changes settings of this node.")
+        .doc("server", "2.0.0", cost::SETTINGS, "Changes settings of this node until it stops.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(config::set),
     Command::new("config|resetstat", 2, ADMIN | ANYWHERE, 0)
-        .doc("server", "2.0.0", "O(1)", "Has INFO count from now on.")
+        .doc("server", "2.0.0", cost::COMMANDS, "Restarts the counters of INFO from zero.")
         .run(config::reset_stat),
 ];
 
@@ -119,53 +110,33 @@ const NAMESPACE: &[Command] = &[
         .doc(
             "server",
             "7.4.0",
-            "O(N) where N is the number of namespaces",
-            "Has the keys of a namespace follow the rules of all others.",
+            cost::NAMESPACES,
+            "Removes a namespace, so that the default rules apply to its keys.",
         )
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(namespace::del),
     help("rumour.namespace|help", 0),
     Command::new("rumour.namespace|list", 2, ADMIN | ANYWHERE, 0)
-        .doc(
-            "server",
-            "7.4.0",
-            "O(N) where N is the number of namespaces",
-            "Returns the namespaces with their rules.",
-        )
+        .doc("server", "7.4.0", cost::NAMESPACES, "Lists the namespaces with their rules.")
         .run(namespace::list),
     Command::new("rumour.namespace|set", -4, ADMIN | ANYWHERE, 0)
-        .doc(
-            "server",
-            "7.4.0",
-            "O(N) where N is the number of namespaces",
-            "Sets the rules of the keys that begin like this.",
-        )
+        .doc("server", "7.4.0", cost::NAMESPACES, "Sets the rules for the keys with a prefix.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(namespace::set),
 ];
 
 const SLOW_LOG: &[Command] = &[
     Command::new("slowlog|get", -2, ADMIN | LOADING | STALE, 0)
-        .doc(
-            "server",
-            "2.2.12",
-            "O(N) where N is the number of entries returned",
-            "Returns the latest requests that took long.",
-        )
+        .doc("server", "2.2.12", cost::LOG, "Lists the latest slow requests.")
         .tips(&[ALL_NODES, UNSTABLE])
         .run(slowlog::get),
     help("slowlog|help", 0),
     Command::new("slowlog|len", 2, ADMIN | LOADING | STALE, 0)
-        .doc("server", "2.2.12", "O(1)", "Returns how many requests the slow log has.")
+        .doc("server", "2.2.12", cost::CONSTANT, "Counts the logged slow requests.")
         .tips(&[ALL_NODES, SUM, UNSTABLE])
         .run(slowlog::len),
     Command::new("slowlog|reset", 2, ADMIN | LOADING | STALE, 0)
-        .doc(
-            "server",
-            "2.2.12",
-            "O(N) where N is the number of entries in the slowlog",
-            "Empties the slow log.",
-        )
+        .doc("server", "2.2.12", cost::LOG, "Forgets the logged slow requests.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(slowlog::reset),
 ];

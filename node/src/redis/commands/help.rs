@@ -7,7 +7,7 @@ pub(crate) fn help(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) 
     let Some(container) = table.find(args.at(0)) else { return Ok(()) };
     let name = container.name.to_uppercase();
     reply.array(1 + 2 * container.subcommands.len());
-    reply.simple(&format!("{name} <subcommand> [<arg> [value] [opt] ...]. Subcommands are:"));
+    reply.simple(&format!("{name} takes one of these subcommands:"));
     for command in container.subcommands {
         reply.simple(&command.short_name().to_uppercase());
         reply.simple(&format!("    {}", command.summary));
