@@ -12,7 +12,7 @@ use crate::tracked_keys::{Changed, Inbox, Listening};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {
-    /// A key was written, deleted or invalidated, by whichever node, or it has expired or was evicted here.
+    /// A key was written, deleted or invalidated by any node, it was evicted here, or it or one of its fields has expired.
     Key(Bytes),
     /// Any key may have changed: the cache was flushed, or so much has changed that not all of it could be told.
     Everything,

@@ -63,7 +63,7 @@ impl Engine {
     /// # Errors
     /// [`CacheError::OutOfMemory`].
     pub fn check_memory(&self) -> Result<(), CacheError> {
-        if self.inner.store.has_room() { Ok(()) } else { Err(CacheError::OutOfMemory) }
+        if self.inner.store.admits_writes() { Ok(()) } else { Err(CacheError::OutOfMemory) }
     }
 
     /// The latest configuration of the cluster that this node knows, if any.

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-#[cfg(feature = "redis")]
-use rumour_crdt::Entry;
-use rumour_crdt::{Parent, Stamp, TAGS_LIMIT, Tags};
+use rumour_crdt::{Entry, Parent, Stamp, TAGS_LIMIT, Tags};
 use tokio::time::Instant;
 
 use super::{Engine, EngineState};
@@ -43,12 +41,19 @@ impl Engine {
             let (tag, newest) = (tag_of_key(key), state.newest(key));
             let shown = loaded_since.and_then(|since| state.shown.earliest(tag, since));
             known.push(Parent { tag, seen: shown.map_or(newest, |shown| shown.min(newest)) });
-            let end = state.store.peek(key, now_ms, |entry| entry.expiry().at_ms).flatten();
-            let end = end.filter(|at_ms| *at_ms > made_ms);
+            let end = state.store.peek(key, now_ms, |entry| next_expiry(entry, made_ms)).flatten();
             ends_by_ms = ends_by_ms.into_iter().chain(end).min();
         }
         Ok(Basis { tags: Tags::new(tags, known).ok_or_else(too_many)?, ends_by_ms })
     }
+}
+
+/// The first time after `after_ms` at which a key, or a field of its hash, expires.
+fn next_expiry(entry: &Entry, after_ms: u64) -> Option<u64> {
+    let fields = entry.map().filter(|fields| fields.has_expiries());
+    let fields = fields.into_iter().flat_map(|fields| fields.iter(after_ms));
+    let field_ends = fields.filter_map(|(_, field)| field.expires_at_ms());
+    field_ends.chain(entry.expiry().at_ms).filter(|at_ms| *at_ms > after_ms).min()
 }
 
 #[cfg(feature = "redis")]

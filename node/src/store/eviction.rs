@@ -16,6 +16,7 @@ use super::absent::Absent;
 use super::access::USES;
 use super::evicted_by_peers::EvictedByPeers;
 use super::evicted_versions::EvictedVersion;
+use super::last_resort::Search;
 use super::memory::{EvictionPolicy, MemoryLimit};
 use super::newcomers::NewcomerCounts;
 use super::record::Held;
@@ -101,6 +102,15 @@ impl Drop for Changing<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, SeqCst);
     }
+}
+
+/// Whether the store is within its limit after evicting what it could.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Room {
+    Free,
+    /// The excess is about to go: keys that a running request has pinned, or tombstones beyond their share.
+    Soon,
+    Full,
 }
 
 /// The best of some records to evict.
@@ -234,6 +244,10 @@ impl Memory {
         self.wanting.load(Relaxed) > 0 && self.wanted.lock().contains_key(&hash)
     }
 
+    pub(super) fn policy(&self) -> EvictionPolicy {
+        self.limit.policy
+    }
+
     pub(super) fn bytes_limit(&self) -> usize {
         self.limit.bytes.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
     }
@@ -254,12 +268,14 @@ impl Memory {
 }
 
 impl Store {
-    /// Whether there is memory for a client's write, after whatever could be evicted was.
+    /// Whether the store is within its limit after evicting what it can.
     pub(crate) fn has_room(&self) -> bool {
-        !self.memory.exceeded() || {
-            self.keep_within_limit();
-            !self.memory.exceeded()
-        }
+        self.make_room() == Room::Free
+    }
+
+    /// Whether a client may write. A passing excess does not prevent that: the write is followed by eviction, so it adds nothing to it.
+    pub(crate) fn admits_writes(&self) -> bool {
+        self.make_room() != Room::Full
     }
 
     /// Says how to tell whether peers still lack the latest change of a key: such keys are evicted only where nothing else is left; and by what time all
@@ -329,15 +345,39 @@ impl Store {
     /// Evicts until the limit holds, or nothing is left that could go. Between a write and this the store is over its
     /// limit by no more than what was written.
     pub(crate) fn keep_within_limit(&self) {
-        while self.memory.exceeded() && self.make_room() {}
+        self.make_room();
     }
 
-    fn make_room(&self) -> bool {
-        self.drop_versions_beyond(self.memory.bytes_limit())
-            || self.evict_one()
-            || self.shrink_tombstone_queues()
-            // Without its version a key on disk is lost, and what fills memory now is only pinned for a moment.
-            || self.disk().is_none() && self.drop_versions(|_| true)
+    /// Callers must go by the result and not look at the total again, because other threads may have written by then.
+    #[inline]
+    fn make_room(&self) -> Room {
+        while self.memory.exceeded() {
+            if let Some(room) = self.free_some() {
+                return room;
+            }
+        }
+        Room::Free
+    }
+
+    /// Frees some memory, or returns the state of a store in which nothing more can be freed.
+    fn free_some(&self) -> Option<Room> {
+        if self.drop_versions_beyond(self.memory.bytes_limit()) || self.evict_one() {
+            return None;
+        }
+        match self.search_evictable(self.memory.hand.load(Relaxed) % SHARDS) {
+            Search::Found(candidate, unacknowledged) => {
+                self.evict(candidate, unacknowledged);
+                None
+            }
+            Search::Exhausted(Room::Free) => Some(Room::Free),
+            Search::Exhausted(room) => {
+                // A key on disk is lost without its version, which is too high a price for a passing excess.
+                let may_drop_versions = room == Room::Full || self.disk().is_none();
+                let has_freed =
+                    self.shrink_tombstone_queues() || may_drop_versions && self.drop_versions(|_| true);
+                (!has_freed).then_some(room)
+            }
+        }
     }
 
     /// Drops some evicted versions if they take more than their share of this limit.
@@ -355,13 +395,14 @@ impl Store {
 
     /// Drops these evicted versions of the next slot that has any at all. Gives whether it did.
     fn drop_versions(&self, which: impl FnMut(&EvictedVersion) -> bool) -> bool {
-        for _ in 0..SHARDS {
-            let index = self.memory.version_hand.fetch_add(1, Relaxed) % SHARDS;
+        let first = self.memory.version_hand.load(Relaxed);
+        for index in (0..SHARDS).map(|step| (first + step) % SHARDS) {
             let mut shard = self.lock(index);
             if shard.counts().evicted_versions == 0 {
                 continue;
             }
             let Some(slot) = shard.next_slot_with_versions() else { continue };
+            self.memory.version_hand.store(index + 1, Relaxed);
             let before = shard.counts().evicted_versions;
             shard.slot_mut(&self.digest_key, slot).drop_versions(which);
             let has_dropped = shard.counts().evicted_versions < before;
@@ -441,12 +482,12 @@ impl Store {
         sample
     }
 
-    fn must_stay(&self, key: &[u8], hash: u64) -> bool {
+    pub(super) fn must_stay(&self, key: &[u8], hash: u64) -> bool {
         database_of(key) == JOURNAL || self.memory.is_wanted(hash)
     }
 
     /// Whether some peer may lack the latest change of a key in this shard.
-    fn may_be_unacknowledged(&self, shard: usize, key: &[u8], held: Held<'_>) -> bool {
+    pub(super) fn may_be_unacknowledged(&self, shard: usize, key: &[u8], held: Held<'_>) -> bool {
         self.memory.is_changing(shard) || self.memory.unacknowledged.get().is_some_and(|test| test(key, held))
     }
 

@@ -29,10 +29,14 @@ impl Store {
             }
         }
         let mut shard = self.lock(cursor.shard);
-        let (next, looked) =
-            shard.expire_from(&self.digest_key, cursor.place, looks, (now_ms, agreed_ms), |key, entry| {
-                self.expire(key, entry, now_ms)
-            });
+        let (next, looked) = shard.expire_from(
+            &self.digest_key,
+            cursor.place,
+            looks,
+            (now_ms, agreed_ms),
+            |key, entry| self.expire(key, entry, now_ms),
+            |key| self.notify_ended(key, None),
+        );
         *cursor = match next {
             Some(place) => ExpiryCursor { place, ..*cursor },
             None => ExpiryCursor { shard: (cursor.shard + 1) % SHARDS, place: Place::default() },

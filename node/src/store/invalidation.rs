@@ -54,9 +54,7 @@ impl Store {
             Some(Hidden::ByKey(stamp)) => _ = entry.merge(&Entry::tombstone(stamp, None)),
             Some(Hidden::ByTag) => *entry = entry.invalidated(),
         }
-        if let Some(tell) = self.memory.tell_ending.get() {
-            tell(key, before.as_ref().map(|before| (before, entry.newest())));
-        }
+        self.notify_ended(key, before.as_ref().map(|before| (before, entry.newest())));
         if let Some(observer) = &self.observer {
             observer.invalidated(&self.node, key, held, entry);
         }

@@ -17,6 +17,7 @@ mod expiry;
 mod foreign_copies;
 mod hot_keys;
 mod invalidation;
+mod last_resort;
 mod memory;
 mod newcomers;
 mod overwrite;
@@ -337,13 +338,22 @@ impl Store {
 
     fn expire_if_due(&self, slot: &mut SlotMut<'_>, hash: u64, key: &[u8], now_ms: u64) {
         slot.expire_if_due(hash, key, now_ms, |key, entry| self.expire(key, entry, now_ms));
+        // The change that follows may remove expired fields before the background pass has seen them.
+        if slot.report_expired_fields(hash, key, now_ms) {
+            self.notify_ended(key, None);
+        }
+    }
+
+    /// Reports that a value, or a part of it, has gone without a write. See [`tell_endings`](Self::tell_endings).
+    fn notify_ended(&self, key: &[u8], stale: Option<(&Entry, Stamp)>) {
+        if let Some(tell) = self.memory.tell_ending.get() {
+            tell(key, stale);
+        }
     }
 
     /// Lets the expiry of an entry take effect that is due. Gives whether it did.
     fn expire(&self, key: &[u8], entry: &mut Entry, now_ms: u64) -> bool {
-        if let Some(tell) = self.memory.tell_ending.get() {
-            tell(key, Some((entry, entry.newest())));
-        }
+        self.notify_ended(key, Some((entry, entry.newest())));
         let has_expired = entry.expire(now_ms);
         if let Some(observer) = self.observer.as_ref().filter(|_| has_expired) {
             observer.expired(&self.node, key, entry);

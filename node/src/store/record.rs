@@ -25,6 +25,8 @@ pub(super) struct Whole {
     entry: Entry,
     access: u16,
     doubted: bool,
+    /// How many of the entry's expired fields listeners have been notified of. Expired fields stay until all owners agree.
+    reported_fields: u32,
 }
 
 /// What a key holds, as it lies in the store.
@@ -52,11 +54,25 @@ impl Held<'_> {
     }
 }
 
+impl Whole {
+    fn expired_fields(&self, now_ms: u64) -> u32 {
+        let fields = self.entry.map().filter(|fields| fields.may_be_due(now_ms));
+        let expired = fields.map_or(0, |fields| fields.len() - fields.count(now_ms));
+        u32::try_from(expired).unwrap_or(u32::MAX)
+    }
+}
+
 impl Record {
     pub(super) fn new(key: &[u8], entry: Entry, access: u16, actors: &mut Actors) -> Self {
         match Compact::encode(key, &entry, access, actors) {
             Some(compact) => Self::Compact(compact),
-            None => Self::Whole(Box::new(Whole { key: key.into(), entry, access, doubted: false })),
+            None => Self::Whole(Box::new(Whole {
+                key: key.into(),
+                entry,
+                access,
+                doubted: false,
+                reported_fields: 0,
+            })),
         }
     }
 
@@ -218,6 +234,29 @@ impl Record {
     /// Whether elements may have ended that are still here.
     pub(super) fn has_due_elements(&self, now_ms: u64) -> bool {
         self.contents().is_some_and(|contents| contents.may_be_due(now_ms))
+    }
+
+    /// Whether a hash field has expired since this was last called.
+    pub(super) fn report_expired_fields(&mut self, now_ms: u64) -> bool {
+        let Self::Whole(whole) = self else { return false };
+        let expired = whole.expired_fields(now_ms);
+        let is_news = expired > whole.reported_fields;
+        whole.reported_fields = whole.reported_fields.max(expired);
+        is_news
+    }
+
+    pub(super) fn reported_fields(&self) -> u32 {
+        match self {
+            Self::Compact(_) => 0,
+            Self::Whole(whole) => whole.reported_fields,
+        }
+    }
+
+    /// Marks up to `count` of the fields that have expired by `now_ms` as reported.
+    pub(super) fn set_reported_fields(&mut self, count: u32, now_ms: u64) {
+        if let Self::Whole(whole) = self {
+            whole.reported_fields = count.min(whole.expired_fields(now_ms));
+        }
     }
 
     fn contents(&self) -> Option<&Contents> {

@@ -412,6 +412,7 @@ impl Shard {
         looks: usize,
         (now_ms, agreed_ms): (u64, u64),
         mut expire: impl FnMut(&[u8], &mut Entry) -> bool,
+        field_expired: impl Fn(&[u8]),
     ) -> (Option<Place>, usize) {
         let mut seen = 0;
         let mut at = from;
@@ -433,12 +434,15 @@ impl Shard {
                 if seen >= looks {
                     return (Some(at), seen);
                 }
-                let record = self.slots[at.slot].records.get_bucket(at.bucket);
+                let record = self.slots[at.slot].records.get_bucket_mut(at.bucket);
                 at.bucket += 1;
                 let Some(record) = record else { continue };
                 seen += 1;
                 let (is_due, has_due_elements) =
                     (record.is_due(now_ms), record.has_due_elements(elements_ms));
+                if !is_due && record.report_expired_fields(now_ms) {
+                    field_expired(record.key());
+                }
                 if !is_due && !has_due_elements {
                     continue;
                 }

@@ -96,7 +96,8 @@ impl SlotMut<'_> {
         let digest_key = self.digest_key;
         let rehash = |record: &Record| digest_key.key_hash(record.key());
         let found = self.slot.records.entry(hash, |record| record.key() == key, rehash);
-        let (mut before, mut is_doubted) = (None, true);
+        // Nobody has seen the fields of a new record before they expired.
+        let (mut before, mut is_doubted, mut reported_fields) = (None, true, u32::MAX);
         let (state, place, access) = match found {
             TableEntry::Occupied(present) => {
                 let (record, place) = present.remove();
@@ -104,6 +105,7 @@ impl SlotMut<'_> {
                 let (version, access) = (record.version(self.actors), record.access());
                 before = Some((version, record.is_live()));
                 is_doubted = record.is_doubted();
+                reported_fields = record.reported_fields();
                 self.slot.cell.remove(digest_key, hash, version);
                 (Some(record.into_entry(self.actors)), place, access)
             }
@@ -114,6 +116,7 @@ impl SlotMut<'_> {
             place: Some(place),
             before,
             is_doubted,
+            reported_fields,
             forgotten: self.forgotten,
             slot: self.index,
             hash,
@@ -151,6 +154,13 @@ impl SlotMut<'_> {
             });
             self.counts.expired += usize::from(has_expired);
         }
+    }
+
+    /// Whether a field of the hash under `key` has expired since that was last reported.
+    pub(super) fn report_expired_fields(&mut self, hash: u64, key: &[u8], now_ms: u64) -> bool {
+        let records = Some(&mut self.slot.records).filter(|_| self.counts.expiring_elements > 0);
+        let record = records.and_then(|records| records.find_mut(hash, |record| record.key() == key));
+        record.is_some_and(|record| record.report_expired_fields(now_ms))
     }
 
     /// Drops the elements of a key that were due by `due_ms`.
@@ -245,6 +255,7 @@ struct Open<'a> {
     before: Option<(u64, bool)>,
     /// Whether what it holds may be older than what was evicted.
     is_doubted: bool,
+    reported_fields: u32,
     forgotten: &'a mut Forgotten,
     slot: usize,
     tombstone_queue: &'a mut TombstoneQueue,
@@ -293,6 +304,7 @@ impl Drop for Open<'_> {
         };
         let mut record = Record::new(self.key, entry, access, self.actors);
         record.doubt(is_doubted);
+        record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
         place.insert(record);
     }
@@ -316,6 +328,13 @@ impl Counts {
             EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => self.live,
             EvictionPolicy::VolatileTtl => self.expiring,
         }
+    }
+
+    /// Whether the policy may evict any record outside the journal.
+    pub(super) fn has_evictable_keys(&self, policy: EvictionPolicy) -> bool {
+        let journal = self.databases.last().copied().unwrap_or_default();
+        let in_journal = if policy.evicts_any() { journal.keys } else { journal.expiring };
+        self.evictable(policy) > in_journal as usize
     }
 
     pub(super) fn add(&mut self, record: &Record) {

@@ -10,7 +10,7 @@ use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::env::Removal;
 
 /// Tombstones and expired entries may take one part in this many of the memory limit, their tables not counted.
-const TOMBSTONES_SHARE: usize = 4;
+pub(super) const TOMBSTONES_SHARE: usize = 4;
 /// Queued tombstones looked at while a shard is locked.
 const TOMBSTONES_PER_LOCK: usize = 256;
 
@@ -102,7 +102,11 @@ impl Store {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         let gone = |name: &[u8], entry: &Entry| name == key && entry.version() == version;
-        self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Gone, gone) > 0
+        let is_removed = self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Gone, gone) > 0;
+        if is_removed {
+            self.notify_ended(key, None);
+        }
+        is_removed
     }
 
     /// Removes the record of a queued tombstone if it is still dead, and calls `before` if so.

@@ -308,3 +308,29 @@ fn past_deletes_do_not_use_up_the_memory() {
         }
     }
 }
+
+#[test]
+fn key_that_samples_miss_among_pinned_keys_is_evicted() {
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        let (store, mut minter) = (small_store(policy, 1_000_000), Minter::new(ActorId::new(1)));
+        let pinned: Vec<Bytes> = (0..2_000).map(|n| format!("pinned{n}").into()).collect();
+        store.want(&pinned);
+        pinned.iter().for_each(|key| _ = write(&store, &mut minter, key, Some(b"v"), 1000));
+        for n in 0..20 {
+            write(&store, &mut minter, format!("k{n}").as_bytes(), Some(&vec![b'v'; 900_000]), 1000);
+            assert!(store.has_room(), "{policy}: {:?}", store.memory_use());
+        }
+        assert_eq!(store.len(), pinned.len());
+    }
+}
+
+#[test]
+fn listeners_are_notified_when_a_peer_reports_a_value_as_gone() {
+    let (store, mut minter) = (store(), Minter::new(ActorId::new(1)));
+    let (sender, ended) = std::sync::mpsc::channel();
+    store.tell_endings(move |key, _| sender.send(key.to_vec()).unwrap());
+    let entry = value(&mut minter, None);
+    store.apply(b"k", entry.clone(), 1000, Brought::AsHeld, |_| false);
+    assert!(store.remove_gone(b"k", entry.version()));
+    assert_eq!(Vec::from_iter(ended.try_iter()), [b"k"]);
+}

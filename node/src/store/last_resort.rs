@@ -1,0 +1,58 @@
+//! The search for a key to evict when sampling has found none, and the verdict on a store that has none.
+
+use super::eviction::Room;
+use super::shard::Candidate;
+use super::shares::weight;
+use super::tombstone_collection::TOMBSTONES_SHARE;
+use super::{Held, SHARDS, SLOTS_PER_SHARD, Store};
+use crate::database::{JOURNAL, database_of};
+
+/// The result of a search through all shards.
+pub(super) enum Search {
+    /// This key may be evicted. The flag says whether a peer may lack its latest change.
+    Found(Candidate, bool),
+    /// No key may be evicted.
+    Exhausted(Room),
+}
+
+impl Store {
+    /// Searches every shard, starting at `first`. Samples can miss the few keys that may go: among pinned keys, journal entries or
+    /// newcomers, or when other threads move the shared hand past their shards.
+    ///
+    /// The verdict rests on what each shard held while it had nothing to evict. The store's total would also count what other threads
+    /// have written since, and are about to evict.
+    pub(super) fn search_evictable(&self, first: usize) -> Search {
+        let (policy, limit) = (self.memory.policy(), self.memory.bytes_limit());
+        let (mut bytes, mut pinned_bytes, mut dead_bytes) = (0, 0, 0);
+        for index in (0..SHARDS).map(|step| (first + step) % SHARDS) {
+            let shard = self.look_into(index);
+            bytes += shard.counts().bytes;
+            dead_bytes += shard.counts().dead_bytes;
+            if !shard.counts().has_evictable_keys(policy) {
+                continue;
+            }
+            for (slot, records) in shard.occupied() {
+                let live = records.records().filter(|record| record.is_live());
+                for record in live.filter(|record| policy.evicts_any() || record.ends_at_ms().is_some()) {
+                    let (key, hash) = (record.key(), self.digest_key.key_hash(record.key()));
+                    if !self.must_stay(key, hash) {
+                        let candidate = Candidate { rank: 0, slot: index * SLOTS_PER_SHARD + slot, hash };
+                        let is_lacked = |held: Held<'_>| self.may_be_unacknowledged(index, key, held);
+                        return Search::Found(candidate, record.look(shard.actors(), is_lacked));
+                    }
+                    if database_of(key) != JOURNAL {
+                        pinned_bytes += weight(record) as usize;
+                    }
+                }
+            }
+        }
+        let has_excess_tombstones = policy.evicts_any() && dead_bytes > limit / TOMBSTONES_SHARE;
+        Search::Exhausted(if bytes <= limit {
+            Room::Free
+        } else if bytes - pinned_bytes <= limit || has_excess_tombstones {
+            Room::Soon
+        } else {
+            Room::Full
+        })
+    }
+}
