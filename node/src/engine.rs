@@ -7,6 +7,7 @@ mod blind_write;
 mod consistency_levels;
 #[cfg(feature = "redis")]
 mod copy_on_write;
+mod database_tags;
 mod dependants;
 mod disk_reads;
 mod elements;
@@ -51,6 +52,8 @@ use crate::tracked_keys::{Inbox, Listening};
 pub use consistency_levels::Levels;
 #[cfg(feature = "redis")]
 pub(crate) use copy_on_write::Built;
+#[cfg(feature = "redis")]
+pub(crate) use database_tags::DatabaseTags;
 pub use elements::{Elements, element_bytes};
 pub(crate) use invalidation::{Herald, beginning, matching, tagged, tags_of};
 pub use limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
@@ -146,9 +149,11 @@ impl Engine {
     #[cfg(feature = "redis")]
     pub(crate) fn track(&self, key: &[u8], fetched_after: Option<u64>, listening: &Listening, inbox: &Inbox) {
         listening.track(key);
+        // An owner that runs 0.2.0 sends no notice when a hash field expires.
         let is_watched = self.inner.store.serves(key)
-            || fetched_after.is_some_and(|notices| !self.inner.tracked.is_noticed_after(key, notices));
-        if !is_watched || self.inner.store.has_expiring_elements(key) {
+            || fetched_after.is_some_and(|notices| !self.inner.tracked.is_noticed_after(key, notices))
+                && !self.inner.store.has_expiring_elements(key);
+        if !is_watched {
             inbox.push(bytes::Bytes::copy_from_slice(key));
         }
     }

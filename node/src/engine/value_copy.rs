@@ -3,8 +3,10 @@
 use bytes::Bytes;
 use rumour_crdt::{Field, FieldName, Kind, Score, Tags};
 
+use super::database_tags::rebind;
 use super::writer::check_payload;
 use super::{Engine, SetExpiry, Ttl, View, Writer, element_bytes};
+use crate::database::database_of;
 use crate::error::CacheError;
 
 /// What a key showed at one moment, with its expiry and tags. It knows of no writes: put under a key it is a new value.
@@ -12,7 +14,11 @@ use crate::error::CacheError;
 pub struct ValueCopy {
     shown: Shown,
     expiry: SetExpiry,
+    /// The copy must not expire, even in a namespace with a default time-to-live.
+    is_persistent: bool,
     tags: Tags,
+    /// The database that the tags belong to. `None`: the one that the copy is put into.
+    database: Option<u8>,
 }
 
 #[derive(Clone, Debug)]
@@ -77,13 +83,18 @@ impl ValueCopy {
             Ttl::At(at_ms) => SetExpiry::At(at_ms),
             Ttl::Missing | Ttl::Persistent => SetExpiry::Clear,
         };
-        Self { shown, expiry, tags: view.tags().clone() }
+        let is_persistent = view.ttl() == Ttl::Persistent;
+        Self { shown, expiry, is_persistent, tags: view.tags().clone(), database: None }
     }
 
     pub(crate) fn put(&self, key: &mut Writer<'_>) -> Result<(), CacheError> {
         if let Shown::Text(text) = &self.shown {
             key.set(text.clone(), self.expiry);
-            key.tag(self.tags.clone());
+            if self.is_persistent {
+                key.expire_at(None);
+            }
+            let database = key.database();
+            key.tag(rebind(&self.tags, self.database.unwrap_or(database), database));
             return Ok(());
         }
         check_payload(self.shown.bytes())?;
@@ -107,6 +118,8 @@ impl ValueCopy {
         }
         if let SetExpiry::At(at_ms) = self.expiry {
             key.expire_at(Some(at_ms));
+        } else if self.is_persistent {
+            key.expire_at(None);
         }
         Ok(())
     }
@@ -116,7 +129,11 @@ impl Engine {
     /// A copy of what a key shows; `None` if nothing.
     #[must_use]
     pub fn value_copy(&self, key: &[u8]) -> Option<ValueCopy> {
-        self.read(key, |view| view.map(ValueCopy::of))
+        let copy = self.read(key, |view| view.map(ValueCopy::of))?;
+        // Having no expiry is a choice only where the namespace would have set one. Otherwise the target's default applies.
+        let has_default_ttl = self.inner.namespaces.now().key_rules(key).ttl_ms.is_some();
+        let is_persistent = copy.is_persistent && has_default_ttl;
+        Some(ValueCopy { is_persistent, database: Some(database_of(key)), ..copy })
     }
 
     /// Replaces a key, whatever it held, by a copy of what another showed. Of a multi-value register one value is

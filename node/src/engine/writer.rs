@@ -8,6 +8,7 @@ use rumour_crdt::{Amount, Contents, Data, Entry, Kind, Lattice, Origin, Stamp, T
 use super::elements::{Elements, Projection};
 use super::{PAYLOAD_BYTES_LIMIT, SetExpiry, View};
 use crate::clock::NodeClock;
+use crate::database::database_of;
 use crate::error::CacheError;
 use crate::namespace::KeyRules;
 use crate::outbox::Change;
@@ -84,6 +85,11 @@ impl<'a> Writer<'a> {
     #[must_use]
     pub fn kind(&self) -> Option<Kind> {
         self.state.as_ref().and_then(|entry| entry.kind(self.now_ms))
+    }
+
+    /// The database that the key is in.
+    pub(super) fn database(&self) -> u8 {
+        database_of(self.key)
     }
 
     /// The version of all that is known of the key, removed or not.

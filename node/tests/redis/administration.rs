@@ -9,6 +9,7 @@ fn outcome(client: &mut Client, request: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn users_may_do_what_they_may_in_redis() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let users = [
@@ -45,6 +46,7 @@ fn users_may_do_what_they_may_in_redis() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn rules_are_refused_and_listed_as_in_redis() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let mut both = [door.client(), redis.client()];
@@ -96,6 +98,8 @@ fn a_monitor_and_the_slow_log_see_requests_and_no_passwords() {
         client.say(request);
     }
     client.call(&["SET", "k", "a\"\r\nb"]);
+    let auth = format!("{:?}", monitor.reply());
+    assert!(auth.contains("AUTH") && !auth.contains("secret"), "{auth}");
     assert!(format!("{:?}", monitor.reply()).contains("SELECT"));
     let Reply::Line(line) = monitor.reply() else { panic!("no line") };
     assert!(line.contains(" [2 127.0.0.1:") && line.ends_with(r#"] "SET" "k" "a\"\r\nb""#), "{line}");

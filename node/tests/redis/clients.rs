@@ -26,6 +26,7 @@ fn redis_cli(door: &Door, args: &[&str], input: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs python3 with redis-py"]
 fn a_redis_py_session_runs_in_both_protocols() {
     let door = Door::open_with(|config| config.password = Some(Password::new("pw")));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/support/session.py");
@@ -39,6 +40,7 @@ fn a_redis_py_session_runs_in_both_protocols() {
 }
 
 #[test]
+#[ignore = "needs redis-cli"]
 fn redis_cli_talks_in_both_protocols() {
     let door = Door::open();
     assert_eq!(redis_cli(&door, &["SET", "k", "v", "EX", "60"], ""), "OK\n");
@@ -59,6 +61,7 @@ fn redis_cli_talks_in_both_protocols() {
 }
 
 #[test]
+#[ignore = "needs redis-benchmark"]
 fn redis_benchmark_ends_without_an_error() {
     let door = Door::open();
     for protocol in [&[][..], &["-3"]] {

@@ -48,6 +48,7 @@ fn compare(ours: &mut Client, real: &mut Client, request: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis_in_both_protocols() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let mut differences = Vec::new();
@@ -67,6 +68,7 @@ fn scripted_commands_get_the_replies_of_redis_in_both_protocols() {
 
 /// Which of the two is known hangs on the policy; the scale of frequencies is ours.
 #[test]
+#[ignore = "needs redis-server"]
 fn use_is_told_where_redis_tells_it_and_refused_where_it_refuses() {
     for policy in ["noeviction", "volatile-ttl", "allkeys-lru", "allkeys-lfu"] {
         let door = Door::open_on(|node| node.eviction(policy.parse().unwrap()), |_| {});
@@ -95,6 +97,7 @@ fn use_is_told_where_redis_tells_it_and_refused_where_it_refuses() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn times_to_live_are_told_to_the_nearest_second() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     for mut client in [door.client(), redis.client()] {
@@ -107,6 +110,7 @@ fn times_to_live_are_told_to_the_nearest_second() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn passwords_are_asked_for_as_redis_does() {
     let door = Door::open_with(|config| config.password = Some(Password::new("pw")));
     let redis = RealRedis::start(&["--requirepass", "pw"]);
@@ -126,6 +130,7 @@ QUIT
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn hello_says_what_redis_says_but_for_version_and_number() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     for request in ["HELLO", "HELLO 2", "HELLO 3", "HELLO 3 AUTH default x SETNAME me"] {
@@ -144,6 +149,7 @@ fn hello_says_what_redis_says_but_for_version_and_number() {
 
 /// Bytes on a connection of their own, protocol errors among them.
 #[test]
+#[ignore = "needs redis-server"]
 fn raw_bytes_are_answered_as_redis_does() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let long = "x".repeat(300);
@@ -203,6 +209,7 @@ const LONGER: [&str; 2] = ["zrank", "zrevrank"];
 
 /// What `COMMAND INFO` says of every command here: name, arity, flags, keys, categories and tips.
 #[test]
+#[ignore = "needs redis-server"]
 fn commands_describe_themselves_as_in_redis() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
@@ -300,6 +307,7 @@ fn runner() -> TestRunner {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_get_the_replies_of_redis() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
@@ -387,6 +395,7 @@ fn unordered(reply: &Reply) -> Reply {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_arguments_get_the_replies_of_redis() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
@@ -424,6 +433,7 @@ fn scan(client: &mut Client, options: &[&str]) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn patterns_find_the_same_keys() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
@@ -455,6 +465,7 @@ fn patterns_find_the_same_keys() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn a_long_pipeline_is_answered_in_order() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let mut bytes = Vec::new();

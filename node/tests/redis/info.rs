@@ -36,6 +36,7 @@ fn counted(client: &mut Client) -> BTreeMap<String, String> {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn hits_errors_and_calls_are_counted_as_redis_counts_them() {
     let (door, redis) = (Door::open(), RealRedis::start(&[]));
     let (mut ours, mut real, mut differences) = (door.client(), redis.client(), Vec::new());
@@ -125,6 +126,7 @@ fn traffic_memory_and_processor_time_are_told() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn requests_that_took_long_are_told_as_redis_tells_them() {
     let (door, redis) = (Door::open(), RealRedis::start(&["--slowlog-log-slower-than", "10000000"]));
     let (mut ours, mut real) = (door.client(), redis.client());

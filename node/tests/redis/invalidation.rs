@@ -91,3 +91,14 @@ fn what_is_changed_in_part_or_copied_keeps_its_tags() {
         assert_eq!(client.say("EXISTS k other").number(), Some(0), "{change}");
     }
 }
+
+#[test]
+fn value_expires_with_the_first_field_of_a_hash_that_it_depends_on() {
+    let users = NamespaceSettings::new("users", "user:").cascade();
+    let door = Door::open_on(|node| node.namespace(users), |_| {});
+    let mut client = door.client();
+    client.say("HSET user:1 name ada offer 10%");
+    client.say("HEXPIRE user:1 600 FIELDS 1 offer");
+    assert_eq!(client.say("RUMOUR.SET page one DEPENDS 1 user:1"), line("+OK"));
+    assert_eq!(client.say("PEXPIRETIME page"), client.say("HPEXPIRETIME user:1 FIELDS 1 offer").items()[0]);
+}

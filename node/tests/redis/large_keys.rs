@@ -13,6 +13,7 @@ fn numbered(command: &str, numbers: impl Iterator<Item = usize>) -> Vec<String> 
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn they_do_what_they_do_with_small_ones() {
     let mut both = Beside::open();
     both.ask(&numbered("SADD s", 0..MANY));
@@ -35,14 +36,14 @@ fn they_do_what_they_do_with_small_ones() {
         COPY zr zu
         COPY zr zu REPLACE
         ZCARD zu
-        EXPIRE zr 1000
+        EXPIREAT zr 4000000000
         COPY zr zc
-        TTL zc
+        EXPIRETIME zc
         RENAMENX zr zu
         RENAME zr zu
         EXISTS zr
         ZCARD zu
-        TTL zu
+        EXPIRETIME zu
         RENAME zu zu
         RENAMENX zu zn
         RENAME h g

@@ -51,6 +51,7 @@ fn one_client_loads_and_those_who_wait_get_what_it_sets() {
 }
 
 #[test]
+#[ignore = "needs python3 with redis-py"]
 fn the_example_for_redis_py_loads_once() {
     let door = open();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/load_once.py");

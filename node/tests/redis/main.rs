@@ -7,7 +7,9 @@
 mod administration;
 mod clients;
 mod clock;
+mod command_docs;
 mod consistency;
+mod copying;
 mod databases;
 mod differential;
 mod door;
@@ -17,6 +19,8 @@ mod info;
 mod invalidation;
 mod large_keys;
 mod loading;
+mod memory;
+mod modes;
 mod namespaces;
 mod sets;
 mod sorted_sets;

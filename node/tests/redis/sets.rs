@@ -210,6 +210,7 @@ const SCRIPT: &str = "
 ";
 
 #[test]
+#[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis() {
     let mut both = Beside::open();
     for protocol in ["2", "3"] {
@@ -219,6 +220,7 @@ fn scripted_commands_get_the_replies_of_redis() {
 }
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_get_the_replies_of_redis() {
     let templates = [
         "SADD key member member*",

@@ -10,6 +10,7 @@ use rand::rngs::SmallRng;
 const SCRIPT: &str = include_str!("support/sorted_sets.txt");
 
 #[test]
+#[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis() {
     let mut both = Beside::open();
     for protocol in ["2", "3"] {
@@ -121,6 +122,7 @@ const TEMPLATES: &[&str] = &[
 ];
 
 #[test]
+#[ignore = "needs redis-server"]
 fn random_commands_get_the_replies_of_redis() {
     let mut both = Beside::open();
     let mut rng = SmallRng::seed_from_u64(1);
@@ -132,6 +134,7 @@ fn random_commands_get_the_replies_of_redis() {
 
 /// A large set, where Redis keeps its members in another way, and where ranks are counted from either end.
 #[test]
+#[ignore = "needs redis-server"]
 fn large_sorted_sets_get_the_replies_of_redis() {
     let mut both = Beside::open();
     let mut rng = SmallRng::seed_from_u64(2);
@@ -216,6 +219,7 @@ fn ranks_come_with_scores_when_asked_for() {
 
 /// Every bound with every other one, also those between which nothing lies and those that are none.
 #[test]
+#[ignore = "needs redis-server"]
 fn zremrangebylex_takes_the_same_names_as_redis() {
     const BOUNDS: [&str; 16] =
         ["-", "+", "[", "(", "[a", "(a", "[ab", "(ab", "[b", "(b", "[c", "(c", "[zz", "(zz", "", "a"];
@@ -237,6 +241,7 @@ fn zremrangebylex_takes_the_same_names_as_redis() {
 
 /// What takes several steps.
 #[test]
+#[ignore = "needs redis-server"]
 fn many_members_go_as_in_redis() {
     let mut both = Beside::open();
     for removal in [

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use redis_rs::AsyncCommands;
 use redis_rs::caching::CacheConfig;
+use rumour::cache::Change;
 use rumour::placement::Replicas;
 use rumour::{ClusterKey, NamespaceSettings};
 
@@ -72,6 +73,77 @@ fn who_has_read_a_key_hears_of_its_next_change() {
 }
 
 #[test]
+fn each_expiring_field_sends_one_invalidation() {
+    let door = Door::open();
+    let (mut broadcast, mut writer) = (listening(&door, "BCAST NOLOOP"), door.client());
+    // With NOLOOP only the expiries notify this client.
+    broadcast.say("HSET h first 1 second 2 kept 3");
+    broadcast.say("HPEXPIRE h 30 FIELDS 1 first");
+    assert_eq!(dropped(&mut broadcast), ["h"]);
+    assert_eq!(broadcast.say("HLEN h").number(), Some(2));
+    broadcast.say("HPEXPIRE h 30 FIELDS 2 second kept");
+    assert_eq!(dropped(&mut broadcast), ["h"], "the last fields expire together");
+    // Expiry of another key shows that a full pass has not reported the hash again.
+    for _ in 0..2 {
+        broadcast.say("SET marker v PX 30");
+        assert_eq!(dropped(&mut broadcast), ["marker"]);
+    }
+
+    // A write that changes nothing removes expired fields before the background pass finds them.
+    writer.say("HSET quiet gone 1 kept 2");
+    assert_eq!(dropped(&mut broadcast), ["quiet"]);
+    broadcast.say("HPEXPIRE quiet 2 FIELDS 1 gone");
+    while writer.say("HEXISTS quiet gone").number() == Some(1) {}
+    assert_eq!(writer.say("HDEL quiet missing").number(), Some(0));
+    assert_eq!(dropped(&mut broadcast), ["quiet"]);
+}
+
+#[test]
+fn hash_with_expiring_fields_stays_cached_until_one_expires() {
+    let door = Door::open();
+    let (mut reader, mut writer) = (listening(&door, ""), door.client());
+    writer.say("HSET h short 1 long 2");
+    writer.say("HEXPIRE h 1000 FIELDS 1 long");
+    reader.say("HGETALL h");
+    assert_eq!(reader.say("PING"), line("+PONG"), "nothing has changed yet");
+    let mut changes = door.node.cache().changes("h");
+    writer.say("HPEXPIRE h 30 FIELDS 1 short");
+    door.runtime.block_on(async {
+        for cause in ["HPEXPIRE", "the expiry"] {
+            let change = tokio::time::timeout(Duration::from_secs(20), changes.next()).await;
+            assert_eq!(change, Ok(Change::Key("h".into())), "{cause}");
+        }
+    });
+}
+
+#[test]
+fn broadcast_reports_every_kind_of_removal() {
+    let door = Door::open();
+    let (mut broadcast, mut writer) = (listening(&door, "BCAST NOLOOP"), door.client());
+    for database in [0, 5] {
+        for client in [&mut broadcast, &mut writer] {
+            client.say(&format!("SELECT {database}"));
+        }
+        for removal in ["RUMOUR.INVALIDATE TAG t", "RUMOUR.INVALIDATE PREFIX k", "FLUSHDB"] {
+            broadcast.say("RUMOUR.SET k v TAGS 1 t");
+            writer.say(removal);
+            let keys = dropped(&mut broadcast);
+            assert!(keys == ["k"] || keys.is_empty() && removal == "FLUSHDB", "{removal}: {keys:?}");
+        }
+    }
+}
+
+#[test]
+fn key_that_changes_twice_in_a_transaction_is_reported_once() {
+    let door = Door::open();
+    let mut client = listening(&door, "BCAST");
+    for request in ["MULTI", "SET a 1", "SET a 2", "EXEC"] {
+        client.say(request);
+    }
+    assert_eq!(dropped(&mut client), ["a"]);
+}
+
+#[test]
 fn options_say_of_what_one_hears() {
     let door = Door::open();
     let mut writer = door.client();
@@ -135,6 +207,7 @@ fn copies_of_redis_rs_follow_changes() {
 }
 
 #[test]
+#[ignore = "needs python3 with redis-py"]
 fn copies_of_redis_py_follow_what_is_changed_at_another_node() {
     let key = ClusterKey::generate().unwrap();
     let one = Door::open_on(|node| node.name("one").cluster_key(key.clone()), |_| {});

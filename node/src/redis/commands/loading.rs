@@ -1,10 +1,12 @@
 //! `RUMOUR.FETCH`, `RUMOUR.SET`, `RUMOUR.RELEASE`, `RUMOUR.INVALIDATE` and `RUMOUR.TAGS`: loading and invalidating for clients in any language, as [`Cache`](crate::Cache) does it for
 //! services.
 
+use std::iter::once;
+
 use bytes::Bytes;
 
 use crate::database::{RESERVED, key_in};
-use crate::engine::{SetExpiry, SetOptions, beginning, matching, tagged, tags_of};
+use crate::engine::{DatabaseTags, SetExpiry, SetOptions, beginning, matching};
 use crate::invalidations::Scope;
 use crate::loads::{Keep, Lifetime, Outcome};
 use crate::redis::commands::arguments::{integer, text};
@@ -32,7 +34,8 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     if options.persist {
         return Err(CommandError::Syntax);
     }
-    let tags = hashes_of(session.database, args.until(clauses.tags.end).from(clauses.tags.start))?;
+    let names = args.until(clauses.tags.end).from(clauses.tags.start);
+    let tags = DatabaseTags::named(session.database, names)?.encode(session.database);
     let now_ms = session.engine.now_ms();
     let expiry = options.expiry(now_ms, "rumour.set")?;
     let parents = args.until(clauses.parents.end).from(clauses.parents.start);
@@ -55,28 +58,20 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-/// The hashes of tags that the clients of a database give.
-fn hashes_of<'a>(
-    database: u8,
-    names: impl Iterator<Item = &'a [u8]> + Clone,
-) -> Result<Vec<u64>, CommandError> {
-    // Whether they are too long does not hang on the database.
-    let hashes = tags_of(names.clone())?;
-    if database == 0 { Ok(hashes) } else { Ok(tags_of(names.map(|tag| key_in(database, tag)))?) }
-}
-
 /// `RUMOUR.TAGS key [tag ...]` replies which of these tags the value has. Without any it replies the hashes by which it knows its own.
 pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let own = session.engine.tags(args.at(1));
     if args.len() == 2 {
-        reply.array(own.len());
-        own.iter().for_each(|hash| reply.bulk(format!("{hash:016x}")));
+        let own = DatabaseTags::decode(session.database, &own);
+        reply.array(own.distinct().len());
+        own.distinct().iter().for_each(|hash| reply.bulk(format!("{hash:016x}")));
         return Ok(());
     }
-    let asked = args.from(2).map(|tag| hashes_of(session.database, std::iter::once(tag)));
-    let asked = asked.collect::<Result<Vec<_>, _>>()?;
-    reply.array(asked.len());
-    asked.concat().iter().for_each(|hash| reply.integer(own.contains(hash).into()));
+    reply.array(args.len() - 2);
+    for name in args.from(2) {
+        let asked = DatabaseTags::named(session.database, once(name))?;
+        reply.integer(asked.all().any(|hash| own.contains(&hash)).into());
+    }
     Ok(())
 }
 
@@ -94,19 +89,15 @@ pub(crate) fn invalidate(
     if what.starts_with(RESERVED) {
         return Err(CommandError::ReservedKey);
     }
-    let here = |what: Bytes| Bytes::from(key_in(database, &what).into_owned());
-    let scope = match args.at(1).to_ascii_lowercase().as_slice() {
-        b"tag" => tagged(&key_in(database, what))?,
-        b"prefix" => beginning(Bytes::copy_from_slice(what))?,
-        b"pattern" => matching(Bytes::copy_from_slice(what))?,
+    let (name, here) = (Bytes::copy_from_slice(what), Bytes::from(key_in(database, what).into_owned()));
+    // Prefixes and patterns are validated as the client wrote them.
+    let scopes = match args.at(1).to_ascii_lowercase().as_slice() {
+        b"tag" => DatabaseTags::named(database, once(what))?.all().map(Scope::Tag).collect(),
+        b"prefix" => beginning(name).map(|_| vec![Scope::Prefix(here)])?,
+        b"pattern" => matching(name).map(|_| vec![Scope::Pattern(here)])?,
         _ => return Err(CommandError::Syntax),
     };
-    let scope = match scope {
-        Scope::Tag(_) => scope,
-        Scope::Prefix(prefix) => Scope::Prefix(here(prefix)),
-        Scope::Pattern(pattern) => Scope::Pattern(here(pattern)),
-    };
-    session.deferred = Some(DeferredReply::Invalidate { scope, soft });
+    session.deferred = Some(DeferredReply::Invalidate { scopes, soft });
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::authorization::authorize;
 use super::connection_stats::ConnectionStats;
+use super::shown_request::as_shown;
 use super::sources;
 use super::transaction::{Queued, Transaction, TransactionState};
 use super::unknown_command::{unknown_command, unknown_subcommand};
@@ -102,6 +103,7 @@ impl Executor {
         if self.transaction.open().is_some() && command.has(flag::NO_MULTI) {
             return Err(CommandError::InsideMulti);
         }
+        self.check_mode(command)?;
         self.check_loading(command)?;
         if command.has(flag::DENYOOM) {
             self.session.engine.check_memory()?;
@@ -112,6 +114,19 @@ impl Executor {
     #[inline]
     fn check_user(&self, command: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
         if self.session.user.allows_all() { Ok(()) } else { authorize(&self.session, command, args) }
+    }
+
+    /// Refuses commands whose replies the client could mistake for the messages or monitor lines that it receives.
+    #[inline]
+    fn check_mode(&self, command: &Command) -> Result<(), CommandError> {
+        const WHILE_SUBSCRIBED: [&str; 5] = ["ping", "quit", "reset", "subscribe", "unsubscribe"];
+        if self.session.expects_messages() && !WHILE_SUBSCRIBED.contains(&command.name) {
+            return Err(CommandError::WhileSubscribed { command: command.name });
+        }
+        if self.session.is_monitor && command.has(flag::READONLY | flag::WRITE) {
+            return Err(CommandError::WhileMonitoring);
+        }
+        Ok(())
     }
 
     /// Refuses commands that read data while the node is still loading it: keys would seem to be missing.
@@ -146,7 +161,9 @@ impl Executor {
             reply.simple("QUEUED");
             return Ok(());
         }
-        if !command.exclusive {
+        // Monitors see the true order only if no other command runs between a write and its line.
+        let is_monitored_write = self.session.server.monitors.has_any() && command.has(flag::WRITE);
+        if !command.exclusive && !is_monitored_write {
             return self.run(command, args, reply);
         }
         if (command.stores_result || command.prepare.is_some()) && self.takes_long(command, args) {
@@ -193,11 +210,7 @@ impl Executor {
             // Before it is read, so that no change is missed.
             self.session.track(command.key_args(args), answer.is_some());
         }
-        let Session { server, client, engine, database, .. } = &self.session;
-        if server.monitors.has_any() && !command.has(flag::ADMIN) && !command.is_confidential() {
-            server.monitors.show(args, (client, *database), engine.now_ms());
-        }
-        self.stats.begin(engine, command, args);
+        self.stats.begin(&self.session.engine, command, args);
         let result = match answer {
             Some(answer) => self.pass_on(&answer, command.key_args(args).next(), reply),
             None if self.session.engine.has_sources() => sources::defer(&self.session, command, args)
@@ -211,7 +224,12 @@ impl Executor {
                 }),
             None => self.handle(command, takes_long, args, reply),
         };
-        self.stats.end(&self.session.server, command, result.is_err());
+        let Session { server, client, database, .. } = &self.session;
+        self.stats.end(server, command, result.is_err());
+        // Afterwards, so that `EXEC` follows its commands and `SELECT` shows the new database.
+        if server.monitors.has_any() && !command.has(flag::ADMIN) {
+            server.monitors.show(as_shown(command, args).args(), (client, *database), server.engine.now_ms());
+        }
         result
     }
 

@@ -13,6 +13,7 @@ mod loading;
 mod pending_request;
 mod pipeline;
 mod remote_read;
+mod shown_request;
 mod sources;
 mod transaction;
 mod unknown_command;

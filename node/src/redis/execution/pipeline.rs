@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::command_spans::CommandSpans;
@@ -15,6 +16,7 @@ use super::executor::Executor;
 use super::fetched_keys::FetchedKeys;
 use super::loading::fetch;
 use super::pending_request::{PendingRequest, blind_writes};
+use super::shown_request::as_shown;
 use super::sources;
 use crate::error::CacheError;
 use crate::loads::Outcome;
@@ -270,10 +272,15 @@ impl Pipeline {
     fn log_if_slow(&self, args: Args<'_>, took: Duration) {
         let session = &self.executor.session;
         if session.server.is_slow(took)
-            && COMMANDS.named(args).is_some_and(|command| !command.is_confidential())
+            && let Some(command) = COMMANDS.named(args).filter(|command| !command.is_confidential())
         {
             let client = (session.client.peer, session.client.update(|details| details.name.clone()));
-            session.server.slow_log().add(args, took, session.engine.now_ms(), client);
+            session.server.slow_log().add(
+                as_shown(command, args).args(),
+                took,
+                session.engine.now_ms(),
+                client,
+            );
         }
     }
 
@@ -341,8 +348,9 @@ impl Pipeline {
                 let reply = Reply::new(output, session.protocol);
                 stats.error(reply.complete(|reply| fetched.map(|fetched| fetched.write(reply))).as_deref());
             }
-            Some(DeferredReply::Invalidate { scope, soft }) => {
-                let invalidated = session.engine.invalidate(scope, soft).await;
+            Some(DeferredReply::Invalidate { scopes, soft }) => {
+                let all = scopes.into_iter().map(|scope| session.engine.invalidate(scope, soft));
+                let invalidated: Result<(), CacheError> = join_all(all).await.into_iter().collect();
                 stats.error(reply_ok(invalidated, Reply::new(output, session.protocol)).as_deref());
             }
             Some(DeferredReply::DiskBacklog) => {

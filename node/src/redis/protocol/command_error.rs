@@ -69,6 +69,12 @@ pub(crate) enum CommandError {
     WatchInsideMulti,
     #[error("ERR Command not allowed inside a transaction")]
     InsideMulti,
+    #[error(
+        "ERR Can't execute '{command}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+    )]
+    WhileSubscribed { command: &'static str },
+    #[error("ERR Replica can't interact with the keyspace")]
+    WhileMonitoring,
     #[error("EXECABORT Transaction discarded because of previous errors.")]
     ExecAborted,
     /// The transaction is discarded.

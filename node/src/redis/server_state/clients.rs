@@ -51,6 +51,9 @@ impl Clients {
                 database: 0,
                 protocol: Protocol::default(),
                 queued: None,
+                subscribed: false,
+                is_monitor: false,
+                tracking: None,
                 last_command: "NULL",
                 last_at: now,
             }),
@@ -103,8 +106,19 @@ pub(crate) struct Details {
     pub(crate) protocol: Protocol,
     /// How many commands its open transaction has. `None`: no transaction is open.
     pub(crate) queued: Option<usize>,
+    pub(crate) subscribed: bool,
+    pub(crate) is_monitor: bool,
+    /// `None` unless `CLIENT TRACKING` is on.
+    pub(crate) tracking: Option<TrackingDetails>,
     pub(crate) last_command: &'static str,
     pub(crate) last_at: Instant,
+}
+
+/// The tracking options that `CLIENT LIST` shows.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TrackingDetails {
+    pub(crate) is_broadcast: bool,
+    pub(crate) redirect: Option<u64>,
 }
 
 impl Details {
@@ -146,15 +160,25 @@ impl Client {
         let details = self.details.lock();
         let age = now.saturating_duration_since(self.since).as_secs();
         let idle = now.saturating_duration_since(details.last_at).as_secs();
-        let flags = [(details.queued.is_some(), 'x'), (details.no_evict, 'e'), (details.no_touch, 'T')];
+        let flags = [
+            (details.is_monitor, 'O'),
+            (details.subscribed, 'P'),
+            (details.queued.is_some(), 'x'),
+            (details.tracking.is_some(), 't'),
+            (details.tracking.is_some_and(|tracking| tracking.is_broadcast), 'B'),
+            (details.no_evict, 'e'),
+            (details.no_touch, 'T'),
+        ];
         let flags: String = flags.into_iter().filter_map(|(holds, flag)| holds.then_some(flag)).collect();
         let flags = if flags.is_empty() { "N" } else { &flags };
         let queued = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
+        let channels = u8::from(details.subscribed);
+        let redirect = details.tracking.map_or(-1, |tracking| i128::from(tracking.redirect.unwrap_or(0)));
         // Writing into a String cannot fail.
         let _ = writeln!(
             text,
-            "id={} addr={} laddr={} name={} age={age} idle={idle} flags={flags} db={} sub=0 psub=0 ssub=0 multi={queued} \
-             events=r cmd={} user={} redir=-1 resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} name={} age={age} idle={idle} flags={flags} db={} sub={channels} psub=0 ssub=0 multi={queued} \
+             events=r cmd={} user={} redir={redirect} resp={} lib-name={} lib-ver={}",
             self.id,
             self.peer,
             self.local,

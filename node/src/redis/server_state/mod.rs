@@ -19,7 +19,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-pub(crate) use clients::{Client, Clients};
+pub(crate) use clients::{Client, Clients, TrackingDetails};
 pub(crate) use command_stats::{Calls, Totals};
 pub(crate) use execution_lock::{ExecutionGuard, ExecutionLock};
 use load_turns::LoadTurns;

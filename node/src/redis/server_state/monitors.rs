@@ -1,7 +1,6 @@
 //! The clients that have said `MONITOR`, and what they have yet to be sent.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -13,6 +12,8 @@ use crate::redis::protocol::Args;
 
 /// A monitor that is further behind is disconnected: no client is to wait for it.
 const BEHIND_BYTES_LIMIT: usize = 8 * 1024 * 1024;
+/// Longer requests are shortened, so that a single one cannot push a monitor over that limit.
+const WHOLE_BYTES_LIMIT: usize = 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
@@ -43,9 +44,10 @@ impl Monitors {
     #[cold]
     pub(crate) fn show(&self, args: Args<'_>, (from, database): (&Client, u8), at_ms: u64) {
         let mut line = format!("+{}.{:03}000 [{database} {}]", at_ms / 1000, at_ms % 1000, from.peer);
-        for arg in shortened(args) {
-            // Writing into a String cannot fail.
-            let _ = write!(line, " \"{}\"", arg.escape_ascii().to_string().replace("\\'", "'"));
+        if args.bytes() <= WHOLE_BYTES_LIMIT {
+            args.from(0).for_each(|arg| append_quoted(&mut line, arg));
+        } else {
+            shortened(args).iter().for_each(|arg| append_quoted(&mut line, arg));
         }
         line += "\r\n";
         for (monitor, feed) in self.feeds.lock().values_mut() {
@@ -61,4 +63,18 @@ impl Monitors {
     pub(crate) fn take(&self, id: u64) -> String {
         self.feeds.lock().get_mut(&id).map(|(_, feed)| std::mem::take(feed)).unwrap_or_default()
     }
+}
+
+/// Appends an argument with the escapes that parsers of monitor lines expect.
+fn append_quoted(line: &mut String, arg: &[u8]) {
+    line.push_str(" \"");
+    for byte in arg {
+        match byte {
+            b'\'' => line.push('\''),
+            0x07 => line.push_str("\\a"),
+            0x08 => line.push_str("\\b"),
+            _ => line.extend(byte.escape_ascii().map(char::from)),
+        }
+    }
+    line.push('"');
 }

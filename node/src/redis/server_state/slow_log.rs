@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use crate::database::{RESERVED, database_of, name_of};
 use crate::redis::protocol::Args;
 
 /// Requests that take at least so long are logged. This and the other limits here are the defaults of Redis.
@@ -78,13 +77,7 @@ pub(super) fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
         None | Some(0) => arg.to_vec(),
         Some(more) => [&arg[..ARG_BYTES_LIMIT], format!("... ({more} more bytes)").as_bytes()].concat(),
     };
-    let mut shortened: Vec<_> = args.from(0).take(kept).map(|arg| kept_of(name_of(arg))).collect();
-    // It is executed with the key in the other database in place of the number of that.
-    if args.at(0).eq_ignore_ascii_case(b"move")
-        && args.get(2).is_some_and(|target| target.starts_with(RESERVED))
-    {
-        shortened[2] = database_of(args.at(2)).to_string().into_bytes();
-    }
+    let mut shortened: Vec<_> = args.from(0).take(kept).map(kept_of).collect();
     if kept < args.len() {
         shortened.push(format!("... ({} more arguments)", args.len() - kept).into_bytes());
     }

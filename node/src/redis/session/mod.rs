@@ -21,7 +21,7 @@ use crate::invalidations::Scope;
 use crate::loads::{Keep, Outcome};
 use crate::redis::acl::User;
 use crate::redis::protocol::{CommandError, Protocol, Reply};
-use crate::redis::server_state::{Client, ServerState};
+use crate::redis::server_state::{Client, ServerState, TrackingDetails};
 use long_change::FIRST_STEP;
 
 /// A reply that the command leaves to the connection, because it takes long or has to wait. Other connections are served meanwhile.
@@ -49,7 +49,7 @@ pub(crate) enum DeferredReply {
     /// `RUMOUR.FETCH` asks who may load the key.
     Fetch { key: Bytes, refreshes: bool },
     /// `RUMOUR.INVALIDATE` waits for other owners.
-    Invalidate { scope: Scope, soft: bool },
+    Invalidate { scopes: Vec<Scope>, soft: bool },
     /// `RUMOUR.SET` and `RUMOUR.RELEASE` hand on what a load came to.
     Loaded { turn: Box<LoadTurn>, outcome: Outcome, keep: Keep },
 }
@@ -142,6 +142,12 @@ impl Session {
         });
     }
 
+    /// Whether every reply must look like a message, because RESP2 cannot tell the two apart on a subscribed connection.
+    #[inline]
+    pub(crate) fn expects_messages(&self) -> bool {
+        self.subscribed && self.protocol == Protocol::Resp2
+    }
+
     pub(crate) fn select(&mut self, database: u8) {
         self.database = database;
         self.client.update(|details| details.database = database);
@@ -192,6 +198,12 @@ impl Session {
         self.client.update(|details| {
             details.protocol = self.protocol;
             details.queued = queued;
+            details.subscribed = self.subscribed;
+            details.is_monitor = self.is_monitor;
+            details.tracking = self.tracking.as_ref().map(|tracking| TrackingDetails {
+                is_broadcast: tracking.mode == TrackingMode::Broadcast,
+                redirect: tracking.redirect,
+            });
             details.last_command = self.last_command;
             details.last_at = now;
         });

@@ -1,5 +1,6 @@
 //! Which keys a client keeps copies of, as `CLIENT TRACKING` has it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -140,8 +141,9 @@ impl Session {
         match changed {
             Changed::Everything => reply.null(),
             Changed::Keys(keys) => {
-                reply.array(keys.len());
-                keys.iter().for_each(|key| reply.bulk(name_of(key)));
+                let names: BTreeSet<&[u8]> = keys.iter().map(|key| name_of(key)).collect();
+                reply.array(names.len());
+                names.into_iter().for_each(|name| reply.bulk(name));
             }
         }
     }

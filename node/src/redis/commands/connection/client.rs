@@ -111,7 +111,7 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let chosen = match (args.get(2), args.get(3)) {
         (None, _) => clients.list(),
         (Some(option), Some(kind)) if option.eq_ignore_ascii_case(b"type") && args.len() == 4 => {
-            if is_normal(kind)? { clients.list() } else { Vec::new() }
+            of_type(clients.list(), kind)?
         }
         (Some(option), Some(_)) if option.eq_ignore_ascii_case(b"id") => {
             let mut chosen = Vec::new();
@@ -127,13 +127,16 @@ pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-/// This server has no connections of the other types.
-fn is_normal(kind: &[u8]) -> Result<bool, CommandError> {
-    match kind.to_ascii_lowercase().as_slice() {
-        b"normal" => Ok(true),
-        b"master" | b"slave" | b"replica" | b"pubsub" => Ok(false),
-        _ => Err(CommandError::ClientType(text(kind))),
-    }
+/// Keeps the clients of one type. Replication does not use this port, so its types match no client.
+fn of_type(mut clients: Vec<Arc<Client>>, kind: &[u8]) -> Result<Vec<Arc<Client>>, CommandError> {
+    let subscribed = match kind.to_ascii_lowercase().as_slice() {
+        b"normal" => false,
+        b"pubsub" => true,
+        b"master" | b"slave" | b"replica" => return Ok(Vec::new()),
+        _ => return Err(CommandError::ClientType(text(kind))),
+    };
+    clients.retain(|client| client.update(|details| details.subscribed) == subscribed);
+    Ok(clients)
 }
 
 /// `CLIENT KILL address`, or `CLIENT KILL filter value ...`, which replies how many were closed.
@@ -159,8 +162,7 @@ pub(crate) fn kill(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
                     user.ok_or_else(|| CommandError::Other(format!("No such user '{}'", text(value))))?;
                 chosen.retain(|client| client.update(|details| details.user_name() == user.name));
             }
-            (b"type", _) if is_normal(value)? => {}
-            (b"type", _) => chosen.clear(),
+            (b"type", _) => chosen = of_type(chosen, value)?,
             (b"maxage", _) => {
                 let seconds = integer(value)?;
                 chosen.retain(|client| client.since.elapsed().as_secs().cast_signed() >= seconds);

@@ -3,8 +3,13 @@
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn ping(_: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn ping(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     match args.len() {
+        1 | 2 if session.expects_messages() => {
+            reply.array(2);
+            reply.bulk("pong");
+            reply.bulk(args.get(1).unwrap_or_default());
+        }
         1 => reply.simple("PONG"),
         2 => reply.bulk(args.at(1)),
         _ => return Err(CommandError::Arity { command: "ping" }),

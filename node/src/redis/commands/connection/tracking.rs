@@ -206,11 +206,11 @@ pub(crate) fn subscribe(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    if args.len() != 2 || args.at(1) != INVALIDATIONS.as_bytes() {
+    if args.from(1).any(|channel| channel != INVALIDATIONS.as_bytes()) {
         return Err(CommandError::NoSuchChannel);
     }
     session.subscribed = true;
-    confirm(reply, "subscribe", 1);
+    args.from(1).for_each(|channel| confirm(session, reply, "subscribe", Some(channel)));
     Ok(())
 }
 
@@ -219,17 +219,20 @@ pub(crate) fn unsubscribe(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    if args.len() > 2 || args.get(1).is_some_and(|channel| channel != INVALIDATIONS.as_bytes()) {
-        return Err(CommandError::NoSuchChannel);
+    if args.len() == 1 {
+        let channel = std::mem::take(&mut session.subscribed).then_some(INVALIDATIONS.as_bytes());
+        confirm(session, reply, "unsubscribe", channel);
     }
-    session.subscribed = false;
-    confirm(reply, "unsubscribe", 0);
+    for channel in args.from(1) {
+        session.subscribed &= channel != INVALIDATIONS.as_bytes();
+        confirm(session, reply, "unsubscribe", Some(channel));
+    }
     Ok(())
 }
 
-fn confirm(reply: &mut Reply<'_>, what: &str, channels: i64) {
+fn confirm(session: &Session, reply: &mut Reply<'_>, what: &str, channel: Option<&[u8]>) {
     reply.push(3);
     reply.bulk(what);
-    reply.bulk(INVALIDATIONS);
-    reply.integer(channels);
+    reply.bulk_or_null(channel);
+    reply.integer(session.subscribed.into());
 }
