@@ -4,6 +4,8 @@
 //! rank goes. As keys are hashed, records in a row are a random sample. Every record is looked at equally often. Where what is used least goes,
 //! newcomers go before that, if they are more than their share and were not used since they came.
 
+mod last_resort;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
@@ -16,7 +18,6 @@ use super::absent::Absent;
 use super::access::USES;
 use super::evicted_by_peers::EvictedByPeers;
 use super::evicted_versions::EvictedVersion;
-use super::last_resort::Search;
 use super::memory::{EvictionPolicy, MemoryLimit};
 use super::newcomers::NewcomerCounts;
 use super::record::Held;
@@ -26,6 +27,7 @@ use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::cluster::slot::slot_of;
 use crate::database::{JOURNAL, database_of};
 use crate::disk::DiskTier;
+use last_resort::Search;
 
 /// Records looked at to choose one to evict.
 const LOOKS: usize = 16;
@@ -106,7 +108,7 @@ impl Drop for Changing<'_> {
 
 /// Whether the store is within its limit after evicting what it could.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Room {
+enum Room {
     Free,
     /// The excess is about to go: keys that a running request has pinned, or tombstones beyond their share.
     Soon,
@@ -242,10 +244,6 @@ impl Memory {
     /// Whether a key of this hash was asked for.
     pub(super) fn is_wanted(&self, hash: u64) -> bool {
         self.wanting.load(Relaxed) > 0 && self.wanted.lock().contains_key(&hash)
-    }
-
-    pub(super) fn policy(&self) -> EvictionPolicy {
-        self.limit.policy
     }
 
     pub(super) fn bytes_limit(&self) -> usize {
@@ -482,12 +480,12 @@ impl Store {
         sample
     }
 
-    pub(super) fn must_stay(&self, key: &[u8], hash: u64) -> bool {
+    fn must_stay(&self, key: &[u8], hash: u64) -> bool {
         database_of(key) == JOURNAL || self.memory.is_wanted(hash)
     }
 
     /// Whether some peer may lack the latest change of a key in this shard.
-    pub(super) fn may_be_unacknowledged(&self, shard: usize, key: &[u8], held: Held<'_>) -> bool {
+    fn may_be_unacknowledged(&self, shard: usize, key: &[u8], held: Held<'_>) -> bool {
         self.memory.is_changing(shard) || self.memory.unacknowledged.get().is_some_and(|test| test(key, held))
     }
 

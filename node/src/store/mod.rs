@@ -17,7 +17,6 @@ mod expiry;
 mod foreign_copies;
 mod hot_keys;
 mod invalidation;
-mod last_resort;
 mod memory;
 mod newcomers;
 mod overwrite;

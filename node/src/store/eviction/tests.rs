@@ -315,7 +315,7 @@ fn key_that_samples_miss_among_pinned_keys_is_evicted() {
         let (store, mut minter) = (small_store(policy, 1_000_000), Minter::new(ActorId::new(1)));
         let pinned: Vec<Bytes> = (0..2_000).map(|n| format!("pinned{n}").into()).collect();
         store.want(&pinned);
-        pinned.iter().for_each(|key| _ = write(&store, &mut minter, key, Some(b"v"), 1000));
+        pinned.iter().for_each(|key| write(&store, &mut minter, key, Some(b"v"), 1000));
         for n in 0..20 {
             write(&store, &mut minter, format!("k{n}").as_bytes(), Some(&vec![b'v'; 900_000]), 1000);
             assert!(store.has_room(), "{policy}: {:?}", store.memory_use());

@@ -1,11 +1,11 @@
 //! The search for a key to evict when sampling has found none, and the verdict on a store that has none.
 
-use super::eviction::Room;
-use super::shard::Candidate;
-use super::shares::weight;
-use super::tombstone_collection::TOMBSTONES_SHARE;
-use super::{Held, SHARDS, SLOTS_PER_SHARD, Store};
+use super::Room;
 use crate::database::{JOURNAL, database_of};
+use crate::store::shard::Candidate;
+use crate::store::shares::weight;
+use crate::store::tombstone_collection::TOMBSTONES_SHARE;
+use crate::store::{Held, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// The result of a search through all shards.
 pub(super) enum Search {
@@ -22,7 +22,7 @@ impl Store {
     /// The verdict rests on what each shard held while it had nothing to evict. The store's total would also count what other threads
     /// have written since, and are about to evict.
     pub(super) fn search_evictable(&self, first: usize) -> Search {
-        let (policy, limit) = (self.memory.policy(), self.memory.bytes_limit());
+        let (policy, limit) = (self.memory.limit.policy, self.memory.bytes_limit());
         let (mut bytes, mut pinned_bytes, mut dead_bytes) = (0, 0, 0);
         for index in (0..SHARDS).map(|step| (first + step) % SHARDS) {
             let shard = self.look_into(index);
