@@ -13,7 +13,7 @@ mod protocol;
 mod support;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use clap::{Parser, ValueEnum};
 use load::{Load, Outcome};
 use peers::{Fleet, Peer};
 use plan::{Access, Case, Kind};
-use protocol::{Digits, KEY_BYTES};
+use protocol::{Batch, Digits, KEY_BYTES, Protocol};
 use serde_json::json;
 use support::{cores, process};
 use table::{Measures, Row};
@@ -35,7 +35,7 @@ struct Args {
     /// One round of a second at one node.
     #[arg(long, conflicts_with = "full")]
     quick: bool,
-    /// All loads, sizes of values and kinds of access; takes more than an hour.
+    /// All loads on strings, sizes of values and kinds of access; takes more than an hour.
     #[arg(long)]
     full: bool,
     /// Loads; mixed is 70 % reads [default: set,get]. Several nodes are only measured with loads that write.
@@ -84,6 +84,8 @@ struct Args {
 
 /// What a key takes besides its value, at most: to know beforehand whether there is room.
 const ENTRY_BYTES: u64 = 250;
+/// An upper bound on the size of a counter or a small collection.
+const COLLECTION_BYTES: u64 = 3_000;
 /// Keys that are written before the other nodes are waited for: no queue is too short for them.
 const FILLED_AT_ONCE: usize = 50_000;
 
@@ -95,7 +97,8 @@ impl Args {
                 given.extend_from_slice(values);
             }
         }
-        default(&mut self.loads, if self.full { Kind::value_variants() } else { &[Kind::Set, Kind::Get] });
+        let strings = [Kind::Set, Kind::Get, Kind::Mixed];
+        default(&mut self.loads, if self.full { &strings } else { &strings[..2] });
         default(&mut self.pipelines, &[1, 16, 64]);
         default(&mut self.values, if self.full { &[16, 100, 4096] } else { &[100] });
         default(&mut self.access, if self.full { Access::value_variants() } else { &[Access::Uniform] });
@@ -122,6 +125,7 @@ fn main() -> Result<()> {
     let bench = Bench::new(&args)?;
     let mut measured = BTreeMap::<Case, Vec<Measures>>::new();
     let rounds = args.rounds.unwrap_or(1);
+    let writers: BTreeSet<Kind> = args.loads.iter().map(|load| load.writer()).collect();
     for round in 1..=rounds {
         for (value_bytes, nodes) in
             args.values.iter().flat_map(|bytes| args.nodes.iter().map(|nodes| (*bytes, *nodes)))
@@ -131,8 +135,10 @@ fn main() -> Result<()> {
                     "round {round} of {rounds}: {}, nodes: {nodes}, values of {value_bytes} bytes",
                     server.label(1, 1)
                 );
-                for (case, measures) in bench.measure(*server, nodes, value_bytes)? {
-                    measured.entry(case).or_default().push(measures);
+                for writer in &writers {
+                    for (case, measures) in bench.measure(*server, nodes, *writer, value_bytes)? {
+                        measured.entry(case).or_default().push(measures);
+                    }
                 }
             }
         }
@@ -147,14 +153,16 @@ fn main() -> Result<()> {
         );
         return Ok(());
     }
+    let base = versions.keys().next().copied().unwrap_or(Peer::Rumour);
     println!(
-        "{} keys of {KEY_BYTES} bytes, {} connections, {} cores for servers and load; medians of {rounds}, ratios to redis-server in parentheses",
+        "{} keys of {KEY_BYTES} bytes, {} connections, {} cores for servers and load; medians of {rounds}, ratios to {} in parentheses",
         args.keys,
         args.connections,
         cores(),
+        base.label(1, 1),
     );
     table::print(&rows, |case| {
-        let base = Case { server: Peer::RedisServer, ..*case };
+        let base = Case { server: base, ..*case };
         rows.iter().find(|row| row.case == base)
     });
     Ok(())
@@ -189,19 +197,29 @@ impl<'a> Bench<'a> {
         Ok(Self { args, keys: (0..args.keys).map(plan::digits).collect(), draws })
     }
 
-    /// All loads on one kind of server.
-    fn measure(&self, server: Peer, nodes: usize, value_bytes: usize) -> Result<Vec<(Case, Measures)>> {
-        let bytes = u64::from(self.args.keys) * (value_bytes as u64 + ENTRY_BYTES);
+    /// Starts a kind of server anew, and measures all loads on the keys that `writer` writes.
+    fn measure(
+        &self,
+        server: Peer,
+        nodes: usize,
+        writer: Kind,
+        value_bytes: usize,
+    ) -> Result<Vec<(Case, Measures)>> {
+        if writer != Kind::Set && server.protocol() == Protocol::Memcached {
+            return Ok(Vec::new());
+        }
+        let key_bytes = if writer == Kind::Set { value_bytes as u64 + ENTRY_BYTES } else { COLLECTION_BYTES };
+        let bytes = u64::from(self.args.keys) * key_bytes;
         if process::available_bytes()? < bytes * nodes as u64 {
             eprintln!("left out: takes {} MB", bytes * nodes as u64 / 1_000_000);
             return Ok(Vec::new());
         }
         let fleet = Fleet::start(server, nodes, bytes)?;
         let empty_bytes = fleet.resident_bytes()?;
-        let (access, load, pipeline) = (Access::Uniform, Kind::Set, 64);
+        let (access, load, pipeline) = (Access::Uniform, writer, 64);
         let fill = Case { nodes, value_bytes, access, load, pipeline, copies: 1, server };
         for keys in self.keys.chunks(FILLED_AT_ONCE) {
-            self.run(&fleet, &fill, keys, None)?;
+            self.run(&fleet, &fill, &fill.filling(), keys, None)?;
             fleet.settle()?;
         }
         let held_bytes = fleet.resident_bytes()?.saturating_sub(empty_bytes);
@@ -209,13 +227,14 @@ impl<'a> Bench<'a> {
 
         let mut measured = Vec::new();
         for (access, keys) in &self.draws {
-            for load in self.args.loads.iter().filter(|load| nodes == 1 || **load != Kind::Get) {
+            let loads = self.args.loads.iter().filter(|load| load.writer() == writer);
+            for load in loads.filter(|load| nodes == 1 || **load != Kind::Get) {
                 for pipeline in &self.args.pipelines {
                     for copies in server.copies(nodes) {
                         let case = Case { access: *access, load: *load, pipeline: *pipeline, copies, ..fill };
                         let before = fleet.processor_time()?;
                         let lasts = Duration::from_secs_f64(self.args.seconds.unwrap_or(1.0));
-                        let outcome = self.run(&fleet, &case, keys, Some(lasts))?;
+                        let outcome = self.run(&fleet, &case, &case.batches(), keys, Some(lasts))?;
                         // What other nodes still have to take belongs to the load.
                         fleet.settle()?;
                         let spent = fleet.processor_time()?.saturating_sub(before);
@@ -227,14 +246,21 @@ impl<'a> Bench<'a> {
         Ok(measured)
     }
 
-    fn run(&self, fleet: &Fleet, case: &Case, keys: &[Digits], lasts: Option<Duration>) -> Result<Outcome> {
+    fn run(
+        &self,
+        fleet: &Fleet,
+        case: &Case,
+        batches: &[Batch],
+        keys: &[Digits],
+        lasts: Option<Duration>,
+    ) -> Result<Outcome> {
         let load = Load {
             addr: fleet.addr,
             protocol: case.server.protocol(),
             prelude: case.server.prelude(case.copies),
             connections: self.args.connections,
             threads: self.args.threads.unwrap_or(1),
-            batches: &case.batches(),
+            batches,
             keys,
             lasts,
         };

@@ -10,11 +10,14 @@ use rand_distr::{Distribution, Zipf};
 use serde::{Deserialize, Serialize};
 
 use super::peers::Peer;
-use super::protocol::{Batch, Digits};
+use super::protocol::{Batch, Digits, Request};
 
 /// Keys that are drawn before a run; after so many they come again.
 const DRAWN: usize = 1 << 22;
 const ZIPF_EXPONENT: f64 = 0.99;
+/// Fields or members of each collection.
+const ELEMENTS: usize = 5;
+const TURNS: usize = 10;
 
 /// In the order of the table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -36,15 +39,60 @@ pub(crate) enum Kind {
     Get,
     /// 70 % reads.
     Mixed,
+    /// Increments of counters.
+    Incr,
+    /// One field of hashes that have five fields of 20 bytes.
+    Hset,
+    /// SADD and SREM in turn, on sets of five short members.
+    Sadd,
+    /// One score of sorted sets that have five short members.
+    Zincrby,
 }
 
 impl Kind {
-    /// Writes in ten requests.
-    fn writes(self) -> usize {
+    /// The load that writes the keys on which this one works. Loads with the same writer share their keys.
+    pub(crate) fn writer(self) -> Self {
         match self {
-            Self::Set => 10,
-            Self::Get => 0,
-            Self::Mixed => 3,
+            Self::Get | Self::Mixed => Self::Set,
+            other => other,
+        }
+    }
+
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Set => "SET",
+            Self::Get => "GET",
+            Self::Mixed => "70 % GET",
+            Self::Incr => "INCR",
+            Self::Hset => "HSET",
+            Self::Sadd => "SADD, SREM",
+            Self::Zincrby => "ZINCRBY",
+        }
+    }
+
+    /// The request that creates a key for this load.
+    fn first_write(self, value_bytes: usize) -> Request {
+        let elements =
+            |element: fn(usize) -> String| (0..ELEMENTS).map(element).collect::<Vec<_>>().join(" ");
+        match self {
+            Self::Set | Self::Get | Self::Mixed => Request::new("SET", &"v".repeat(value_bytes)),
+            Self::Incr => Request::new("INCR", ""),
+            Self::Hset => Request::new("HSET", &elements(|at| format!("f{at} {at:020}"))),
+            Self::Sadd => Request::new("SADD", &elements(|at| format!("m{at}"))),
+            Self::Zincrby => Request::new("ZADD", &elements(|at| format!("{at} m{at}"))),
+        }
+    }
+
+    /// The request with this number. The sequence repeats after [`TURNS`] requests.
+    fn request(self, number: usize, value_bytes: usize) -> Request {
+        match self {
+            Self::Set | Self::Incr => self.first_write(value_bytes),
+            // Three does not divide ten, so the three writes are spread over ten requests.
+            Self::Mixed if number * 3 % TURNS < 3 => self.first_write(value_bytes),
+            Self::Get | Self::Mixed => Request::new("GET", ""),
+            Self::Hset => Request::new("HSET", &format!("f0 {:020}", number % TURNS)),
+            Self::Sadd => Request::new(["SADD", "SREM"][number % 2], "m0"),
+            Self::Zincrby => Request::new("ZINCRBY", "1 m0"),
         }
     }
 }
@@ -61,15 +109,19 @@ pub(crate) enum Access {
 impl Case {
     /// The pipelines that are sent in turn.
     pub(crate) fn batches(&self) -> Vec<Batch> {
-        let writes = self.load.writes();
-        let turns = if self.load == Kind::Mixed { 10 } else { 1 };
         let end = self.server.end(self.copies);
         let batch = |turn| {
-            // Three does not divide ten: the writes of ten requests are spread over them.
-            let is_write = (0..self.pipeline).map(|at| (turn * self.pipeline + at) * writes % 10 < writes);
-            Batch::new(self.server.protocol(), is_write, self.value_bytes, end.as_deref())
+            let numbers = turn * self.pipeline..(turn + 1) * self.pipeline;
+            let requests = numbers.map(|number| self.load.request(number, self.value_bytes));
+            Batch::new(self.server.protocol(), requests, end.as_deref())
         };
-        (0..turns).map(batch).collect()
+        (0..TURNS).map(batch).collect()
+    }
+
+    /// The pipeline that creates the keys.
+    pub(crate) fn filling(&self) -> Vec<Batch> {
+        let requests = iter::repeat_with(|| self.load.first_write(self.value_bytes)).take(self.pipeline);
+        vec![Batch::new(self.server.protocol(), requests, None)]
     }
 }
 

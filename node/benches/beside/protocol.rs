@@ -13,6 +13,34 @@ pub(crate) enum Protocol {
     Memcached,
 }
 
+/// A command and the arguments that follow its key.
+pub(crate) struct Request {
+    command: &'static str,
+    arguments: Vec<String>,
+}
+
+impl Request {
+    /// Spaces separate the arguments.
+    pub(crate) fn new(command: &'static str, arguments: &str) -> Self {
+        Self { command, arguments: arguments.split_whitespace().map(str::to_owned).collect() }
+    }
+
+    /// The text before and after the key. memcached is only sent `GET` and `SET`.
+    fn around_key(&self, protocol: Protocol) -> (String, String) {
+        let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
+        match (protocol, self.arguments.as_slice()) {
+            (Protocol::Redis, arguments) => (
+                format!("*{}\r\n{}${KEY_BYTES}\r\n", arguments.len() + 2, bulk(self.command)),
+                format!("\r\n{}", arguments.iter().map(|argument| bulk(argument)).collect::<String>()),
+            ),
+            (Protocol::Memcached, []) => ("get ".to_owned(), "\r\n".to_owned()),
+            (Protocol::Memcached, [value, ..]) => {
+                ("set ".to_owned(), format!(" 0 0 {}\r\n{value}\r\n", value.len()))
+            }
+        }
+    }
+}
+
 /// Requests that are sent together, ready but for the digits of their keys.
 #[derive(Clone)]
 pub(crate) struct Batch {
@@ -23,30 +51,16 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// `writes` says of each request whether it is one; `end` is sent last.
+    /// `end` is sent after the requests.
     pub(crate) fn new(
         protocol: Protocol,
-        writes: impl Iterator<Item = bool>,
-        value_bytes: usize,
+        requests: impl Iterator<Item = Request>,
         end: Option<&str>,
     ) -> Self {
         let mut batch = Self { bytes: Vec::new(), digits_at: Vec::new(), has_end: end.is_some() };
-        let value = "v".repeat(value_bytes);
         let (key, digits) = (format!("key:{:012}", 0), size_of::<Digits>());
-        for write in writes {
-            let (before, after) = match (protocol, write) {
-                (Protocol::Redis, false) => {
-                    (format!("*2\r\n$3\r\nGET\r\n${KEY_BYTES}\r\n"), "\r\n".to_owned())
-                }
-                (Protocol::Redis, true) => (
-                    format!("*3\r\n$3\r\nSET\r\n${KEY_BYTES}\r\n"),
-                    format!("\r\n${value_bytes}\r\n{value}\r\n"),
-                ),
-                (Protocol::Memcached, false) => ("get ".to_owned(), "\r\n".to_owned()),
-                (Protocol::Memcached, true) => {
-                    ("set ".to_owned(), format!(" 0 0 {value_bytes}\r\n{value}\r\n"))
-                }
-            };
+        for request in requests {
+            let (before, after) = request.around_key(protocol);
             batch.bytes.extend([before.as_bytes(), key.as_bytes()].concat());
             batch.digits_at.push(batch.bytes.len() - digits);
             batch.bytes.extend(after.as_bytes());

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::plan::{Access, Case, Kind};
+use super::plan::{Access, Case};
 
 /// Their names in JSON, their titles in the table, and the digits they are shown with.
 const MEASURES: [(&str, &str, usize); 6] = [
@@ -78,12 +78,7 @@ pub(crate) fn print<'a>(rows: &'a [Row], base: impl Fn(&Case) -> Option<&'a Row>
 
 fn line(row: &Row, base: Option<&Row>) -> Vec<String> {
     let Case { nodes, load, pipeline, copies, server, .. } = row.case;
-    let load = match load {
-        Kind::Set => "SET",
-        Kind::Get => "GET",
-        Kind::Mixed => "70 % GET",
-    };
-    let mut line = vec![load.to_owned(), pipeline.to_string(), server.label(nodes, copies)];
+    let mut line = vec![load.label().to_owned(), pipeline.to_string(), server.label(nodes, copies)];
     for (at, (_, _, digits)) in MEASURES.into_iter().enumerate() {
         let ratio = base
             .filter(|base| !std::ptr::eq(*base, row))
