@@ -1,26 +1,43 @@
-//! A cluster of released nodes that are replaced by today's one by one, while clients write.
+//! Nodes of the previous release and of this one share a cluster and their snapshots.
+//!
+//! `.ci/release` builds the previous release and gives the path of its binary in `RUMOUR_RELEASED`.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::{Duration, Instant};
 
 use crate::support::{
     Client, Node, PATIENCE, Reply, Spec, TempDir, keygen, local, run_by, wait_for, write_keys,
 };
 
 const KEYS: u32 = 100_000;
+/// The writer stops by itself, so that a failed assertion ends the test.
+const WRITING_LIMIT: Duration = Duration::from_secs(600);
 
-/// Connects with a door at which reads and writes take a quorum.
-fn quorum_client(node: u16) -> Client {
-    let mut client = Client::connect(local(node));
+/// Commands that write one key of each type, and the reads that must return the same afterwards.
+const TYPED_KEYS: [(&str, &str, &str); 5] = [
+    ("SET text value EX 100000", "GET text", "value"),
+    ("INCRBY counter 7", "GET counter", "7"),
+    ("HSET hash field value", "HGET hash field", "value"),
+    ("ZADD sorted 1.5 member", "ZSCORE sorted member", "1.5"),
+    ("SADD set member", "SRANDMEMBER set", "member"),
+];
+
+fn start_released(spec: &Spec) -> Node {
+    let binary = PathBuf::from(std::env::var_os("RUMOUR_RELEASED").expect("the path of the released binary"));
+    spec.start_as(|command| run_by(command, &binary, &[]))
+}
+
+fn quorum_client(port: u16) -> Client {
+    let mut client = Client::connect(local(port));
     assert_eq!(client.say("RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM"), Reply::ok());
     client
 }
 
-/// Until all three are members and hold all that they own.
+/// Waits until all nodes are members and hold all keys that they own.
 fn wait_settled(nodes: &[Node]) {
     for node in nodes {
-        wait_for(&format!("{} counts", node.spec.name), 3 * PATIENCE, || {
+        wait_for(&format!("{} has caught up", node.spec.name), 3 * PATIENCE, || {
             let known = node.try_status()?["configuration"].clone();
             let members = known["members"].as_array().map_or(0, Vec::len);
             if members == nodes.len() && known["caught_up"] == true { Ok(()) } else { Err(known.to_string()) }
@@ -28,79 +45,112 @@ fn wait_settled(nodes: &[Node]) {
     }
 }
 
+fn write_all_types(node: &Node) {
+    write_keys(local(node.spec.redis()), 0..KEYS, "x");
+    let mut client = quorum_client(node.spec.redis());
+    for (write, ..) in TYPED_KEYS {
+        assert!(!matches!(client.say(write), Reply::Error(_)), "{write}");
+    }
+}
+
+fn assert_all_types(node: &Node) {
+    let mut client = quorum_client(node.spec.redis());
+    for (_, read, expected) in TYPED_KEYS {
+        assert_eq!(client.say(read), Reply::bulk(expected), "{read} at {}", node.spec.name);
+    }
+    for number in (0..KEYS).step_by(97) {
+        let value = Reply::bulk(&format!("value:{number}:x"));
+        assert_eq!(client.say(&format!("GET key:{number}")), value, "{}", node.spec.name);
+    }
+}
+
+/// Writes strings and hash fields through the port after the one at `away`. Returns the keys whose writes were acknowledged.
+fn write_until_over(ports: &[u16], away: &AtomicUsize, is_over: &AtomicBool) -> Vec<String> {
+    let (mut acknowledged, started) = (Vec::new(), Instant::now());
+    for number in (0_u32..).take_while(|_| !is_over.load(Relaxed) && started.elapsed() < WRITING_LIMIT) {
+        let mut client = quorum_client(ports[(away.load(Relaxed) + 1) % ports.len()]);
+        for part in 0..20 {
+            let key = format!("upgrade:{number}:{part}");
+            let writes = [format!("SET {key} {key}"), format!("HSET hash:{number} {key} {key}")];
+            if writes.iter().all(|write| !matches!(client.say(write), Reply::Error(_))) {
+                acknowledged.push(key);
+            }
+        }
+    }
+    acknowledged
+}
+
 #[test]
-#[ignore = "needs the binary of the release: `.ci/release` builds it and says where it is in RUMOUR_RELEASED"]
-fn a_cluster_of_released_nodes_is_upgraded_under_writes() {
-    let released =
-        PathBuf::from(std::env::var_os("RUMOUR_RELEASED").expect("the path of the released binary"));
+#[ignore = "needs the binary of the previous release"]
+fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
     let dir = TempDir::new();
     let key = keygen(&dir, "cluster.key");
-    let first = Spec::new(&dir, "a", &key);
-    let mut specs = vec![first.clone()];
-    specs.extend(["b", "c"].map(|name| Spec::new(&dir, name, &key).seed(first.peer())));
-    let start_released = |spec: &Spec| spec.start_as(|command| run_by(command, &released, &[]));
+    let mut specs = vec![Spec::new(&dir, "a", &key).with("--snapshots", "saved")];
+    let seed = specs[0].peer();
+    specs.extend(["b", "c"].map(|name| Spec::new(&dir, name, &key).with("--snapshots", "saved").seed(seed)));
     let mut nodes: Vec<Node> = specs.iter().map(start_released).collect();
+    // The founder needs a seed from now on, or it would found another cluster.
+    specs[0] = specs[0].clone().seed(specs[1].peer());
     wait_settled(&nodes);
-    write_keys(local(first.redis()), 0..KEYS, "x");
+    write_all_types(&nodes[0]);
 
-    // The one that is being replaced takes no writes.
-    let (away, is_over) = (AtomicU32::new(0), AtomicBool::new(false));
-    let doors: Vec<u16> = specs.iter().map(Spec::redis).collect();
+    let (away, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let ports: Vec<u16> = specs.iter().map(Spec::redis).collect();
     let acknowledged = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| {
-            let mut acknowledged = Vec::new();
-            for number in 0_u32.. {
-                if is_over.load(Relaxed) {
-                    break;
+        let writer = scope.spawn(|| write_until_over(&ports, &away, &is_over));
+        for start in [Spec::start, start_released] {
+            for at in 0..nodes.len() {
+                away.store(at, Relaxed);
+                // The writer moves to another node meanwhile.
+                std::thread::sleep(Duration::from_secs(1));
+                nodes[at].signal("TERM");
+                nodes[at].wait_end(3 * PATIENCE);
+                nodes[at] = start(&specs[at]);
+                wait_settled(&nodes);
+                nodes.iter().for_each(assert_all_types);
+                // Every mix of versions takes a snapshot together.
+                wait_for("a snapshot is taken", PATIENCE, || match nodes[at].client().say("SAVE") {
+                    Reply::Error(error) => Err(error),
+                    _ => Ok(()),
+                });
+                for node in &nodes {
+                    assert_eq!(node.refused("messages"), 0, "{}", node.status()["refused"]);
                 }
-                let mut client = quorum_client(doors[(away.load(Relaxed) as usize + 1) % doors.len()]);
-                for part in 0..100 {
-                    let key = format!("upgrade:{number}:{part}");
-                    if client.say(&format!("SET {key} {key}")) == Reply::ok() {
-                        acknowledged.push(key);
-                    }
-                }
-            }
-            acknowledged
-        });
-        for at in 0..nodes.len() {
-            away.store(u32::try_from(at).expect("a few"), Relaxed);
-            // Until the writer has moved on.
-            std::thread::sleep(Duration::from_secs(1));
-            nodes[at].signal("TERM");
-            nodes[at].wait_end(PATIENCE);
-            let mut spec = specs[at].clone();
-            if at == 0 {
-                // It founded the cluster: without seeds it would found another one.
-                spec = spec.seed(specs[1].peer());
-            }
-            nodes[at] = spec.start();
-            wait_settled(&nodes);
-            // Released nodes get it expanded, and give it back so.
-            let (mut client, long) = (quorum_client(spec.redis()), format!("{at}").repeat(5_000));
-            assert_eq!(client.say("RUMOUR.NAMESPACE SET long long: compress true"), Reply::ok());
-            assert_eq!(client.say(&format!("SET long:{at} {long}")), Reply::ok());
-            for node in &nodes {
-                assert_eq!(
-                    quorum_client(node.spec.redis()).say(&format!("GET long:{at}")),
-                    Reply::bulk(&long)
-                );
             }
         }
         is_over.store(true, Relaxed);
-        writer.join().expect("it writes to the end")
+        writer.join().expect("the writer runs to the end")
     });
 
     assert!(acknowledged.len() > 1_000, "{}", acknowledged.len());
     for node in &nodes {
         let mut client = quorum_client(node.spec.redis());
         for key in &acknowledged {
-            assert_eq!(client.say(&format!("GET {key}")), Reply::bulk(key), "{}", node.spec.name);
+            let number = key.split(':').nth(1).expect("the key has a number");
+            for read in [format!("GET {key}"), format!("HGET hash:{number} {key}")] {
+                assert_eq!(client.say(&read), Reply::bulk(key), "{read} at {}", node.spec.name);
+            }
         }
-        for number in (0..KEYS).step_by(97) {
-            let value = Reply::bulk(&format!("value:{number}:x"));
-            assert_eq!(client.say(&format!("GET key:{number}")), value, "{}", node.spec.name);
-        }
-        assert_eq!(node.refused("messages"), 0, "{}", node.status()["refused"]);
+    }
+}
+
+#[test]
+#[ignore = "needs the binary of the previous release"]
+fn release_only_each_version_opens_the_snapshots_of_the_other() {
+    let versions: [fn(&Spec) -> Node; 2] = [start_released, Spec::start];
+    for (writer, reader) in [(versions[0], versions[1]), (versions[1], versions[0])] {
+        let dir = TempDir::new();
+        let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--snapshots", "saved");
+        let mut node = writer(&spec);
+        node.wait_ready(PATIENCE);
+        write_all_types(&node);
+        // The node takes a snapshot before it stops.
+        node.signal("TERM");
+        node.wait_end(3 * PATIENCE);
+
+        let node = reader(&spec);
+        node.wait_ready(3 * PATIENCE);
+        assert_all_types(&node);
+        assert_eq!(node.status()["keys"], u64::from(KEYS) + TYPED_KEYS.len() as u64);
     }
 }
