@@ -4,12 +4,14 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
+# The build context has no .git. Pass --build-arg RUMOUR_COMMIT="$(git rev-parse HEAD)" to have the binary name its commit.
+ARG RUMOUR_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo build --locked --profile dist -p rumour \
+    cargo build --locked --release -p rumour \
     && mkdir -p /out/state \
     && deploy/licences >/out/libraries \
-    && strip --strip-debug -o /out/rumour target/dist/rumour
+    && strip --strip-debug -o /out/rumour target/release/rumour
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 LABEL org.opencontainers.image.title="rumour" \

@@ -116,6 +116,12 @@ pub use status::Status;
 #[doc(inline)]
 pub use values::Ttl;
 
+/// The commit that this crate was built from, abbreviated, if the build could find it out.
+pub const COMMIT: Option<&str> = option_env!("RUMOUR_BUILD_COMMIT");
+
+/// The version of this crate, followed by [`COMMIT`] in parentheses if that is known.
+pub const VERSION: &str = env!("RUMOUR_BUILD_VERSION");
+
 pub mod membership {
     //! The members of the cluster, and how who they are has changed.
 

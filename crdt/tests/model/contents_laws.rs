@@ -1,7 +1,7 @@
 //! The laws of `Lattice` for every type that a key can hold, and the outcome of every step beside an oracle, over
 //! random causal histories.
 //!
-//! `PROPTEST_CASES=100000 cargo test --release -p rumour-crdt --test model laws -- --skip reconcile` runs more of them.
+//! `PROPTEST_CASES=5000 cargo test --profile quick -p rumour-crdt --test model laws -- --skip reconcile` runs more of them.
 
 use crate::causal::{Happened, State, World, steps};
 use crate::lattice::{assert_equivalent, assert_laws, assert_laws_of};

@@ -1,4 +1,4 @@
-//! The cache of a service that sends requests to one of several language models: `cargo run --release -p rumour-examples --bin model_router`.
+//! The cache of a service that sends requests to one of several language models: `cargo run --release --example model_router`.
 //!
 //! Three nodes of the service run in this process and share what each has found out. While they are busy one of the models becomes dearer, and then a node
 //! dies. At the end there is a report.

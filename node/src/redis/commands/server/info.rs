@@ -82,6 +82,9 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     let uptime_s = session.server.started.elapsed().as_secs();
     text.field("redis_version", REDIS_VERSION);
     text.field("rumour_version", &status.version);
+    if let Some(commit) = crate::COMMIT {
+        text.field("rumour_commit", commit);
+    }
     text.field("redis_mode", "standalone");
     text.field("os", std::env::consts::OS);
     text.field("arch_bits", usize::BITS);
