@@ -40,6 +40,7 @@ fn model_router() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
 fn postgres() {
     let database = postgres::Postgres::start();
     database.sql("CREATE TABLE users (id bigint PRIMARY KEY, name text, stamp bytea); INSERT INTO users VALUES (1, 'ada')");

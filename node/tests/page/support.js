@@ -5,12 +5,13 @@ import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
+import { createRequire } from "node:module";
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import { chromium } from "playwright-core";
 
+const { chromium } = createRequire(import.meta.url)(process.env.PLAYWRIGHT_CORE);
 const BINARY = process.env.RUMOUR_BINARY;
 const PATIENCE_MS = 60_000;
 

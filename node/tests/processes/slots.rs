@@ -57,6 +57,7 @@ fn output(program: &str, args: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs redis-cli, redis-benchmark and redis-py"]
 fn cluster_aware_clients_find_the_owners_and_others_are_served_everywhere() {
     let dir = TempDir::new();
     let nodes = cluster_with(&dir, 5, |spec| spec.with("--replicas", "3"));

@@ -35,7 +35,7 @@ fn settings(name: &str) -> SweepSettings<'static> {
 #[track_caller]
 fn assert_kept(report: &SweepReport) {
     if let Some(Failure { violations, replay, .. }) = report.failures.first() {
-        panic!("{violations:#?}\nto repeat it: cargo run --release -p rumour-sim -- {replay}");
+        panic!("{violations:#?}\nto repeat it: cargo run --profile quick -p rumour-sim -- {replay}");
     }
 }
 
@@ -135,7 +135,7 @@ fn swarm() {
 
 #[test]
 #[ignore = "`sim/planted/mutants` runs it on changed code"]
-fn swarm_judges_a_mutant() {
+fn release_only_swarm_judges_a_mutant() {
     let seeds = std::env::var("RUMOUR_MUTANT_SEEDS").expect("the script says how many").parse().unwrap();
     (0..seeds).for_each(|seed| assert_seed_passes("swarm", seed));
 }

@@ -35,7 +35,7 @@ pub trait Network: Send + Sync {
 
 /// Calls the macro `$case` with the name of every case of the contract.
 ///
-/// ```ignore
+/// ```no_run
 /// macro_rules! case {
 ///     ($name:ident) => {
 ///         #[tokio::test]

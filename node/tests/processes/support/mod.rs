@@ -97,6 +97,12 @@ pub(crate) fn run_by(command: &mut Command, program: &Path, first_args: &[&OsStr
     *command = other;
 }
 
+/// Sends a signal by name, such as `TERM`. The shell does it, because minimal systems have no `kill` program.
+pub(crate) fn send_signal(child: &std::process::Child, name: &str) {
+    let sent = Command::new("/bin/sh").args(["-c", &format!("kill -s {name} {}", child.id())]).status();
+    assert!(sent.expect("there is a shell").success());
+}
+
 /// Has files of more than 50 kB fail as on a full disk, and permissions count for root as well.
 pub(crate) fn with_small_files(command: &mut Command) {
     const SCRIPT: &str = r#"trap '' XFSZ; ulimit -f 100

@@ -233,8 +233,7 @@ impl Node {
 
     /// Sends a signal by name, as `TERM`.
     pub(crate) fn signal(&self, name: &str) {
-        let sent = Command::new("kill").args(["-s", name, &self.child.id().to_string()]).status();
-        assert!(sent.expect("kill is there").success());
+        super::send_signal(&self.child, name);
         if name == "STOP" {
             // All of its threads have stopped.
             wait_for("it stands still", PATIENCE, || {
