@@ -49,6 +49,11 @@ pub(crate) fn has_literal(mut pattern: &[u8]) -> bool {
     !pattern.is_empty()
 }
 
+/// Returns the part of a pattern before its first special character.
+pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+    pattern.split(|byte| b"*?[\\".contains(byte)).next().unwrap_or_default()
+}
+
 /// Matches one byte against the first element of the pattern and returns the element's length.
 fn one(pattern: &[u8], byte: Option<u8>, ignore_case: bool) -> Option<usize> {
     let byte = byte?;

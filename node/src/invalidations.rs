@@ -3,6 +3,8 @@
 //! Plain state, without clock and network. An invalidation is *swept* once all that it hides here has become tombstones; it is kept until all
 //! owners have heard of it, as tombstones are, and until then tested on what comes in.
 
+mod pace;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
@@ -14,6 +16,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::database::{JOURNAL, RESERVED, database_of};
 use crate::glob;
+pub(crate) use pace::{SweepPace, SweepWork};
 
 /// Tags that are kept one by one. Of older ones the latest invalidation is kept of each [`bucket`].
 const TAGS_LIMIT: usize = 65_536;
@@ -31,6 +34,30 @@ pub(crate) enum Scope {
     Prefix(Bytes),
     /// Keys that match this glob.
     Pattern(Bytes),
+}
+
+impl Scope {
+    /// Returns the bytes with which every key begins that a prefix or a pattern covers.
+    pub(crate) fn literal_prefix(&self) -> &[u8] {
+        match self {
+            Self::Tag(_) => &[],
+            Self::Prefix(prefix) => prefix,
+            Self::Pattern(pattern) => glob::literal_prefix(pattern),
+        }
+    }
+
+    /// Whether a prefix or a pattern covers the key.
+    pub(crate) fn covers(&self, key: &[u8]) -> bool {
+        match self {
+            Self::Tag(_) => false,
+            Self::Prefix(prefix) => key.starts_with(prefix),
+            Self::Pattern(pattern) => pattern_covers(pattern, key),
+        }
+    }
+}
+
+fn pattern_covers(pattern: &[u8], key: &[u8]) -> bool {
+    database_of(pattern) == database_of(key) && glob::matches(pattern, key, false)
 }
 
 /// What is hidden, and the stamp below which it is.
@@ -110,8 +137,9 @@ pub(crate) struct Invalidations {
     by_key: AtomicBool,
     by_tag: AtomicBool,
     floors: AtomicBool,
-    /// Whether something that is held here may be hidden.
-    unswept: AtomicBool,
+    /// Whether a tag, and whether a prefix or pattern, may hide something that is held here.
+    unswept_tags: AtomicBool,
+    unswept_keys: AtomicBool,
 }
 
 #[derive(Default)]
@@ -128,7 +156,13 @@ struct Table {
     /// All but those, in the order in which this node heard of them.
     in_order: BTreeMap<u64, Scope>,
     last: u64,
+    /// The numbers of the last invalidation by tag, and of the last one by prefix or pattern.
+    last_by_tag: u64,
+    last_by_key: u64,
+    /// Nothing is held that the invalidations up to this number hide.
     swept: u64,
+    /// The store holds nothing that the tags up to this number hide. This runs ahead of `swept` during a pass.
+    tags_swept: u64,
 }
 
 /// Invalidations by prefix and pattern.
@@ -165,8 +199,7 @@ impl ByKey {
         let least = if database == 0 { 0 } else { RESERVED.len() };
         let lengths = self.lengths.keys().filter(|length| (least..=key.len()).contains(length));
         let prefixes = lengths.filter_map(|length| self.prefixes.get(&key[..*length]));
-        let matches = |pattern: &[u8]| database_of(pattern) == database && glob::matches(pattern, key, false);
-        let patterns = self.patterns.iter().filter(|(pattern, _)| matches(pattern));
+        let patterns = self.patterns.iter().filter(|(pattern, _)| pattern_covers(pattern, key));
         prefixes.chain(patterns.map(|(_, noted)| noted)).map(stamp).max().unwrap_or(Stamp::ZERO)
     }
 
@@ -235,6 +268,10 @@ impl Table {
         self.last += 1;
         let noted = Noted { stamp, hard, number: self.last, at };
         self.in_order.insert(self.last, scope.clone());
+        match scope {
+            Scope::Tag(_) => self.last_by_tag = self.last,
+            Scope::Prefix(_) | Scope::Pattern(_) => self.last_by_key = self.last,
+        }
         let before = match scope {
             Scope::Tag(tag) => self.tags.insert(tag, noted),
             Scope::Pattern(pattern) => self.keys.patterns.insert(pattern, noted),
@@ -321,7 +358,8 @@ impl Invalidations {
         self.by_key.store(!table.keys.is_empty(), SeqCst);
         self.floors.store(!table.floors.is_empty(), SeqCst);
         self.by_tag.store(!table.tags.is_empty() || !table.buckets.is_empty(), SeqCst);
-        self.unswept.store(table.swept < table.last, SeqCst);
+        self.unswept_tags.store(table.swept.max(table.tags_swept) < table.last_by_tag, SeqCst);
+        self.unswept_keys.store(table.swept < table.last_by_key, SeqCst);
     }
 
     /// Why an entry is hidden that is held here, was written with this stamp and has these tags; `None` if it is not.
@@ -422,9 +460,48 @@ impl Invalidations {
         self.by_key.load(SeqCst) || self.by_tag.load(SeqCst)
     }
 
-    /// Whether anything that is held here may be. Quick.
+    /// Whether the store may hold a hidden value. This takes no lock.
+    #[inline]
     pub(crate) fn is_unswept(&self) -> bool {
-        self.unswept.load(SeqCst)
+        self.unswept_tags.load(SeqCst) || self.has_unswept_keys()
+    }
+
+    /// Whether a prefix or a pattern may hide a value in the store.
+    #[inline]
+    pub(crate) fn has_unswept_keys(&self) -> bool {
+        self.unswept_keys.load(SeqCst)
+    }
+
+    /// Whether the store may hold a hidden value of this key.
+    #[inline]
+    pub(crate) fn may_hide_held(&self, key: &[u8]) -> bool {
+        self.unswept_tags.load(SeqCst) || self.has_unswept_keys() && self.of_key(key) != Stamp::ZERO
+    }
+
+    /// Returns the number of the last invalidation, unless a pass has covered it.
+    pub(crate) fn pending(&self) -> Option<u64> {
+        let table = self.table.read();
+        (table.swept < table.last).then_some(table.last)
+    }
+
+    /// Returns the prefixes and patterns after this number that no pass has covered, and the number of the last invalidation.
+    pub(crate) fn unswept_keys_after(&self, number: u64) -> (Vec<Scope>, u64) {
+        let table = self.table.read();
+        let scopes = table.in_order.range(number.max(table.swept) + 1..).map(|(_, scope)| scope);
+        (scopes.filter(|scope| !matches!(scope, Scope::Tag(_))).cloned().collect(), table.last)
+    }
+
+    /// Whether half of the room for prefixes or for patterns is taken.
+    pub(crate) fn is_half_full(&self) -> bool {
+        let keys = &self.table.read().keys;
+        keys.prefixes.len() >= BEGINNINGS_LIMIT / 2 || keys.patterns.len() >= PATTERNS_LIMIT / 2
+    }
+
+    /// Records that the store holds nothing that the tags up to this number hide.
+    pub(crate) fn tags_swept(&self, number: u64, now: Hlc) {
+        let mut table = self.table.write();
+        table.tags_swept = table.tags_swept.max(number);
+        self.look(&mut table, now);
     }
 
     /// The number of the last one that this node has heard of.

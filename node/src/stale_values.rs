@@ -14,7 +14,7 @@ const BYTES_LIMIT: u64 = 64 * 1024 * 1024;
 /// Where it is, one part in this many on top of the limit.
 const SHARE: u64 = 16;
 /// Looked at while the table is locked.
-const LOOKS: usize = 1_000;
+pub(crate) const SWEEP_LOOKS: usize = 1_000;
 /// What keeping one takes besides key and value, about.
 const OVERHEAD_BYTES: usize = 200;
 
@@ -122,7 +122,7 @@ impl StaleValues {
             return;
         }
         let mut table = self.table.lock();
-        for _ in 0..LOOKS {
+        for _ in 0..SWEEP_LOOKS {
             let Some((_, oldest)) = table.in_order.first_key_value() else { break };
             let oldest = oldest.clone();
             if table.values.get(&oldest).is_some_and(|(_, stale)| now_ms < stale.until_ms) {
@@ -139,10 +139,10 @@ impl StaleValues {
             return None;
         }
         let mut table = self.table.lock();
-        let mut looked = table.values.range(from.clone()..).take(LOOKS + 1);
+        let mut looked = table.values.range(from.clone()..).take(SWEEP_LOOKS + 1);
         let gone: Vec<Bytes> = looked
             .by_ref()
-            .take(LOOKS)
+            .take(SWEEP_LOOKS)
             .filter(|(key, (_, stale))| !keep(key, stale))
             .map(|(key, _)| key.clone())
             .collect();

@@ -3,6 +3,7 @@
 //! Plain state. Whoever cannot be told exactly is told to drop everything: too much rather than too little.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
@@ -299,6 +300,36 @@ impl TrackedKeys {
             self.parts.iter().for_each(|part| part.lock().clear());
             self.listeners.read().all.values().for_each(|listener| listener.inbox.push_everything());
         }
+    }
+
+    /// Notifies listeners that any key may have changed that begins with `prefix` and that `is_covered` accepts.
+    ///
+    /// The keys that were tracked are named. Those who listen to an overlapping prefix must drop everything.
+    pub(crate) fn may_have_changed(&self, prefix: &[u8], is_covered: impl Fn(&[u8]) -> bool) {
+        if !self.has_any.load(SeqCst) {
+            return;
+        }
+        for part in &self.parts {
+            let covered: Vec<Bytes> = {
+                let part = part.lock();
+                let keys = part
+                    .keys
+                    .range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded))
+                    .map(|(key, _)| key);
+                keys.take_while(|key| key.starts_with(prefix))
+                    .filter(|key| is_covered(key))
+                    .cloned()
+                    .collect()
+            };
+            covered.iter().for_each(|key| self.changed(key, None));
+        }
+        let name = name_of(prefix);
+        let overlaps = |other: &Bytes| other.starts_with(name) || name.starts_with(other);
+        let listeners = self.listeners.read();
+        let broad = listeners.broad.iter().filter_map(|id| listeners.all.get(id));
+        broad
+            .filter(|listener| listener.prefixes.iter().any(overlaps))
+            .for_each(|listener| listener.inbox.push_everything());
     }
 
     /// A peer tells what has changed there.

@@ -231,7 +231,7 @@ impl EngineState {
     /// Begins to sweep the store: gives up to which invalidation, and what holds tombstones back until it is done. `None`: there is nothing to sweep.
     pub(crate) fn begin_sweep(&self) -> Option<(u64, Option<Transfer>)> {
         let (mut unswept, invalidations) = (self.unswept.lock(), self.store.invalidations());
-        invalidations.is_unswept().then(|| (invalidations.last(), unswept.take()))
+        invalidations.pending().map(|number| (number, unswept.take()))
     }
 }
 
@@ -257,7 +257,7 @@ mod tests {
         let (number, _) = engine.begin_sweep().expect("there is something");
         let mut next = Some(0);
         while let Some(from) = next {
-            next = engine.store.sweep(from, NOW_MS);
+            next = engine.store.sweep(from, NOW_MS, &mut crate::invalidations::SweepWork::default());
         }
         engine.store.invalidations().swept(number, engine.clock.send_time());
     }

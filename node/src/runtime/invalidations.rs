@@ -1,4 +1,4 @@
-//! Telling peers what was invalidated, and sweeping it out of the store.
+//! Sends invalidations to peers.
 //!
 //! A node tells each peer what it has heard of in that order, and before it gives it any entries: in a sync session, in a read with other owners.
 
@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rumour_crdt::Stamp;
 use rumour_transport::{NodeId, Peer, Transport, codec};
@@ -21,7 +20,6 @@ use crate::engine::Herald;
 use crate::error::CacheError;
 use crate::invalidations::Invalidation;
 use crate::message::{Heard, Invalidated, VERSION_2, kind};
-use crate::worker;
 
 /// Invalidations told at once: of patterns and beginnings there are few.
 const TOLD_AT_ONCE: usize = 4096;
@@ -70,31 +68,6 @@ impl Herald for Telling {
 }
 
 impl Runtime {
-    /// Makes tombstones of all that was invalidated.
-    pub(super) async fn sweep_loop(self: Arc<Self>) {
-        loop {
-            let invalidated = self.engine.invalidated.notified();
-            tokio::pin!(invalidated);
-            // From here on nothing is missed.
-            invalidated.as_mut().enable();
-            while let Some((number, hold)) = self.engine.begin_sweep() {
-                let mut next = Some(0);
-                while let Some(from) = next {
-                    next = self.engine.store.sweep(from, self.engine.clock.due_ms());
-                    worker::give_way().await;
-                }
-                let mut from = Some(Bytes::new());
-                while let Some(key) = from {
-                    from = self.engine.sweep_stale(&key);
-                    worker::give_way().await;
-                }
-                self.engine.store.invalidations().swept(number, self.engine.clock.send_time());
-                drop(hold);
-            }
-            invalidated.await;
-        }
-    }
-
     /// Tells everybody at once what was invalidated, and those again that did not answer.
     pub(super) async fn herald_loop(self: Arc<Self>) {
         loop {

@@ -23,6 +23,7 @@ mod report;
 mod seeds;
 mod snapshots;
 mod stop;
+mod sweeper;
 mod sync;
 mod tombstones;
 mod traced;

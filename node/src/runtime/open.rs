@@ -21,6 +21,7 @@ use super::loading::{Loading, WAITING_LIMIT};
 use super::operator::Desk;
 use super::remote_read::Recall;
 use super::snapshots::Snapshots;
+use super::sweeper::Sweeper;
 use super::sync::{self, SESSIONS_LIMIT};
 use super::write_behind::check_sources;
 use super::{Outcome, Runtime, Seed, certificate};
@@ -157,7 +158,7 @@ impl Runtime {
         runtime.spawn(runtime.clone().collect_loop());
         runtime.spawn(runtime.clone().shares_loop());
         runtime.spawn(runtime.clone().foreign_loop());
-        runtime.spawn(runtime.clone().sweep_loop());
+        runtime.spawn(Sweeper::new(runtime.engine.clone()).run());
         runtime.spawn(runtime.clone().herald_loop());
         runtime.spawn(runtime.clone().join_task());
         runtime.spawn(runtime.clone().warm_task());

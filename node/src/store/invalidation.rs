@@ -1,12 +1,17 @@
 //! What invalidations do to entries. What is hidden becomes a tombstone when it is used, when it comes in, or when its slot is swept.
 
+use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Entry, Stamp, Tags};
 
 use super::actors::Actors;
 use super::record::Record;
-use super::{SLOTS_PER_SHARD, Store};
+use super::shard::Shard;
+use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::cluster::slot::SLOTS;
-use crate::invalidations::{Hidden, Invalidations};
+use crate::invalidations::{Hidden, Invalidations, SweepWork};
+
+/// Keys of one tag that are swept before other tasks get a turn.
+const KEYS_PER_STEP: usize = 256;
 
 impl Store {
     /// What was invalidated.
@@ -64,7 +69,7 @@ impl Store {
     /// Does so with what is held of a key, before it is looked at.
     #[inline]
     pub(super) fn hide_held(&self, key: &[u8], now_ms: u64) {
-        if self.invalidations.is_unswept() {
+        if self.invalidations.may_hide_held(key) {
             self.hide_one(key, now_ms);
         }
     }
@@ -104,19 +109,91 @@ impl Store {
             && self.invalidations.hides(record.key(), record.stamp(actors), record.tags()).is_some()
     }
 
-    /// Makes all tombstones that was invalidated in the next slot that holds anything. Gives where to go on; `None` at the end.
-    pub(crate) fn sweep(&self, from: usize, now_ms: u64) -> Option<usize> {
-        let slot = self.next_occupied(from..SLOTS)?;
+    /// Sweeps the first occupied slot from `from` on, and adds to `work`. Returns the slot to continue with, or `None` at the end.
+    pub(crate) fn sweep(&self, from: usize, now_ms: u64, work: &mut SweepWork) -> Option<usize> {
+        let slot = self.next_occupied(from..SLOTS);
+        work.looked += (slot.map_or(SLOTS, |slot| slot + 1) - from) as u64;
+        let in_slot = self.sweep_slot(slot?, now_ms);
+        work.looked += in_slot.looked;
+        work.reclaimed += in_slot.reclaimed;
+        Some(slot? + 1)
+    }
+
+    /// Turns the invalidated values of a slot into tombstones.
+    pub(crate) fn sweep_slot(&self, slot: usize, now_ms: u64) -> SweepWork {
         let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
-        let records = shard.slot(index).records();
-        let hidden = records.filter(|record| self.is_hidden(record, shard.actors()));
-        let hidden: Vec<Box<[u8]>> = hidden.map(|record| record.key().into()).collect();
-        let mut slot_mut = shard.slot_mut(&self.digest_key, index);
-        for key in hidden {
-            slot_mut.modify(self.digest_key.key_hash(&key), &key, now_ms, |entry| {
-                entry.iter_mut().for_each(|entry| self.hide(&key, entry));
-            });
+        let looked = shard.slot(index).records.len() as u64;
+        let hidden = self.hidden_among(shard.slot(index).records(), shard.actors());
+        self.reclaim(&mut shard, index, &hidden, now_ms);
+        SweepWork { looked, reclaimed: hidden.len() as u64 }
+    }
+
+    /// Returns once every change has ended that began before this call.
+    ///
+    /// A write that tested its tags just before they were invalidated is in the tag index afterwards.
+    pub(crate) fn wait_for_changes_under_way(&self) {
+        (0..SHARDS).for_each(|index| drop(self.look_into(index)));
+    }
+
+    /// Turns some of the invalidated values with this tag into tombstones. Returns the position to continue after, or `None` at the end.
+    pub(crate) fn sweep_tag(&self, tag: u64, after: Option<Position>, now_ms: u64) -> Option<Position> {
+        let keys = self.tags.keys(tag, after, KEYS_PER_STEP);
+        for at in &keys {
+            let slot = usize::from(at.slot);
+            let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+            let hidden = self.hidden_among(shard.slot(index).of_hash(at.hash), shard.actors());
+            self.reclaim(&mut shard, index, &hidden, now_ms);
         }
-        Some(slot + 1)
+        keys.get(KEYS_PER_STEP - 1).copied()
+    }
+
+    fn hidden_among<'a>(&self, records: impl Iterator<Item = &'a Record>, actors: &Actors) -> Vec<Box<[u8]>> {
+        records.filter(|record| self.is_hidden(record, actors)).map(|record| record.key().into()).collect()
+    }
+
+    fn reclaim(&self, shard: &mut Shard, index: usize, hidden: &[Box<[u8]>], now_ms: u64) {
+        for key in hidden {
+            shard.slot_mut(&self.digest_key, index).modify(
+                self.digest_key.key_hash(key),
+                key,
+                now_ms,
+                |entry| {
+                    entry.iter_mut().for_each(|entry| self.hide(key, entry));
+                },
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rumour_crdt::{ActorId, DigestKey, Minter};
+
+    use super::*;
+    use crate::store::tests::write;
+    use crate::store::{EvictionPolicy, MemoryLimit};
+
+    #[test]
+    fn the_tag_index_forgets_keys_that_are_replaced_deleted_evicted_or_flushed() {
+        let limit = MemoryLimit { bytes: Some(300_000), policy: EvictionPolicy::AllKeysLru };
+        let store = Store::new("a".parse().unwrap(), ActorId::new(1), DigestKey::new(&[7; 32]), None, limit);
+        let mut minter = Minter::new(ActorId::new(1));
+        let write_tagged = |minter: &mut Minter, key: &[u8]| {
+            let tags = Tags::new(vec![1 << 40, 2 << 40], Vec::new()).unwrap();
+            let entry = Entry::value("v".into(), None, minter.mint(1, None), None).tagged(tags);
+            store.modify(key, 1, |state, _| *state = Some(entry));
+            store.keep_within_limit();
+        };
+        for value in [Some(&b"plain"[..]), None] {
+            write_tagged(&mut minter, b"k");
+            assert_eq!(store.tags.len(), 2);
+            write(&store, &mut minter, b"k", value, 1);
+            assert_eq!(store.tags.len(), 0);
+        }
+        (0..2_000_u32).for_each(|key| write_tagged(&mut minter, &key.to_le_bytes()));
+        assert!((1..2_000).contains(&store.len()));
+        assert_eq!(store.tags.len(), 2 * store.len());
+        store.flush(minter.mint(2, None));
+        assert_eq!(store.tags.len(), 0);
     }
 }

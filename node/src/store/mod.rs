@@ -30,6 +30,7 @@ mod slot_eviction;
 mod slots;
 mod status;
 mod table_place;
+mod tag_index;
 mod tombstone_collection;
 mod tombstone_queue;
 
@@ -74,6 +75,7 @@ use shard::Shard;
 pub(crate) use shares::Shares;
 use slots::{Counts, Slot, SlotMut};
 pub use status::{ExpiryStatus, MemoryStatus};
+use tag_index::{ShardTags, TagIndex};
 
 /// Slots that share a lock.
 const SLOTS_PER_SHARD: usize = 64;
@@ -91,6 +93,7 @@ pub(crate) struct Store {
     observer: Option<Arc<dyn Observer>>,
     flushed: Mutex<Stamp>,
     invalidations: Invalidations,
+    tags: Arc<TagIndex>,
     memory: Memory,
     /// Slots that this node holds.
     held: Marked,
@@ -119,11 +122,13 @@ impl Store {
         limit: MemoryLimit,
     ) -> Self {
         let (ticks, newcomers) = (Arc::new(Ticks::new(limit.policy)), Arc::<NewcomerCounts>::default());
+        let tags = Arc::new(TagIndex::new());
         let shard = |index| {
             let newcomers = Newcomers::new(Arc::clone(&newcomers));
             let seed = digest_key.entry_hash(index, 0);
             let usage = Usage::new(limit.policy, Arc::clone(&ticks), newcomers, seed);
-            Mutex::new(Shard::new(SLOTS_PER_SHARD, usage))
+            let tags = ShardTags::new(Arc::clone(&tags), index as usize * SLOTS_PER_SHARD);
+            Mutex::new(Shard::new(SLOTS_PER_SHARD, usage, tags))
         };
         let shards: Box<[Mutex<Shard>]> = (0..SHARDS as u64).map(shard).collect();
         let places = shards.iter().map(|shard| Places::of(&shard.lock())).collect();
@@ -136,6 +141,7 @@ impl Store {
             observer,
             flushed: Mutex::new(Stamp::ZERO),
             invalidations: Invalidations::default(),
+            tags,
             memory: Memory::new(limit, newcomers),
             held: Marked::all(),
             served: Marked::all(),
@@ -286,10 +292,8 @@ impl Store {
             let databases = self.look_into(index).counts().databases;
             let is_meant = |at: usize| only.is_none_or(|database| usize::from(database) == at + 1);
             if databases.iter().enumerate().any(|(at, counts)| counts.keys > 0 && is_meant(at)) {
-                let end = (index + 1) * SLOTS_PER_SHARD;
-                let mut next = Some(index * SLOTS_PER_SHARD);
-                while let Some(from) = next.filter(|from| *from < end) {
-                    next = self.sweep(from, now_ms);
+                for slot in index * SLOTS_PER_SHARD..(index + 1) * SLOTS_PER_SHARD {
+                    self.sweep_slot(slot, now_ms);
                 }
             }
         }

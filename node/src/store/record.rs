@@ -9,6 +9,7 @@ use rumour_crdt::{ActorId, Body, Contents, Entry, Hlc, Stamp, Tags};
 
 use super::actors::Actors;
 use super::overwrite::Overwrite;
+use super::tag_index::BYTES_PER_TAG;
 use compact::Compact;
 
 /// A key with its state. 16 bytes in the slot's table.
@@ -317,7 +318,9 @@ impl Record {
             Self::Compact(compact) => allocated(compact.len()),
             Self::Whole(whole) => {
                 let held = allocated(whole.entry.heap_bytes());
-                allocated(size_of::<Whole>()) + allocated(whole.key.len()) + held
+                let tags = whole.entry.tags();
+                let indexed = (tags.hashes().len() + tags.parents().len()) * BYTES_PER_TAG;
+                allocated(size_of::<Whole>()) + allocated(whole.key.len()) + held + indexed
             }
         }
     }

@@ -14,6 +14,7 @@ use super::overwrite::{Overwrite, Target};
 use super::record::{Held, Record};
 use super::slots::{Counts, Slot, SlotMut};
 use super::table_place::TablePlace;
+use super::tag_index::ShardTags;
 use super::tombstone_queue::TombstoneQueue;
 
 /// Elements that have ended go at such intervals, as each time takes a walk through all of their collection.
@@ -32,6 +33,7 @@ pub(super) struct Shard {
     counts: Counts,
     actors: Actors,
     usage: Usage,
+    tags: ShardTags,
     forgotten: Forgotten,
     /// What died here and was not removed yet.
     pub(super) tombstone_queue: TombstoneQueue,
@@ -58,7 +60,7 @@ pub(super) struct Candidate {
 }
 
 impl Shard {
-    pub(super) fn new(slots: usize, usage: Usage) -> Self {
+    pub(super) fn new(slots: usize, usage: Usage, tags: ShardTags) -> Self {
         assert!(slots <= 64, "a bit for each slot");
         Self {
             slots: (0..slots).map(|_| Slot::default()).collect(),
@@ -69,6 +71,7 @@ impl Shard {
             counts: Counts::default(),
             actors: Actors::default(),
             usage,
+            tags,
             forgotten: Forgotten::default(),
             tombstone_queue: TombstoneQueue::default(),
             hand: Place::default(),
@@ -217,6 +220,7 @@ impl Shard {
             counts: &mut self.counts,
             actors: &mut self.actors,
             usage: &mut self.usage,
+            tags: &self.tags,
             forgotten: &mut self.forgotten,
         }
     }

@@ -6,6 +6,7 @@ use super::actors::Actors;
 use super::evicted_versions::{ELSEWHERE, EvictedVersion};
 use super::record::{Held, Record};
 use super::slots::SlotMut;
+use super::tag_index::listed;
 use crate::database::database_of;
 
 impl SlotMut<'_> {
@@ -29,6 +30,7 @@ impl SlotMut<'_> {
         let Ok(present) = self.slot.records.find_entry(hash, same) else { return false };
         let (record, _) = present.remove();
         self.counts.take(&record);
+        self.tags.replace(self.index, hash, &listed(record.tags()), &[]);
         evicted(record.key(), &record, self.actors);
         let ends_at_ms = record.ends_at_ms().unwrap_or(u64::MAX);
         let (version, epoch) = (record.version(self.actors), record.stamp(self.actors).time);

@@ -14,6 +14,7 @@ use super::evicted_versions::{EvictedVersion, EvictedVersions, Forgotten};
 use super::memory::EvictionPolicy;
 use super::record::Record;
 use super::table_place::TablePlace;
+use super::tag_index::{ShardTags, listed};
 use super::tombstone_queue::TombstoneQueue;
 use crate::database::{DATABASES, database_of};
 
@@ -78,6 +79,7 @@ pub(super) struct SlotMut<'a> {
     pub(super) counts: &'a mut Counts,
     pub(super) actors: &'a mut Actors,
     pub(super) usage: &'a mut Usage,
+    pub(super) tags: &'a ShardTags,
     pub(super) forgotten: &'a mut Forgotten,
     /// Bytes of tables and of the actors when it was opened, and those of the table of evicted versions alone.
     pub(super) table_bytes: usize,
@@ -98,6 +100,7 @@ impl SlotMut<'_> {
         let found = self.slot.records.entry(hash, |record| record.key() == key, rehash);
         // Nobody has seen the fields of a new record before they expired.
         let (mut before, mut is_doubted, mut reported_fields) = (None, true, u32::MAX);
+        let mut tags_before = Vec::new();
         let (state, place, access) = match found {
             TableEntry::Occupied(present) => {
                 let (record, place) = present.remove();
@@ -106,6 +109,7 @@ impl SlotMut<'_> {
                 before = Some((version, record.is_live()));
                 is_doubted = record.is_doubted();
                 reported_fields = record.reported_fields();
+                tags_before = listed(record.tags());
                 self.slot.cell.remove(digest_key, hash, version);
                 (Some(record.into_entry(self.actors)), place, access)
             }
@@ -123,6 +127,8 @@ impl SlotMut<'_> {
             key,
             access,
             usage: self.usage,
+            tags: self.tags,
+            tags_before,
             now_ms,
             tombstone_queue: self.tombstone_queue,
             cell: &mut self.slot.cell,
@@ -194,6 +200,7 @@ impl SlotMut<'_> {
         }) {
             let (record, _) = found.remove();
             self.counts.take(&record);
+            self.tags.replace(self.index, hash, &listed(record.tags()), &[]);
             self.slot.cell.remove(digest_key, hash, record.version(actors));
             removed.push((record.key().into(), record.into_entry(actors)));
         }
@@ -204,13 +211,15 @@ impl SlotMut<'_> {
     pub(super) fn remove_up_to(&mut self, watermark: Stamp) {
         self.remove_versions(|evicted_version| evicted_version.is_flushed(watermark));
         self.drop_versions(|evicted_version| evicted_version.may_be_flushed(watermark));
-        let Self { slot, digest_key, counts, actors, .. } = self;
+        let Self { slot, digest_key, counts, actors, tags, index, .. } = self;
         let cell = &mut slot.cell;
         slot.records.retain(|record| {
             let keep = record.stamp(actors) >= watermark || database_of(record.key()) != 0;
             if !keep {
+                let hash = digest_key.key_hash(record.key());
                 counts.take(record);
-                cell.remove(digest_key, digest_key.key_hash(record.key()), record.version(actors));
+                tags.replace(*index, hash, &listed(record.tags()), &[]);
+                cell.remove(digest_key, hash, record.version(actors));
             }
             keep
         });
@@ -263,6 +272,8 @@ struct Open<'a> {
     key: &'a [u8],
     access: u16,
     usage: &'a mut Usage,
+    tags: &'a ShardTags,
+    tags_before: Vec<u64>,
     now_ms: u64,
     cell: &'a mut Cell,
     evicted_versions: &'a mut EvictedVersions,
@@ -273,6 +284,8 @@ struct Open<'a> {
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
+        let tags = self.state.as_ref().map(|entry| listed(entry.tags())).unwrap_or_default();
+        self.tags.replace(self.slot, self.hash, &self.tags_before, &tags);
         let (Some(mut entry), Some(place)) = (self.state.take(), self.place.take()) else { return };
         let version = entry.version();
         self.cell.insert(self.digest_key, self.hash, version);

@@ -145,6 +145,14 @@ impl Cluster {
         }
     }
 
+    /// Returns a node that stores a value under a key with this prefix. Unlike a read, this does not reclaim invalidated values.
+    pub(crate) fn holder_of(&self, prefix: &[u8]) -> Option<String> {
+        let holds = |snapshot: &Snapshot| {
+            snapshot.entries.iter().any(|(key, entry)| key.starts_with(prefix) && entry.is_visible())
+        };
+        self.snapshots().into_iter().find(holds).map(|snapshot| snapshot.name)
+    }
+
     /// What every running node holds at this moment.
     pub(crate) fn held_by_all(&self) -> Held {
         if self.owners() < self.len() {

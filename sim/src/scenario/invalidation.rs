@@ -40,6 +40,9 @@ const CERTAIN_AFTER: Duration = Duration::from_secs(1);
 /// How long it may take until all nodes hold the same.
 const SPREAD_BOUND: Duration = Duration::from_secs(90);
 
+/// A pass over a small store takes under a second. This is less than the time between two sync sessions.
+const SWEEP_BOUND: Duration = Duration::from_secs(5);
+
 /// A value that a client wrote.
 struct Written {
     group: usize,
@@ -120,6 +123,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.heal();
     let converged = cluster.converge(SPREAD_BOUND).await;
     client.check_all().await;
+    client.check_paced_sweep().await;
     let rule = "an invalidation hides what it names and no more";
     eventually(&cluster, rule, SPREAD_BOUND, || async {
         match client.invalidate_one_of_two().await {
@@ -283,6 +287,29 @@ impl Client {
         cache.invalidate_tag("gone").await?;
         cache.invalidate_prefix(GROUPS[0]).await?;
         cache.get_many(keys).await
+    }
+
+    /// Invalidates a prefix so often that sweeps must wait. Every node still has to reclaim the values, although nobody reads them.
+    async fn check_paced_sweep(&self) {
+        let Some(cache) = self.cluster.cache(0) else { return };
+        for round in 0..20 {
+            let key = format!("volley:{round}");
+            // After a refusal there is less to reclaim.
+            let _ = cache.set(key.clone(), issue(&self.cluster, &key, key.clone())).await;
+            sleep(Duration::from_millis(50)).await;
+            let _ = cache.invalidate_prefix("unused:").await;
+        }
+        sleep(CERTAIN_AFTER).await;
+        if cache.invalidate_prefix("volley:").await.is_err() {
+            return;
+        }
+        eventually(
+            &self.cluster,
+            "invalidated values are reclaimed without being read",
+            SWEEP_BOUND,
+            || async { self.cluster.holder_of(b"volley:").map(|node| format!("{node} still holds one")) },
+        )
+        .await;
     }
 
     /// In the end no node shows what was hidden, unless the only one that knew of that was lost.

@@ -142,7 +142,7 @@ impl PortionWriter {
                 let slot = walk.slots[walk.next];
                 (walk.items, walk.next) = (store.versions(slot, 0, now_ms), walk.next + 1);
                 if !walk.items.is_empty() && store.invalidations().is_unswept() {
-                    store.sweep(usize::from(slot), now_ms);
+                    store.sweep_slot(usize::from(slot), now_ms);
                 }
                 continue;
             };

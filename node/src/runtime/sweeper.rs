@@ -1,0 +1,201 @@
+//! The task that turns invalidated values into tombstones.
+//!
+//! Reads hide those values from the start, so this only reclaims memory and notifies clients that keep copies. Tags are looked up in
+//! an index at once. Prefixes and patterns need a pass over the store, which is paced and serves all that were pending when it began.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::engine::EngineState;
+use crate::invalidations::{Scope, SweepPace, SweepWork};
+use crate::stale_values::SWEEP_LOOKS;
+use crate::worker;
+
+/// Tags that are invalidated in quick succession are swept together, because each batch locks every shard once.
+const BATCH_INTERVAL: Duration = Duration::from_millis(5);
+/// Records tested before other tasks get a turn.
+const LOOKS_PER_STEP: u64 = 1_000;
+
+pub(super) struct Sweeper {
+    engine: Arc<EngineState>,
+    pace: SweepPace,
+    /// The numbers of the last invalidations whose tags were swept, and whose keys were announced to listeners.
+    tags_swept: u64,
+    announced: u64,
+}
+
+impl Sweeper {
+    pub(super) fn new(engine: Arc<EngineState>) -> Self {
+        Self { engine, pace: SweepPace::new(Instant::now()), tags_swept: 0, announced: 0 }
+    }
+
+    pub(super) async fn run(mut self) {
+        let engine = Arc::clone(&self.engine);
+        loop {
+            // A notification counts from the moment that this future is created.
+            let invalidated = engine.invalidated.notified();
+            while let Some((number, hold)) = engine.begin_sweep() {
+                self.pass(number).await;
+                drop(hold);
+                sleep(BATCH_INTERVAL).await;
+            }
+            invalidated.await;
+        }
+    }
+
+    /// Reclaims everything that the invalidations up to this number hide.
+    async fn pass(&mut self, number: u64) {
+        let engine = Arc::clone(&self.engine);
+        let (store, invalidations) = (&engine.store, engine.store.invalidations());
+        self.sweep_tags().await;
+
+        let mut next = invalidations.has_unswept_keys().then_some(0);
+        let records = next.map_or(0, |_| store.len() + store.tombstones()) as u64;
+        while next.is_some() {
+            let mut work = SweepWork::default();
+            while let Some(from) = next.filter(|_| work.looked < LOOKS_PER_STEP) {
+                next = store.sweep(from, engine.clock.due_ms(), &mut work);
+            }
+            self.pay(work, records).await;
+        }
+
+        let mut from = Bytes::new();
+        while let Some(next) = engine.sweep_stale(&from) {
+            from = next;
+            self.pay(SweepWork { looked: SWEEP_LOOKS as u64, reclaimed: 0 }, records).await;
+        }
+        invalidations.swept(number, engine.clock.send_time());
+    }
+
+    /// Waits as long as the pace demands. Tags are swept meanwhile, and listeners do not have to wait for the pass.
+    async fn pay(&mut self, work: SweepWork, records: u64) {
+        let engine = Arc::clone(&self.engine);
+        worker::give_way().await;
+        self.sweep_tags().await;
+        // Clients would be refused further prefixes and patterns until a pass has ended.
+        let is_urgent = || engine.store.invalidations().is_half_full();
+        let Some(until) = self.pace.charge(work, records, Instant::now()) else { return };
+        while Instant::now() < until && !is_urgent() {
+            let invalidated = engine.invalidated.notified();
+            self.sweep_tags().await;
+            self.announce().await;
+            tokio::select! {
+                biased;
+                () = sleep_until(until) => {}
+                () = invalidated => sleep(BATCH_INTERVAL).await,
+            }
+        }
+        if Instant::now() < until {
+            self.pace = SweepPace::new(Instant::now());
+        }
+    }
+
+    async fn sweep_tags(&mut self) {
+        let (store, clock) = (&self.engine.store, &self.engine.clock);
+        let (batch, number) = store.invalidations().after(self.tags_swept, usize::MAX);
+        if number == self.tags_swept {
+            return;
+        }
+        store.wait_for_changes_under_way();
+        for invalidation in batch {
+            let Scope::Tag(tag) = invalidation.scope else { continue };
+            let mut after = None;
+            while let Some(next) = store.sweep_tag(tag, after, clock.due_ms()) {
+                after = Some(next);
+                worker::give_way().await;
+            }
+            tokio::task::consume_budget().await;
+        }
+        self.tags_swept = number;
+        store.invalidations().tags_swept(number, clock.send_time());
+    }
+
+    /// Notifies those who keep copies of keys that the pending prefixes and patterns cover.
+    async fn announce(&mut self) {
+        let invalidations = self.engine.store.invalidations();
+        let (scopes, number) = invalidations.unswept_keys_after(self.announced);
+        self.announced = number;
+        for scope in scopes {
+            worker::occupy(|| {
+                self.engine.tracked.may_have_changed(scope.literal_prefix(), |key| scope.covers(key))
+            });
+            tokio::task::consume_budget().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::testing::engine_at;
+    use crate::engine::{Engine, SetOptions, beginning, matching, tagged, tags_of};
+    use crate::tracked_keys::{Changed, Inbox};
+
+    const SOON: Duration = Duration::from_millis(20);
+
+    /// Starts a sweeper that has used up its allowance, so that its next pass has to wait.
+    async fn busy_node() -> (Arc<EngineState>, Engine) {
+        let state = engine_at(1, 1_000_000);
+        let engine = Engine::new(state.clone());
+        tokio::spawn(Sweeper::new(state.clone()).run());
+        for _ in 0..10 {
+            engine.invalidate(beginning("unused:".into()).unwrap(), false).await.unwrap();
+            sleep(SOON).await;
+        }
+        (state, engine)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn tags_are_reclaimed_at_once_while_a_pass_for_a_prefix_waits() {
+        let (state, engine) = busy_node().await;
+        let basis = engine.basis(tags_of(["t"]).unwrap(), [], None).unwrap();
+        for number in 0..1_000 {
+            engine
+                .set_based(format!("tagged:{number}").as_bytes(), "v".into(), SetOptions::default(), &basis)
+                .unwrap();
+        }
+        engine.set(b"user:1", "v".into(), SetOptions::default()).unwrap();
+        engine.invalidate(beginning("user:".into()).unwrap(), false).await.unwrap();
+        engine.invalidate(tagged(b"t").unwrap(), false).await.unwrap();
+
+        sleep(SOON).await;
+        assert_eq!(engine.len(), 1, "only the key with the prefix is left");
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(engine.len(), 0);
+        assert!(state.begin_sweep().is_none() && state.unswept.lock().is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn listeners_and_readers_do_not_wait_for_the_pass() {
+        let (state, engine) = busy_node().await;
+        let inboxes: [Arc<Inbox>; 3] = Default::default();
+        let prefixes = [vec![], vec!["us".into()], vec!["page:".into()]];
+        let listen =
+            |at: usize| state.tracked.listen(inboxes[at].clone(), false, Some(0), prefixes[at].clone());
+        let keys = [&b"user:1:feed"[..], b"user:1:name"];
+        keys.iter().for_each(|key| _ = engine.set(key, "v".into(), SetOptions::default()).unwrap());
+        let listeners = [0, 1, 2].map(listen);
+        keys.iter().for_each(|key| listeners[0].track(key));
+
+        engine.invalidate(matching("user:*:feed".into()).unwrap(), false).await.unwrap();
+        sleep(SOON).await;
+
+        assert_eq!(engine.len(), 2, "the pass has not reached the key");
+        let notices = [Some(Changed::Keys(vec!["user:1:feed".into()])), Some(Changed::Everything), None];
+        assert_eq!(inboxes.each_ref().map(|inbox| inbox.take()), notices);
+        assert_eq!(keys.map(|key| engine.exists(key)), [false, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pass_hurries_before_patterns_would_be_refused() {
+        let (state, engine) = busy_node().await;
+        for number in 0..8 {
+            engine.invalidate(matching(format!("*:{number}").into()).unwrap(), false).await.unwrap();
+        }
+        sleep(SOON).await;
+        assert!(!state.store.invalidations().is_unswept());
+    }
+}
