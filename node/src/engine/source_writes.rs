@@ -75,7 +75,10 @@ impl Engine {
         changes: &[KeyChange],
         ends_at_ms: Option<u64>,
     ) -> Result<(), CacheError> {
-        if !source.dirty.lock().has_room(changes.iter().map(|(key, _)| &key[..]), source.settings.queue_limit)
+        let keys = changes.iter().map(|(key, _)| &key[..]);
+        let has_room = source.dirty.lock().has_room(keys, source.settings.queue_limit);
+        if !has_room
+            || self.inner.store.is_journal_full() && changes.iter().any(|change| self.grows_journal(change))
         {
             source.refused.add(1);
             return Err(CacheError::SourceBehind { namespace: source.namespace.clone() });
@@ -89,6 +92,13 @@ impl Engine {
             self.inner.follow_journal(key);
         }
         self.confirm().await
+    }
+
+    /// Whether a change needs more room than the write of its key that is waiting already.
+    fn grows_journal(&self, (key, value): &KeyChange) -> bool {
+        let length = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
+        let waiting = self.inner.journal_of(key).as_ref().and_then(journal::unwritten);
+        waiting.is_none_or(|waiting| length(&waiting) < length(value))
     }
 
     async fn write_through(
