@@ -14,9 +14,18 @@ pub fn resident_bytes() -> Option<u64> {
 /// Returns the memory that this process may use, in bytes: what its cgroup allows, or else the machine's. Works on Linux only.
 #[must_use]
 pub fn memory_limit_bytes() -> Option<u64> {
-    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let machine = number_after("/proc/meminfo", "MemTotal:").map(|kib| 1024 * kib);
-    cgroup_limit(Path::new("/sys/fs/cgroup"), &groups).into_iter().chain(machine).min()
+    cgroup_memory_bytes().or_else(machine_memory_bytes)
+}
+
+/// Returns the memory limit of this process's cgroup, if that is less than the machine has.
+pub(crate) fn cgroup_memory_bytes() -> Option<u64> {
+    let groups = read_to_string("/proc/self/cgroup").ok()?;
+    let limit = cgroup_limit(Path::new("/sys/fs/cgroup"), &groups)?;
+    machine_memory_bytes().is_none_or(|machine| limit < machine).then_some(limit)
+}
+
+fn machine_memory_bytes() -> Option<u64> {
+    number_after("/proc/meminfo", "MemTotal:").map(|kib| 1024 * kib)
 }
 
 /// The least of the limits of these cgroups and of those above them. In a container only the topmost is there.

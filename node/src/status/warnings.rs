@@ -1,12 +1,17 @@
 //! What an operator should see to at one node, and how.
 
+use std::sync::LazyLock;
+
 use serde::{Deserialize, Serialize};
 
 use super::Status;
 use crate::certificate::NOTICE_MS;
+use crate::process;
 
 /// A source is behind once a write has waited so long for it.
 const SOURCE_WAIT_MS: u64 = 60_000;
+/// The share of memory to recommend for entries. Buffers, queues and fragmentation need the rest.
+const MEMORY_PERCENT: u64 = 60;
 
 /// Something to be done.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +38,25 @@ pub(crate) fn unprotected(door: &str) -> Warning {
     Warning::new(format!("the {door} port serves other machines without asking who they are"), action)
 }
 
+/// The warning for a node without a memory limit. It reads the cgroup once, because the status is built often.
+pub(crate) fn no_memory_limit() -> Warning {
+    static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
+    no_memory_limit_within(*CGROUP_BYTES)
+}
+
+fn no_memory_limit_within(cgroup_bytes: Option<u64>) -> Warning {
+    let action = match cgroup_bytes.map(|bytes| bytes >> 20) {
+        Some(mib) => format!(
+            "Set --max-memory {}mib, which is {MEMORY_PERCENT} % of the {mib} MiB at which this cgroup kills the process.",
+            (mib * MEMORY_PERCENT / 100).max(1)
+        ),
+        None => {
+            format!("Set --max-memory to a size, or to a share of the machine such as {MEMORY_PERCENT}%.")
+        }
+    };
+    Warning::new("the cache has no memory limit, so it never evicts and can grow until it is killed", action)
+}
+
 impl Status {
     /// When the certificates expire, by `peers`, `redis` and `admin`.
     pub(crate) fn certificates(&self) -> impl Iterator<Item = (&str, u64)> {
@@ -55,10 +79,9 @@ impl Status {
             warnings.push(Warning::new(format!("the certificate of the {door} port {when}"), action));
         }
         let memory = &self.memory;
-        if !memory.policy.evicts_any()
-            && memory.max_bytes > 0
-            && memory.used_bytes > memory.max_bytes / 10 * 9
-        {
+        if memory.max_bytes == 0 {
+            warnings.push(no_memory_limit());
+        } else if !memory.policy.evicts_any() && memory.used_bytes > memory.max_bytes / 10 * 9 {
             let action =
                 "Raise --max-memory, add nodes or choose another --eviction, or writes will be refused.";
             warnings.push(Warning::new("memory is over 90 % of its limit", action));
@@ -75,5 +98,16 @@ impl Status {
             ));
         }
         warnings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn under_a_cgroup_the_warning_gives_the_value_to_set() {
+        assert!(no_memory_limit_within(Some(1 << 30)).action.starts_with("Set --max-memory 614mib,"));
+        assert!(no_memory_limit_within(None).action.ends_with("such as 60%."));
     }
 }
