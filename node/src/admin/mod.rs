@@ -206,6 +206,10 @@ fn monitoring() -> Router<Engine> {
 }
 
 fn routes(engine: Engine, leaving: Option<LeaveDesk>, history: Arc<Mutex<History>>) -> Router {
+    let sampled = Arc::clone(&history);
+    let status = async move |State(engine): State<Engine>, Extension(right)| {
+        json_for(right, &overview::status(&engine, &sampled))
+    };
     let overview = async move |State(engine): State<Engine>, Extension(right)| {
         json_for(right, &overview::overview(&engine, &history))
     };
@@ -267,10 +271,6 @@ fn json_for(right: Right, value: &impl serde::Serialize) -> Response {
         redaction::shown(value, right),
     )
         .into_response()
-}
-
-async fn status(State(engine): State<Engine>, Extension(right): Extension<Right>) -> Response {
-    json_for(right, &engine.status())
 }
 
 async fn recent_events(State(engine): State<Engine>, Extension(right): Extension<Right>) -> Response {

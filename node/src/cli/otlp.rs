@@ -71,14 +71,6 @@ pub(super) async fn flush() {
 #[derive(Debug)]
 pub(super) struct Exporter(SyncSender<Ended>);
 
-impl Exporter {
-    /// Starts an exporter for `--otlp`. If the environment turns traces off, it drops all spans.
-    pub(super) fn start(url: &str, node: &str) -> Result<Arc<Self>, Failure> {
-        let started = start(&RunArgs { otlp: Some(url.to_owned()), ..RunArgs::default() }, node)?;
-        Ok(started.map_or_else(|| Arc::new(Self(sync_channel(0).0)), |(exporter, _)| exporter))
-    }
-}
-
 impl SpanSink for Exporter {
     #[expect(clippy::disallowed_methods, reason = "a span needs microseconds, and decides nothing")]
     fn take(&self, span: Span) {

@@ -14,6 +14,7 @@ use rumour_transport::certificates::explain;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig, ClientConnection, StreamOwned};
 
+use super::admin_client::address::Address;
 use super::client_tls::ClientCertificate;
 use super::{Failure, text_file};
 
@@ -331,13 +332,13 @@ pub(super) fn encode(words: &[&[u8]]) -> Vec<u8> {
     command.get_packed_command()
 }
 
+/// Accepts the same forms as `--admin`, with `redis://` as the scheme.
 pub(super) fn host_and_port(text: &str) -> Result<String, &'static str> {
-    match text.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok() => {
-            Ok(text.to_owned())
-        }
-        _ => Err("give a host and a port, such as 127.0.0.1:6379"),
-    }
+    let address =
+        Address::parse(text.strip_prefix("redis://").unwrap_or(text), 6379).filter(|_| text != "off");
+    address.and_then(|address| address.socket()).ok_or(
+        "--redis or RUMOUR_REDIS takes a host, a port or both, such as 127.0.0.1:6379; users, passwords and TLS have their own flags",
+    )
 }
 
 fn connect(addr: &str) -> io::Result<TcpStream> {

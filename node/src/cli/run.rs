@@ -7,17 +7,15 @@ use rumour::{Credentials, Node, NodeBuilder, NodeError, Tuning};
 use super::args::RunArgs;
 use super::credentials::CredentialFiles;
 use super::doors::{self, Doors};
-use super::otlp::Exporter;
 use super::reload::Reloader;
 use super::server::Server;
 use super::settings::Written;
 use super::signals::{self, Hangups, told_to_stop};
 use super::watched_files::WatchedFiles;
-use super::{Failure, logging, run_nodes, snapshot, text_file};
+use super::{Failure, logging, otlp, run_nodes, snapshot, text_file};
 
 /// Who gives less has forgotten the unit.
 const MEMORY_MIN: u64 = 100_000;
-const TRACE_SHARE: f64 = 0.001;
 
 /// A node before anything listens, with all files read.
 pub(super) struct Prepared {
@@ -31,10 +29,9 @@ pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
     let mut watched = WatchedFiles::default();
     let (doors, node, files) = (Doors::of(args, &mut watched)?, builder(args)?, CredentialFiles::of(args)?);
     let credentials = files.read()?;
-    let node = match (&args.otlp, args.trace_share) {
-        (Some(url), share) => node.traces(Exporter::start(url, name(args)?)?, share.unwrap_or(TRACE_SHARE)),
-        (None, Some(_)) => return Err(Failure::usage("say where traces go: --otlp http://127.0.0.1:4318")),
-        (None, None) => node,
+    let node = match otlp::start(args, name(args)?)? {
+        Some((exporter, share)) => node.traces(exporter, share),
+        None => node,
     };
     logging::parse(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER))?;
     Ok(Prepared {

@@ -205,8 +205,9 @@ fn status_reports_what_operators_and_programs_look_for() {
     assert!(applied.as_u64().is_some_and(|applied| applied >= 100), "{applied}");
 
     let url = format!("http://{}", local(nodes[1].spec.admin()));
-    let output = run(dir.path(), &["status", "--admin", &url]);
-    let text = String::from_utf8(output.stdout).expect("text");
-    assert!(text.starts_with("b in cluster rumour: healthy, up 0:00:"), "{text}");
+    let text = wait_for("the cluster is healthy", PATIENCE, || {
+        let text = String::from_utf8(run(dir.path(), &["status", "--admin", &url]).stdout).expect("text");
+        if text.starts_with("b in cluster rumour: healthy, up 0:00:") { Ok(text) } else { Err(text) }
+    });
     assert!(text.contains("keys 100,") && text.lines().any(|line| line.starts_with("a  ")), "{text}");
 }

@@ -14,7 +14,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::cluster::membership::MemberState;
 use crate::engine::Engine;
-use crate::status::{Coverage, Warning};
+use crate::status::{Coverage, Status, Warning};
 pub(super) use history::History;
 pub use history::{MemberFigures, Sample};
 pub use verdict::{Health, Verdict};
@@ -81,9 +81,25 @@ pub(super) async fn sample_loop(engine: Engine, history: Arc<Mutex<History>>) {
     }
 }
 
+/// The body of `GET /api/v1/status`.
+#[derive(Serialize)]
+pub(super) struct StatusWithVerdict {
+    #[serde(flatten)]
+    status: Status,
+    verdict: Verdict,
+}
+
+pub(super) fn status(engine: &Engine, history: &Mutex<History>) -> StatusWithVerdict {
+    let status = engine.status();
+    StatusWithVerdict { verdict: overview_of(status.clone(), engine, history).verdict, status }
+}
+
 pub(super) fn overview(engine: &Engine, history: &Mutex<History>) -> Overview {
-    let (status, at_ms, slots) =
-        (engine.status(), engine.now_ms(), engine.coverage().unwrap_or(Coverage::UNKNOWN));
+    overview_of(engine.status(), engine, history)
+}
+
+fn overview_of(status: Status, engine: &Engine, history: &Mutex<History>) -> Overview {
+    let (at_ms, slots) = (engine.now_ms(), engine.coverage().unwrap_or(Coverage::UNKNOWN));
     let history = history.lock().clone();
     let mut members = verdict::members(&status, &history, |node| engine.place_of(node));
     let verdict =

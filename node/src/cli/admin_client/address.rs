@@ -1,4 +1,4 @@
-//! The address of an HTTP server, in the forms that people write.
+//! The address of a server, in the forms that people write.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr, UdpSocket};
@@ -45,6 +45,13 @@ impl Address {
     /// The URL with the user and password, and without a trailing slash.
     pub(in crate::cli) fn url(&self) -> String {
         self.to_string().replacen("://", &format!("://{}", self.login), 1)
+    }
+
+    /// `host:port`, if the address has nothing else.
+    pub(in crate::cli) fn socket(&self) -> Option<String> {
+        let port =
+            self.port.filter(|_| self.tls.is_none() && self.login.is_empty() && self.path.is_empty())?;
+        Some(format!("{}:{port}", self.host))
     }
 
     pub(super) fn is_same_socket(&self, other: &Self) -> bool {

@@ -25,7 +25,7 @@ use report::Report;
 #[derive(Debug, clap::Args)]
 pub(crate) struct BenchArgs {
     /// Redis port of rumour or of any other server; connections take turns among several
-    #[arg(long, default_value = "127.0.0.1:6379", value_name = "HOST:PORT", value_delimiter = ',', value_parser = host_and_port)]
+    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_delimiter = ',', value_parser = host_and_port)]
     redis: Vec<String>,
     /// GET, SET, or nine GET to one SET; keys are written before they are read
     #[arg(long, value_enum, default_value_t = Work::Mixed)]

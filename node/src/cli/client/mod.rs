@@ -26,10 +26,10 @@ const INPUT_BYTES_LIMIT: u64 = 128 * 1024 * 1024;
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClientArgs {
     /// The Redis port of any node
-    #[arg(long, default_value = "127.0.0.1:6379", value_name = "HOST:PORT", value_parser = host_and_port)]
+    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_parser = host_and_port)]
     redis: String,
-    /// Short for --redis 127.0.0.1:PORT
-    #[arg(long, short, conflicts_with = "redis")]
+    /// Use 127.0.0.1:PORT instead of --redis
+    #[arg(long, short)]
     port: Option<u16>,
     /// The database to select
     #[arg(long, short = 'n', default_value_t = 0, value_name = "N")]

@@ -31,7 +31,7 @@ pub(crate) struct ImportArgs {
     /// An RDB file of Redis or Valkey, as BGSAVE writes it
     file: PathBuf,
     /// The Redis port of any node
-    #[arg(long, default_value = "127.0.0.1:6379", value_name = "HOST:PORT", value_parser = host_and_port)]
+    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_parser = host_and_port)]
     redis: String,
     #[command(flatten)]
     access: RedisAccess,

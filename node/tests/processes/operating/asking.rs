@@ -3,6 +3,8 @@
 use std::net::UdpSocket;
 use std::process::Output;
 
+use serde_json::Value;
+
 use super::{output, wait_overview};
 use crate::admin::request;
 use crate::authority::Authority;
@@ -35,6 +37,10 @@ fn every_command_accepts_every_form_of_address() {
     for start in ["", ":", "localhost:", "0.0.0.0:", "[::ffff:127.0.0.1]:", "HTTP://localhost:"] {
         output(&dir, &format!("health --admin {start}{port}"));
     }
+    for start in ["", "localhost:", "redis://127.0.0.1:"] {
+        assert_eq!(output(&dir, &format!("cli --redis {start}{} PING", node.spec.redis())), "PONG\n");
+    }
+    assert_succeeds(&dir, "cli PING", &[("RUMOUR_REDIS", &format!("0.0.0.0:{}", node.spec.redis()))]);
     for wrong in ["off", "localhost:x", "localhost:65536", "localhost:", "http://localhost:1?x"] {
         assert!(one_line(&run_with(&dir, &format!("health --admin {wrong}"), &[]), 2).contains("--admin"));
     }
@@ -123,8 +129,10 @@ fn wait_agreement(dir: &TempDir, node: &Node, health: &str, cause: &str) -> Stri
     wait_for("the views agree", PATIENCE, || {
         let verdict = node.ask("top")?["verdict"].take();
         let (status, top) = (ask("status"), ask("top"));
+        let (_, api) = request(node.spec.admin(), "GET /api/v1/status", "Host: localhost")?;
         let agree = status.starts_with(&format!("a in cluster rumour: {health},"))
             && status.lines().nth(1) == top.lines().nth(1)
+            && serde_json::from_str::<Value>(&api).unwrap()["verdict"] == verdict
             && node.status()["verdict"] == verdict;
         if agree { Ok(status) } else { Err(format!("{status}\n{top}")) }
     })

@@ -288,3 +288,28 @@ fn a_collector_is_reached_by_mutual_tls() {
     assert_eq!(collector.next().spans().len(), 1);
     wait_logged(&with_key("localhost.ours.key"), "OTEL_EXPORTER_OTLP_CLIENT_KEY");
 }
+
+#[test]
+fn the_endpoint_and_the_sampler_come_from_the_environment() {
+    let (dir, collector) = (TempDir::new(), Collector::start());
+    let (root, base) = (collector.url(), format!("{}/base/", collector.url()));
+    let (general, traces) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
+    let paths = |flags: &[(&str, &str)], variables: &[(&str, &str)]| {
+        let mut node = serve(&dir, flags, variables);
+        make_span(&node);
+        shut_down(&mut node);
+        collector.take().into_iter().map(|export| export.path).next()
+    };
+    let all = ("--trace-share", "1");
+    assert_eq!(
+        paths(&[], &[(general, &base), ("OTEL_TRACES_SAMPLER", "always_on")]).unwrap(),
+        "/base/v1/traces"
+    );
+    assert_eq!(paths(&[all], &[(general, &base), (traces, &root)]).unwrap(), "/");
+    assert_eq!(paths(&[all, ("--otlp", &root)], &[(traces, &base)]).unwrap(), "/v1/traces");
+    for off in
+        [("OTEL_TRACES_EXPORTER", "none"), ("OTEL_EXPORTER_OTLP_PROTOCOL", "grpc"), (traces, "ftp://x")]
+    {
+        assert_eq!(paths(&[all], &[(general, &base), off]), None);
+    }
+}
