@@ -1,5 +1,7 @@
 //! `rumour run`.
 
+use std::fs::File;
+
 use rumour::disk::DiskSettings;
 use rumour::redis::{RedisDoor, Shutdown};
 use rumour::{Credentials, Node, NodeBuilder, NodeError, Tuning};
@@ -51,6 +53,11 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
     builder(args)?.credentials(credentials.clone()).check()?;
     let log = logging::start(args.log.as_deref().unwrap_or(logging::DEFAULT_FILTER), args.log_json)?;
     run_nodes(async {
+        if let Some(file) = args.left_file.as_ref().filter(|file| file.exists()) {
+            tracing::warn!(file = %file.display(), "this node has left its cluster: to join again, delete the file and restart");
+            signals::tell_started();
+            return if args.stay_after_leave { told_to_stop().await } else { Ok(()) };
+        }
         let ((shutdown, mut shutdowns), hangups) = (tokio::sync::mpsc::channel(1), Hangups::new()?);
         let mut server =
             Server::launch(node, doors, |door: RedisDoor| door.stopping(shutdown).logging(log.clone()))
@@ -83,6 +90,12 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
         };
         let left = match leaves {
             true => {
+                // First, because the machine may go down while the node leaves.
+                if let Some(file) = &args.left_file
+                    && let Err(error) = File::create(file).and_then(|file| file.sync_all())
+                {
+                    tracing::error!(file = %file.display(), %error, "cannot record that the node leaves: do not start it again");
+                }
                 // The first signal hurries it up.
                 let impatient = async {
                     told_to_stop().await?;

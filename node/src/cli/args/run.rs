@@ -165,6 +165,9 @@ pub(crate) struct RunArgs {
     /// After `rumour leave`, wait for SIGTERM instead of ending: for where an ended process is started again
     #[arg(long, env = "RUMOUR_STAY_AFTER_LEAVE", value_parser = BoolishValueParser::new())]
     pub(crate) stay_after_leave: bool,
+    /// File that `rumour leave` creates. While it exists the node does not start, so a reboot cannot make it a member again
+    #[arg(long, env = "RUMOUR_LEFT_FILE", value_name = "FILE")]
+    pub(crate) left_file: Option<PathBuf>,
     /// Send traces to this collector of OpenTelemetry, such as `http://127.0.0.1:4318` [default: none]
     #[arg(long, env = "RUMOUR_OTLP", value_name = "URL")]
     pub(crate) otlp: Option<String>,
