@@ -97,13 +97,13 @@ fn is_der(bytes: &[u8]) -> bool {
     matches!(bytes, [0x30, length, rest @ ..] if matches!(length, 0x80..=0x83) || usize::from(*length) == rest.len())
 }
 
-/// The one value that a file holds, without the spaces and quotes around it. Whatever is between quotes is kept.
+/// The one value that a file holds, without the spaces and quotes around it. Spaces just inside plain quotes are dropped too, as in 0.2.0.
 pub(super) fn word(file: &str) -> &str {
     let word = file.trim_matches(text::is_blank);
     let quoted = |quote: char| word.strip_prefix(quote)?.strip_suffix(quote);
     let typographic =
         || word.strip_prefix(text::is_typographic_quote)?.strip_suffix(text::is_typographic_quote);
-    quoted('"').or_else(|| quoted('\'')).or_else(typographic).unwrap_or(word)
+    quoted('"').or_else(|| quoted('\'')).map(str::trim).or_else(typographic).unwrap_or(word)
 }
 
 /// The keys or tokens of a file with their line numbers, without empty lines and comments.
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_word_comes_without_what_is_around_it() {
-        for text in ["open sesame\n", "\"open sesame\" \r\n", " 'open sesame'"] {
+        for text in ["open sesame\n", "\"open sesame\" \r\n", " 'open sesame'", "' open sesame '"] {
             assert_eq!(word(text), "open sesame");
         }
         assert_eq!((word("\""), word("'a\"")), ("\"", "'a\""));

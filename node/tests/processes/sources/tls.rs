@@ -81,6 +81,8 @@ fn certificates_are_verified_as_by_libpq() {
             ("sslmode=verify-full&sslrootcert=ca.crt&host=localhost&hostaddr=127.0.0.1", "", "encrypted"),
             ("host=localhost", "PGSSLMODE=verify-full PGSSLROOTCERT=other.crt", "not issued by"),
             ("host=localhost&sslrootcert=system", "", "encrypted"),
+            ("host=localhost&sslmode=verify-full", "", "encrypted"),
+            ("host=localhost&sslmode=verify-full", "HOME=home", "not issued by"),
             ("", "PGSSLROOTCERT=system", "is not for 127.0.0.1"),
             ("", "PGSSLMODE=verify_full", "verify_full"),
             ("sslmode=verify-ca&sslrootcert=ca.crt", "PGSSLCRL=revoked.crl", "PGSSLCRL"),

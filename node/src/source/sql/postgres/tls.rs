@@ -88,11 +88,16 @@ impl Tls {
     /// As in libpq, roots that are present are used in every mode.
     fn roots(&self) -> Result<Option<Verifier>, String> {
         let unusable = |error| format!("cannot use sslrootcert: {error}");
-        let listed = if self.root.as_deref() == Some(SYSTEM) {
-            rustls_native_certs::load_native_certs().certs
-        } else if let Some(pem) = read("sslrootcert", self.root.as_deref(), "root.crt")? {
+        let file = match self.root.as_deref() {
+            Some(SYSTEM) => None,
+            given => read("sslrootcert", given, "root.crt")?,
+        };
+        let listed = if let Some(pem) = file {
             authorities(&pem).map_err(unusable)?
-        } else if self.mode >= Mode::VerifyCa {
+        } else if self.mode == Mode::VerifyFull {
+            // libpq demands `sslrootcert=system` for this. URLs written for 0.2.0 lack it, and the host name is checked.
+            rustls_native_certs::load_native_certs().certs
+        } else if self.mode == Mode::VerifyCa {
             return Err("this sslmode needs root certificates: add sslrootcert=FILE to the URL, \
                         or sslmode=verify-full&sslrootcert=system for a public authority"
                 .into());
