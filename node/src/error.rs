@@ -69,7 +69,7 @@ pub enum MaintenanceError {
     #[error("{0} owns no slots any more, or is no member; `rumour members` lists them")]
     Unknown(NodeId),
     /// This member would not keep it. Nothing has changed.
-    #[error("{0} runs the former release, which knows no maintenance: upgrade it first")]
+    #[error("{0} runs version 0.1.0, which has no maintenance mode: upgrade it first")]
     FormerRelease(NodeId),
     /// This member did not answer, and may take the other one out. Some know of it.
     #[error("{0} could not be told: say it again")]

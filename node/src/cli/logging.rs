@@ -18,7 +18,7 @@ pub(super) struct Log(reload::Handle<EnvFilter, Registry>);
 
 /// Lines go to standard error.
 pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
-    // The former release has started all the same.
+    // An invalid filter is only reported, because 0.1.0 started with one.
     check(filter).err().iter().for_each(|why| output::complain(why));
     let (filter, handle) = reload::Layer::new(parse(filter)?);
     // Files and pipes get no colours.

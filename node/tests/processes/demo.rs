@@ -5,7 +5,9 @@ use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::support::{Client, PATIENCE, Reply, TempDir, free_ports, local, one_line, rumour, run, wait_for};
+use crate::support::{
+    Client, PATIENCE, Reply, TempDir, free_ports, local, one_line, rumour, run, send_signal, wait_for,
+};
 
 /// How long the demo may take until its peers are up.
 const UP_LIMIT: Duration = Duration::from_secs(10);
@@ -21,7 +23,6 @@ impl Drop for Guard {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn the_demo_shows_its_peers_replicates_and_ends_cleanly() {
     let dir = TempDir::new();
     let base = free_ports(23);
@@ -69,8 +70,7 @@ fn the_demo_shows_its_peers_replicates_and_ends_cleanly() {
         other => Err(format!("{other:?}")),
     });
 
-    let sent = Command::new("kill").args(["-s", "INT", &demo.0.id().to_string()]).status();
-    assert!(sent.expect("kill is there").success());
+    send_signal(&demo.0, "INT");
     let ended = wait_for("the demo ends", PATIENCE, || {
         demo.0.try_wait().expect("it can be asked").ok_or("it runs".to_owned())
     });

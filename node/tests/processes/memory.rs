@@ -82,7 +82,6 @@ fn what_a_node_has_evicted_is_fetched_when_a_command_needs_it() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn what_cannot_be_fetched_is_not_begun_anew() {
     let dir = TempDir::new();
     let [small, large] = small_and_large(&dir);

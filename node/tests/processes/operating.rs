@@ -99,16 +99,45 @@ fn the_overview_says_what_is_wrong_and_what_to_do() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn a_cluster_that_has_shrunk_below_its_copies_is_warned_of() {
     let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 2, |spec| spec);
+    let nodes = cluster_with(&dir, 2, |spec| spec.with("--max-memory", "100mb"));
     wait_settled(&nodes);
     assert_eq!(wait_overview(&nodes[0], "it answers", |_| true)["warnings"], serde_json::json!([]));
     nodes[1].signal("TERM");
     wait_overview(&nodes[0], "it warns", |seen| {
         seen["warnings"].to_string().contains("of 2 copies of each key there is room for 1")
     });
+}
+
+#[test]
+fn a_cache_without_a_memory_limit_says_so_at_start_and_in_the_status() {
+    let dir = TempDir::new();
+    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    for text in [node.log(), node.status()["warnings"].to_string()] {
+        assert!(text.contains("no memory limit") && text.contains("Set --max-memory"), "{text}");
+    }
+}
+
+#[test]
+fn the_version_info_and_the_build_metric_name_the_commit() {
+    let dir = TempDir::new();
+    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let version = String::from_utf8(run(dir.path(), &["--version"]).stdout).expect("text");
+    let info = String::from_utf8(node.client().say("INFO server").bytes()).expect("text");
+    let metrics =
+        ureq::get(format!("http://{}/metrics", local(node.spec.admin()))).call().expect("it answers");
+    let metrics = metrics.into_body().read_to_string().expect("text");
+
+    // A copy of the source without git has no commit.
+    let (number, commit) = (env!("CARGO_PKG_VERSION"), rumour::COMMIT.unwrap_or_default());
+    assert_eq!(version.replace(&format!(" ({commit})"), ""), format!("rumour {number}\n"));
+    assert!(version.contains(commit), "{version}");
+    assert_eq!(info.lines().find_map(|line| line.strip_prefix("rumour_commit:")), rumour::COMMIT);
+    assert!(
+        metrics.contains(&format!("rumour_build_info{{version=\"{number}\",commit=\"{commit}\"}} 1")),
+        "{metrics}"
+    );
 }
 
 #[test]
@@ -147,7 +176,6 @@ fn commands_say_why_they_find_no_settings_and_no_snapshots() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn settings_are_checked_printed_and_read_again() {
     let dir = TempDir::new();
     keygen(&dir, "cluster.key");
@@ -201,7 +229,6 @@ fn settings_are_checked_printed_and_read_again() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn a_bench_counts_the_requests_that_a_stall_has_held_back() {
     let dir = TempDir::new();
     let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();

@@ -5,10 +5,9 @@ use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::support::{PATIENCE, Reply, Spec, TempDir, free_ports, keygen, one_line, rumour};
+use crate::support::{PATIENCE, Reply, Spec, TempDir, free_ports, keygen, one_line, rumour, send_signal};
 
 #[test]
-#[ignore = "needs the kill program"]
 fn nodes_whose_log_does_not_fit_outlive_the_death_of_another() {
     let dir = TempDir::new();
     let key = keygen(&dir, "cluster.key");
@@ -32,7 +31,6 @@ fn nodes_whose_log_does_not_fit_outlive_the_death_of_another() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn a_node_whose_log_nobody_reads_answers_and_ends() {
     let dir = TempDir::new();
     let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"));
@@ -48,7 +46,6 @@ fn a_node_whose_log_nobody_reads_answers_and_ends() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn a_command_ends_quietly_once_nobody_reads_on_and_says_where_nothing_fits() {
     let dir = TempDir::new();
     let demo = || rumour(dir.path(), &["demo", "--nodes", "2", "--base-port", &free_ports(13).to_string()]);
@@ -63,7 +60,7 @@ fn a_command_ends_quietly_once_nobody_reads_on_and_says_where_nothing_fits() {
     BufReader::new(child.stdout.take().expect("a pipe")).read_line(&mut first).expect("a line");
     assert!(first.contains("2 peers found each other"), "{first}");
     // The rest of the table may have been written before the pipe was closed.
-    let _ = std::process::Command::new("kill").args(["-s", "INT", &child.id().to_string()]).status();
+    send_signal(&child, "INT");
     let output = child.wait_with_output().expect("it ends");
     assert_eq!((output.status.code(), String::from_utf8_lossy(&output.stderr).as_ref()), (Some(0), ""));
 

@@ -88,7 +88,7 @@ fn clients_connect_by_tls_as_a_user_and_get_the_errors_of_redis() {
 }
 
 #[test]
-#[ignore = "needs redis-cli and the kill program"]
+#[ignore = "needs redis-cli"]
 fn wrong_and_expired_certificates_are_refused_and_counted_and_a_new_one_is_taken_up() {
     let dir = TempDir::new();
     let (ours, spec) = encrypted(&dir);
@@ -124,7 +124,6 @@ fn wrong_and_expired_certificates_are_refused_and_counted_and_a_new_one_is_taken
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn a_changed_users_file_disconnects_those_it_concerns_and_a_wrong_one_nobody() {
     let dir = TempDir::new();
     let file = dir.write("users.acl", USERS);
@@ -299,7 +298,6 @@ fn a_client_that_is_killed_while_it_reads_nothing_is_gone_with_its_requests() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn the_cluster_key_is_changed_while_the_cluster_runs() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour::source::*;
-use sqlx::{AssertSqlSafe, Connection, PgConnection, SqliteConnection, raw_sql};
+use sqlx::{AssertSqlSafe, Connection, SqliteConnection, raw_sql};
 use tempfile::TempDir;
 
 use crate::postgres::{PASSWORD, Postgres};
@@ -215,10 +215,11 @@ async fn postgres_may_be_slow_or_away() {
     let table = SqlTable::new(server.url(), "t").unwrap().time_limit(SHORT);
     put(&table, "k", "first", 1).await.unwrap();
 
-    let mut other = PgConnection::connect(&server.url()).await.unwrap();
-    raw_sql("BEGIN; SELECT FROM t FOR UPDATE").execute(&mut other).await.unwrap();
+    let (other, connection) = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    other.batch_execute("BEGIN; SELECT FROM t FOR UPDATE").await.unwrap();
     assert_transient(put(&table, "k", "late", 1).await, "statement timeout");
-    other.close().await.unwrap();
+    other.batch_execute("ROLLBACK").await.unwrap();
     assert_eq!(get(&table, "k").await.unwrap(), "first");
 
     server.stop();

@@ -76,7 +76,11 @@ pub(super) fn register(registry: &mut Registry, status: &Status, coverage: Optio
         "Keys that have expired here",
         ConstCounter::new(status.expiry.expired),
     );
-    gauges(registry, ("build_info", "version"), "Always 1", [(status.version.as_str(), 1.0)].into_iter());
+    let build = Family::<[(&str, Text); 2], Gauge<f64, AtomicU64>>::default();
+    let labels =
+        [("version", status.version.as_str().into()), ("commit", crate::COMMIT.unwrap_or_default().into())];
+    build.get_or_create(&labels).set(1.0);
+    registry.register("build_info", "Always 1", build);
     let doors = || status.doors.iter().map(|(name, door)| (name.as_str(), door));
     let is_connected = |state| !matches!(state, MemberState::Suspect | MemberState::Down);
     let peers = status

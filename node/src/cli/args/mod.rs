@@ -19,7 +19,7 @@ use super::import::ImportArgs;
 
 /// A peer-to-peer cache: peers take writes everywhere and end up equal.
 #[derive(Debug, Parser)]
-#[command(name = "rumour", version, arg_required_else_help = true)]
+#[command(name = "rumour", version = rumour::VERSION, arg_required_else_help = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

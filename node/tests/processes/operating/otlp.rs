@@ -180,7 +180,6 @@ fn spans_are_flushed_when_a_node_leaves() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn spans_are_flushed_at_sigterm_and_ctrl_c() {
     for signal in ["TERM", "INT"] {
         assert_flushed_by(|_, node| node.signal(signal));
