@@ -148,7 +148,7 @@ impl Settings {
         match self.choose_url(&ENDPOINTS)? {
             // As with AWS's own tools, writing http:// is consent enough.
             Some(url) if url.scheme() == "http" => {
-                _ = self.0.entry("AWS_ALLOW_HTTP".into()).or_insert("true".into())
+                _ = self.0.entry("AWS_ALLOW_HTTP".into()).or_insert("true".into());
             }
             Some(_) => {}
             None => self.check_aws_host()?,

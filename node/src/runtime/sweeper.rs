@@ -120,7 +120,7 @@ impl Sweeper {
         self.announced = number;
         for scope in scopes {
             worker::occupy(|| {
-                self.engine.tracked.may_have_changed(scope.literal_prefix(), |key| scope.covers(key))
+                self.engine.tracked.may_have_changed(scope.literal_prefix(), |key| scope.covers(key));
             });
             tokio::task::consume_budget().await;
         }

@@ -226,7 +226,7 @@ mod tests {
 
     #[tokio::test]
     #[ignore = "needs a server: RUMOUR_TEST_S3=s3://bucket, AWS_ENDPOINT and credentials"]
-    async fn s3_keeps_the_contract() {
+    async fn release_only_s3_keeps_the_contract() {
         let bucket = std::env::var("RUMOUR_TEST_S3").unwrap();
         let location = format!("{bucket}/snapshots-{}", std::process::id());
         keeps_the_contract(&ObjectStorage::open(&location).unwrap()).await;

@@ -208,7 +208,7 @@ impl AttachedSource {
             match self.write_alike(group.iter().map(|at| &writes[*at]).collect()).await {
                 Ok(each) => group.into_iter().zip(each).for_each(|(at, result)| results[at] = result),
                 Err(error) if error.is_transient() => {
-                    group.into_iter().for_each(|at| results[at] = Err(error.clone()))
+                    group.into_iter().for_each(|at| results[at] = Err(error.clone()));
                 }
                 Err(_) => {}
             }

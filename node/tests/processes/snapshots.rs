@@ -132,7 +132,6 @@ fn all_nodes_are_killed_under_load_and_come_back_with_the_latest_snapshot() {
 }
 
 #[test]
-#[ignore = "needs the kill program"]
 fn nodes_with_folders_of_their_own_stop_together_and_one_goes_on_alone_when_it_is_told_to() {
     let dir = TempDir::new();
     let mut nodes = cluster_with(&dir, 2, |spec| {

@@ -18,6 +18,13 @@ mod replaced_file;
 
 const SHORT: Duration = Duration::from_secs(1);
 
+/// Opens a session like that of another application.
+async fn connect(server: &Postgres) -> tokio_postgres::Client {
+    let (client, connection) = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
+}
+
 enum Db {
     Postgres(Postgres),
     Sqlite(TempDir),
@@ -215,8 +222,7 @@ async fn postgres_may_be_slow_or_away() {
     let table = SqlTable::new(server.url(), "t").unwrap().time_limit(SHORT);
     put(&table, "k", "first", 1).await.unwrap();
 
-    let (other, connection) = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await.unwrap();
-    tokio::spawn(connection);
+    let other = connect(&server).await;
     other.batch_execute("BEGIN; SELECT FROM t FOR UPDATE").await.unwrap();
     assert_transient(put(&table, "k", "late", 1).await, "statement timeout");
     other.batch_execute("ROLLBACK").await.unwrap();

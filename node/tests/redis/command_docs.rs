@@ -14,7 +14,7 @@ fn collect(docs: &Reply, texts: &mut Vec<String>, containers: &mut Vec<String>) 
             match field.text() {
                 "summary" | "complexity" => texts.push(value.text().replace("\\'", "'")),
                 "history" => {
-                    texts.extend(value.items().iter().map(|entry| entry.items()[1].text().to_owned()))
+                    texts.extend(value.items().iter().map(|entry| entry.items()[1].text().to_owned()));
                 }
                 "subcommands" => {
                     containers.push(name.text().to_owned());

@@ -69,7 +69,7 @@ fn sections(pem: &[u8], file: &str) -> Result<Vec<Section>, FileError> {
                 (None, _) => {}
                 (Some(section), Some(_)) => return Err(section.unfinished(file)),
                 (Some(_), None) if line.to_ascii_uppercase().starts_with("-----END ") => {
-                    all.extend(open.take())
+                    all.extend(open.take());
                 }
                 (Some(section), None) => section.body.push(line.to_owned()),
             }

@@ -224,7 +224,7 @@ fn agent(url: &Url) -> Agent {
                         certificate.name,
                         key.name,
                         error.into_text()
-                    ))
+                    ));
                 })
                 .ok()
         }

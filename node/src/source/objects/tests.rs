@@ -99,7 +99,7 @@ async fn the_highest_stamp_wins() {
 
 #[tokio::test]
 #[ignore = "needs a server: RUMOUR_TEST_S3=s3://bucket, AWS_ENDPOINT and credentials"]
-async fn s3_does_the_same() {
+async fn release_only_s3_does_the_same() {
     let bucket = std::env::var("RUMOUR_TEST_S3").unwrap();
     let objects = Objects::open(format!("{bucket}/source-{}", std::process::id())).unwrap();
     keeps_keys_apart(&objects).await;

@@ -4,14 +4,14 @@ use super::*;
 
 /// Runs `first` in a transaction, and `then` once `write` waits for one of its locks.
 async fn meet(server: &Postgres, first: &str, write: impl Future<Output = ()>, then: &str) {
-    let mut other = PgConnection::connect(&server.url()).await.unwrap();
-    raw_sql(AssertSqlSafe(format!("BEGIN; {first}"))).execute(&mut other).await.unwrap();
+    let other = connect(server).await;
+    other.batch_execute(&format!("BEGIN; {first}")).await.unwrap();
     let finish = async {
         let waiting = "SELECT FROM pg_locks WHERE NOT granted";
-        while raw_sql(waiting).fetch_all(&mut other).await.unwrap().is_empty() {
+        while other.query(waiting, &[]).await.unwrap().is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        raw_sql(AssertSqlSafe(format!("{then}; COMMIT"))).execute(&mut other).await.unwrap();
+        other.batch_execute(&format!("{then}; COMMIT")).await.unwrap();
     };
     let both = async { tokio::join!(write, finish) };
     tokio::time::timeout(crate::support::PATIENCE, both).await.unwrap();
