@@ -25,6 +25,7 @@ fn check(Settings { mut args, .. }: Settings) -> Result<(), Failure> {
             .map(|path| text_file::read_key(&path, "the key of the snapshots"))
             .transpose()?;
         (args.snapshots, args.snapshot_every, args.snapshot_keep) = (None, None, None);
+        args.snapshot_keep_for = None;
     }
     args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;
     run::prepare(&args)?.node.check()?;

@@ -30,8 +30,10 @@ pub(super) fn snapshot(command: SnapshotCommand, written: &Written) -> Result<()
 /// What the flags of a node say about snapshots.
 pub(super) fn settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, Failure> {
     let Some(location) = &args.snapshots else {
-        let is_meant =
-            args.snapshot_every.is_some() || args.snapshot_keep.is_some() || args.snapshot_key_file.is_some();
+        let is_meant = args.snapshot_every.is_some()
+            || args.snapshot_keep.is_some()
+            || args.snapshot_keep_for.is_some()
+            || args.snapshot_key_file.is_some();
         return if is_meant { Err(nowhere()) } else { Ok(None) };
     };
     let mut settings = SnapshotSettings::new(location).map_err(Failure::failed)?;
