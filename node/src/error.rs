@@ -208,7 +208,7 @@ pub enum CacheError {
     /// The source did not take a write. After a [transient](SourceError::is_transient) error it may have it all the same.
     #[error("the source did not take the write: {0}")]
     SourceFailed(SourceError),
-    /// The writes that wait for the source have reached the [queue limit](crate::source::Source::queue_limit), or a quarter of the memory limit.
+    /// The writes that wait for the source have reached the [queue limit](crate::source::Source::queue_limit), or their share of the memory limit.
     #[error("too many writes wait for the source of the namespace {namespace:?}; `rumour status` says why")]
     SourceBehind {
         /// The namespace.

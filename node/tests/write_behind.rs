@@ -43,6 +43,8 @@ async fn writes_that_wait_for_their_source_keep_to_a_quarter_of_the_memory() {
     let source = Source::new(Table { is_up: is_up.clone() }).write_behind(Duration::ZERO);
     let node = Node::builder().name("a").cluster_key(ClusterKey::generate().unwrap()).listen("127.0.0.1:0");
     let node = node.namespace(NamespaceSettings::new("rows", "row:")).source("rows", source);
+    let healthy = Source::new(Table { is_up: Arc::new(AtomicBool::new(true)) }).write_behind(Duration::ZERO);
+    let node = node.namespace(NamespaceSettings::new("healthy", "healthy:")).source("healthy", healthy);
     let node = node.max_memory(MEMORY_BYTES as u64).start().await.unwrap();
     let (cache, value) = (node.cache(), Bytes::from(vec![b'v'; VALUE_BYTES]));
     let others: Vec<String> = (0..50).map(|number| format!("other:{number}")).collect();
@@ -57,7 +59,8 @@ async fn writes_that_wait_for_their_source_keep_to_a_quarter_of_the_memory() {
             Err(error) => assert!(matches!(error, CacheError::SourceBehind { .. }), "{error}"),
         }
     }
-    assert!((45..=50).contains(&accepted), "{accepted}");
+    assert!((22..=25).contains(&accepted), "two sources share the quarter: {accepted}");
+    cache.set("healthy:1", value.clone()).await.unwrap();
     assert!(cache.get_many(others).await.unwrap().iter().all(Option::is_some));
     cache.set("row:0", "a waiting write can be replaced by one that is shorter").await.unwrap();
 

@@ -50,8 +50,11 @@ impl SourceTable {
             Some(table) => Source::new(self.sql(&url, table, time_limit)?),
             None if is_sql || names_columns => return Err(self.wrong("say which table")),
             None => {
-                // No usage error: the folder may be mounted later.
-                let objects = Objects::open(&url).map_err(|error| Failure::failed(self.about(error)))?;
+                // A missing folder is no usage error, because it may be mounted later.
+                let is_folder = !url.contains("://") || url.starts_with("file:");
+                let objects = Objects::open(&url).map_err(|error| {
+                    if is_folder { Failure::failed(self.about(error)) } else { self.wrong(error) }
+                })?;
                 Source::new(if write == "behind" { objects.stamped() } else { objects })
             }
         };

@@ -66,7 +66,7 @@ impl EngineState {
         let entry = {
             let (mut dirty, entry) = (source.dirty.lock(), self.journal_of(key));
             match entry.as_ref().and_then(journal::unwritten) {
-                Some(_) => dirty.insert(key, Instant::now()),
+                Some(value) => dirty.insert(key, value.map_or(0, |value| value.len()), Instant::now()),
                 None => dirty.remove(key),
             }
             entry

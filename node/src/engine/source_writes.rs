@@ -13,6 +13,9 @@ use crate::loads::Lifetime;
 use crate::outbox::Change;
 use crate::source::{AttachedSource, BATCH_LIMIT, SourceWrite, WriteMode, journal};
 
+/// Waiting writes cannot be evicted. Together they may take one part in this many of the memory limit.
+const JOURNAL_SHARE: usize = 4;
+
 /// A key with its new value; `None` deletes it.
 pub(crate) type KeyChange = (Bytes, Option<Bytes>);
 
@@ -75,11 +78,8 @@ impl Engine {
         changes: &[KeyChange],
         ends_at_ms: Option<u64>,
     ) -> Result<(), CacheError> {
-        let keys = changes.iter().map(|(key, _)| &key[..]);
-        let has_room = source.dirty.lock().has_room(keys, source.settings.queue_limit);
-        if !has_room
-            || self.inner.store.is_journal_full() && changes.iter().any(|change| self.grows_journal(change))
-        {
+        let writes = changes.iter().map(|(key, value)| (&key[..], value.as_ref().map_or(0, Bytes::len)));
+        if !source.dirty.lock().has_room(writes, source.settings.queue_limit, self.queue_bytes_limit()) {
             source.refused.add(1);
             return Err(CacheError::SourceBehind { namespace: source.namespace.clone() });
         }
@@ -94,11 +94,11 @@ impl Engine {
         self.confirm().await
     }
 
-    /// Whether a change needs more room than the write of its key that is waiting already.
-    fn grows_journal(&self, (key, value): &KeyChange) -> bool {
-        let length = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
-        let waiting = self.inner.journal_of(key).as_ref().and_then(journal::unwritten);
-        waiting.is_none_or(|waiting| length(&waiting) < length(value))
+    /// The memory for the waiting writes of one source. Each has a part of its own, so one that is down does not stop the others.
+    fn queue_bytes_limit(&self) -> usize {
+        let sources =
+            self.inner.attached.iter().filter(|source| source.settings.mode == WriteMode::Behind).count();
+        self.inner.store.bytes_limit() / JOURNAL_SHARE / sources.max(1)
     }
 
     async fn write_through(

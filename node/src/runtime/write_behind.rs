@@ -98,6 +98,12 @@ impl Runtime {
         let mut retried_at = Instant::now();
         loop {
             sleep(CONFLICT_TICK).await;
+            // The write that resolves a conflict may be stuck in the queue of a source that fails or is slow.
+            let (now, margin) = (Instant::now(), source.settings.retry_for / 2);
+            let mut others = self.engine.attached.iter().filter(|other| !Arc::ptr_eq(other, &source));
+            if others.any(|other| other.dirty.lock().is_behind(margin, now)) {
+                source.dirty.lock().restart_conflicts(now);
+            }
             let keys = source.dirty.lock().conflicts(retried_at, Instant::now());
             for keys in keys.chunks(BATCH_LIMIT) {
                 // The journal's entry may have gone to its owners.

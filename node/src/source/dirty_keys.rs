@@ -13,22 +13,26 @@ const TAKE_OVER: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// Keys looked at in one go.
 const LOOKS_LIMIT: usize = 4096;
+/// The memory that a waiting write takes besides its key and value, here and in the journal.
+const OVERHEAD_BYTES: usize = 256;
 /// The pause between two retries of conflicts grows from the first to the second.
 const CONFLICT_PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 
 #[derive(Debug)]
 pub(crate) struct DirtyKeys {
     delay: Duration,
-    keys: BTreeMap<Bytes, Times>,
+    keys: BTreeMap<Bytes, Waiting>,
     by_look: BTreeSet<(Instant, Bytes)>,
     by_age: BTreeSet<(Instant, Bytes)>,
     /// The write of a key that has met a conflict, and when it first did. Such keys are not in `by_look`.
     conflicts: BTreeMap<Bytes, (Stamp, Instant)>,
     latest_conflict: Option<Instant>,
+    bytes: usize,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Times {
+struct Waiting {
+    bytes: usize,
     since: Instant,
     next_look: Instant,
     failures: u32,
@@ -47,44 +51,75 @@ pub(crate) struct Due {
 impl DirtyKeys {
     pub(crate) fn new(delay: Duration) -> Self {
         let (keys, by_look, by_age, conflicts) = Default::default();
-        Self { delay, keys, by_look, by_age, conflicts, latest_conflict: None }
+        Self { delay, keys, by_look, by_age, conflicts, latest_conflict: None, bytes: 0 }
     }
 
     /// A key that waits already keeps its turn.
-    pub(crate) fn insert(&mut self, key: &[u8], now: Instant) {
-        if !self.contains(key) {
-            self.put(
+    pub(crate) fn insert(&mut self, key: &[u8], value_bytes: usize, now: Instant) {
+        let bytes = bytes_of(key, value_bytes);
+        match self.keys.get_mut(key) {
+            Some(waiting) => self.bytes = self.bytes - std::mem::replace(&mut waiting.bytes, bytes) + bytes,
+            None => self.put(
                 Bytes::copy_from_slice(key),
-                Times { since: now, next_look: now + self.delay, failures: 0 },
-            );
+                Waiting { bytes, since: now, next_look: now + self.delay, failures: 0 },
+            ),
         }
     }
 
-    fn put(&mut self, key: Bytes, times: Times) {
-        self.by_look.insert((times.next_look, key.clone()));
-        self.by_age.insert((times.since, key.clone()));
-        self.keys.insert(key, times);
+    fn put(&mut self, key: Bytes, waiting: Waiting) {
+        self.by_look.insert((waiting.next_look, key.clone()));
+        self.by_age.insert((waiting.since, key.clone()));
+        self.bytes += waiting.bytes;
+        self.keys.insert(key, waiting);
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) {
-        if let Some((key, times)) = self.keys.remove_entry(key) {
+        if let Some((key, waiting)) = self.keys.remove_entry(key) {
+            self.bytes -= waiting.bytes;
             self.conflicts.remove(&key);
-            self.by_look.remove(&(times.next_look, key.clone()));
-            self.by_age.remove(&(times.since, key));
+            self.by_look.remove(&(waiting.next_look, key.clone()));
+            self.by_age.remove(&(waiting.since, key));
         }
     }
 
-    /// Whether no more than `limit` keys wait if these do as well. Those that wait already always have room.
-    pub(crate) fn has_room<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, limit: usize) -> bool {
-        keys.filter(|key| !self.contains(key)).count() <= limit.saturating_sub(self.len())
+    /// Whether there is room for writes, given as keys with the lengths of their values.
+    ///
+    /// A write always has room in place of one that is at least as large, and an empty queue takes writes of any size.
+    pub(crate) fn has_room<'a>(
+        &self,
+        writes: impl Iterator<Item = (&'a [u8], usize)>,
+        keys_limit: usize,
+        bytes_limit: usize,
+    ) -> bool {
+        let (mut new_keys, mut bytes) = (0, self.bytes);
+        for (key, value_bytes) in writes {
+            let replaced = self.keys.get(key);
+            new_keys += usize::from(replaced.is_none());
+            bytes = bytes - replaced.map_or(0, |waiting| waiting.bytes) + bytes_of(key, value_bytes);
+        }
+        new_keys <= keys_limit.saturating_sub(self.len())
+            && (bytes <= bytes_limit.max(self.bytes) || self.keys.is_empty())
+    }
+
+    /// Whether the oldest write that is not in conflict has failed, or is overdue by more than `margin`.
+    pub(crate) fn is_behind(&self, margin: Duration, now: Instant) -> bool {
+        let oldest = self.by_age.iter().find(|(_, key)| !self.conflicts.contains_key(key));
+        oldest.is_some_and(|(since, key)| {
+            self.keys[key].failures > 0 || now.saturating_duration_since(*since + self.delay) > margin
+        })
+    }
+
+    /// Starts the time of all conflicts anew.
+    pub(crate) fn restart_conflicts(&mut self, now: Instant) {
+        self.conflicts.values_mut().for_each(|(_, since)| *since = now);
     }
 
     /// Records a transient failure. It ends a conflict, because an outage also delays the write that would resolve it.
     pub(crate) fn failed(&mut self, key: &[u8]) {
-        if let Some(times) = self.keys.get_mut(key) {
-            times.failures = times.failures.saturating_add(1);
+        if let Some(waiting) = self.keys.get_mut(key) {
+            waiting.failures = waiting.failures.saturating_add(1);
             if let Some((key, _)) = self.conflicts.remove_entry(key) {
-                self.by_look.insert((times.next_look, key));
+                self.by_look.insert((waiting.next_look, key));
             }
         }
     }
@@ -92,11 +127,11 @@ impl DirtyKeys {
     /// Moves a key from those that become [due](Self::due) to the [conflicts](Self::conflicts). Returns how long this write has been
     /// in conflict, or `None` the first time.
     pub(crate) fn conflicted(&mut self, key: &[u8], stamp: Stamp, now: Instant) -> Option<Duration> {
-        let (key, times) = self.keys.get_key_value(key)?;
+        let (key, waiting) = self.keys.get_key_value(key)?;
         if let Some((_, since)) = self.conflicts.get(key).filter(|(known, _)| *known == stamp) {
             return Some(now.saturating_duration_since(*since));
         }
-        self.by_look.remove(&(times.next_look, key.clone()));
+        self.by_look.remove(&(waiting.next_look, key.clone()));
         self.conflicts.insert(key.clone(), (stamp, now));
         self.latest_conflict = Some(now);
         None
@@ -119,11 +154,11 @@ impl DirtyKeys {
             .map(|(_, key)| key.clone())
             .collect();
         let looked_at = |key: Bytes| {
-            let times = self.keys[&key];
+            let waiting = self.keys[&key];
             self.remove(&key);
-            self.put(key.clone(), Times { next_look: now + LOOK_AGAIN, ..times });
-            let turns = now.saturating_duration_since(times.since + self.delay).div_duration_f64(TAKE_OVER);
-            Due { key, turns: turns as usize, failures: times.failures }
+            self.put(key.clone(), Waiting { next_look: now + LOOK_AGAIN, ..waiting });
+            let turns = now.saturating_duration_since(waiting.since + self.delay).div_duration_f64(TAKE_OVER);
+            Due { key, turns: turns as usize, failures: waiting.failures }
         };
         let mut due: Vec<Due> = due.into_iter().map(looked_at).collect();
         due.sort_by_key(|due| due.failures);
@@ -139,13 +174,13 @@ impl DirtyKeys {
         self.by_age.first().map(|(since, _)| *since)
     }
 
-    fn contains(&self, key: &[u8]) -> bool {
-        self.keys.contains_key(key)
-    }
-
     pub(crate) fn len(&self) -> usize {
         self.keys.len()
     }
+}
+
+fn bytes_of(key: &[u8], value_bytes: usize) -> usize {
+    key.len() + value_bytes + OVERHEAD_BYTES
 }
 
 #[cfg(test)]
@@ -156,8 +191,8 @@ mod tests {
     fn a_key_is_due_after_its_first_write_and_later_for_the_next_owner() {
         let (began, second) = (Instant::now(), Duration::from_secs(1));
         let mut dirty = DirtyKeys::new(2 * second);
-        dirty.insert(b"key", began);
-        dirty.insert(b"key", began + second);
+        dirty.insert(b"key", 0, began);
+        dirty.insert(b"key", 0, began + second);
         let turns = [1, 2, 3, 4, 32].map(|at| dirty.due(began + at * second).pop().map(|due| due.turns));
         assert_eq!(turns, [None, Some(0), None, Some(0), Some(1)]);
         assert_eq!(dirty.oldest(), Some(began));
@@ -171,7 +206,7 @@ mod tests {
         let at = |seconds| began + Duration::from_secs(seconds);
         let (first, second) = (Stamp::ZERO, Stamp { seq: 1, ..Stamp::ZERO });
         let mut dirty = DirtyKeys::new(Duration::ZERO);
-        dirty.insert(b"key", began);
+        dirty.insert(b"key", 0, began);
         assert_eq!(dirty.conflicted(b"key", first, began), None);
         assert_eq!((dirty.due(at(1)).len(), dirty.conflicts(began, at(1)).len()), (0, 1));
         assert_eq!([61, 65].map(|now| dirty.conflicts(at(60), at(now)).len()), [0, 1]);

@@ -37,11 +37,11 @@ const LAYOUT_AGE_MAX: Duration = Duration::from_secs(1);
 ///
 /// **Values** of `bytea` or `BLOB` pass as they are, all others as their text, which the database may respell (`jsonb`, numbers).
 /// `NULL` is absent, and so is a row that the database cannot convert. A value that its type or a `CHECK` refuses is a permanent
-/// error. A violated foreign key, unique index or `NOT NULL` is a [conflict](SourceError::conflict). All else is transient once the
-/// node runs, including what a trigger raises, since that may hit every write.
+/// error. A violated foreign key, unique index or `NOT NULL` is a [conflict](SourceError::conflict), and so is a `CHECK` in a table
+/// with further columns. All else is transient once the node runs, including what a trigger raises, since that may hit every write.
 ///
 /// Connections are made when needed, also after an outage: up to 8 to PostgreSQL, 4 to SQLite. They keep no session state, so a
-/// pooler in transaction mode works, and a SQLite file may be replaced.
+/// pooler in transaction mode works, and a SQLite file may be replaced while nothing writes to it.
 ///
 /// ```
 /// use rumour::source::SqlTable;
@@ -164,7 +164,11 @@ impl SqlTable {
             let found = batches::select(self.database(), &layout, &possible, skip).await?;
             Ok(keys.iter().map(|key| found.get(*key).cloned().flatten()).collect())
         });
-        select.await.map_err(|failure| self.transient(failure))
+        select.await.map_err(|failure| match failure {
+            // After a permanent error the node splits the batch, and does not pause the source.
+            Failure::Raised(_) => self.permanent(failure),
+            _ => self.transient(failure),
+        })
     }
 
     /// Logs one line each time that the count doubles, because clients choose the keys.
@@ -196,7 +200,7 @@ impl SqlTable {
             Ok(results)
         });
         change.await.map_err(|failure| match failure {
-            Failure::Data(_) => self.permanent(failure),
+            Failure::Data(_) | Failure::Check(_) => self.permanent(failure),
             Failure::Conflict(_) | Failure::Duplicate(_) => SourceError::conflict(self.about_table(failure)),
             _ => self.transient(failure),
         })

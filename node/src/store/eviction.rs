@@ -41,8 +41,6 @@ const NEWCOMERS_SHARE: usize = 64;
 const VERSIONS_SHARE: usize = 4;
 /// What one takes at most in a long list.
 const VERSION_BYTES: usize = size_of::<EvictedVersion>() * 5 / 4;
-/// The journal may take one part in this many of the limit.
-const JOURNAL_SHARE: usize = 4;
 
 /// The limit and how far it is used up.
 pub(super) struct Memory {
@@ -53,7 +51,6 @@ pub(super) struct Memory {
     newcomers: Arc<NewcomerCounts>,
     evicted_versions: AtomicUsize,
     version_bytes: AtomicUsize,
-    journal_bytes: AtomicUsize,
     /// Whether something that was evicted may be known no more: what is not held then need not be dead.
     forgotten: AtomicBool,
     /// Whether that is so because there was no room for all evicted versions.
@@ -136,7 +133,6 @@ impl Memory {
             newcomers,
             evicted_versions: AtomicUsize::new(0),
             version_bytes: AtomicUsize::new(0),
-            journal_bytes: AtomicUsize::new(0),
             forgotten: AtomicBool::new(false),
             versions_overflowed: AtomicBool::new(false),
             has_shares: AtomicBool::new(false),
@@ -179,9 +175,6 @@ impl Memory {
                 .fetch_add(after.evicted_versions.wrapping_sub(before.evicted_versions), Relaxed);
         }
         self.forget(after.versions_dropped - before.versions_dropped);
-        if before.journal_bytes != after.journal_bytes {
-            self.journal_bytes.fetch_add(after.journal_bytes.wrapping_sub(before.journal_bytes), Relaxed);
-        }
         if before.version_bytes != after.version_bytes {
             self.version_bytes.fetch_add(after.version_bytes.wrapping_sub(before.version_bytes), Relaxed);
         }
@@ -283,9 +276,9 @@ impl Store {
         self.make_room() != Room::Full
     }
 
-    /// Whether writes that wait for their sources have used up their share of the memory.
-    pub(crate) fn is_journal_full(&self) -> bool {
-        self.memory.journal_bytes.load(Relaxed) >= self.memory.bytes_limit() / JOURNAL_SHARE
+    /// The memory limit, or `usize::MAX` without one.
+    pub(crate) fn bytes_limit(&self) -> usize {
+        self.memory.bytes_limit()
     }
 
     /// Says how to tell whether peers still lack the latest change of a key: such keys are evicted only where nothing else is left; and by what time all

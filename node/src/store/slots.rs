@@ -16,7 +16,7 @@ use super::record::Record;
 use super::table_place::TablePlace;
 use super::tag_index::{ShardTags, listed};
 use super::tombstone_queue::TombstoneQueue;
-use crate::database::{DATABASES, JOURNAL, database_of};
+use crate::database::{DATABASES, database_of};
 
 /// Keys with a value in a database other than 0.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -47,8 +47,6 @@ pub(super) struct Counts {
     pub(super) dead_bytes: usize,
     /// Evicted entries of which hash and version are kept.
     pub(super) evicted_versions: usize,
-    /// Heap of the journal's live records, which cannot be evicted.
-    pub(super) journal_bytes: usize,
     /// Heap of records and tables.
     pub(super) bytes: usize,
     /// Of that, the tables of evicted versions.
@@ -358,7 +356,6 @@ impl Counts {
         self.live += usize::from(live);
         if live && let Some(database) = self.database(record) {
             database.keys += 1;
-            self.journal_bytes += journal_bytes(record);
         }
         self.dead += usize::from(!live);
         self.dead_bytes += if live { 0 } else { record.heap_bytes() };
@@ -377,7 +374,6 @@ impl Counts {
         self.live -= usize::from(live);
         if live && let Some(database) = self.database(record) {
             database.keys -= 1;
-            self.journal_bytes -= journal_bytes(record);
         }
         self.dead -= usize::from(!live);
         self.dead_bytes -= if live { 0 } else { record.heap_bytes() };
@@ -410,18 +406,11 @@ impl Counts {
     /// Counts what `overwrite` changes of a record that holds a value before and after: how much it takes, and whether it ends.
     pub(super) fn overwrite(&mut self, record: &mut Record, overwrite: impl FnOnce(&mut Record)) {
         self.bytes -= record.heap_bytes();
-        self.journal_bytes -= journal_bytes(record);
         self.take_end(record);
         overwrite(record);
-        self.journal_bytes += journal_bytes(record);
         self.bytes += record.heap_bytes();
         self.add_end(record);
     }
-}
-
-#[inline]
-fn journal_bytes(record: &Record) -> usize {
-    if database_of(record.key()) == JOURNAL { record.heap_bytes() } else { 0 }
 }
 
 impl Slot {

@@ -1,7 +1,5 @@
 //! `SqlTable` against SQLite and a real PostgreSQL. What both must do is in `contract`; here is what only one of them knows.
 
-#![allow(clippy::unwrap_used, reason = "the helpers are tests too")]
-
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -237,4 +235,18 @@ async fn postgres_may_be_slow_or_away() {
     server.resume();
     put(&table, "k", "second", 1).await.unwrap();
     assert_eq!(server.sql("SELECT * FROM t"), "k|second");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn postgres_writes_that_an_operator_can_unblock_are_not_given_up() {
+    let server = Postgres::start();
+    server.sql(
+        "CREATE TABLE parts (key integer PRIMARY KEY, value text) PARTITION BY RANGE (key);
+         CREATE TABLE numbered (key integer PRIMARY KEY, value text, number smallserial);
+         SELECT setval('numbered_number_seq', 32767)",
+    );
+    let open = |table| SqlTable::new(server.url(), table).unwrap();
+    assert!(put(&open("parts"), "1", "v", 1).await.unwrap_err().is_conflict());
+    assert_transient(put(&open("numbered"), "1", "v", 1).await, "maximum value");
 }

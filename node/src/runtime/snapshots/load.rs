@@ -158,10 +158,15 @@ impl Runtime {
 
     async fn load_file(self: Arc<Self>, id: SnapshotId, reading: Reading, keeps_queue: bool) -> Outcome<()> {
         let mut part = self.read_part(id, &reading).await?;
-        let is_queued = |(key, entry): &mut (Bytes, Entry)| {
-            journal::subject_of(key).is_some() && journal::unwritten(entry).is_some()
-        };
-        let writes = if keeps_queue { 0 } else { part.entries.extract_if(.., is_queued).count() };
+        let mut writes = 0;
+        for (key, entry) in part.entries.iter_mut().filter(|_| !keeps_queue) {
+            if let Some(subject) = journal::subject_of(key).filter(|_| journal::unwritten(entry).is_some()) {
+                // The cached value has the same stamp. It must go too, because the source may never have got it.
+                (*key, *entry) =
+                    (Bytes::copy_from_slice(subject), Entry::tombstone(entry.stamp(), None).invalidated());
+                writes += 1;
+            }
+        }
         if writes > 0 {
             tracing::warn!(
                 writes,

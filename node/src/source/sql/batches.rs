@@ -41,6 +41,7 @@ pub(super) async fn write(
         match write_once(database, layout, changes).await {
             Ok(()) => return Ok(()),
             Err(Failure::Contention(_)) if attempts < ATTEMPTS_MAX => attempts += 1,
+            Err(Failure::Check(message)) if layout.has_other_columns => break Failure::Conflict(message),
             Err(failure) => break failure,
         }
     };

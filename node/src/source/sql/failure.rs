@@ -10,6 +10,9 @@ pub(super) enum Failure {
     /// Another row is missing or in the way, or this one has to exist first. Later writes may change that.
     #[error("{0}")]
     Conflict(String),
+    /// A `CHECK` has refused a row. It may be about the value, or about a column that the application has yet to fill.
+    #[error("{0}")]
+    Check(String),
     /// A conflict with a unique index.
     #[error("{0}")]
     Duplicate(String),
@@ -34,7 +37,7 @@ impl Failure {
 
     /// Whether the database has refused some rows of a batch, and would accept the others.
     pub(super) fn is_about_rows(&self) -> bool {
-        matches!(self, Self::Data(_) | Self::Conflict(_) | Self::Duplicate(_))
+        matches!(self, Self::Data(_) | Self::Check(_) | Self::Conflict(_) | Self::Duplicate(_))
     }
 
     /// PgBouncer reports all its errors as protocol violations, so only the text tells a wrong login from an outage.
@@ -54,7 +57,12 @@ impl Failure {
             ("23", "505") => Self::Duplicate(message.into()),
             // Restrict, foreign key and exclusion.
             ("23", "001" | "503" | "P01") => Self::Conflict(message.into()),
-            // Too many rows in a subquery, bad data, a check, too large or too deep.
+            ("23", "514") => Self::Check(message.into()),
+            // A sequence has run out.
+            ("22", "00H") => Self::Setup(message.into()),
+            // The server refuses all writes until it has been vacuumed. That has no code of its own.
+            ("54", "000") if message.contains("wraparound") => Self::Outage(message.into()),
+            // Too many rows in a subquery, bad data, too large or too deep.
             ("21" | "22" | "23" | "54", _) => Self::Data(message.into()),
             ("40", "001" | "P01") => Self::Contention(message.into()),
             ("P0", _) => Self::Raised(message.into()),
@@ -77,6 +85,7 @@ impl Failure {
         const CONSTRAINT: u32 = 19;
         const MISMATCH: u32 = 20;
         const NOTADB: u32 = 26;
+        const CONSTRAINT_CHECK: u32 = 275;
         const CONSTRAINT_NOTNULL: u32 = 1299;
         const CONSTRAINT_TRIGGER: u32 = 1811;
         const CONSTRAINT_UNIQUE: u32 = 2067;
@@ -84,6 +93,7 @@ impl Failure {
             // By text, because ON DELETE RESTRICT has the code of a trigger, and these functions have none of their own.
             _ if message == "FOREIGN KEY constraint failed" => Self::Conflict(message.into()),
             _ if matches!(message, "malformed JSON" | "integer overflow") => Self::Data(message.into()),
+            (_, CONSTRAINT_CHECK) => Self::Check(message.into()),
             (_, CONSTRAINT_NOTNULL) => Self::not_null(message),
             (_, CONSTRAINT_UNIQUE) => Self::Duplicate(message.into()),
             (_, CONSTRAINT_TRIGGER) => Self::Raised(message.into()),
@@ -115,6 +125,10 @@ impl From<sqlx::Error> for Failure {
 impl From<tokio_postgres::Error> for Failure {
     fn from(error: tokio_postgres::Error) -> Self {
         match (error.as_db_error(), error.source()) {
+            // No partition takes the row yet.
+            (Some(error), _) if error.code().code() == "23514" && error.constraint().is_none() => {
+                Self::Conflict(error.message().into())
+            }
             (Some(error), _) => Self::of_postgres(error.code().code(), error.message()),
             (None, Some(cause)) => Self::Outage(format!("{error}: {cause}")),
             (None, None) => Self::Outage(error.to_string()),

@@ -39,6 +39,8 @@ pub(super) struct Layout {
     pub(super) key: Column,
     pub(super) value: Column,
     pub(super) stamp: Option<Column>,
+    /// Whether the table has columns besides these, which the application fills.
+    pub(super) has_other_columns: bool,
 }
 
 impl Names {
@@ -84,7 +86,8 @@ impl Layout {
         {
             return unfit(format!("the stamp column {name} is {type_name}: make it bytea or BLOB"));
         }
-        Ok(Self { table: names.quoted_table(), key, value, stamp })
+        let has_other_columns = columns.len() > 2 + usize::from(stamp.is_some());
+        Ok(Self { table: names.quoted_table(), key, value, stamp, has_other_columns })
     }
 
     pub(super) fn check_writable(&self) -> Result<(), Failure> {

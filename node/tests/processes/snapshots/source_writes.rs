@@ -86,6 +86,7 @@ fn a_cold_start_from_an_older_snapshot_drops_its_queued_writes() {
     });
     assert_eq!(snapshot(&dir, &format!("restore 1 {}", admin(&node)))["founded"], true);
     node.wait_ready(PATIENCE);
+    assert_eq!(node.client().say("GET user:1"), Reply::bulk("new"), "the dropped write is not cached either");
     stop(&mut node);
     assert_source_unchanged(&s3);
 }

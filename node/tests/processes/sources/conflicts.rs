@@ -94,3 +94,16 @@ fn a_restore_writes_children_that_come_before_their_parents() {
     assert!(run(dir.path(), &["snapshot", "restore", "--admin", &admin]).status.success());
     await_value(&|query| sqlite(&url, query), "SELECT value FROM carts", "full");
 }
+
+#[test]
+fn a_child_waits_for_as_long_as_the_source_of_its_parent_fails() {
+    let dir = TempDir::new();
+    let url = create_in_sqlite(&dir);
+    configure(&dir, &url, &["carts", "users"], &format!("{BEHIND}\nretry_for = '1s'"));
+    let node = alone(&dir).serve();
+    sqlite(&url, "ALTER TABLE users RENAME stamp TO other");
+    assert_eq!(node.client().say("MSET users:1 ada carts:1 full"), Reply::ok());
+    std::thread::sleep(Duration::from_secs(3));
+    sqlite(&url, "ALTER TABLE users RENAME other TO stamp");
+    await_value(&|query| sqlite(&url, query), "SELECT value FROM carts", "full");
+}

@@ -42,3 +42,22 @@ fn a_value_too_large_for_the_cache_pauses_nothing() {
     }
     assert_eq!(client.say("GET k:a"), Reply::bulk("1"));
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_row_that_raises_an_exception_pauses_nothing() {
+    let (dir, database) = (TempDir::new(), Postgres::start());
+    database.sql(
+        "CREATE FUNCTION checked(key text) RETURNS text LANGUAGE plpgsql AS $$
+         BEGIN IF key = 'bad' THEN RAISE 'bad row'; END IF; RETURN key; END $$;
+         CREATE TABLE t (key text PRIMARY KEY); INSERT INTO t VALUES ('a'), ('bad');
+         CREATE VIEW k AS SELECT key, checked(key) AS value FROM t",
+    );
+    configure(&dir, &database.url(), &["k"], "");
+    let node = alone(&dir).serve();
+    let mut client = node.client();
+    for _ in 0..2 {
+        assert_fails(&client.say("GET k:bad"), "bad row");
+    }
+    assert_eq!(client.say("GET k:a"), Reply::bulk("a"));
+}

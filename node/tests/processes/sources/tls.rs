@@ -31,7 +31,7 @@ fn assert_outcomes(dir: &TempDir, database: &Postgres, cases: &[(&str, &str, &st
             false => Ok(node.log()),
         });
         let is_right = match *expected {
-            "encrypted" | "plain" => outcome == format!("{:?}", Reply::bulk(*expected)),
+            "encrypted" | "plain" => outcome == format!("{:?}", Reply::bulk(expected)),
             reason => !node.is_running() && outcome.contains(reason) && !outcome.contains(PASSWORD),
         };
         if !is_right {

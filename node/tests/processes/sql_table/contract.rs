@@ -177,6 +177,10 @@ pub(super) async fn existing_rows_are_updated(db: &Db) {
         put(&plain, "1", "plain", 1).await.unwrap();
         assert_eq!(get(&plain, "1").await.unwrap(), "plain");
         assert_permanent(put(&plain, "2", "new", 1).await, "email");
+        assert!(
+            put(&plain, "2", "new", 1).await.unwrap_err().is_conflict(),
+            "the application may insert the row later"
+        );
 
         let stamped = db.open("t").stamp_column("stamp");
         stamped.check(WriteMode::Behind).await.unwrap();

@@ -100,7 +100,10 @@ impl Settings {
         get("options").into_iter().fold(&mut login, Config::options);
         let password = given.get("password").cloned().or_else(|| {
             let user = given.get("user").cloned().or_else(|| variable("USER")).unwrap_or_default();
-            password_from_file([host, &port.to_string(), get("dbname").unwrap_or(&user), &user])
+            let find =
+                |host| password_from_file([host, &port.to_string(), get("dbname").unwrap_or(&user), &user]);
+            // As in libpq, `localhost` also stands for the default socket.
+            find(host).or_else(|| (host == default_host(port)).then(|| find("localhost"))?)
         });
         // With an empty one, the server itself says that a password is missing.
         login.password(password.unwrap_or_default());
