@@ -491,10 +491,19 @@ impl Invalidations {
         (scopes.filter(|scope| !matches!(scope, Scope::Tag(_))).cloned().collect(), table.last)
     }
 
-    /// Whether half of the room for prefixes or for patterns is taken.
-    pub(crate) fn is_half_full(&self) -> bool {
-        let keys = &self.table.read().keys;
-        keys.prefixes.len() >= BEGINNINGS_LIMIT / 2 || keys.patterns.len() >= PATTERNS_LIMIT / 2
+    /// Whether the pass for the pending prefixes and patterns must run at full speed.
+    ///
+    /// It must if they take so much of the room that clients might soon be refused. It also must for a soft one, because the time for
+    /// which a value may be served stale starts when it is swept, and for the flush of a database, after which `DBSIZE` has to be 0.
+    pub(crate) fn is_sweep_urgent(&self) -> bool {
+        let table = self.table.read();
+        let pending = |(_, noted): &(&Bytes, &Noted)| noted.number > table.swept;
+        let prefixes = table.keys.prefixes.iter().filter(pending);
+        let patterns = table.keys.patterns.iter().filter(pending);
+        let is_flush = |prefix: &Bytes| prefix.starts_with(RESERVED) && prefix.len() <= RESERVED.len() + 1;
+        prefixes.clone().count() >= BEGINNINGS_LIMIT / 8
+            || patterns.clone().count() >= PATTERNS_LIMIT / 4
+            || prefixes.chain(patterns).any(|(scope, noted)| noted.hard < noted.stamp || is_flush(scope))
     }
 
     /// Records that the store holds nothing that the tags up to this number hide.

@@ -328,6 +328,7 @@ impl TrackedKeys {
         let listeners = self.listeners.read();
         let broad = listeners.broad.iter().filter_map(|id| listeners.all.get(id));
         broad
+            .filter(|listener| listener.database.is_none_or(|database| database == database_of(prefix)))
             .filter(|listener| listener.prefixes.iter().any(overlaps))
             .for_each(|listener| listener.inbox.push_everything());
     }

@@ -1,4 +1,4 @@
-//! Limits the processor time that sweeps for invalidated prefixes and patterns take, however often clients invalidate.
+//! Limits the processor time that sweeps for invalidated prefixes and patterns take.
 
 use std::time::Duration;
 

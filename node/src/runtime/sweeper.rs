@@ -75,10 +75,8 @@ impl Sweeper {
         let engine = Arc::clone(&self.engine);
         worker::give_way().await;
         self.sweep_tags().await;
-        // Clients would be refused further prefixes and patterns until a pass has ended.
-        let is_urgent = || engine.store.invalidations().is_half_full();
         let Some(until) = self.pace.charge(work, records, Instant::now()) else { return };
-        while Instant::now() < until && !is_urgent() {
+        while Instant::now() < until && !engine.store.invalidations().is_sweep_urgent() {
             let invalidated = engine.invalidated.notified();
             self.sweep_tags().await;
             self.announce().await;
@@ -171,31 +169,39 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn listeners_and_readers_do_not_wait_for_the_pass() {
         let (state, engine) = busy_node().await;
-        let inboxes: [Arc<Inbox>; 3] = Default::default();
-        let prefixes = [vec![], vec!["us".into()], vec!["page:".into()]];
-        let listen =
-            |at: usize| state.tracked.listen(inboxes[at].clone(), false, Some(0), prefixes[at].clone());
+        let inboxes: [Arc<Inbox>; 4] = Default::default();
+        let prefixes = [vec![], vec!["us".into()], vec!["page:".into()], vec!["us".into()]];
+        let listen = |at: usize| {
+            state.tracked.listen(inboxes[at].clone(), false, Some([0, 0, 0, 3][at]), prefixes[at].clone())
+        };
         let keys = [&b"user:1:feed"[..], b"user:1:name"];
         keys.iter().for_each(|key| _ = engine.set(key, "v".into(), SetOptions::default()).unwrap());
-        let listeners = [0, 1, 2].map(listen);
+        let listeners = [0, 1, 2, 3].map(listen);
         keys.iter().for_each(|key| listeners[0].track(key));
 
         engine.invalidate(matching("user:*:feed".into()).unwrap(), false).await.unwrap();
         sleep(SOON).await;
 
         assert_eq!(engine.len(), 2, "the pass has not reached the key");
-        let notices = [Some(Changed::Keys(vec!["user:1:feed".into()])), Some(Changed::Everything), None];
+        let notices =
+            [Some(Changed::Keys(vec!["user:1:feed".into()])), Some(Changed::Everything), None, None];
         assert_eq!(inboxes.each_ref().map(|inbox| inbox.take()), notices);
         assert_eq!(keys.map(|key| engine.exists(key)), [false, true]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_pass_hurries_before_patterns_would_be_refused() {
-        let (state, engine) = busy_node().await;
-        for number in 0..8 {
-            engine.invalidate(matching(format!("*:{number}").into()).unwrap(), false).await.unwrap();
+    async fn the_pass_hurries_for_many_patterns_a_soft_prefix_and_a_flushed_database() {
+        let patterns = (0..4).map(|number| matching(format!("*:{number}").into()).unwrap()).collect();
+        let prefix = |prefix: &'static [u8]| vec![Scope::Prefix(prefix.into())];
+        for (scopes, is_soft) in
+            [(patterns, false), (prefix(b"user:"), true), (prefix(b"\xffdb\xff\x03"), false)]
+        {
+            let (state, engine) = busy_node().await;
+            for scope in scopes {
+                engine.invalidate(scope, is_soft).await.unwrap();
+            }
+            sleep(SOON).await;
+            assert!(!state.store.invalidations().is_unswept());
         }
-        sleep(SOON).await;
-        assert!(!state.store.invalidations().is_unswept());
     }
 }
