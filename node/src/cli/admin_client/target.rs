@@ -42,6 +42,13 @@ impl Target {
                 }
             }
         };
+        let is_from_working_folder =
+            args.admin.is_none() && ["admin", "config"].into_iter().all(|key| variable(key).is_none());
+        if is_from_working_folder && args.token_file.is_some() && !is_loopback(&address.host) {
+            return Err(Failure::usage(format!(
+                "rumour.toml in this folder names the admin address {address}: to send your token there, give it with --admin"
+            )));
+        }
         let is_local = admin_address(&node).is_ok_and(|own| address.is_same_socket(&own));
         let node = if is_local { node } else { RunArgs::default() };
         let has_roots = args.admin_ca_file.is_some();
@@ -75,11 +82,12 @@ fn parse(origin: &str, text: &str) -> Result<Address, Failure> {
     })
 }
 
+fn variable(key: &str) -> Option<String> {
+    std::env::var(format!("RUMOUR_{}", key.to_uppercase())).ok().filter(|value| !value.is_empty())
+}
+
 /// Reads the node's variables and configuration file. A bad file is skipped, because the node may have started before it was edited.
 fn node_settings(are_needed: bool) -> RunArgs {
-    let variable = |key: &str| {
-        std::env::var(format!("RUMOUR_{}", key.to_uppercase())).ok().filter(|value| !value.is_empty())
-    };
     let config =
         variable("config").map(|path| ("config".to_owned(), (vec![path.into()], Source::Environment)));
     let file = match Written(config.into_iter().collect()).complete() {

@@ -80,6 +80,9 @@ fn commands_fall_back_on_the_settings_of_the_node() {
     dir.write("rumour.toml", &format!("admin = '{admin}'"));
     assert_succeeds(&dir, "health", &[]);
     assert!(one_line(&run_with(&dir, "health", &[("RUMOUR_ADMIN", &dead)]), 1).contains(&dead));
+    // No such host can exist, because a label of a host name has at most 63 characters.
+    dir.write("rumour.toml", &format!("admin = '{}.invalid'", "x".repeat(64)));
+    assert!(one_line(&run_with(&dir, "status --token-file token", &[]), 2).contains("to send your token"));
     // A mistake in an edited file must not fail the liveness probe of a running node.
     dir.write("rumour.toml", "admin = ");
     assert_succeeds(&dir, "health", &[("RUMOUR_ADMIN", &admin)]);
