@@ -88,6 +88,7 @@ pub mod traces;
 mod tracked_keys;
 #[cfg(test)]
 mod trials;
+mod version;
 mod worker;
 
 pub use builder::NodeBuilder;
@@ -115,12 +116,7 @@ pub use rumour_transport::{ClusterKey, ClusterName, NodeId};
 pub use status::Status;
 #[doc(inline)]
 pub use values::Ttl;
-
-/// The commit that this crate was built from, abbreviated, if the build could find it out.
-pub const COMMIT: Option<&str> = option_env!("RUMOUR_BUILD_COMMIT");
-
-/// The version of this crate, followed by [`COMMIT`] in parentheses if that is known.
-pub const VERSION: &str = env!("RUMOUR_BUILD_VERSION");
+pub use version::{COMMIT, VERSION};
 
 pub mod membership {
     //! The members of the cluster, and how who they are has changed.
@@ -165,5 +161,6 @@ pub mod internals {
     };
     pub use crate::env::{Environment, Observer, Removal, SystemClock, WallClock};
     pub use crate::process::{RESERVED_FILES, memory_limit_bytes, resident_bytes};
+    pub use crate::status::warnings::no_memory_limit;
     pub use crate::store::KeyUse;
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 /// From the bottom up, a layer a line: its modules may import those of the lines above, and none beside them. What is inside a module goes with it.
 const LAYERS: &[&str] = &[
-    "certificate consistency database env glob handed_keys large object_location process text traces worker",
+    "certificate consistency database env glob handed_keys large object_location process text traces version worker",
     "operations",
     "counters",
     "cluster::slot",

@@ -215,6 +215,10 @@ fn warn_of(args: &RunArgs) {
     {
         path.iter().for_each(|path| text_file::warn_if_open(path, what));
     }
+    if args.max_memory.is_none_or(|limit| limit.as_u64() == 0) {
+        let warning = rumour::internals::no_memory_limit();
+        tracing::warn!("{}. {}", warning.cause, warning.action);
+    }
     if let Some(limit) = args.max_memory.filter(|limit| limit.as_u64() < MEMORY_MIN) {
         tracing::warn!(max_memory = %limit, "so little memory holds hardly a key: a unit may be missing, as in 512mb");
     }

@@ -44,7 +44,6 @@ use crate::loads::{Loads, Sources};
 use crate::namespace::Namespaces;
 use crate::outbox::Fanout;
 use crate::stale_values::StaleValues;
-use crate::status::warnings::{self, Warning};
 use crate::store::Store;
 use crate::tombstone_watermarks::Watermarks;
 use crate::traces::Tracer;
@@ -73,10 +72,6 @@ impl Runtime {
         let transport_config = TransportConfig::new(identity, config.cluster.clone(), advertise, binding)
             .started(incarnation, started_ms);
         check_sources(&config.sources).await?;
-        if config.memory.bytes.is_none() {
-            let Warning { cause, action } = warnings::no_memory_limit();
-            tracing::warn!("{cause}. {action}");
-        }
         let disk = match &config.disk {
             Some(settings) => Some(Arc::new(settings.open().await.map_err(NodeError::Disk)?)),
             None => None,

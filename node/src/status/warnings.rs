@@ -39,7 +39,8 @@ pub(crate) fn unprotected(door: &str) -> Warning {
 }
 
 /// The warning for a node without a memory limit. It reads the cgroup once, because the status is built often.
-pub(crate) fn no_memory_limit() -> Warning {
+#[must_use]
+pub fn no_memory_limit() -> Warning {
     static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
     no_memory_limit_within(*CGROUP_BYTES)
 }

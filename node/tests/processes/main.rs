@@ -3,6 +3,7 @@
 //! One program, so that the tests wait beside each other rather than one after the other.
 
 #![cfg(all(feature = "cli", target_os = "linux"))]
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
 mod admin;

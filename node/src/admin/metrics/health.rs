@@ -77,8 +77,10 @@ pub(super) fn register(registry: &mut Registry, status: &Status, coverage: Optio
         ConstCounter::new(status.expiry.expired),
     );
     let build = Family::<[(&str, Text); 2], Gauge<f64, AtomicU64>>::default();
-    let labels =
-        [("version", status.version.as_str().into()), ("commit", crate::COMMIT.unwrap_or_default().into())];
+    let labels = [
+        ("version", status.version.as_str().into()),
+        ("commit", crate::version::COMMIT.unwrap_or_default().into()),
+    ];
     build.get_or_create(&labels).set(1.0);
     registry.register("build_info", "Always 1", build);
     let doors = || status.doors.iter().map(|(name, door)| (name.as_str(), door));

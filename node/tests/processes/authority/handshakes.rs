@@ -53,13 +53,13 @@ fn self_signed_client_certificate_is_accepted_only_if_listed_valid_and_proven() 
         self_signed(&dir, "expired", |params| params.not_after = rcgen::date_time_ymd(2020, 1, 1)),
         self_signed(&dir, "early", |params| params.not_before = rcgen::date_time_ymd(2999, 1, 1)),
         self_signed(&dir, "server", |params| {
-            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
+            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         }),
         self_signed(&dir, "issuer", |params| params.key_usages = vec![KeyUsagePurpose::KeyCertSign]),
     ];
     dir.write("clients.pem", &listed.concat());
     self_signed(&dir, "namesake", |params| {
-        params.distinguished_name.push(rcgen::DnType::CommonName, "listed")
+        params.distinguished_name.push(rcgen::DnType::CommonName, "listed");
     });
     let node = with_redis_tls(&dir, "localhost.ca", "clients.pem").serve();
     assert!(is_served(&dir, &node, "listed", "listed"));

@@ -175,7 +175,7 @@ fn assert_flushed_by(stop: impl FnOnce(&TempDir, &Node)) {
 #[test]
 fn spans_are_flushed_when_a_node_leaves() {
     assert_flushed_by(|dir, node| {
-        _ = output(dir, &format!("leave --admin http://{}", local(node.spec.admin())))
+        _ = output(dir, &format!("leave --admin http://{}", local(node.spec.admin())));
     });
 }
 

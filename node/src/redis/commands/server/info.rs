@@ -82,7 +82,7 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     let uptime_s = session.server.started.elapsed().as_secs();
     text.field("redis_version", REDIS_VERSION);
     text.field("rumour_version", &status.version);
-    if let Some(commit) = crate::COMMIT {
+    if let Some(commit) = crate::version::COMMIT {
         text.field("rumour_commit", commit);
     }
     text.field("redis_mode", "standalone");
