@@ -13,6 +13,7 @@ use crate::store::{Brought, Held};
 
 /// Takes and restores snapshots. The work begins with the call, and goes on if nobody waits for it.
 pub(crate) trait Snapshotter: Send + Sync {
+    #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "only the admin port lists snapshots"))]
     fn archive(&self) -> Result<Archive, SnapshotError>;
 
     fn take(&self) -> BoxFuture<'static, Result<SnapshotInfo, SnapshotError>>;
