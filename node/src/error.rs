@@ -68,7 +68,7 @@ pub enum MaintenanceError {
     /// It has no place. Nothing has changed.
     #[error("{0} owns no slots any more, or is no member; `rumour members` lists them")]
     Unknown(NodeId),
-    /// This member would not keep it. Nothing has changed.
+    /// Never returned, because nodes of 0.1.0 cannot join the cluster.
     #[error("{0} runs version 0.1.0, which has no maintenance mode: upgrade it first")]
     FormerRelease(NodeId),
     /// This member did not answer, and may take the other one out. Some know of it.

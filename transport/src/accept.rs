@@ -17,6 +17,8 @@ use tokio::time::Instant;
 
 /// How long a refused newcomer gets to read why before the connection is closed.
 const LAST_WORDS: Duration = Duration::from_secs(1);
+/// The code for a newcomer that speaks only the retired protocol version.
+const RETIRED_VERSION: RefusalCode = RefusalCode::Other(u16::MAX);
 
 /// Answers newcomers as long as there is an endpoint.
 pub(crate) async fn accept(shared: Arc<Shared>) {
@@ -136,6 +138,13 @@ async fn decide(
     hello: &Hello,
 ) -> Result<(), (Option<Reason>, Refusal)> {
     let (own, newcomer) = (&shared.own, &hello.info);
+    if shared.tls.agreed_version(connection).is_none() {
+        let text = format!(
+            "{} runs rumour 0.1.0, which cannot share a cluster with 0.3.0: upgrade every node to 0.2.0 first",
+            newcomer.node
+        );
+        return Err((Some(Reason::WrongVersion), Refusal::new(RETIRED_VERSION, &text)));
+    }
     match certified_node(connection) {
         Some(node) if node == newcomer.node => {}
         certified => {

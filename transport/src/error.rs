@@ -128,7 +128,9 @@ pub enum DialError {
     #[error("the peer does not accept this node's certificate: check the cluster key or CA")]
     NotTrusted,
     /// The peer speaks no protocol of ours: another cluster name or protocol version.
-    #[error("the peer has another cluster name or speaks another protocol version")]
+    #[error(
+        "the peer has another cluster name or speaks another protocol version; a node of 0.1.0 must be upgraded to 0.2.0 first"
+    )]
     WrongProtocol,
     /// The peer says it is someone else than its certificate names.
     #[error("the peer calls itself {claimed} but its certificate is for {}", .certified.as_ref().map_or("no node", NodeId::as_str))]

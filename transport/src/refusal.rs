@@ -19,7 +19,9 @@ pub(crate) fn of_incoming(error: &ConnectionError, noted: Option<Reason>) -> Opt
     };
     let why = match reason {
         Reason::WrongCluster => "it belongs to a cluster of another name".to_owned(),
-        Reason::WrongVersion => "it speaks protocol versions that this node does not".to_owned(),
+        Reason::WrongVersion => {
+            "it speaks protocol versions that this node does not: upgrade one release at a time".to_owned()
+        }
         Reason::ForeignProtocol => "it speaks another protocol than rumour".to_owned(),
         Reason::NoCertificate => "it has no certificate".to_owned(),
         Reason::UnknownCertificate if alert(error) == Some(AlertDescription::CertificateExpired) => {

@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The version of everything that passes between nodes.
-pub const PROTOCOL_VERSION: u16 = 2;
+pub const PROTOCOL_VERSION: u16 = 3;
 
 /// Names nobody: a dialer does not know whom it will meet, and server names are not sent.
 pub(crate) const SERVER_NAME: &str = "rumour";
@@ -52,6 +52,8 @@ struct Configs {
 pub(crate) struct Protocols {
     cluster_prefix: Vec<u8>,
     offered: Vec<(u16, Vec<u8>)>,
+    /// The version before those offered. It passes the handshake only to be refused in the greeting: a TLS alert cannot say how to upgrade.
+    retired: Option<Vec<u8>>,
 }
 
 /// What a handshake that this node answers was about, as far as its first message told.
@@ -135,7 +137,7 @@ impl Tls {
         Ok((Arc::new(QuicServerConfig::try_from(config).map_err(unusable)?), note))
     }
 
-    /// The protocol version that both ends agreed on.
+    /// The protocol version that both ends agreed on. `None` if the peer speaks only the retired one.
     pub(crate) fn agreed_version(&self, connection: &quinn::Connection) -> Option<u16> {
         let data = connection.handshake_data()?.downcast::<quinn::crypto::rustls::HandshakeData>().ok()?;
         self.protocols.version(&data.protocol?)
@@ -163,12 +165,10 @@ impl Protocols {
     /// `version` and, unless it is the first, the one before it.
     pub(crate) fn new(cluster: &ClusterName, version: u16) -> Protocols {
         let cluster_prefix = format!("rumour/{cluster}/").into_bytes();
-        let offered = [Some(version), version.checked_sub(1).filter(|previous| *previous > 0)]
-            .into_iter()
-            .flatten()
-            .map(|version| (version, format!("rumour/{cluster}/{version}").into_bytes()))
-            .collect();
-        Protocols { cluster_prefix, offered }
+        let mut versions =
+            (1..=version).rev().map(|version| (version, format!("rumour/{cluster}/{version}").into_bytes()));
+        let offered = versions.by_ref().take(2).collect();
+        Protocols { cluster_prefix, offered, retired: versions.next().map(|(_, name)| name) }
     }
 
     fn names(&self) -> Vec<Vec<u8>> {
@@ -290,6 +290,7 @@ fn server(
         .with_client_cert_verifier(Arc::new(verifier(identity)?))
         .with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = protocols.names();
+    config.alpn_protocols.extend(protocols.retired.clone());
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;

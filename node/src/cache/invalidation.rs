@@ -40,8 +40,7 @@ impl Cache {
     /// ```
     ///
     /// # Errors
-    /// Awaiting it fails with [`CacheError::InvalidTags`], or with [`CacheError::Outdated`] while a member runs a release that knows no tags. After
-    /// [`CacheError::Unconfirmed`] it may take effect all the same.
+    /// Awaiting it fails with [`CacheError::InvalidTags`]. After [`CacheError::Unconfirmed`] it may take effect all the same.
     pub fn invalidate_tag(&self, tag: impl AsRef<[u8]>) -> InvalidateRequest<'_> {
         self.invalidate(tagged(tag.as_ref()))
     }

@@ -5,7 +5,6 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use rumour_crdt::Entry;
-use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{Engine, EngineState, KEY_BYTES_LIMIT, SetOptions, check_value};
@@ -32,9 +31,6 @@ pub(crate) trait Herald: Send + Sync {
         number: u64,
         level: Consistency,
     ) -> Pin<Box<dyn Future<Output = Result<(), CacheError>> + Send>>;
-
-    /// A peer that would not understand.
-    fn outdated(&self) -> Option<NodeId>;
 }
 
 /// The hashes of tags for a value.
@@ -98,11 +94,10 @@ impl Engine {
     /// Hides what was written before, if `soft` but from those who wait for a newer value: at once at this node and soon at all others: at as many owners of every key as this handle writes to, once it returns.
     ///
     /// # Errors
-    /// [`CacheError::NotInvalidated`], [`CacheError::Outdated`] and what a write may fail with; after [`CacheError::Unconfirmed`] it may take
+    /// [`CacheError::NotInvalidated`] and what a write may fail with; after [`CacheError::Unconfirmed`] it may take
     /// effect all the same.
     pub(crate) async fn invalidate(&self, scope: Scope, soft: bool) -> Result<(), CacheError> {
         self.check_writing()?;
-        self.check_members()?;
         let invalidations = self.inner.store.invalidations();
         let is_full = |Full| {
             CacheError::NotInvalidated {
@@ -128,8 +123,7 @@ impl Engine {
 
     /// Waits until so many owners of every key have heard of all that this node has.
     pub(super) async fn confirm_invalidations(&self, level: Consistency) -> Result<(), CacheError> {
-        // Where a member would not understand, nothing is there that could be hidden.
-        match self.inner.herald.get().filter(|herald| herald.outdated().is_none()) {
+        match self.inner.herald.get() {
             Some(herald) => herald.confirm(self.inner.store.invalidations().last(), level).await,
             None => Ok(()),
         }
@@ -143,16 +137,10 @@ impl Engine {
         worker::occupy(|| self.inner.store.sweep_databases(only, self.inner.clock.due_ms()));
     }
 
-    /// Whether all members within reach know of tags and invalidations.
-    pub(crate) fn check_members(&self) -> Result<(), CacheError> {
-        let outdated = self.inner.herald.get().and_then(|herald| herald.outdated());
-        outdated.map_or(Ok(()), |node| Err(CacheError::Outdated { node }))
-    }
-
     /// As [`set`](Self::set), for a value that can be invalidated by more than its key.
     ///
     /// # Errors
-    /// [`CacheError::Outdated`], and see [`CacheError`]; nothing was written then.
+    /// See [`CacheError`]; nothing was written then.
     pub(crate) fn set_based(
         &self,
         key: &[u8],
@@ -163,7 +151,6 @@ impl Engine {
         if basis.tags.is_empty() {
             return self.set(key, value, options);
         }
-        self.check_members()?;
         check_value(value.len())?;
         self.check_memory()?;
         let own_end = match options.expiry {

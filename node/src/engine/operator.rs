@@ -14,7 +14,7 @@ use crate::status::Figures;
 
 /// The engine's way to the other nodes for that.
 pub(crate) trait Operator: Send + Sync {
-    /// Returns the figures of the peers that answer soon. Those of 0.1.0 are empty.
+    /// Returns the figures of the peers that answer soon.
     #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "only the admin door shows them"))]
     fn figures(&self) -> BoxFuture<'static, BTreeMap<NodeId, Figures>>;
 

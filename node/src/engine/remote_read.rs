@@ -77,7 +77,7 @@ impl Engine {
     /// asked it may be left out.
     ///
     /// # Errors
-    /// [`CacheError::Unanswered`] where no owner of some slot answers, [`CacheError::Outdated`] where those that are there are too old for it.
+    /// [`CacheError::Unanswered`] where no owner of some slot answers.
     pub async fn scan_cluster(&self, database: u8, cursor: u64, count: usize) -> Result<Listed, CacheError> {
         self.check_serving()?;
         match self.inner.remote_reader.get() {

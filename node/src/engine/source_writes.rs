@@ -33,7 +33,6 @@ impl Engine {
         ends_at_ms: Option<u64>,
     ) -> BoxFuture<'_, Result<usize, CacheError>> {
         Box::pin(async move {
-            self.check_members()?;
             if changes.iter().any(|(_, value)| value.is_some()) {
                 self.check_memory()?;
             }

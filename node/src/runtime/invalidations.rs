@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rumour_crdt::Stamp;
-use rumour_transport::{NodeId, Peer, Transport, codec};
+use rumour_transport::{Peer, Transport, codec};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Runtime;
@@ -19,7 +19,7 @@ use crate::consistency::{Consistency, Tally};
 use crate::engine::Herald;
 use crate::error::CacheError;
 use crate::invalidations::Invalidation;
-use crate::message::{Heard, Invalidated, VERSION_2, kind};
+use crate::message::{Heard, Invalidated, kind};
 
 /// Invalidations told at once: of patterns and beginnings there are few.
 const TOLD_AT_ONCE: usize = 4096;
@@ -60,11 +60,6 @@ impl Herald for Telling {
             }
         })
     }
-
-    fn outdated(&self) -> Option<NodeId> {
-        let peers = self.0.upgrade()?.transport()?.peers();
-        peers.iter().find(|peer| peer.protocol_version() < VERSION_2).map(|peer| peer.node().clone())
-    }
 }
 
 impl Runtime {
@@ -76,7 +71,7 @@ impl Runtime {
             invalidated.as_mut().enable();
             let peers = self.transport().map(Transport::peers).unwrap_or_default();
             self.told.lock().retain(|told, _| peers.iter().any(|peer| peer.info().incarnation == *told));
-            let behind = peers.into_iter().filter(|peer| !self.has_heard(peer) && self.can_tell(peer));
+            let behind = peers.into_iter().filter(|peer| !self.has_heard(peer) && self.is_met(peer.node()));
             let mut all_know = true;
             for peer in behind {
                 all_know = false;
@@ -99,11 +94,6 @@ impl Runtime {
         }
     }
 
-    /// Whether a peer would understand, and answer: one that was not met yet refuses.
-    fn can_tell(&self, peer: &Peer) -> bool {
-        peer.protocol_version() >= VERSION_2 && self.is_met(peer.node())
-    }
-
     /// Whether a peer knows all that this node has heard of.
     pub(super) fn has_heard(&self, peer: &Peer) -> bool {
         let invalidations = self.engine.store.invalidations();
@@ -117,10 +107,9 @@ impl Runtime {
     /// Tells a peer what it has not heard of yet.
     pub(super) async fn tell_invalidated(&self, peer: &Peer) -> Result<(), String> {
         let incarnation = peer.info().incarnation;
-        // An older release could make nothing of it.
         let is_new = !self.told.lock().contains_key(&incarnation);
         let mut floors = if is_new { self.engine.store.invalidations().floors() } else { Vec::new() };
-        while peer.protocol_version() >= VERSION_2 && (!self.has_heard(peer) || !floors.is_empty()) {
+        while !self.has_heard(peer) || !floors.is_empty() {
             let from = self.heard_by(peer);
             let (invalidations, number) = self.engine.store.invalidations().after(from, TOLD_AT_ONCE);
             let heard = self.tell(peer, invalidations, std::mem::take(&mut floors)).await?;
@@ -166,7 +155,7 @@ impl Runtime {
     async fn follow_clocks(&self, level: Consistency) -> Result<(), CacheError> {
         let deadline = Instant::now() + self.tuning.consistency_patience;
         let peers = self.transport().map(Transport::peers).unwrap_or_default();
-        let peers = peers.iter().filter(|peer| self.can_tell(peer));
+        let peers = peers.iter().filter(|peer| self.is_met(peer.node()));
         let mut asking: FuturesUnordered<_> = peers
             .map(async |peer| (peer.info().incarnation, self.tell(peer, Vec::new(), Vec::new()).await))
             .collect();

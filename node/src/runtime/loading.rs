@@ -16,7 +16,7 @@ use super::Runtime;
 use crate::cluster::slot::slot_of;
 use crate::engine::{Asked, Grant, Loader};
 use crate::loads::{Keep, Kept, Known, Outcome, StaleUse, Turn};
-use crate::message::{LoadReply, LoadRequest, LoadStep, VERSION_2, kind};
+use crate::message::{LoadReply, LoadRequest, LoadStep, kind};
 
 /// How long one waits for another one's load before it looks again who lets load, and whether anybody does.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
@@ -141,9 +141,7 @@ impl Runtime {
         };
         let order = self.engine.cluster.lock().grant_order(slot_of(key));
         let peer = |incarnation: u64| {
-            let transport = self.transport()?;
-            let peers = transport.peers().into_iter().find(|peer| peer.info().incarnation == incarnation);
-            peers.filter(|peer| peer.protocol_version() >= VERSION_2)
+            self.transport()?.peers().into_iter().find(|peer| peer.info().incarnation == incarnation)
         };
         for incarnation in order.into_iter().filter(|incarnation| !silent.contains(incarnation)) {
             if incarnation == self.me.incarnation {

@@ -9,7 +9,7 @@ use rumour_transport::{Peer, Transport, codec};
 use tokio::time::{Instant, timeout};
 
 use super::Runtime;
-use crate::message::{VERSION_2, Wanted, kind};
+use crate::message::{Wanted, kind};
 use crate::near_copies::SILENCE_LIMIT;
 use crate::subscriptions::{Poll, widened};
 use crate::tracked_keys::Changed;
@@ -59,9 +59,6 @@ impl Runtime {
     }
 
     async fn poll_changes(&self, peer: &Peer) -> Result<(), String> {
-        if peer.protocol_version() < VERSION_2 {
-            return Err("it runs an older release".to_owned());
-        }
         let mut before: Option<Poll> = None;
         while let Some(prefixes) = self.wanted_notices() {
             let number = {

@@ -14,7 +14,7 @@ use crate::cluster::configuration::{MAINTENANCE_LIMIT, Maintenance};
 use crate::cluster::membership::MemberState;
 use crate::engine::Operator;
 use crate::error::MaintenanceError;
-use crate::message::{VERSION_2, kind};
+use crate::message::kind;
 use crate::status::Figures;
 
 const FIGURES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,14 +35,8 @@ impl Operator for Desk {
 }
 
 async fn figures_of(peer: &Peer) -> Option<(NodeId, Figures)> {
-    let figures = match peer.protocol_version() < VERSION_2 {
-        true => Figures::default(),
-        false => {
-            serde_json::from_slice(&peer.request(kind::FIGURES, Bytes::new(), FIGURES_TIMEOUT).await.ok()?)
-                .ok()?
-        }
-    };
-    Some((peer.node().clone(), figures))
+    let reply = peer.request(kind::FIGURES, Bytes::new(), FIGURES_TIMEOUT).await.ok()?;
+    Some((peer.node().clone(), serde_json::from_slice(&reply).ok()?))
 }
 
 impl Runtime {
@@ -56,10 +50,6 @@ impl Runtime {
         if time > MAINTENANCE_LIMIT {
             return Err(MaintenanceError::TooLong);
         }
-        let mut peers = self.met_peers();
-        if let Some(peer) = peers.iter().find(|peer| peer.protocol_version() < VERSION_2) {
-            return Err(MaintenanceError::FormerRelease(peer.node().clone()));
-        }
         if self.engine.cluster.lock().configuration().and_then(|known| known.incarnation_of(&node)).is_none()
         {
             return Err(MaintenanceError::Unknown(node));
@@ -69,6 +59,7 @@ impl Runtime {
         let until_ms = now_ms + time.as_millis() as u64;
         self.engine.cluster.lock().maintenance.say(node.clone(), until_ms, now_ms);
         // The others are told when they are back.
+        let mut peers = self.met_peers();
         peers.retain(|peer| self.view.lock().state(peer.node()) == Some(MemberState::Healthy));
         let told = join_all(peers.iter().map(|peer| self.tell_maintenance(peer))).await;
         match peers.iter().zip(told).find(|(peer, is_told)| !is_told && *peer.node() != node) {
@@ -86,7 +77,7 @@ impl Runtime {
     /// Any member may propose to take another one out, so one that has started since has to know as well.
     pub(super) fn pass_maintenance_on(self: &Arc<Self>, peer: &Peer) {
         let has_any = !self.engine.cluster.lock().maintenance.is_empty();
-        if has_any && peer.protocol_version() >= VERSION_2 && self.is_met(peer.node()) {
+        if has_any && self.is_met(peer.node()) {
             let (runtime, peer) = (self.clone(), peer.clone());
             self.spawn(async move {
                 runtime.tell_maintenance(&peer).await;

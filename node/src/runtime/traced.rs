@@ -7,7 +7,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused, codec};
 
 use super::Runtime;
 use super::handler::decode;
-use crate::message::{Traced, VERSION_2, kind};
+use crate::message::{Traced, kind};
 use crate::traces::{MessageSpans, SpanKind};
 
 fn name_of(kind: u8) -> &'static str {
@@ -27,7 +27,7 @@ impl Runtime {
         let spans = tracer
             .map(|tracer| tracer.message(name_of(kind), SpanKind::Client, peer.node(), tracer.reading(keys)));
         let spans = spans.unwrap_or_default();
-        let (kind, body) = match spans.contexts().filter(|_| peer.protocol_version() >= VERSION_2) {
+        let (kind, body) = match spans.contexts() {
             Some(parents) => (
                 kind::TRACED,
                 codec::encode(&Traced { parents, kind, body }).map_err(|error| error.to_string())?,

@@ -74,6 +74,7 @@ macro_rules! contract_cases {
         $case!(another_cluster_s_name_is_refused);
         $case!(another_protocol_version_is_refused);
         $case!(the_previous_protocol_version_is_spoken);
+        $case!(the_retired_protocol_version_is_refused_with_upgrade_advice);
         $case!(a_foreign_protocol_is_refused);
         $case!(a_stranger_without_a_certificate_is_refused);
         $case!(a_stranger_with_a_certificate_of_its_own_is_refused);

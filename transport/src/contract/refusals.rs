@@ -90,6 +90,19 @@ pub async fn the_previous_protocol_version_is_spoken(network: &impl Network) {
         .await;
 }
 
+/// A node of 0.1.0 learns how to upgrade, and does not become a peer.
+pub async fn the_retired_protocol_version_is_refused_with_upgrade_advice(network: &impl Network) {
+    let speaking = |protocol_version| Setup { protocol_version, ..Setup::default() };
+    let ours = start_as(network, 0, "a", &speaking(crate::PROTOCOL_VERSION)).await;
+    let theirs = start_as(network, 1, "b", &speaking(1)).await;
+    let error = theirs.dial_error(&ours).await.to_string();
+    assert!(error.contains("b runs rumour 0.1.0") && error.contains("to 0.2.0 first"), "{error}");
+    one_is_counted(&ours, |refused| refused.wrong_version).await;
+    assert!(ours.transport.peers().is_empty());
+    assert_eq!(ours.dial_error(&theirs).await, DialError::WrongProtocol);
+    ours.still_serves(network, 2).await;
+}
+
 /// A member that asks for something else than rumour is refused.
 pub async fn a_foreign_protocol_is_refused(network: &impl Network) {
     let a = start(network, 0, "a").await;

@@ -66,7 +66,7 @@ pub struct MemberOverview {
     pub clock_off_ms: Option<i64>,
     /// What is wrong with it, in a few words.
     pub problem: Option<String>,
-    /// `None` if it has not answered, or runs 0.1.0.
+    /// `None` if it has not answered.
     pub figures: Option<MemberFigures>,
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::cluster::slot::SLOTS;
 use crate::engine::{EngineState, Listed};
 use crate::error::CacheError;
-use crate::message::{KeysReply, KeysRequest, VERSION_2, kind};
+use crate::message::{KeysReply, KeysRequest, kind};
 use crate::runtime::Runtime;
 use crate::store::{CURSORS_END, Walked, cut, slot_at};
 use crate::worker;
@@ -77,16 +77,11 @@ impl Runtime {
             };
             others.map(sources).collect()
         };
-        let mut outdated = None;
         while !lacking.is_empty() {
             let mut turns: BTreeMap<NodeId, Vec<u16>> = BTreeMap::new();
             let mut patience = QUICK_TIMEOUT;
             for (slot, sources) in &mut lacking {
-                let source = sources.pop_front();
-                let source = source.ok_or_else(|| match outdated.take() {
-                    Some(node) => CacheError::Outdated { node },
-                    None => CacheError::Unanswered,
-                })?;
+                let source = sources.pop_front().ok_or(CacheError::Unanswered)?;
                 // There is nobody else to ask.
                 patience = if sources.is_empty() { ANSWER_TIMEOUT } else { patience };
                 turns.entry(source).or_default().push(*slot);
@@ -101,8 +96,7 @@ impl Runtime {
                         lacking.retain(|slot, _| !slots.contains(slot) || reply.unserved.contains(slot));
                         parts.push(reply);
                     }
-                    Err(Unlisted::Outdated) => outdated = Some(source),
-                    Err(Unlisted::Failed(error)) => {
+                    Err(error) => {
                         tracing::debug!(peer = %source, error, "an owner did not list its keys");
                         self.paces.lock().missed(&source, Instant::now());
                     }
@@ -117,23 +111,13 @@ impl Runtime {
         source: &NodeId,
         request: &KeysRequest,
         patience: Duration,
-    ) -> Result<KeysReply, Unlisted> {
+    ) -> Result<KeysReply, String> {
         let peer = self.transport().and_then(|transport: &Transport| transport.peer(source));
-        let peer = peer.ok_or_else(|| Unlisted::Failed("it is gone".to_owned()))?;
-        if peer.protocol_version() < VERSION_2 {
-            return Err(Unlisted::Outdated);
-        }
-        let failed = |error: &dyn std::fmt::Display| Unlisted::Failed(error.to_string());
-        let body = codec::encode(request).map_err(|error| failed(&error))?;
-        let body = peer.request(kind::KEYS, body, patience).await.map_err(|error| failed(&error))?;
-        codec::decode(&body).map_err(|error| failed(&error))
+        let peer = peer.ok_or("it is gone")?;
+        let body = codec::encode(request).map_err(|error| error.to_string())?;
+        let body = peer.request(kind::KEYS, body, patience).await.map_err(|error| error.to_string())?;
+        codec::decode(&body).map_err(|error| error.to_string())
     }
-}
-
-/// Why an owner did not list its keys.
-enum Unlisted {
-    Outdated,
-    Failed(String),
 }
 
 /// Puts what several owners gave in the order of the walk, as far as all of them came.

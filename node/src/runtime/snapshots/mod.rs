@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::Runtime;
 use crate::engine::Snapshotter;
 use crate::error::CacheError;
-use crate::message::{VERSION_2, kind};
+use crate::message::kind;
 use crate::snapshot::protocol::{Reply, Request};
 use crate::snapshot::{
     Activity, Archive, Occasion, Progress, RestoreOptions, Restored, SnapshotError, SnapshotInfo,
@@ -259,9 +259,6 @@ impl Runtime {
 
 async fn ask(peer: &Peer, request: &Request) -> Outcome<Reply> {
     let node = peer.node();
-    if peer.protocol_version() < VERSION_2 {
-        return Err(SnapshotError::unavailable(CacheError::Outdated { node: node.clone() }));
-    }
     let body = codec::encode(request).map_err(SnapshotError::unavailable)?;
     let reply = peer.request(kind::SNAPSHOT, body, ANSWER_TIMEOUT).await;
     let reply =

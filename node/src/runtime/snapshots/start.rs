@@ -17,7 +17,6 @@ use super::{Outcome, Party, Snapshots};
 use crate::cluster::membership::MemberState;
 use crate::cluster::placement::{Configuration, Lineage};
 use crate::error::NodeError;
-use crate::message::VERSION_2;
 use crate::runtime::Runtime;
 use crate::snapshot::plan::{self, Gathering, Next};
 use crate::snapshot::protocol::{Reply, Request, State};
@@ -27,8 +26,6 @@ const TICK: Duration = Duration::from_millis(100);
 const STATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two looks into the storage while members are awaited.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
-/// Of a cluster whose nodes are too old to say theirs.
-const UNKNOWN_LINEAGE: Lineage = Lineage { founded_ms: 0, founder: 0, alone: false };
 
 #[derive(Default)]
 pub(super) struct Start {
@@ -219,9 +216,6 @@ impl Runtime {
     }
 
     async fn state_of(self: &Arc<Self>, party: &Party) -> State {
-        if party.peer.as_ref().is_some_and(|peer| peer.protocol_version() < VERSION_2) {
-            return State::Lives { lineage: UNKNOWN_LINEAGE, origin: None };
-        }
         match timeout(STATE_TIMEOUT, self.ask_party(party, Request::State)).await {
             Ok(Ok(Reply::State(state))) => state,
             _ => State::Undecided,

@@ -11,10 +11,6 @@ pub(crate) fn select(
 ) -> Result<(), CommandError> {
     session.select_refused = true;
     let database = database_index(args.at(1))?;
-    if database != 0 {
-        // An older release would flush all databases at once.
-        session.engine.check_members()?;
-    }
     session.select_refused = false;
     session.select(database);
     reply.ok();

@@ -1,6 +1,5 @@
 //! `COPY`.
 
-use crate::database::database_of;
 use crate::redis::commands::arguments::database_index;
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::Session;
@@ -36,9 +35,6 @@ pub(crate) fn copy(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let options = CopyOptions::parse(args)?;
     if source == target {
         return Err(CommandError::SameObject);
-    }
-    if database_of(target) != 0 {
-        engine.check_members()?;
     }
     let value_copy = engine.value_copy(source);
     let copied =

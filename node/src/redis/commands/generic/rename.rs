@@ -34,7 +34,6 @@ pub(crate) fn move_key(
     if args.at(1) == args.at(2) {
         return Err(CommandError::SameObject);
     }
-    session.engine.check_members()?;
     let moved = match rename_to(session, args, false) {
         Err(CommandError::NoSuchKey) => false,
         moved => moved?,
