@@ -1,9 +1,12 @@
 //! Hit ratios of the eviction policies beside other caches on the same traces: `cargo bench --bench hit_ratio`.
 //!
-//! All hold the same number of entries: as many as the node held on average in the counted part of the trace, for its limit is
-//! one of bytes and keeps what is known of evicted keys as well.
+//! All hold the same number of entries: as many as the node held on average in the counted part of the trace, because its
+//! limit is in bytes. `bench/run full` measures the hit ratio of a cluster.
 
 #![allow(clippy::disallowed_types, reason = "the map of the reference is never walked")]
+
+#[path = "support/trace.rs"]
+mod trace;
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -13,10 +16,10 @@ use bytes::Bytes;
 use clap::Parser;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use rand_distr::{Distribution, Zipf};
 use rumour::internals::{Engine, SetOptions};
 use rumour::{ClusterKey, EvictionPolicy, Node};
 use serde_json::json;
+use trace::Pattern;
 
 /// Hit ratios on Zipf traces.
 #[derive(Parser)]
@@ -47,9 +50,6 @@ struct Args {
 const VALUE_BYTES: usize = 100;
 /// What an entry takes of the node's limit, about: to come near the room that was asked for.
 const ENTRY_BYTES: f64 = 200.0;
-/// In polluted traces so many requests come between two walks over so many keys of which none is ever asked for again.
-const BETWEEN_WALKS: usize = 20_000;
-const WALK: usize = 10_000;
 
 /// A cache as the trace sees it.
 trait Cache {
@@ -158,25 +158,6 @@ impl Cache for Sampled {
     }
 }
 
-/// Keys in the order in which they are asked for.
-fn trace(args: &Args, skew: f64, polluted: bool) -> Result<Vec<u64>> {
-    let mut rng = SmallRng::seed_from_u64(args.seed);
-    let zipf = Zipf::new(args.keys as f64, skew)?;
-    // Keys of like use must not be neighbours in any table.
-    let scattered = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let mut walked = args.keys;
-    let mut trace = Vec::new();
-    while trace.len() < args.requests * 3 / 2 {
-        if polluted && trace.len() % (BETWEEN_WALKS + WALK) >= BETWEEN_WALKS {
-            walked += 1;
-            trace.push(scattered(walked));
-        } else {
-            trace.push(scattered(zipf.sample(&mut rng) as u64));
-        }
-    }
-    Ok(trace)
-}
-
 /// The share of hits in the counted part, and the entries there were on average.
 fn run(cache: &mut dyn Cache, trace: &[u64], counted: usize) -> (f64, usize) {
     const EVERY: usize = 4_096;
@@ -214,7 +195,10 @@ struct Row {
 }
 
 async fn measure(args: &Args, skew: f64, polluted: bool, room: f64) -> Result<Row> {
-    let trace = trace(args, skew, polluted)?;
+    let pattern = if polluted { Pattern::Scan } else { Pattern::Zipf };
+    let trace = pattern.trace(args.keys, skew, args.seed)?.take(args.requests * 3 / 2);
+    // Keys of similar popularity must not be neighbours in any table.
+    let trace: Vec<u64> = trace.map(|key| key.wrapping_mul(0x9e37_79b9_7f4a_7c15)).collect();
     let bytes = (args.keys as f64 * room / 100.0 * ENTRY_BYTES) as u64;
     let (lru, lru_entries) = run_rumour(EvictionPolicy::AllKeysLru, bytes, &trace, args.requests).await?;
     let (lfu, lfu_entries) = run_rumour(EvictionPolicy::AllKeysLfu, bytes, &trace, args.requests).await?;

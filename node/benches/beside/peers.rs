@@ -2,8 +2,7 @@
 
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::ValueEnum;
@@ -12,7 +11,7 @@ use serde_json::Value;
 
 use super::protocol::Protocol;
 use super::support::cluster::{Cluster, Member};
-use super::support::{Client, Server, cores, process};
+use super::support::{self, Server, cores, process, replicas};
 
 const START_LIMIT: Duration = Duration::from_secs(60);
 /// How long the other nodes may take to hold all that was written.
@@ -52,10 +51,7 @@ impl Peer {
 
     /// The version that is installed.
     pub(crate) fn version(self) -> Option<String> {
-        let output = Command::new(self.program()).arg("--version").output().ok()?;
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let mut words = text.split_whitespace().map(|word| word.trim_start_matches("v="));
-        Some(words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))?.to_owned())
+        support::version(self.program())
     }
 
     pub(crate) fn protocol(self) -> Protocol {
@@ -150,19 +146,7 @@ impl Fleet {
         if let Some(cluster) = &self.cluster {
             return self.settle_rumour(cluster);
         }
-        let others = (self.processes.len() - 1).to_string();
-        if others == "0" {
-            return Ok(());
-        }
-        let (mut client, started) = (Client::connect(self.addr)?, Instant::now());
-        loop {
-            // WAIT counts those that have the connection's last write.
-            client.call(&[b"SET", b"settled", b"yes"])?;
-            if client.call(&[b"WAIT", others.as_bytes(), b"1000"])? == format!(":{others}") {
-                return Ok(());
-            }
-            ensure!(started.elapsed() < SETTLE_LIMIT, "the replicas do not follow");
-        }
+        replicas::wait(self.addr, self.processes.len() - 1, SETTLE_LIMIT)
     }
 
     fn settle_rumour(&self, cluster: &Cluster) -> Result<()> {
@@ -195,9 +179,7 @@ fn start(peer: Peer, nodes: usize, bytes: u64) -> Result<Server> {
     let threads = cores().to_string();
     let mut args = Vec::new();
     if nodes > 1 {
-        // A replica is neither kept waiting for others nor dropped when it falls behind.
-        args.extend(["--repl-diskless-sync-delay", "0"]);
-        args.extend(["--client-output-buffer-limit", "replica", "0", "0", "0"]);
+        args.extend(replicas::ARGS);
     }
     if peer == Peer::KeydbServer {
         args.extend(["--server-threads", &threads]);

@@ -5,6 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::plan::{Access, Case};
+use super::support::table::print_aligned;
 
 /// Their names in JSON, their titles in the table, and the digits they are shown with.
 const MEASURES: [(&str, &str, usize); 6] = [
@@ -72,7 +73,7 @@ pub(crate) fn print<'a>(rows: &'a [Row], base: impl Fn(&Case) -> Option<&'a Row>
         let titles = ["load", "pipeline", "server"].into_iter().chain(MEASURES.map(|(_, title, _)| title));
         let mut lines = vec![titles.map(str::to_owned).collect::<Vec<_>>()];
         lines.extend(rows.iter().map(|row| line(row, base(&row.case))));
-        align(&lines);
+        print_aligned(&lines);
     }
 }
 
@@ -86,16 +87,4 @@ fn line(row: &Row, base: Option<&Row>) -> Vec<String> {
         line.push(format!("{:.digits$}{}", row.measures[at], ratio.unwrap_or_default()));
     }
     line
-}
-
-/// Prints a Markdown table whose columns are aligned.
-fn align(lines: &[Vec<String>]) {
-    let width =
-        |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or_default();
-    let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
-    let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
-    for line in [&lines[0], &rule].into_iter().chain(&lines[1..]) {
-        let cells: Vec<_> = line.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        println!("| {} |", cells.join(" | "));
-    }
 }

@@ -2,21 +2,23 @@
 
 use std::cell::Cell;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-use super::free_tcp;
+use super::{free_tcp, interrupt};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_rumour");
+/// The build of `rumour` that the bench belongs to.
+pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_rumour");
 /// How often a node is asked for its status while something is waited for.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Nodes that are killed when this is dropped.
 pub(crate) struct Cluster {
+    binary: PathBuf,
     dir: PathBuf,
     pub(crate) members: Vec<Member>,
     started: usize,
@@ -30,17 +32,29 @@ pub(crate) struct Member {
     pub(crate) peer: SocketAddr,
     pub(crate) redis: SocketAddr,
     pub(crate) admin: SocketAddr,
+    binary: PathBuf,
     process: Child,
 }
 
 impl Cluster {
     /// So many nodes, the first of which founds the cluster.
     pub(crate) fn start(nodes: usize, args: &[&str]) -> Result<Self> {
-        let dir = std::env::temp_dir().join(format!("rumour-cluster-{}", std::process::id()));
-        std::fs::create_dir_all(&dir)?;
-        let made = Command::new(BINARY).args(["keygen", "--out"]).arg(dir.join("cluster.key")).output()?;
+        Self::start_binary(Path::new(BINARY), nodes, args)
+    }
+
+    /// Like [`Self::start`], with another build of `rumour`. The path must be absolute.
+    pub(crate) fn start_binary(binary: &Path, nodes: usize, args: &[&str]) -> Result<Self> {
+        let dir = tempfile::Builder::new().prefix("rumour-cluster-").tempdir()?;
+        let made =
+            Command::new(binary).args(["keygen", "--out"]).arg(dir.path().join("cluster.key")).output()?;
         ensure!(made.status.success(), "keygen: {}", String::from_utf8_lossy(&made.stderr));
-        let mut cluster = Self { dir, members: Vec::new(), started: 0, keeps_logs: Cell::default() };
+        let mut cluster = Self {
+            binary: binary.to_owned(),
+            dir: dir.keep(),
+            members: Vec::new(),
+            started: 0,
+            keeps_logs: Cell::default(),
+        };
         for _ in 0..nodes {
             cluster.join(args)?;
         }
@@ -53,7 +67,7 @@ impl Cluster {
         let name = format!("node-{}", self.started);
         let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let [redis, admin] = free_tcp()?;
-        let mut command = Command::new(BINARY);
+        let mut command = Command::new(&self.binary);
         command.args(["run", "--name", &name, "--key-file"]).arg(self.dir.join("cluster.key"));
         command.args([
             "--listen",
@@ -69,7 +83,7 @@ impl Cluster {
         let log = std::fs::File::create(self.dir.join(format!("{name}.log")))?;
         command.args(args).env("RUMOUR_LOG", "info").current_dir(&self.dir).stdout(Stdio::null()).stderr(log);
         let process = command.spawn().context("a node does not start")?;
-        self.members.push(Member { name, peer, redis, admin, process });
+        self.members.push(Member { name, peer, redis, admin, binary: self.binary.clone(), process });
         Ok(())
     }
 
@@ -84,6 +98,7 @@ impl Cluster {
     pub(crate) fn wait_until(&self, limit: Duration, holds: impl Fn(&Value) -> bool) -> Result<Duration> {
         let started = Instant::now();
         while !self.members.iter().all(|member| member.status().is_ok_and(|status| holds(&status))) {
+            interrupt::check()?;
             if started.elapsed() >= limit {
                 self.keeps_logs.set(true);
                 bail!("not within {limit:?}; the logs are in {}", self.dir.display());
@@ -112,7 +127,7 @@ impl Member {
     /// What `rumour status --json` prints.
     pub(crate) fn status(&self) -> Result<Value> {
         let url = format!("http://{}", self.admin);
-        let output = Command::new(BINARY).args(["status", "--json", "--admin", &url]).output()?;
+        let output = Command::new(&self.binary).args(["status", "--json", "--admin", &url]).output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         Ok(serde_json::from_slice(&output.stdout)?)
     }
@@ -126,7 +141,7 @@ impl Member {
     /// Has it hand over what it owns and end.
     pub(crate) fn leave(mut self, limit: Duration) -> Result<()> {
         let url = format!("http://{}", self.admin);
-        let output = Command::new(BINARY).args(["leave", "--admin", &url]).output()?;
+        let output = Command::new(&self.binary).args(["leave", "--admin", &url]).output()?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let started = Instant::now();
         loop {

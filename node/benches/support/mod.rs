@@ -4,8 +4,12 @@
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
 pub(crate) mod cluster;
+pub(crate) mod interrupt;
 pub(crate) mod process;
+pub(crate) mod replicas;
+pub(crate) mod table;
 
+use std::ffi::OsStr;
 use std::io::{BufRead, BufReader, BufWriter, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -18,6 +22,8 @@ use anyhow::{Context, Result, bail, ensure};
 const START_LIMIT: Duration = Duration::from_secs(20);
 /// Requests that are on their way at once while a server is filled.
 const PIPELINE: usize = 1_000;
+/// How long [`Client::exchange`] waits for the replies to one pipeline.
+const REPLY_LIMIT: Duration = Duration::from_secs(60);
 
 /// A server that is killed when dropped.
 pub(crate) struct Server {
@@ -147,6 +153,25 @@ fn free_tcp<const PORTS: usize>() -> Result<[SocketAddr; PORTS]> {
     Ok(addrs)
 }
 
+/// A reply. The elements of an array are dropped.
+pub(crate) struct Reply {
+    /// The first line, such as `+OK`, `:1` or `*22`.
+    pub(crate) line: String,
+    /// The content of a bulk string.
+    pub(crate) text: Option<Vec<u8>>,
+}
+
+impl Reply {
+    pub(crate) fn is_error(&self) -> bool {
+        self.line.starts_with('-')
+    }
+
+    /// The value of an integer, or the length of an array.
+    pub(crate) fn number(&self) -> Option<u64> {
+        self.line.strip_prefix([':', '*'])?.parse().ok()
+    }
+}
+
 /// A blocking connection to the Redis door.
 pub(crate) struct Client {
     input: BufReader<TcpStream>,
@@ -160,6 +185,33 @@ impl Client {
         Ok(Self { output: BufWriter::new(stream.try_clone()?), input: BufReader::new(stream) })
     }
 
+    /// Connects with a timeout, for servers that may stop answering.
+    pub(crate) fn with_timeout(addr: SocketAddr) -> Result<Self> {
+        let client = Self::connect(addr)?;
+        client.input.get_ref().set_read_timeout(Some(REPLY_LIMIT))?;
+        client.output.get_ref().set_write_timeout(Some(REPLY_LIMIT))?;
+        Ok(client)
+    }
+
+    /// Pipelines commands whose arguments are separated by spaces, and returns all replies, including errors.
+    pub(crate) fn exchange(&mut self, commands: impl IntoIterator<Item = String>) -> Result<Vec<Reply>> {
+        let (mut commands, mut replies) = (commands.into_iter().peekable(), Vec::new());
+        while commands.peek().is_some() {
+            let (mut sent, started) = (0, Instant::now());
+            for command in commands.by_ref().take(PIPELINE) {
+                self.send(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())?;
+                sent += 1;
+            }
+            self.output.flush()?;
+            for _ in 0..sent {
+                interrupt::check()?;
+                ensure!(started.elapsed() < REPLY_LIMIT, "{sent} commands took over {REPLY_LIMIT:?}");
+                replies.push(self.read()?);
+            }
+        }
+        Ok(replies)
+    }
+
     /// One request and the first line of its reply; a string follows and is dropped.
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> Result<String> {
         self.send(args)?;
@@ -171,7 +223,7 @@ impl Client {
     pub(crate) fn text(&mut self, args: &[&[u8]]) -> Result<Option<Vec<u8>>> {
         self.send(args)?;
         self.output.flush()?;
-        let (line, text) = self.read()?;
+        let Reply { line, text } = self.read()?;
         ensure!(!line.starts_with('-'), "{line}");
         Ok(text)
     }
@@ -208,11 +260,10 @@ impl Client {
     }
 
     fn reply(&mut self) -> Result<String> {
-        self.read().map(|(line, _)| line)
+        self.read().map(|reply| reply.line)
     }
 
-    /// The first line of a reply, and the string that follows, if one does.
-    fn read(&mut self) -> Result<(String, Option<Vec<u8>>)> {
+    fn read(&mut self) -> Result<Reply> {
         let mut line = String::new();
         if self.input.read_line(&mut line)? == 0 {
             bail!("the server has closed the connection");
@@ -222,10 +273,21 @@ impl Client {
             let mut text = vec![0; length + 2];
             self.input.read_exact(&mut text)?;
             text.truncate(length);
-            return Ok((line, Some(text)));
+            return Ok(Reply { line, text: Some(text) });
         }
-        Ok((line, None))
+        for _ in 0..line.strip_prefix('*').and_then(|length| length.parse::<usize>().ok()).unwrap_or(0) {
+            self.read()?;
+        }
+        Ok(Reply { line, text: None })
     }
+}
+
+/// The version that `program --version` prints, or `None` if the program is not installed.
+pub(crate) fn version(program: impl AsRef<OsStr>) -> Option<String> {
+    let output = Command::new(program).arg("--version").output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let mut words = text.split_whitespace().map(|word| word.trim_start_matches("v="));
+    Some(words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))?.to_owned())
 }
 
 /// Cores of this machine.

@@ -1,8 +1,9 @@
 //! What the system knows of a process.
 
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 
 /// The unit of times in `/proc/PID/stat`, the same on all that Linux runs on here.
 const TICK: Duration = Duration::from_millis(10);
@@ -30,4 +31,18 @@ pub(crate) fn processor_time(id: u32) -> Result<Duration> {
     let (_, fields) = stat.rsplit_once(')').context("no name")?;
     let ticks = fields.split_whitespace().skip(11).take(2).map(str::parse::<u32>);
     Ok(TICK * ticks.sum::<Result<u32, _>>()?)
+}
+
+/// Sends a signal such as `STOP`. The shell does it, because `kill(2)` needs unsafe code.
+pub(crate) fn signal(id: u32, name: &str) -> Result<()> {
+    let status = Command::new("sh").args(["-c", &format!("kill -s {name} {id}")]).status()?;
+    ensure!(status.success(), "cannot send SIG{name} to process {id}");
+    Ok(())
+}
+
+/// Bytes that all processes of this network namespace have sent over loopback, including headers.
+pub(crate) fn loopback_bytes() -> Result<u64> {
+    let devices = std::fs::read_to_string("/proc/net/dev")?;
+    let counters = devices.lines().find_map(|line| line.trim_start().strip_prefix("lo:"));
+    Ok(counters.and_then(|line| line.split_whitespace().next()).context("no loopback device")?.parse()?)
 }

@@ -1,0 +1,89 @@
+//! The table of figures and goals.
+
+use crate::support::table::print_aligned;
+
+/// A result for rumour, and for Valkey if it is installed and the measurement applies to it.
+pub(crate) struct Pair<T> {
+    pub(crate) rumour: T,
+    pub(crate) valkey: Option<T>,
+}
+
+impl<T> Pair<T> {
+    pub(crate) fn rumour_only(rumour: T) -> Self {
+        Self { rumour, valkey: None }
+    }
+
+    pub(crate) fn map<U>(&self, convert: impl Fn(&T) -> U) -> Pair<U> {
+        Pair { rumour: convert(&self.rumour), valkey: self.valkey.as_ref().map(convert) }
+    }
+}
+
+/// What rumour's figure should be.
+#[derive(Clone, Copy)]
+pub(crate) enum Goal {
+    /// The figure is only for information.
+    None,
+    Zero,
+    AtMost(f64),
+    AtLeast(f64),
+    AtLeastValkey,
+}
+
+pub(crate) struct Row {
+    label: String,
+    figures: Pair<f64>,
+    decimals: usize,
+    goal: Goal,
+}
+
+impl Row {
+    pub(crate) fn new(label: impl Into<String>, figures: Pair<f64>, decimals: usize, goal: Goal) -> Self {
+        Self { label: label.into(), figures, decimals, goal }
+    }
+
+    /// A row for events that should never happen.
+    pub(crate) fn never(label: impl Into<String>, counts: &Pair<u64>) -> Self {
+        Self::new(label, counts.map(|count| *count as f64), 0, Goal::Zero)
+    }
+
+    fn is_met(&self) -> Option<bool> {
+        let Pair { rumour, valkey } = self.figures;
+        match self.goal {
+            Goal::None => None,
+            Goal::Zero => Some(rumour == 0.0),
+            Goal::AtMost(limit) => Some(rumour <= limit),
+            Goal::AtLeast(limit) => Some(rumour >= limit),
+            Goal::AtLeastValkey => valkey.map(|valkey| rumour >= valkey),
+        }
+    }
+
+    fn cells(&self, scenario: &str) -> Vec<String> {
+        let show = |figure: f64| format!("{figure:.*}", self.decimals);
+        let goal = match self.goal {
+            Goal::None => String::new(),
+            Goal::Zero => "0".to_owned(),
+            Goal::AtMost(limit) => format!("≤ {}", show(limit)),
+            Goal::AtLeast(limit) => format!("≥ {}", show(limit)),
+            Goal::AtLeastValkey => "≥ Valkey".to_owned(),
+        };
+        let met = self.is_met().map_or("", |is_met| if is_met { "yes" } else { "NO" });
+        let Pair { rumour, valkey } = self.figures.map(|figure| show(*figure));
+        vec![
+            scenario.to_owned(),
+            self.label.clone(),
+            rumour,
+            valkey.unwrap_or_default(),
+            goal,
+            met.to_owned(),
+        ]
+    }
+}
+
+/// Prints the rows of each named scenario. `rumour` and `valkey` are the titles of their columns.
+pub(crate) fn print(rumour: &str, valkey: &str, scenarios: &[(String, Vec<Row>)]) {
+    let mut lines = vec![["row", "figure", rumour, valkey, "goal", "met"].map(str::to_owned).to_vec()];
+    lines.extend(scenarios.iter().flat_map(|(name, rows)| rows.iter().map(|row| row.cells(name))));
+    print_aligned(&lines);
+    let goals: Vec<bool> = scenarios.iter().flat_map(|(_, rows)| rows).filter_map(Row::is_met).collect();
+    println!("\nGoals met: {} of {}.", goals.iter().filter(|is_met| **is_met).count(), goals.len());
+}
