@@ -110,8 +110,17 @@ pub(crate) struct Counters {
     pub(crate) near_hits: Counter,
     /// Entries of the journal that came and wait for a source that this node does not write.
     pub(crate) stranded_writes: Counter,
-    /// Evicted keys that no peer gave while some did not answer.
+    /// Recalls that ended in doubt because an owner did not answer.
     pub(crate) recalls_failed: Counter,
+    /// Read requests sent to peers.
+    pub(crate) recall_requests: Counter,
+    /// Purges applied here, and the keys that they dropped.
+    pub(crate) purges: Counter,
+    pub(crate) purged: Counter,
+    /// Full comparisons begun here since any node evicts.
+    pub(crate) repairs: Counter,
+    /// Slots listed in sessions begun here.
+    pub(crate) sync_slots_listed: Counter,
     /// Keys sent to owners that a read found to lack something of them.
     pub(crate) read_repairs: Counter,
     /// Reads and writes for which too few owners answered: nothing was done.

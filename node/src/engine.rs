@@ -11,6 +11,7 @@ mod database_tags;
 mod dependants;
 mod disk_reads;
 mod elements;
+mod eviction;
 mod invalidation;
 mod journal;
 mod keys;
@@ -55,6 +56,7 @@ pub(crate) use copy_on_write::Built;
 #[cfg(feature = "redis")]
 pub(crate) use database_tags::DatabaseTags;
 pub use elements::{Elements, element_bytes};
+pub(crate) use eviction::Filling;
 pub(crate) use invalidation::{Herald, beginning, matching, tagged, tags_of};
 pub use limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 pub(crate) use limits::{check_name, check_value};
@@ -70,7 +72,7 @@ pub(crate) use placement::Departing;
 #[cfg(feature = "redis")]
 pub(crate) use query::Query;
 pub use remote_read::{Access, PinGuard};
-pub(crate) use remote_read::{Listed, Recalled, RemoteReader};
+pub(crate) use remote_read::{Listed, QuorumRead, Recalled, RemoteReader};
 pub use slots::SlotRange;
 pub(crate) use snapshots::Snapshotter;
 #[cfg(feature = "redis")]

@@ -66,9 +66,11 @@ pub trait Observer: Send + Sync + 'static {
     fn invalidated(&self, _node: &NodeId, _key: &[u8], _before: Option<&Entry>, _after: &Entry) {}
     /// A value was dropped because its expiry took effect.
     fn expired(&self, node: &NodeId, key: &[u8], after: &Entry);
-    /// What a key held was taken out of memory to make room. `entry` is what goes; the node keeps its version and shows nothing.
-    /// `unacknowledged`: some peer may lack the latest change of it.
+    /// An entry, which may be a tombstone, was evicted to make room or purged as possibly stale.
+    /// `unacknowledged`: its latest change was still on its way to a connected peer.
     fn evicted(&self, node: &NodeId, key: &[u8], entry: &Entry, unacknowledged: bool);
+    /// An entry from another node was not stored, because it may be older than an evicted entry or a part of one.
+    fn discarded(&self, _node: &NodeId, _key: &[u8], _entry: &Entry) {}
     /// The flush watermark rose; entries stamped at or below it are gone.
     fn flushed(&self, node: &NodeId, watermark: rumour_crdt::Stamp);
     /// A record was removed: nothing is held of its key any more.

@@ -14,18 +14,11 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::configuration::{Common, ConfigProgress};
 use crate::invalidations::Invalidation;
 use crate::loads::{Keep, Kept, Outcome, StaleUse};
-use crate::store::{EvictedItem, VersionItem};
+use crate::store::{Capacity, Confirmed, Debt, Doubt, VersionItem};
 use crate::traces::TraceParent;
 
-/// The version of the protocol that brought [`kind::KEYS`], [`kind::QUERY`], [`kind::LOAD`], [`kind::INVALIDATED`], [`kind::CHANGES`], tags, compressed values and [`Wanted::Small`]: no older node is sent these.
-pub(crate) const VERSION_2: u16 = 2;
-
-/// Gives entries the form that a peer of this version of the protocol knows.
-pub(crate) fn suit<'a>(version: u16, entries: impl Iterator<Item = &'a mut Entry>) {
-    if version < VERSION_2 {
-        entries.for_each(Entry::expand);
-    }
-}
+/// The wire version that brought the kinds from [`kind::RECALL`] on. Nodes of version 2 are not sent these.
+pub(crate) const VERSION_3: u16 = 3;
 
 /// Kinds of requests and frames: the byte in a frame's head.
 pub(crate) mod kind {
@@ -49,15 +42,15 @@ pub(crate) mod kind {
     pub(crate) const FOUND: u8 = 9;
     /// Request: [`super::Forgotten`], answered with an empty body.
     pub(crate) const FORGET: u8 = 10;
-    /// Request: [`super::KeysRequest`], answered with a [`super::KeysReply`]. From version 2 of the protocol on.
+    /// Request: [`super::KeysRequest`], answered with a [`super::KeysReply`].
     pub(crate) const KEYS: u8 = 11;
-    /// Request: [`super::QueryRequest`], answered with a [`super::QueryReply`]. From version 2 of the protocol on.
+    /// Request: [`super::QueryRequest`], answered with a [`super::QueryReply`].
     pub(crate) const QUERY: u8 = 12;
-    /// Request: [`super::LoadRequest`], answered with a [`super::LoadReply`]. From version 2 of the protocol on.
+    /// Request: [`super::LoadRequest`], answered with a [`super::LoadReply`].
     pub(crate) const LOAD: u8 = 13;
-    /// Request: [`super::Invalidated`], answered with a [`super::Heard`]. From version 2 of the protocol on.
+    /// Request: [`super::Invalidated`], answered with a [`super::Heard`].
     pub(crate) const INVALIDATED: u8 = 14;
-    /// Request: [`crate::subscriptions::Poll`], answered with a [`crate::tracked_keys::Changed`]. From version 2 of the protocol on.
+    /// Request: [`crate::subscriptions::Poll`], answered with a [`crate::tracked_keys::Changed`].
     pub(crate) const CHANGES: u8 = 15;
     /// Frame on a replication channel: [`super::Batch`].
     pub(crate) const BATCH: u8 = 16;
@@ -67,18 +60,28 @@ pub(crate) mod kind {
     pub(crate) const PART: u8 = 18;
     /// Frame on a replication channel: a [`PART`] has arrived. Empty.
     pub(crate) const GOT: u8 = 19;
-    /// Request: [`crate::snapshot::protocol::Request`]. From version 2 of the protocol on.
+    /// Request: [`crate::snapshot::protocol::Request`].
     pub(crate) const SNAPSHOT: u8 = 20;
-    /// Request: a limit of memory, answered with the keys that are used most. From version 2 of the protocol on.
+    /// Request: a limit of memory, answered with the keys that are used most.
     pub(crate) const HOT_KEYS: u8 = 21;
-    /// Request: empty, answered with [`crate::status::Figures`] as JSON. From version 2 of the protocol on.
+    /// Request: empty, answered with [`crate::status::Figures`] as JSON.
     pub(crate) const FIGURES: u8 = 22;
-    /// Request: [`crate::cluster::configuration::Maintenance`], answered with an empty body. From version 2 of the protocol on.
+    /// Request: [`crate::cluster::configuration::Maintenance`], answered with an empty body.
     pub(crate) const MAINTENANCE: u8 = 23;
-    /// Request: [`super::Traced`], answered as the request in it. From version 2 of the protocol on.
+    /// Request: [`super::Traced`], answered as the request in it.
     pub(crate) const TRACED: u8 = 24;
-    /// Frame on a replication channel: the spans that the next batch belongs to. From version 2 of the protocol on.
+    /// Frame on a replication channel: the spans that the next batch belongs to.
     pub(crate) const TRACE: u8 = 25;
+    /// Request: [`super::ReadRequest`], answered with a [`super::RecallReply`].
+    pub(crate) const RECALL: u8 = 26;
+    /// Request: the sender's clock, answered with a [`super::Confirmation`].
+    pub(crate) const CONFIRM: u8 = 27;
+    /// Request: a list of [`crate::store::Hint`], answered with the positions of the keys that the receiver wants.
+    pub(crate) const HINTS: u8 = 28;
+    /// Request: [`super::Settlement`] both ways.
+    pub(crate) const SETTLE: u8 = 29;
+    /// Request: [`super::Purge`], answered with the receiver's clock once it is applied.
+    pub(crate) const PURGE: u8 = 30;
 }
 
 /// A request that is a part of some traces.
@@ -186,11 +189,11 @@ pub(crate) struct ReadRequest {
 /// What is asked for of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Wanted {
-    /// What was evicted at the sender. What is too large for a reply may come after it.
+    /// What was evicted at the sender; only nodes of version 2 ask for this. What is too large for a reply may come after it.
     Evicted,
     /// All that is held when the request comes: the sender holds it when it is answered.
     Latest,
-    /// The same, but for keys that hold much and of which the sender holds nothing: these are only named. From version 2 of the protocol on.
+    /// The same, but for keys that hold much and of which the sender holds nothing: these are only named.
     Small,
 }
 
@@ -212,7 +215,7 @@ impl KeyAsked {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyHeld {
     pub(crate) version: Option<u64>,
-    /// Whether that is all that there was: nothing of it may have been evicted.
+    /// Whether the replier holds the key's slot completely. In a [`kind::READ`] it must not have evicted anything of the key either.
     pub(crate) whole: bool,
 }
 
@@ -228,6 +231,66 @@ pub(crate) struct ReadReply {
     pub(crate) held: Vec<KeyHeld>,
     /// Where the replier stood when it had looked.
     pub(crate) progress: ConfigProgress,
+}
+
+/// Answer to a [`kind::RECALL`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct RecallReply {
+    pub(crate) read: ReadReply,
+    /// By their places in the request: the keys that the replier may have evicted, with its doubts about other owners' copies.
+    pub(crate) evicted: BTreeMap<u32, Vec<Doubt>>,
+}
+
+/// How far the other owners have the sender's writes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Confirmation {
+    pub(crate) clock: Hlc,
+    pub(crate) confirmed: Confirmed,
+}
+
+/// Where in a sync session two nodes settle.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stage {
+    /// Before a session that compares little or nothing, or when the sender's capacity has changed.
+    Routine,
+    /// Before a repair: all debts are handed over.
+    Repair,
+    /// After its last entry: unconfirmed evictions become debts at once.
+    Repaired,
+}
+
+/// What two nodes exchange around a sync session if either may evict. Each sends its purges before the reply.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Settlement {
+    pub(crate) clock: Hlc,
+    pub(crate) stage: Stage,
+    pub(crate) capacity: Capacity,
+    /// Whether any node is known to have evicted anything.
+    pub(crate) has_evicted: bool,
+    /// Before a repair: the sender's highest horizon.
+    pub(crate) horizon: Hlc,
+    /// All owners have everything that was written until then.
+    pub(crate) floor: Hlc,
+    /// The confirmations of the sender's writes, and the last ones of writers that it cannot reach.
+    pub(crate) reports: Vec<(ActorId, Confirmed)>,
+}
+
+/// A debt, which its creditor applies and any other node takes over.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Purge<D = Debt> {
+    pub(crate) clock: Hlc,
+    pub(crate) creditor: ActorId,
+    pub(crate) debt: D,
+    /// Whether the creditor has applied it. It then concerns only nodes that were filled from the creditor.
+    pub(crate) is_paid: bool,
+}
+
+/// A key that a node of version 2 lists and has evicted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EvictedItem {
+    pub(crate) item: VersionItem,
+    /// When its value expires, in milliseconds since the Unix epoch; [`u64::MAX`] if it stays.
+    pub(crate) ends_at_ms: u64,
 }
 
 /// Which keys have a value in some slots.

@@ -16,7 +16,7 @@ pub use crate::operations::{BUCKET_BOUNDS_US, Durations, Fault, OperationGroup, 
 pub use crate::process::resident_bytes;
 use crate::snapshot::SnapshotStatus;
 use crate::source::SourceStatus;
-pub use crate::store::{ExpiryStatus, MemoryStatus};
+pub use crate::store::{EvictionStatus, ExpiryStatus, MemoryStatus};
 pub(crate) use figures::Figures;
 pub use warnings::Warning;
 

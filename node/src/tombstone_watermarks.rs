@@ -182,6 +182,7 @@ impl Watermarks {
     /// An incarnation has ended for good: what it held is lost or elsewhere.
     pub(crate) fn retire(&mut self, actor: ActorId, clock: Hlc) {
         self.owners.remove(&actor);
+        self.asked.remove(&actor);
         self.present.retain(|_, (present, _)| *present != actor);
         self.ended.entry(actor).or_insert(clock);
         if self.ended.len() > OWNERS_LIMIT
@@ -334,13 +335,9 @@ impl Watermarks {
         self.asked.clone()
     }
 
-    /// Every owner was asked itself for all that it held at this time of its clock.
-    pub(crate) fn asked_all(&mut self) -> Hlc {
-        self.asked.retain(|actor, _| self.owners.contains_key(actor));
-        match self.asked.len() < self.owners.len() {
-            true => Hlc::ZERO,
-            false => self.asked.values().copied().min().unwrap_or(Hlc::ZERO),
-        }
+    /// The other incarnations that may hold data.
+    pub(crate) fn owners(&self) -> Vec<ActorId> {
+        self.owners.keys().copied().collect()
     }
 
     /// Up to when this node has seen all that every owner held.
@@ -366,19 +363,10 @@ impl Watermarks {
         self.agreed
     }
 
-    /// Whether anything may be an [orphan](Self::is_orphan): an owner is out of sight, or has ended since all agreed.
+    /// Whether some writes may have no writer left to deliver them: an owner is out of sight, or has ended since all agreed.
     pub(crate) fn may_have_orphans(&self) -> bool {
         self.owners.keys().any(|owner| !self.is_within_sight(*owner))
             || self.ended.values().any(|at| *at > self.agreed)
-    }
-
-    /// Whether one of the writers is gone, so that it tells nobody any more, and not all owners are known to have seen what was written last.
-    pub(crate) fn is_orphan(&self, newest: Hlc, writers: impl IntoIterator<Item = ActorId>) -> bool {
-        // What was written by one that was never met came from another owner.
-        let is_gone = |actor: ActorId| {
-            self.ended.contains_key(&actor) || self.present.values().any(|present| *present == (actor, false))
-        };
-        newest > self.agreed && writers.into_iter().any(is_gone)
     }
 
     /// Records are being removed that died at or before `floor`, as all owners know of them.

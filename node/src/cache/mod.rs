@@ -365,7 +365,10 @@ impl<'a> IntoFuture for SetRequest<'a> {
                 engine.confirm().await?;
                 return Ok(written);
             }
-            change(&engine, &key, Access::Write, set).await
+            // An owner takes a key that it has evicted for absent.
+            let is_local = options.condition != Condition::IfPresent && !engine.lacks(&key, Access::Read);
+            let access = if is_local { Access::Read } else { Access::Write };
+            change(&engine, &key, access, set).await
         })
     }
 }

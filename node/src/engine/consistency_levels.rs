@@ -117,35 +117,26 @@ impl Engine {
         };
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
-        // Whoever wrote before that with this node's word has ended, or given up: what a quorum has of it is among what it gives now.
-        let settled_ms = self.now_ms().saturating_sub(2 * self.inner.consistency_patience.as_millis() as u64);
-        let answered = remote_reader.read_quorum(keys.clone(), level).await;
-        let differing = answered.map_err(|tally| {
+        let answered = remote_reader.read_quorum(keys.clone(), level, access).await;
+        let (differing, mut recalled) = answered.map_err(|tally| {
             self.inner.counters.no_quorum.add(1);
             CacheError::NoQuorum { level, tally }
         })?;
         if !self.serves_all() {
+            let others = || keys.iter().filter(|key| !self.inner.store.serves(key));
             // Where owners differed they are being sent what is here: that goes when they have it.
-            let same = keys.iter().filter(|key| !differing.contains(*key) && !self.inner.store.serves(key));
-            kept.copies.extend(same.filter_map(|key| Some((key.clone(), self.inner.store.version(key)?))));
-        }
-        if self.has_evicted_keys() {
-            let served = keys.iter().filter(|key| self.inner.store.serves(key));
-            served.for_each(|key| self.inner.store.trust(key, settled_ms));
+            let same = others().filter(|key| !differing.contains(*key));
+            recalled.copies =
+                same.filter_map(|key| Some((key.clone(), self.inner.store.version(key)?))).collect();
+            let is_open = |key: &&Bytes| !recalled.unsure.contains(*key) && !recalled.stale.contains(*key);
+            let answered: Vec<Bytes> = others().filter(is_open).cloned().collect();
+            recalled.absent.extend(answered);
         }
         if let Some(tracker) = &self.tracker {
             tracker.set_unread(None);
             tracker.doubt(differing);
         }
-        if self.has_evicted_keys() {
-            // What those that answered have evicted as well others may hold.
-            let served = keys.iter().map(|key| &key[..]).filter(|key| self.inner.store.serves(key));
-            drop(self.recall(served, access).await);
-        }
-        // Of keys that others own enough of them have answered.
-        keys.iter()
-            .filter(|key| !self.inner.store.serves(key))
-            .for_each(|key| self.inner.store.note_absent(key));
+        self.take_recalled(&mut kept, recalled, access);
         Ok(kept)
     }
 

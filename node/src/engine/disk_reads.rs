@@ -98,9 +98,13 @@ impl EngineState {
     /// Gives the memory that it takes.
     async fn bring_back(&self, at: Position) -> Option<usize> {
         // A peer may name any slot.
-        let evicted =
-            (usize::from(at.slot) < SLOTS).then(|| self.store.evicted_at(at, self.clock.due_ms()))??;
-        let Stored { key, entry, hidden } = self.store.disk()?.read(at.hash, evicted.item.version).await?;
+        let listed =
+            (usize::from(at.slot) < SLOTS).then(|| self.store.on_disk_at(at, self.clock.due_ms()))??;
+        let Some(Stored { key, entry, hidden }) = self.store.disk()?.read(at.hash, listed.version).await
+        else {
+            self.store.unlist_if_lost(listed);
+            return None;
+        };
         let bytes = key.len() + entry.heap_bytes();
         self.store.apply(&key, entry, self.clock.due_ms(), Brought::FromDisk(hidden), |_| false);
         self.follow_journal(&key);

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use rumour_crdt::{UNCOMPRESSED_BYTES, ValueRef};
 
 use super::{
-    Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Ttl, Version, View, Writer, check_value,
+    Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Ttl, Version, View, Writer,
+    check_value,
 };
 use crate::cluster::slot::slot_of;
 #[cfg(feature = "redis")]
@@ -153,6 +154,19 @@ impl Engine {
         self.change(key, |key, lacks| if lacks { Err(CacheError::Evicted) } else { Ok(write(key)) })?
     }
 
+    /// The same for a write under a condition. A key that this owner has evicted counts as absent for `NX`.
+    pub(super) fn write_if<R>(
+        &self,
+        key: &[u8],
+        condition: Condition,
+        write: impl FnOnce(&mut Writer<'_>) -> R,
+    ) -> Result<R, CacheError> {
+        match condition == Condition::IfAbsent && !self.lacks(key, Access::Read) {
+            true => self.overwrite(key, write),
+            false => self.write(key, write),
+        }
+    }
+
     /// The same for a change that replaces the key or deletes it, whatever it holds: that may have been evicted here.
     ///
     /// # Errors
@@ -289,7 +303,7 @@ impl Engine {
         if let Some(expires_at_ms) = expires_at_ms.filter(|_| options.condition == Condition::Always) {
             return self.put(key, &value, expires_at_ms, || value.clone()).map(|()| true);
         }
-        self.write(key, |key| {
+        self.write_if(key, options.condition, |key| {
             let written = options.condition.holds(key.kind().is_some());
             if written {
                 key.set(value, options.expiry);
@@ -344,8 +358,7 @@ impl Engine {
 
     /// Deletes a key. Returns whether there was anything.
     ///
-    /// A tombstone is left only where there was something, be it what this node has evicted and others still show: deleting nothing
-    /// writes nothing.
+    /// Deleting an absent key writes nothing, unless nodes evict: another owner may then hold it.
     ///
     /// # Errors
     /// See [`CacheError`]; nothing was deleted then.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -13,9 +12,7 @@ use super::{Engine, EngineState};
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::conflicts::overwriter;
-use crate::namespace::Counted;
 use crate::outbox::{Change, Priority};
-use crate::store::Held;
 
 /// Foreign copies looked at in one go at most.
 const FOREIGN_COPIES_AT_ONCE: usize = 1024;
@@ -78,7 +75,8 @@ impl EngineState {
         }
         let gained = &new.holds & &!&slot_state.holds;
         if !gained.is_empty() {
-            gained.iter().for_each(|slot| self.store.forget_versions(usize::from(slot)));
+            gained.iter().for_each(|slot| self.store.forget_evictions(usize::from(slot)));
+            self.filling.lock().gain(&gained);
             // Of these slots this node has seen nothing of what others hold.
             self.watermarks.lock().begin_anew();
         }
@@ -164,50 +162,13 @@ impl EngineState {
         }
     }
 
-    /// Has the store ask this engine what it has to know before it evicts.
-    pub(crate) fn advise_store(self: &Arc<Self>) {
-        let (lacked, heard) = (Arc::downgrade(self), Arc::downgrade(self));
-        let (namespaces, tracked) = (Arc::clone(&self.namespaces), Arc::clone(&self.tracked));
-        let ended = Arc::downgrade(self);
-        self.store.spare(
-            move |key, held| lacked.upgrade().is_some_and(|engine| engine.may_be_lacked(key, held)),
-            move || heard.upgrade().map_or(Hlc::default(), |engine| engine.clock.latest()),
-            move |key| {
-                namespaces.now().count(key, Counted::Eviction);
-                tracked.changed(key, None);
-            },
-        );
-        self.advise_of_shares();
-        self.store.tell_endings(move |key, before| {
-            ended.upgrade().into_iter().for_each(|engine| engine.ended(key, before));
-        });
-    }
-
-    /// Says to the store whether it may have to evict although there is room.
-    pub(crate) fn advise_of_shares(&self) {
-        if self.namespaces.now().have_limits() {
-            self.store.share_memory();
-        }
-    }
-
-    /// Whether some peer may lack what is here of a key.
-    fn may_be_lacked(&self, key: &[u8], held: Held<'_>) -> bool {
-        self.is_needed(key) || self.is_orphan(held)
-    }
-
-    /// Whether some peer may lack the latest change of a key. Does not wait: what cannot be looked at may be such.
-    fn is_needed(&self, key: &[u8]) -> bool {
+    /// Whether the latest change of a key is on its way to a connected owner, or has reached none. Does not wait: what cannot be
+    /// looked at may be such.
+    pub(super) fn is_in_transit(&self, key: &[u8]) -> bool {
         let is_unsent = || self.departing.try_lock().is_none_or(|departing| departing.unsent.contains(key));
-        self.fanout.is_queued(key) || is_unsent()
-    }
-
-    /// Whether what a key holds was written by a node that is gone, and perhaps never got to any other owner.
-    fn is_orphan(&self, held: Held<'_>) -> bool {
-        let watermarks = self.watermarks.lock();
-        match held {
-            Held::Register(register) => watermarks.is_orphan(register.stamp.time, [register.stamp.writer()]),
-            Held::Entry(entry) => watermarks.is_orphan(entry.newest().time, entry.writers()),
-        }
+        self.fanout.is_in_transit(key)
+            || !self.store.holds_all()
+                && (is_unsent() || self.store.is_foreign(key) && self.fanout.holds(key))
     }
 
     /// Whether an owner may lack what is here of a key.
@@ -249,7 +210,7 @@ impl EngineState {
         }
         let (foreign_copies, next) = self.store.foreign_copies(from, FOREIGN_COPIES_AT_ONCE);
         // Once the owners have it, it goes.
-        for key in foreign_copies.iter().filter(|key| !self.fanout.holds(key) && !self.store.is_wanted(key)) {
+        for key in foreign_copies.iter().filter(|key| !self.fanout.holds(key) && !self.store.is_pinned(key)) {
             had_room &= self.offer(key);
         }
         self.departing.lock().next = next.unwrap_or(0);
@@ -319,7 +280,7 @@ mod tests {
         engine.store.hold(&SlotSet::none(), &SlotSet::none());
         let keys = (0..FOREIGN_COPIES_AT_ONCE + 1).map(|key| Bytes::from(format!("{key}")));
         engine.departing.lock().unsent.extend(keys);
-        assert!(engine.is_needed(b"0") && !engine.is_needed(b"another"));
+        assert!(engine.is_in_transit(b"0") && !engine.is_in_transit(b"another"));
         engine.clear_foreign();
         assert_eq!(engine.unsent_foreign(), 1, "a bounded number at a time");
         engine.clear_foreign();

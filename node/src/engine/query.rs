@@ -18,7 +18,7 @@ pub(crate) struct Query {
 impl Engine {
     /// Whether this node holds all that there is of a key, and can answer for it.
     pub(crate) fn has_whole(&self, key: &[u8]) -> bool {
-        self.inner.store.serves(key) && !self.inner.store.may_be_evicted(key)
+        self.inner.store.serves(key) && !self.lacks(key, Access::Read)
     }
 
     /// [Recalls](Self::recall) the keys of these, but for those that others own and that hold much: of these it gives what an owner answers to each query, if one

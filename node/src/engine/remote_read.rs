@@ -1,7 +1,7 @@
-//! Bringing back what was evicted here, from peers that still have it.
+//! Bringing keys here before they are used: from the disk, from their owners, or from other owners after an eviction.
 //!
-//! A node that has evicted a key must not contribute to it as if there was nothing: its peers go on with what they have.
-//! So whoever waits for the network anyway, which is the doors, recalls keys before it uses them.
+//! A read of a key that this owner has evicted is a miss and asks nobody. A write that depends on the key recalls it first, because
+//! the other owners go on with what they have.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rumour_crdt::Kind;
+use rumour_crdt::{Hlc, Kind};
 
 use super::{Engine, EngineState};
 use crate::consistency::{Consistency, Tally};
@@ -18,9 +18,9 @@ use crate::error::CacheError;
 use crate::message::Wanted;
 
 /// What keys are recalled for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
-    /// To be looked at.
+    /// To be looked at, deleted, or set if absent. A key that this owner has evicted counts as missing.
     Read,
     /// To be changed by what depends on the present state: all but setting or deleting a key.
     Write,
@@ -31,13 +31,31 @@ pub enum Access {
 pub(crate) struct Recalled {
     /// Keys that no peer gave, though an owner within reach did not answer, or none is.
     pub(crate) unsure: BTreeSet<Bytes>,
-    /// Keys that nobody within reach holds more of than this node.
+    /// Keys that nobody within reach holds.
     pub(crate) absent: BTreeSet<Bytes>,
+    /// Keys of which only stale copies may be left. A write starts them under a new epoch, which replaces those.
+    pub(crate) stale: BTreeSet<Bytes>,
+    /// This node's clock before it asked.
+    pub(crate) asked: Hlc,
     /// Keys that others own, and the version at which an owner holds just what is here.
     pub(crate) copies: Vec<(Bytes, u64)>,
     /// Keys of others that hold much and were not given: only [small](Wanted::Small) ones were wanted.
     pub(crate) large: BTreeSet<Bytes>,
 }
+
+impl Recalled {
+    /// Adds what came of asking for other keys.
+    pub(crate) fn join(&mut self, other: Self) {
+        self.unsure.extend(other.unsure);
+        self.absent.extend(other.absent);
+        self.stale.extend(other.stale);
+        self.copies.extend(other.copies);
+        self.large.extend(other.large);
+    }
+}
+
+/// The keys of which some owner held something else than this node does after a quorum read, and what came of that read.
+pub(crate) type QuorumRead = (BTreeSet<Bytes>, Recalled);
 
 /// Keys that the cluster shows, each with its type, and where the walk over them goes on; 0: nowhere.
 pub(crate) type Listed = (u64, Vec<(Bytes, Kind)>);
@@ -53,7 +71,12 @@ pub(crate) trait RemoteReader: Send + Sync {
     ) -> Pin<Box<dyn Future<Output = Result<Listed, CacheError>> + Send>>;
 
     /// Has peers give what they hold of these keys, [all](Wanted::Latest) of it or what is [small](Wanted::Small), and merges it.
-    fn recall(&self, keys: Vec<Bytes>, wanted: Wanted) -> Pin<Box<dyn Future<Output = Recalled> + Send>>;
+    fn recall(
+        &self,
+        keys: Vec<Bytes>,
+        wanted: Wanted,
+        access: Access,
+    ) -> Pin<Box<dyn Future<Output = Recalled> + Send>>;
 
     /// Has owners answer queries. `None` where none did: the key has to be recalled.
     #[cfg(feature = "redis")]
@@ -63,13 +86,13 @@ pub(crate) trait RemoteReader: Send + Sync {
         resp3: bool,
     ) -> Pin<Box<dyn Future<Output = Vec<Option<Bytes>>> + Send>>;
 
-    /// Brings in what so many owners hold of these keys, or says how many answered. Gives the keys of which one that answered held
-    /// something else than this node does then.
+    /// Brings in what so many owners hold of these keys, or says how many answered.
     fn read_quorum(
         &self,
         keys: Vec<Bytes>,
         level: Consistency,
-    ) -> Pin<Box<dyn Future<Output = Result<BTreeSet<Bytes>, Tally>> + Send>>;
+        access: Access,
+    ) -> Pin<Box<dyn Future<Output = Result<QuorumRead, Tally>> + Send>>;
 }
 
 impl Engine {
@@ -99,10 +122,21 @@ impl Engine {
         self.has_evicted_keys()
     }
 
-    /// Whether the key has to be [recalled](Self::recall) before it is used: it was evicted here, or others own it.
+    /// Whether the key has to be [recalled](Self::recall) before it is used: others own it, it lies on disk, or it is to be changed
+    /// and may have been evicted here.
     #[must_use]
     pub fn lacks(&self, key: &[u8], access: Access) -> bool {
-        !self.inner.store.serves(key) || self.has_evicted(key, access)
+        let store = &self.inner.store;
+        let is_on_disk = || {
+            store.disk().is_some()
+                && store.on_disk_at(store.position(key), self.inner.clock.due_ms()).is_some()
+        };
+        !store.serves(key)
+            || self.has_evicted_keys()
+                && match access {
+                    Access::Read => is_on_disk(),
+                    Access::Write => store.may_be_evicted(key),
+                }
     }
 
     /// Whether what depends on what a key holds would go wrong although it was recalled.
@@ -110,17 +144,9 @@ impl Engine {
         (self.has_evicted_keys() || !self.serves_all()) && self.inner.store.may_be_evicted(key)
     }
 
-    fn has_evicted(&self, key: &[u8], access: Access) -> bool {
-        let store = &self.inner.store;
-        // What was forgotten is missing where nobody else can have it.
-        let may_be_elsewhere =
-            || access == Access::Write || store.is_evicted(key) || self.inner.fanout.has_peers();
-        self.has_evicted_keys() && store.may_be_evicted(key) && may_be_elsewhere()
-    }
-
-    /// Brings back those of the keys that were evicted here, from peers that have them, and fetches those that others own. Waits for peers only if there are such
-    /// keys, and for a few seconds at most; a key that no owner answered for
-    /// shows as missing, or in part, and [`write`](Self::write) refuses to change it: [check](PinGuard::check) before you believe what it shows.
+    /// Brings here those of the keys that this node [lacks](Self::lacks). Waits for peers only if there are such keys, and for a few seconds
+    /// at most. A key that no owner answered for shows as missing, and [`write`](Self::write) refuses to change it:
+    /// [check](PinGuard::check) before you believe what it shows.
     ///
     /// None of the keys is evicted before what is given is dropped: use them first.
     pub async fn recall(&self, keys: impl IntoIterator<Item = &[u8]>, access: Access) -> PinGuard {
@@ -150,6 +176,8 @@ impl Engine {
         self.inner.read_keys_from_disk(&keys).await;
         let mut lacking: Vec<Bytes> = keys.into_iter().filter(|key| self.lacks(key, access)).collect();
         if access == Access::Read {
+            // What the disk did not give is a miss.
+            lacking.retain(|key| !self.inner.store.serves(key));
             lacking.retain(|key| {
                 self.inner.read_near(key).map(|version| kept.copies.push((key.clone(), version))).is_none()
             });
@@ -158,28 +186,56 @@ impl Engine {
             return kept;
         }
         let notices = self.inner.tracked.notices();
-        let recalled = remote_reader.recall(lacking.clone(), wanted).await;
+        let recalled = remote_reader.recall(lacking.clone(), wanted, access).await;
         if access == Access::Read {
             recalled.copies.iter().for_each(|(key, version)| self.inner.keep_near(key, *version, notices));
         }
-        kept.copies.extend(recalled.copies.iter().cloned());
-        kept.unsure.extend(recalled.unsure.iter().filter(|key| self.is_unsure(key)).cloned());
+        self.count_recalled(&lacking, &recalled);
+        self.take_recalled(&mut kept, recalled, access);
+        kept
+    }
+
+    /// Brings back the keys that another owner holds. Unlike a recall for a write, it changes nothing where none does.
+    pub(crate) async fn bring_back(&self, mut keys: Vec<Bytes>) -> PinGuard {
+        let kept = PinGuard::new(&self.inner, keys.clone());
+        self.inner.read_keys_from_disk(&keys).await;
+        keys.retain(|key| self.inner.store.serves(key) && self.inner.store.may_be_evicted(key));
+        if let Some(remote_reader) = self.inner.remote_reader.get().filter(|_| !keys.is_empty()) {
+            let recalled = remote_reader.recall(keys.clone(), Wanted::Latest, Access::Write).await;
+            self.count_recalled(&keys, &recalled);
+        }
+        kept
+    }
+
+    fn count_recalled(&self, keys: &[Bytes], recalled: &Recalled) {
         let counters = &self.inner.counters;
-        for key in lacking.iter().filter(|key| !recalled.large.contains(*key)) {
-            if recalled.unsure.contains(key) {
-                counters.recalls_failed.add(1);
-            } else if !recalled.absent.contains(key) {
-                let came = if self.inner.store.serves(key) { &counters.recalled } else { &counters.fetched };
-                came.add(1);
-            } else if !self.inner.store.settle(key, self.now_ms())
-                && (access == Access::Write || !self.inner.store.serves(key))
-            {
-                // It may begin anew.
-                self.inner.store.note_absent(key);
+        let is_missing = |key: &Bytes| {
+            [&recalled.large, &recalled.absent, &recalled.stale].iter().any(|keys| keys.contains(key))
+        };
+        for key in keys.iter().filter(|key| !is_missing(key)) {
+            match (recalled.unsure.contains(key), self.inner.store.serves(key)) {
+                (true, _) => counters.recalls_failed.add(1),
+                (false, true) => counters.recalled.add(1),
+                (false, false) => counters.fetched.add(1),
             }
         }
+    }
+
+    /// Prepares the pinned keys that no owner gave for their use.
+    pub(super) fn take_recalled(&self, kept: &mut PinGuard, recalled: Recalled, access: Access) {
+        let store = &self.inner.store;
+        for key in recalled.stale.iter().filter(|_| access == Access::Write) {
+            // If this fails, so does the write.
+            let _ = self.change(key, |key, lacks| lacks.then(|| key.replace()));
+        }
+        for key in recalled.absent.iter().chain(&recalled.stale) {
+            if access == Access::Write || !store.serves(key) {
+                store.note_absent(key, recalled.asked, self.inner.clock.due_ms());
+            }
+        }
+        kept.copies.extend(recalled.copies);
+        kept.unsure.extend(recalled.unsure.into_iter().filter(|key| self.is_unsure(key)));
         kept.large = recalled.large;
-        kept
     }
 }
 
@@ -197,7 +253,7 @@ pub struct PinGuard {
 
 impl PinGuard {
     pub(super) fn new(engine: &Arc<EngineState>, keys: Vec<Bytes>) -> Self {
-        engine.store.want(&keys);
+        engine.store.pin(&keys);
         let mut kept = Self::none();
         kept.keys = Some((Arc::clone(engine), keys));
         kept
@@ -243,11 +299,7 @@ impl fmt::Debug for PinGuard {
 impl Drop for PinGuard {
     fn drop(&mut self) {
         let Some((engine, keys)) = &self.keys else { return };
-        engine.store.want_no_more(keys);
-        // Others may be about to use the same answer. Later on somebody may be within reach who holds the key.
-        keys.iter()
-            .filter(|key| !engine.store.is_wanted(key))
-            .for_each(|key| engine.store.forget_absent(key));
+        engine.store.unpin(keys);
         self.copies.iter().for_each(|(key, version)| engine.release(key, Some(*version)));
     }
 }

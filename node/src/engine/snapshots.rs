@@ -64,7 +64,7 @@ impl EngineState {
                 entry = entry.invalidated();
             }
             // Nothing expires before the peers' clocks were heard.
-            self.take_in(&key, entry, 0, Brought::AsHeld);
+            self.take_in(&key, entry, 0, Brought::FromSnapshot);
         }
     }
 }

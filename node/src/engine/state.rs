@@ -13,7 +13,7 @@ use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
 use super::status::StatusSource;
-use super::{Departing, Herald, Loader, Near, Operator, Phase, RemoteReader, Snapshotter};
+use super::{Departing, Filling, Herald, Loader, Near, Operator, Phase, RemoteReader, Snapshotter};
 use crate::clock::NodeClock;
 use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
@@ -87,6 +87,8 @@ pub(crate) struct EngineState {
     /// The bits of this node's clock when it last came to hold all that there is of some slot.
     pub(crate) complete_since: AtomicU64,
     pub(crate) departing: Mutex<Departing>,
+    /// Only what the store knows of its peers is locked under it.
+    pub(crate) filling: Mutex<Filling>,
     /// Told when more owners may count than before, or others.
     pub(crate) progress_changed: Notify,
     /// Whether the latest write for which other owners were needed was held by enough of them in time.
@@ -126,11 +128,13 @@ impl EngineState {
         let changed_by = cascades.then(|| entry.newest());
         // A fetched copy of what others own is no change: its owners tell of those. A large one comes by replication.
         let is_fetched =
-            self.store.is_foreign(key) && (matches!(brought, Brought::AsHeld) || self.store.is_wanted(key));
+            self.store.is_foreign(key) && (matches!(brought, Brought::AsHeld) || self.store.is_pinned(key));
         let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
         // A delete may lie below a soft invalidation, and change nothing by that.
         newest.into_iter().for_each(|newest| self.stale.changed(key, newest));
-        if matches!(&applied, Applied::Merged(merged) if merged.changed) {
+        // A discarded write has replaced whatever depends on the key all the same.
+        let is_discarded = applied == Applied::Discarded && brought != Brought::AsHeld;
+        if is_discarded || matches!(&applied, Applied::Merged(merged) if merged.changed) {
             newest.into_iter().for_each(|newest| self.note_change(key, newest));
             if !is_fetched {
                 self.follow_journal(key);
@@ -145,7 +149,7 @@ impl EngineState {
                 self.conflicts.record(key, merged);
             }
             Applied::Collected(_) => self.counters.collected_again.add(1),
-            Applied::Merged(_) | Applied::Flushed | Applied::Late | Applied::Evicted => {}
+            Applied::Merged(_) | Applied::Flushed | Applied::Discarded => {}
         }
         applied
     }
@@ -183,9 +187,9 @@ impl EngineState {
         }
     }
 
-    /// Replication has brought all that a peer held of a key: it is here, and was read when the peer's clock showed `read`, or else it has gone again.
-    pub(crate) fn has_arrived(&self, key: &[u8], peer: ActorId, read: Option<Hlc>) {
-        if let Some(read) = read.filter(|_| self.handed.has_any()) {
+    /// Replication has brought all that a peer held of a key when the peer's clock showed `read`.
+    pub(crate) fn has_arrived(&self, key: &[u8], peer: ActorId, read: Hlc) {
+        if self.handed.has_any() {
             self.handed.arrived(peer, self.store.position(key), read);
         }
         if self.phase.state() == MemberState::Joining {

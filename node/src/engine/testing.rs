@@ -18,7 +18,7 @@ use crate::loads::{Loads, Sources};
 use crate::namespace::{NamespaceSettings, Namespaces};
 use crate::outbox::Fanout;
 use crate::stale_values::StaleValues;
-use crate::store::{Brought, EvictionPolicy, MemoryLimit, Store};
+use crate::store::{Brought, EvictionPolicy, MemoryLimit, Sender, Store};
 use crate::tombstone_watermarks::Watermarks;
 
 /// A wall clock that stands still.
@@ -106,6 +106,7 @@ fn engine_of(
         slot_state: Mutex::new(SlotState::everything()),
         complete_since: AtomicU64::new(0),
         departing: Mutex::default(),
+        filling: Mutex::default(),
         progress_changed: tokio::sync::Notify::new(),
         confirms: std::sync::atomic::AtomicBool::new(false),
         consistency_patience: Tuning::default().consistency_patience,
@@ -119,7 +120,8 @@ fn engine_of(
 }
 
 /// By replication, and nothing was evicted since it was sent.
-pub(crate) const JUST_SENT: Brought = Brought::ByReplication(Hlc::MAX);
+pub(crate) const JUST_SENT: Brought =
+    Brought::ByReplication(Sender { actor: ActorId::new(u64::MAX), read: Hlc::MAX });
 
 /// Has a key evicted by writing others.
 pub(crate) fn evict(engine: &Engine, key: &[u8]) {

@@ -157,7 +157,12 @@ impl<'a> Writer<'a> {
     /// here, as others may show that still, for what may be loaded at this moment, and for what other values may be made from.
     pub fn delete(&mut self) -> bool {
         let there = self.kind().is_some();
-        if there || self.lacks || self.rules.loads || self.rules.cascades {
+        if there
+            || self.lacks
+            || self.fresh && self.store.has_evicted_keys()
+            || self.rules.loads
+            || self.rules.cascades
+        {
             self.replace();
         }
         there

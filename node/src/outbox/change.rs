@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc};
 
-/// Deltas that take more memory than this together are not kept: the whole key is sent in their place. So is the delta that makes the key.
+/// Deltas that take more memory than this together are not kept: the whole key is sent in their place.
 const DELTA_BYTES_LIMIT: usize = 64 * 1024;
 
 /// What changed in a key since a peer was last sent something of it.
@@ -36,10 +36,10 @@ pub(crate) struct Delta {
 }
 
 impl Change {
-    /// These contributions, made at once. They may be `all` that is known of the key: where it was evicted they are a part of it, and only
-    /// a delta says so.
+    /// These contributions, made at once. If they are `all` that is known of the key it travels whole, because a peer that evicts
+    /// discards a delta of an absent key.
     pub(crate) fn contributed(entry: Entry, all: bool) -> Self {
-        if all && entry.payload_bytes() > DELTA_BYTES_LIMIT {
+        if all {
             return Self::Whole;
         }
         let since = entry.newest().time;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rumour_crdt::ValueRef;
+use rumour_crdt::{ActorId, Hlc, ValueRef};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -164,6 +164,14 @@ impl Fanout {
         pushed != Pushed::Overflowed
     }
 
+    /// Sends all of a key to one peer that would like to have it, unless clients' writes need the room.
+    pub(crate) fn offer_to(&self, peer: &NodeId, key: &[u8]) {
+        self.push(&self.queue(peer), |outbox| match outbox.len() < self.keys_limit / 8 {
+            true => outbox.enqueue(key, &Change::Whole, Priority::Normal),
+            false => Pushed::Waiting,
+        });
+    }
+
     /// Queues something for a peer, and wakes its link if it may sleep.
     fn push(&self, queue: &PeerQueue, push: impl FnOnce(&mut Outbox) -> Pushed) -> Pushed {
         let mut outbox = queue.outbox.lock();
@@ -186,13 +194,16 @@ impl Fanout {
         linked
     }
 
-    /// Whether some peer that holds a key, or is to hold it, may lack its latest change. Does not wait: a queue that is busy may hold it.
-    pub(crate) fn is_queued(&self, key: &[u8]) -> bool {
-        let Some(queues) = self.queues.try_read() else { return true };
-        let is_handed_over =
-            queues.routing.as_ref().is_some_and(|routing| routing.is_handed_over(slot_of(key)));
-        drop(queues);
-        is_handed_over || self.any(key, |outbox| outbox.is_queued(key))
+    /// Whether a key is on its way to a connected peer that keeps up. Does not wait: a queue that is busy may hold it.
+    pub(crate) fn is_in_transit(&self, key: &[u8]) -> bool {
+        self.any(key, |outbox| outbox.is_in_transit(key))
+    }
+
+    /// For each peer the time through which it has acknowledged all writes; see [`Outbox::confirmed`].
+    pub(crate) fn confirmed(&self, queued: Hlc) -> Vec<(ActorId, Hlc)> {
+        let queues = self.queues.read();
+        let confirmed = queues.by_node.values().filter_map(|queue| queue.outbox.lock().confirmed(queued));
+        confirmed.map(|(incarnation, until)| (ActorId::new(incarnation), until)).collect()
     }
 
     /// Whether a key waits for some peer that holds it, or is on its way there. Does not wait: a queue that is busy may hold it.
@@ -285,11 +296,6 @@ impl Fanout {
             overflowed.peek().is_some() && overflowed.all(|overflowed| overflowed)
         };
         stranded.max(usize::from((0..SLOTS as u16).any(has_overflowed)))
-    }
-
-    /// Whether there is any other node that changes are queued for.
-    pub(crate) fn has_peers(&self) -> bool {
-        !self.queues.read().by_node.is_empty()
     }
 
     /// Keys queued over all peers.

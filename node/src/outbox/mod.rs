@@ -6,6 +6,7 @@
 mod ack_tracker;
 mod change;
 mod changes;
+mod confirmed;
 mod fanout;
 mod flight;
 mod lag;

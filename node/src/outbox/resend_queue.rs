@@ -9,13 +9,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::ValueRef;
+use rumour_crdt::{Hlc, ValueRef};
 use rumour_transport::codec;
 use tokio::time::Instant;
 
 use super::ack_tracker::AckTracker;
 use super::change::{Change, WrittenValue};
 use super::changes::Changes;
+use super::confirmed::ConfirmedTime;
 use super::flight::Flight;
 use super::lag::Lag;
 use super::waiters::Waiters;
@@ -57,6 +58,7 @@ pub(crate) struct Outbox {
     linked: Option<u64>,
     bytes: usize,
     lag: Lag,
+    confirmed: ConfirmedTime,
 }
 
 /// What a peer has not taken in of all that changed here.
@@ -144,6 +146,7 @@ impl Outbox {
             linked: None,
             bytes: 0,
             lag: Lag::default(),
+            confirmed: ConfirmedTime::default(),
         }
     }
 
@@ -288,9 +291,27 @@ impl Outbox {
         }
     }
 
-    /// What changed of a key of this batch is not here any more, as it was evicted: nobody is told that the peer has it.
+    /// A key of this batch was evicted before it was sent. Nobody is told that the peer has it, and only a repair makes up for it.
     pub(crate) fn lost(&mut self, batch: u64, key: &Bytes) {
         self.waiters.take(key, batch);
+        self.overflowed = true;
+    }
+
+    /// The peer may have missed writes that were never queued for it.
+    pub(crate) fn lose_track(&mut self) {
+        self.acquainted = false;
+    }
+
+    /// The incarnation that was linked last, and the time through which it has acknowledged all writes. Everything that was written
+    /// until `queued` must have been queued. Call it regularly: the result is as exact as that.
+    pub(crate) fn confirmed(&mut self, queued: Hlc) -> Option<(u64, Hlc)> {
+        let pending = self.is_all_queued().then(|| self.len());
+        self.confirmed.advance(pending, queued)
+    }
+
+    /// Whether the key is on its way to a connected peer that keeps up.
+    pub(crate) fn is_in_transit(&self, key: &[u8]) -> bool {
+        self.linked.is_some() && !self.overflowed && self.holds(key)
     }
 
     /// Takes a batch as done and says what was in it; `None` if it was not the oldest in flight.
@@ -301,6 +322,7 @@ impl Outbox {
         let flight = self.in_flight.pop_front()?;
         self.bytes -= flight.bytes();
         self.lag.acknowledge(flight.keys.len());
+        self.confirmed.acknowledge(flight.keys.len());
         let trackers = match self.waiters.is_empty() {
             true => Vec::new(),
             false => flight.keys.iter().flat_map(|(key, _)| self.waiters.take(key, batch)).collect(),
@@ -310,6 +332,7 @@ impl Outbox {
 
     /// The peer refused what was written under this key for lying in its future: all of it is offered again at `again`.
     pub(crate) fn refuse(&mut self, key: Bytes, again: Instant) {
+        self.confirmed.reorder();
         if let Some(waiting) = self.waiting.get_mut(&key) {
             self.bytes -= waiting.heap_bytes();
             *waiting = Change::Whole;
@@ -392,6 +415,9 @@ impl Outbox {
         self.put_back();
         self.link += 1;
         self.linked = Some(incarnation);
+        if self.confirmed.link(incarnation) {
+            self.lose_track();
+        }
         self.link
     }
 
@@ -435,6 +461,9 @@ impl Outbox {
                 self.waiting.push_front(key, change);
             }
         }
+        if falls_behind {
+            self.confirmed.reorder();
+        }
         if falls_behind && let Some(last) = self.waiting.last() {
             // What was written before is further behind now than the key they waited for.
             self.waiters.await_last(last);
@@ -448,6 +477,7 @@ impl Outbox {
         self.refused.clear();
         self.waiters = Waiters::default();
         self.bytes = 0;
+        self.confirmed.reorder();
         (self.acquainted, self.overflowed, self.making_up) = (false, false, false);
     }
 

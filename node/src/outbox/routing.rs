@@ -34,12 +34,14 @@ impl Routing {
         let queue = |member: &Share| queues.get(&member.node).filter(|_| member.node != self.me).cloned();
         self.now = self.routes.owners.configuration().members().iter().map(queue).collect();
         let former = self.routes.owners.former_members().iter().zip(&self.routes.former);
-        self.former = former.map(|(member, takes)| queue(member).filter(|_| *takes)).collect();
-    }
-
-    /// See [`Routes::is_handed_over`].
-    pub(super) fn is_handed_over(&self, slot: u16) -> bool {
-        self.routes.is_handed_over(slot)
+        self.former = former.clone().map(|(member, takes)| queue(member).filter(|_| *takes)).collect();
+        // A former owner that is out of reach misses the writes to its former slots.
+        for queue in former.filter(|(_, takes)| !**takes).filter_map(|(member, _)| queue(member)) {
+            let mut outbox = queue.outbox.lock();
+            if outbox.linked().is_none() {
+                outbox.lose_track();
+            }
+        }
     }
 
     /// The queues of all that hold any slot, some of them twice.

@@ -1,13 +1,12 @@
 //! The sending end of a replication channel: batches go out, acknowledgements come back.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Dot, Entry};
+use rumour_crdt::{ActorId, Dot, Entry, Hlc};
 use rumour_transport::codec::{self, CodecError};
 use rumour_transport::{FrameReceiver, FrameSender, Peer};
 use tokio::time::{Instant, sleep_until};
@@ -16,7 +15,7 @@ use super::ack_timeout::AckTimeout;
 use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT};
 use crate::cluster::slot::slot_of;
 use crate::engine::EngineState;
-use crate::message::{Ack, VERSION_2, kind, suit};
+use crate::message::{Ack, kind};
 use crate::outbox::{Acknowledged, BATCH_KEYS_LIMIT, Change, Delta, PeerQueue};
 use crate::store::{Copies, PREFETCH_LIMIT};
 use crate::tombstone_watermarks::Transfer;
@@ -96,14 +95,9 @@ impl Pump<'_> {
             let gathers_until = self.left.map(|left| left + GATHERING);
             let gathers_until = gathers_until.filter(|until| began < *until && queue.outbox.lock().gathers());
             if gathers_until.is_none()
-                && let Some(mut batch) = next_batch(engine, queue, link, limit)
+                && let Some(batch) = next_batch(engine, queue, link, limit)
             {
                 self.left = Some(began);
-                let entries = batch.items.iter_mut().filter_map(|item| match item {
-                    Item::Entry(_, entry) => Some(entry),
-                    Item::Encoded(_) => None,
-                });
-                suit(self.peer.protocol_version(), entries);
                 let cut = cut(engine, batch, TRANSFER_BYTES_LIMIT)?;
                 // Stamps may be ahead of the time, and then stand still while it passes.
                 let oldest = began.checked_sub(WRITTEN_AGE_MAX + engine.clock.max_skew()).unwrap_or(began);
@@ -153,7 +147,7 @@ impl Pump<'_> {
             parents = tracer.writing(peer, self.answers.queue.outbox.lock().latest_keys());
         }
         let spans = tracer.message("replicate", SpanKind::Client, peer, parents);
-        let contexts = spans.contexts().filter(|_| self.peer.protocol_version() >= VERSION_2);
+        let contexts = spans.contexts();
         self.answers.spans.push_back(spans);
         let Some(contexts) = contexts else { return Ok(()) };
         self.send(kind::TRACE, codec::encode(&contexts).map_err(|error| error.to_string())?).await
@@ -211,13 +205,13 @@ fn cut(engine: &EngineState, mut batch: Outgoing, bytes_limit: usize) -> Result<
 
 /// Fills the next batch, if something waits and fewer than `limit` are under way, or fewer than may be at all and it will be full.
 fn next_batch(engine: &EngineState, queue: &PeerQueue, link: u64, limit: usize) -> Option<Outgoing> {
-    let (number, mut keys) = {
+    let ((number, mut keys), peer) = {
         let mut outbox = queue.outbox.lock();
         let limit = if outbox.fills_batch() { BATCHES_IN_FLIGHT } else { limit };
         if outbox.in_flight() >= limit {
             return None;
         }
-        outbox.next_batch(link, PREFETCH_LIMIT)?
+        (outbox.next_batch(link, PREFETCH_LIMIT)?, ActorId::new(outbox.linked()?))
     };
     // Read before the entries are, so that it does not make them look younger than they are.
     let (began, now_ms) = (engine.clock.send_time(), engine.clock.due_ms());
@@ -245,12 +239,12 @@ fn next_batch(engine: &EngineState, queue: &PeerQueue, link: u64, limit: usize) 
                 items.push(Item::Encoded(written.encoded.clone()));
                 continue;
             }
-            match to_send(engine, &key, change, now_ms, &mut copies) {
+            match to_send(engine, peer, &key, change, now_ms, &mut copies) {
                 Some(entry) => {
                     bytes += key.len() + entry.payload_bytes() + 64;
                     items.push(Item::Entry(key, entry));
                 }
-                None if engine.store.is_evicted(&key) => queue.outbox.lock().lost(number, &key),
+                None if may_be_lost(engine, &key) => queue.outbox.lock().lost(number, &key),
                 None => {}
             }
         }
@@ -265,10 +259,15 @@ fn next_batch(engine: &EngineState, queue: &PeerQueue, link: u64, limit: usize) 
     Some(Outgoing { number, clock, flushed: engine.store.flushed(), items, bytes })
 }
 
-/// What is sent of a key: `None` if it was removed meanwhile, by a flush, as the watermark in the batch's head covers it, or because it was
-/// deleted.
+/// Whether a queued key that is absent may have been evicted, and not just flushed or deleted.
+fn may_be_lost(engine: &EngineState, key: &[u8]) -> bool {
+    engine.store.has_evicted_keys() && engine.store.may_have_evicted_since(key, Hlc::ZERO)
+}
+
+/// What is sent of a key. `None` if it has been evicted, flushed, or deleted and removed.
 fn to_send(
     engine: &EngineState,
+    peer: ActorId,
     key: &Bytes,
     change: Change,
     now_ms: u64,
@@ -276,31 +275,24 @@ fn to_send(
 ) -> Option<Entry> {
     let store = &engine.store;
     let Change::Delta(delta) = change else { return store.copy(key, now_ms, |value| copies.copy(value)) };
-    // Contributions to an epoch that has ended are void: what ended it is sent, or what began when that was removed. Those that were
-    // evicted here are not, whatever has come back of their key.
-    // Asked after the key was looked up, or while it is: it may be evicted now.
-    let may_be_void = || delta.since > store.unacknowledged_until();
+    // Contributions to an epoch that has ended are void: what ended it is sent, or what began when that was removed.
     let instead = |present: &Entry| {
-        let is_void = match present.stamp().cmp(&delta.entry.stamp()) {
-            Ordering::Greater => true,
-            Ordering::Less => may_be_void() && !present.is_delta(),
-            Ordering::Equal => may_be_void() && has_lost(engine, present, &delta),
-        };
+        let is_void = present.stamp() != delta.entry.stamp() || has_lost(engine, present, &delta);
         is_void.then(|| present.clone())
     };
-    match store.peek(key, now_ms, instead) {
-        Some(instead) => Some(instead.unwrap_or(delta.entry)),
-        // What ended it is removed already.
-        None if may_be_void() || !store.may_be_evicted(key) => None,
-        None => Some(delta.entry),
+    if let Some(instead) = store.peek(key, now_ms, instead) {
+        return Some(instead.unwrap_or(delta.entry));
     }
+    // The key may have been deleted before it was evicted, so a peer that can be purged is. Any other must lose nothing.
+    let is_limited = store.peers().confirmations.capacity(peer).is_limited;
+    let is_needed =
+        !is_limited && may_be_lost(engine, key) && delta.since > engine.watermarks.lock().collected();
+    is_needed.then_some(delta.entry)
 }
 
 /// Whether a key of the same epoch does not hold these contributions any more.
 fn has_lost(engine: &EngineState, present: &Entry, delta: &Delta) -> bool {
-    !present.is_delta()
-        && delta.since <= engine.watermarks.lock().collected()
-        && present.clone().merge(&delta.entry).changed
+    delta.since <= engine.watermarks.lock().collected() && present.clone().merge(&delta.entry).changed
 }
 
 fn acknowledge(

@@ -12,7 +12,8 @@ use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
 use crate::engine::EngineState;
 use crate::message::{Ack, kind};
-use crate::store::{Applied, Brought, PREFETCH_LIMIT};
+use crate::outbox::{Change, Priority};
+use crate::store::{Applied, Brought, PREFETCH_LIMIT, Sender, is_only_by};
 use crate::traces::SpanKind;
 
 /// Applies the batches of the peer `from` until it closes the channel.
@@ -93,7 +94,8 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
     let (mut refused, mut gone, mut complete, mut overtaken) =
         (Vec::new(), Vec::new(), true, BTreeSet::new());
     let mut entries = Vec::with_capacity(PREFETCH_LIMIT);
-    let brought = Brought::ByReplication(batch.clock);
+    let brought = Brought::ByReplication(Sender { actor: from, read: batch.clock });
+    let has_entries = !batch.is_empty();
     while !batch.is_empty() {
         batch.take(PREFETCH_LIMIT, &mut entries)?;
         engine.store.prefetch(entries.iter().map(|(key, _)| &key[..]));
@@ -108,7 +110,10 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
                 && newest.actor != from
                 && engine.store.newest_at(engine.store.position(&key)).contains(&newest);
             // What was evicted may have been later.
-            let may_lack = engine.store.has_evicted_keys() && engine.store.may_be_evicted(&key);
+            let evicts = engine.store.has_evicted_keys();
+            let may_lack = evicts && engine.store.may_have_evicted_since(&key, entry.stamp().time);
+            let is_start = evicts && whole && entry.contents().is_some() && is_only_by(&entry, from);
+            let started = is_start.then(|| entry.version());
             let applied = match due_ms {
                 Some(due_ms) => Some(engine.take_in(&key, entry, due_ms, brought)),
                 None => engine.apply(&key, entry, brought),
@@ -117,12 +122,15 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
             if may_lack || !is_above {
                 overtaken.insert(slot_of(&key));
             }
-            let is_gone = matches!(applied, Some(Applied::Late | Applied::Evicted));
+            // The sender has started a key afresh that lives on here. Owners that had evicted it would show only the new part.
+            if started.is_some_and(|started| engine.store.version(&key).is_some_and(|held| held != started)) {
+                engine.fanout.enqueue(&key, &Change::Whole, Priority::Normal, None);
+            }
             match applied {
-                Some(Applied::Merged(_) | Applied::Flushed) => engine.counters.replication_applied.add(1),
+                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded) => {
+                    engine.counters.replication_applied.add(1)
+                }
                 Some(Applied::Collected(dead)) => gone.extend(engine.gone(key.clone(), &dead)),
-                Some(Applied::Late) => {}
-                Some(Applied::Evicted) => complete = false,
                 None => {
                     refused.push(newest.dot());
                     complete = false;
@@ -130,21 +138,17 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
                 }
             }
             if whole {
-                engine.has_arrived(&key, from, Some(batch.read).filter(|_| !is_gone));
+                engine.has_arrived(&key, from, batch.read);
             }
         }
     }
+    let clock = engine.clock.send_time();
+    if has_entries {
+        engine.store.peers().confirmations.note_received(from, clock);
+    }
     // Looked at after all was taken in: what is acknowledged under a configuration is there when that is said.
     let progress = ConfigProgress { caught_up, ..engine.cluster.lock().progress() };
-    Ok(Ack {
-        number: batch.number,
-        clock: engine.clock.send_time(),
-        refused,
-        gone,
-        complete,
-        overtaken,
-        progress,
-    })
+    Ok(Ack { number: batch.number, clock, refused, gone, complete, overtaken, progress })
 }
 
 #[cfg(test)]

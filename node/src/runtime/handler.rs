@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Entry};
+use rumour_crdt::ActorId;
 use rumour_transport::{
     BoxFuture, FrameReceiver, FrameSender, Handler, Peer, PeerInfo, Refusal, RefusalCode, RequestRefused,
     codec,
@@ -20,7 +20,7 @@ use crate::cluster::membership::Reported;
 #[cfg(feature = "redis")]
 use crate::message::QueryRequest;
 use crate::message::{
-    ClockReading, Greeting, KeysRequest, ReadRequest, SyncReply, SyncRequest, Wanted, kind, suit,
+    ClockReading, Greeting, KeysRequest, Purge, ReadRequest, RecallReply, SyncRequest, Wanted, kind,
 };
 use crate::replication;
 use crate::status::Figures;
@@ -79,6 +79,8 @@ impl Handler for Inbox {
             runtime.engine.cluster.lock().lost(&peer.node, peer.incarnation);
             runtime.engine.loader_gone(peer.incarnation);
             runtime.notices_missed();
+            // The peer's last writes may have reached only some owners.
+            runtime.engine.want_repairs();
             runtime.engine.follow_configuration(false);
             let events = runtime.view.lock().disconnected(&peer, Instant::now());
             runtime.view_changed(events);
@@ -103,13 +105,26 @@ impl Handler for Inbox {
             let runtime = runtime.ok_or_else(|| nonsense("this node is not up"))?;
             let (kind, body, spans) = runtime.untrace(&from, kind, body)?;
             let answer = match kind {
-                kind::READ | kind::SYNC | kind::KEYS | kind::QUERY | kind::AGREE | kind::FOUND
+                kind::READ
+                | kind::RECALL
+                | kind::SETTLE
+                | kind::SYNC
+                | kind::KEYS
+                | kind::QUERY
+                | kind::AGREE
+                | kind::FOUND
                     if runtime.awaits_snapshot() =>
                 {
                     Err(not_now("this node does not know yet whether it starts from a snapshot"))
                 }
                 kind::SNAPSHOT => runtime.snapshot_asked(&from, &body).await,
-                kind::READ => runtime.recalled(&from, &body).await,
+                kind::READ => runtime
+                    .recalled(&from, &body)
+                    .await
+                    .and_then(|reply| encode(&respond::for_version_2(reply))),
+                kind::RECALL => runtime.recalled(&from, &body).await.and_then(|reply| encode(&reply)),
+                kind::SETTLE => runtime.settlement_asked(&from, &body).await,
+                kind::PURGE => runtime.purge_sent(&from, &body).await,
                 kind::SYNC => runtime.synced(&from, &body).await,
                 kind::HOT_KEYS => runtime.hot_keys_asked(&from, &body).await,
                 kind::LOAD => runtime.loads(&from, &body).await,
@@ -191,7 +206,7 @@ impl Runtime {
         self.is_met(&from.node).then_some(()).ok_or_else(|| nonsense("say first where you stand"))
     }
 
-    async fn recalled(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
+    async fn recalled(&self, from: &PeerInfo, body: &[u8]) -> Result<RecallReply, RequestRefused> {
         self.check_met(from)?;
         let mut request: ReadRequest = decode(body)?;
         let _pinned = self
@@ -204,14 +219,24 @@ impl Runtime {
                 .lock()
                 .track(from.incarnation, request.keys.iter().map(|asked| &asked.key[..]));
         }
-        let mut reply = respond::answer(&self.engine, from, &request).await.map_err(not_now)?;
-        self.suit_to(from, &mut reply.entries);
-        encode(&reply)
+        respond::answer(&self.engine, from, &request).await.map_err(not_now)
     }
 
-    fn suit_to(&self, peer: &PeerInfo, entries: &mut [(Bytes, Entry)]) {
-        let peer = self.transport().and_then(|transport| transport.peer(&peer.node));
-        suit(peer.map_or(0, |peer| peer.protocol_version()), entries.iter_mut().map(|(_, entry)| entry));
+    async fn settlement_asked(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
+        self.check_met(from)?;
+        let peer = self
+            .incarnation(from.incarnation)
+            .ok_or_else(|| not_now("the connection that this came on is gone"))?;
+        encode(&self.answer_settlement(&peer, &decode(body)?).await.map_err(|error| not_now(&error))?)
+    }
+
+    async fn purge_sent(&self, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
+        self.check_met(from)?;
+        let purge: Purge = decode(body)?;
+        if !purge.debt.is_well_formed() {
+            return Err(nonsense("the filter of a purge has a wrong size"));
+        }
+        encode(&self.take_purge(purge).await.map_err(|error| not_now(&error))?)
     }
 
     async fn snapshot_asked(self: &Arc<Self>, from: &PeerInfo, body: &[u8]) -> Result<Bytes, RequestRefused> {
@@ -280,12 +305,7 @@ impl Runtime {
         let mut answer = respond(&self.engine, peer, request, Instant::now()).map_err(nonsense)?;
         loop {
             match answer {
-                Answer::Ready(mut reply) => {
-                    if let SyncReply::Exchange { entries, .. } = &mut reply {
-                        self.suit_to(from, entries);
-                    }
-                    return encode(&reply);
-                }
+                Answer::Ready(reply) => return encode(&reply),
                 Answer::Working(comparing) => {
                     worker::give_way().await;
                     answer = comparing.step(&self.engine);
@@ -335,6 +355,14 @@ impl Runtime {
             }
             #[cfg(not(feature = "redis"))]
             kind::QUERY => Err(not_now("no commands are executed here")),
+            kind::CONFIRM => {
+                self.check_met(from)?;
+                encode(&self.confirmation(decode(body)?))
+            }
+            kind::HINTS => {
+                self.check_met(from)?;
+                encode(&self.engine.store.apply_hints(decode(body)?, self.engine.clock.now_ms()))
+            }
             kind::FORGET => {
                 self.told_to_forget(decode(body)?);
                 Ok(Bytes::new())

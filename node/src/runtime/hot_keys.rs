@@ -10,8 +10,8 @@ use rumour_transport::{Peer, Transport, codec};
 use tokio::time::sleep;
 
 use super::Runtime;
-use crate::engine::{Access, Engine};
-use crate::message::{VERSION_2, kind};
+use crate::engine::Engine;
+use crate::message::kind;
 use crate::store::HotKeys;
 use crate::worker;
 
@@ -34,7 +34,7 @@ impl Runtime {
         }
         // Before the fill: what a peer reads from its disk for that pushes its own hot keys out.
         let peers = self.transport().map(Transport::peers).unwrap_or_default();
-        let peers = peers.iter().filter(|peer| peer.protocol_version() >= VERSION_2).take(PEERS_ASKED);
+        let peers = peers.iter().take(PEERS_ASKED);
         let named = join_all(peers.map(|peer| ask_for_hot_keys(peer, max_bytes))).await;
         while engine.check_ready().is_err() {
             sleep(LOOK_AGAIN).await;
@@ -47,7 +47,7 @@ impl Runtime {
         let chunks = keys.len().div_ceil(KEYS_AT_ONCE);
         for (done, keys) in keys.chunks(KEYS_AT_ONCE).enumerate() {
             let keys = || keys.iter().map(|(_, key)| &key[..]);
-            let pinned = engine.recall(keys().collect::<Vec<_>>(), Access::Read).await;
+            let pinned = engine.bring_back(keys().map(Bytes::copy_from_slice).collect()).await;
             for _ in 0..(USES_MAX * (done + 1)).div_ceil(chunks) {
                 keys().for_each(|key| _ = store.look(key, || self.engine.clock.due_ms(), |_, _| ()));
             }

@@ -6,6 +6,7 @@ mod certificate;
 mod changes;
 mod clocks;
 mod configuration;
+mod eviction;
 mod forget;
 mod handler;
 mod hot_keys;
@@ -21,6 +22,7 @@ mod peers;
 mod remote_read;
 mod report;
 mod seeds;
+mod settlement;
 mod snapshots;
 mod stop;
 mod sweeper;
@@ -83,6 +85,7 @@ pub(crate) struct Runtime {
     /// Peers that said whether they serve, in their greetings.
     serving_peers: Mutex<BTreeMap<NodeId, bool>>,
     recalls: Mutex<remote_read::Recalls>,
+    errands: Mutex<eviction::Errands>,
     batches: Mutex<remote_read::Batches>,
     paces: Mutex<Paces>,
     large: Mutex<Large>,

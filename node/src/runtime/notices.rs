@@ -9,6 +9,7 @@ use rumour_transport::{Peer, Transport, codec};
 use tokio::time::{Instant, timeout};
 
 use super::Runtime;
+use crate::engine::Access;
 use crate::message::{Wanted, kind};
 use crate::near_copies::SILENCE_LIMIT;
 use crate::subscriptions::{Poll, widened};
@@ -102,8 +103,13 @@ impl Runtime {
                 // Changes of this node's own keys are told when they arrive.
                 keys.retain(|key| !self.engine.store.serves(key));
                 for key in keys {
-                    recalls.remove(&(key.clone(), Wanted::Latest));
-                    recalls.remove(&(key.clone(), Wanted::Small));
+                    for need in [
+                        (Wanted::Latest, Access::Read),
+                        (Wanted::Latest, Access::Write),
+                        (Wanted::Small, Access::Read),
+                    ] {
+                        recalls.remove(&(key.clone(), need));
+                    }
                 }
             }
         }

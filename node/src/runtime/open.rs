@@ -105,6 +105,7 @@ impl Runtime {
             own_addrs: Mutex::default(),
             serving_peers: Mutex::default(),
             recalls: Mutex::default(),
+            errands: Mutex::default(),
             batches: Mutex::default(),
             paces: Mutex::default(),
             large: Mutex::default(),
@@ -157,6 +158,7 @@ impl Runtime {
         runtime.spawn(runtime.clone().expiry_loop());
         runtime.spawn(runtime.clone().collect_loop());
         runtime.spawn(runtime.clone().shares_loop());
+        runtime.spawn(runtime.clone().eviction_loop());
         runtime.spawn(runtime.clone().foreign_loop());
         runtime.spawn(Sweeper::new(runtime.engine.clone()).run());
         runtime.spawn(runtime.clone().herald_loop());
@@ -252,6 +254,7 @@ fn engine(
         slot_state: Mutex::new(SlotState::everything()),
         complete_since: AtomicU64::new(0),
         departing: Mutex::default(),
+        filling: Mutex::default(),
         progress_changed: Notify::new(),
         confirms: AtomicBool::new(false),
         consistency_patience: config.tuning.consistency_patience,

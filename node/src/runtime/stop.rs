@@ -177,9 +177,9 @@ impl Runtime {
         }
     }
 
-    /// Syncs with each peer if this node may be the only one to have what a lost member wrote: that is in no queue here.
+    /// Syncs with each peer if this node may be the only one to have what a lost member wrote, or to know of a debt. Neither is in a queue.
     async fn pass_on_orphans(&self) {
-        if !self.engine.watermarks.lock().may_have_orphans() {
+        if self.engine.store.creditors() == 0 && !self.engine.watermarks.lock().may_have_orphans() {
             return;
         }
         let sessions = self.connected_peers().into_iter().map(|peer| async move {

@@ -11,15 +11,16 @@ use futures_util::stream::FuturesUnordered;
 use leaky_bucket::RateLimiter;
 use rand::RngExt;
 use rand::seq::index;
-use rumour_crdt::ActorId;
+use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer, Transport, codec};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 
 use super::Runtime;
+use super::eviction::actor_of;
 use crate::cluster::placement::Configuration;
-use crate::message::{SyncReply, SyncRequest, kind, suit};
-use crate::sync::{Report, Step, SyncSession};
+use crate::message::{Stage, SyncReply, SyncRequest, VERSION_3, kind};
+use crate::sync::{Report, Scope, Step, SyncSession};
 use crate::worker;
 
 /// How long one step may take.
@@ -50,6 +51,8 @@ pub(super) enum Care {
 pub(super) struct SyncState {
     pub(super) under_way: BTreeMap<NodeId, UnderWay>,
     pub(super) last: Option<Instant>,
+    /// For each peer, the number of routine sessions that have listed slots, and the replicated writes until the latest session.
+    routines: BTreeMap<ActorId, (usize, u64)>,
 }
 
 /// A session that has begun and not ended.
@@ -117,14 +120,18 @@ impl Runtime {
         }
     }
 
-    /// With a random peer, and with those whose queues have overflowed. Where nodes hold different slots, others do not bring a node what
+    /// With a random peer, and with those whose queues have overflowed. Where nodes hold different keys, others do not bring a node what
     /// one of them has, so there are more at a time.
     fn spawn_due_sessions(self: &Arc<Self>) {
         let peers = self.connected_peers();
         if peers.is_empty() {
             return;
         }
-        let sessions = if self.engine.cluster.lock().is_partial() { SESSIONS_PER_ROUND } else { 1 };
+        let sessions = if self.engine.store.has_evicted_keys() || self.engine.cluster.lock().is_partial() {
+            SESSIONS_PER_ROUND
+        } else {
+            1
+        };
         let chosen = index::sample(&mut *self.rng.lock(), peers.len(), sessions.min(peers.len()));
         for (at, peer) in peers.into_iter().enumerate() {
             if self.engine.fanout.overflowed(&peer) {
@@ -140,7 +147,7 @@ impl Runtime {
         peers.iter().map(|peer| peer.info().node.clone()).collect()
     }
 
-    fn spawn_session(self: &Arc<Self>, peer: NodeId, care: Care) {
+    pub(super) fn spawn_session(self: &Arc<Self>, peer: NodeId, care: Care) {
         let runtime = self.clone();
         self.spawn(async move {
             if runtime.sync_with(&peer, care).await {
@@ -171,14 +178,9 @@ impl Runtime {
 
     async fn run_session(&self, peer: &NodeId, link: &Peer, care: Care) -> bool {
         let counters = &self.engine.counters;
-        // Keys that overflow from now on may come too late for this session.
-        self.engine.fanout.make_up(peer);
         let ended = timeout(SESSION_TIMEOUT, self.session(link, care)).await;
         match ended.unwrap_or_else(|_| Err("the session took too long".to_owned())) {
             Ok(report) => {
-                if !report.left_out {
-                    self.engine.fanout.made_up(peer);
-                }
                 counters.sync_sessions.add(1);
                 self.progress.notify_one();
                 tracing::debug!(%peer, ?report, "sync session ended");
@@ -194,10 +196,23 @@ impl Runtime {
 
     async fn session(&self, link: &Peer, care: Care) -> Result<Report, String> {
         self.tell_invalidated(link).await?;
-        let salt = self.rng.lock().random();
-        let peer = (link.info().node.clone(), ActorId::new(link.info().incarnation));
+        let (salt, node, owner) = (self.rng.lock().random(), &link.info().node, actor_of(link));
         let epoch = self.engine.cluster.lock().configuration().map(Configuration::epoch);
-        let mut session = SyncSession::new(peer, salt, care == Care::Settled);
+        let scope = self.prepare_session(link, care).await?;
+        let is_routine = matches!(scope, Some(Scope::Routine(_)));
+        let mut session = SyncSession::new(
+            (node.clone(), owner),
+            salt,
+            is_routine || scope.is_none() && care == Care::Settled,
+        );
+        if let Some(scope) = scope {
+            session = session.with_scope(scope);
+        }
+        if !is_routine {
+            // Keys that overflow from now on may come too late for this session.
+            self.engine.fanout.make_up(node);
+        }
+        let (began, mut capacity) = (self.engine.clock.send_time(), self.engine.capacity());
         let (mut replies, mut owed) = (FuturesUnordered::new(), 0);
         loop {
             if !self.sync_pace.try_acquire(owed) {
@@ -218,12 +233,29 @@ impl Runtime {
             match step {
                 Step::Working | Step::Wait => {}
                 Step::Send(number, request) => replies.push(ask(link, number, request)),
+                Step::Settle => {
+                    self.settle_with(link, Stage::Repaired).await?;
+                    self.note_repaired(link, session.report(), began);
+                }
                 Step::Done(report) => {
+                    if scope.is_none() {
+                        self.note_repaired(link, report, began);
+                    }
                     if let Some(epoch) = epoch.filter(|_| report.shown) {
                         self.engine.cluster.lock().showed(link.info().incarnation, epoch);
                     }
                     return Ok(report);
                 }
+            }
+            if session.report().received > 0 {
+                self.note_source(owner);
+            }
+            // A node that has run out of room must not be sent the rest of a larger peer's keys.
+            if scope.is_some()
+                && std::mem::replace(&mut capacity, self.engine.capacity()) != capacity
+                && capacity.is_full
+            {
+                self.settle_with(link, Stage::Routine).await?;
             }
             tokio::select! {
                 biased;
@@ -231,6 +263,68 @@ impl Runtime {
                 () = worker::give_way(), if !must_wait => {}
                 else => return Err("nothing is under way".to_owned()),
             }
+        }
+    }
+
+    /// Settles with the peer if either may evict. Returns the scope of the session if any node has evicted.
+    async fn prepare_session(&self, link: &Peer, care: Care) -> Result<Option<Scope>, String> {
+        let (store, owner) = (&self.engine.store, actor_of(link));
+        if link.protocol_version() < VERSION_3 || !store.may_evict_at_all() && !store.has_evicted_keys() {
+            self.track_owners();
+            return Ok(None);
+        }
+        let is_repair = || care == Care::Everything || self.engine.needs_repair(owner);
+        let is_routine = !is_repair() && {
+            self.settle_with(link, Stage::Routine).await?;
+            // A purge may have come meanwhile.
+            !is_repair()
+        };
+        if !is_routine {
+            let horizon = self.settle_with(link, Stage::Repair).await?;
+            let slots = {
+                let cluster = self.engine.cluster.lock();
+                cluster.slots_in_common(
+                    &cluster.common(self.me.incarnation, owner.get()),
+                    self.me.incarnation,
+                    owner.get(),
+                )
+            };
+            self.inherit_horizon(&slots, horizon).await;
+        }
+        if !store.has_evicted_keys() {
+            return Ok(None);
+        }
+        if is_routine {
+            return Ok(Some(Scope::Routine(self.next_routine_turn(owner))));
+        }
+        self.engine.counters.repairs.add(1);
+        Ok(Some(if store.peers().confirmations.capacity(owner).may_lack {
+            Scope::List
+        } else {
+            Scope::Compare
+        }))
+    }
+
+    /// Which slots a routine session lists; `None` if nothing was written since the last one.
+    fn next_routine_turn(&self, peer: ActorId) -> Option<usize> {
+        let (counters, owners) = (&self.engine.counters, self.engine.watermarks.lock().owners());
+        let writes = counters.replication_sent.get() + counters.replication_applied.get();
+        let routines = &mut self.syncing.lock().routines;
+        routines.retain(|known, _| owners.contains(known));
+        let (turn, before) = routines.entry(peer).or_insert((self.me.incarnation as u16 as usize, 0));
+        (std::mem::replace(before, writes) != writes).then(|| {
+            *turn += 1;
+            *turn
+        })
+    }
+
+    /// A session that began at this time has compared everything.
+    fn note_repaired(&self, link: &Peer, report: Report, began: Hlc) {
+        if !report.left_out {
+            self.engine.fanout.made_up(link.node());
+        }
+        if !report.left_out && report.handed == 0 {
+            self.engine.store.peers().confirmations.note_repaired(actor_of(link), began);
         }
     }
 
@@ -275,10 +369,7 @@ struct Answered {
     body: Bytes,
 }
 
-async fn ask(link: &Peer, number: u32, mut request: SyncRequest) -> Result<Answered, String> {
-    if let SyncRequest::Exchange { entries, .. } = &mut request {
-        suit(link.protocol_version(), entries.iter_mut().map(|(_, entry)| entry));
-    }
+async fn ask(link: &Peer, number: u32, request: SyncRequest) -> Result<Answered, String> {
     let request = codec::encode(&request).map_err(|error| error.to_string())?;
     let sent = request.len();
     let body = link.request(kind::SYNC, request, STEP_TIMEOUT).await.map_err(|error| error.to_string())?;

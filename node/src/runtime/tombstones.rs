@@ -55,6 +55,7 @@ impl Runtime {
         let clock = self.engine.clock.send_time();
         let incarnation =
             self.view.lock().peers().find(|member| member.node == *node).map(|peer| peer.incarnation);
+        self.engine.store.set_alone(false);
         let mut watermarks = self.engine.watermarks.lock();
         if let Some(incarnation) = incarnation {
             watermarks.met(node, ActorId::new(incarnation), clock);

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
+use super::ghosts::Ghosts;
+use super::hints::{HINTS_PER_SHARD, Hints};
 use super::memory::EvictionPolicy;
 use super::newcomers::Newcomers;
 
@@ -25,6 +27,12 @@ const FREQUENCY_LOOKS: u64 = 96;
 /// Uses of one shard from one tick to the next, as a multiple of its records: as there are 256 shards, the store ticks once
 /// for every 128th part of its records that was used.
 const USES_A_TICK: usize = 2;
+/// Under least-recently-used, a read is hinted if the key was unused for this many ticks: an eighth of the time that it may stay.
+const OLD_TICKS: u16 = 16;
+/// Of other reads, one in this many is hinted.
+const READS_PER_HINT: u64 = 64;
+/// The use count in a hint from a node whose policy counts none.
+const OTHER_USES: u16 = 2;
 /// Where use is noted by the time of it: how long one number stands. It takes 65,535 of them, more than a week, to begin anew.
 const READ_UNIT_MS: u64 = 10_000;
 
@@ -82,26 +90,39 @@ pub(super) struct Usage {
     uses_to_tick: usize,
     /// For least-frequently-used.
     newcomers: Newcomers,
+    pub(super) ghosts: Ghosts,
+    pub(super) hints: Arc<Hints>,
+    /// Reads that other owners are to hear of: slot, hash and use count.
+    pub(super) hinted: Vec<(u8, u64, u8)>,
     random: u64,
 }
 
 impl Usage {
-    pub(super) fn new(policy: EvictionPolicy, ticks: Arc<Ticks>, newcomers: Newcomers, seed: u64) -> Self {
-        Self { policy, ticks, uses_to_tick: 0, newcomers, random: seed | 1 }
+    pub(super) fn new(
+        policy: EvictionPolicy,
+        ticks: Arc<Ticks>,
+        newcomers: Newcomers,
+        hints: Arc<Hints>,
+        seed: u64,
+    ) -> Self {
+        Self {
+            policy,
+            ticks,
+            uses_to_tick: 0,
+            newcomers,
+            ghosts: Ghosts::default(),
+            hints,
+            hinted: Vec::new(),
+            random: seed | 1,
+        }
     }
 
-    /// What a record remembers that has just been made in a slot, or came back after it was evicted with so many uses; `records` is how many the shard had. That is a use as well:
+    /// What a record remembers that has just been made in a slot, or has come back after it was evicted; `records` is how many the shard had. That is a use as well:
     /// else all that came in since the last reading would look equally old.
-    pub(super) fn created(
-        &mut self,
-        (slot, hash): (usize, u64),
-        evicted_uses: Option<u16>,
-        records: usize,
-        now_ms: u64,
-    ) -> u16 {
+    pub(super) fn created(&mut self, (slot, hash): (usize, u64), records: usize, now_ms: u64) -> u16 {
         match self.policy {
             EvictionPolicy::AllKeysLru => self.used(0, true, records, now_ms),
-            EvictionPolicy::AllKeysLfu => match evicted_uses {
+            EvictionPolicy::AllKeysLfu => match self.ghosts.take(hash) {
                 Some(uses) => NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | USES.min(uses + 1),
                 None => {
                     self.newcomers.push(slot, hash);
@@ -135,6 +156,54 @@ impl Usage {
             EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl if changed => 0,
             EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl => read_at(now_ms),
         }
+    }
+
+    /// What a record remembers after a client has read it. Queues a hint if that is news to the other owners.
+    #[inline]
+    pub(super) fn read(
+        &mut self,
+        access: u16,
+        (slot, hash): (usize, u64),
+        records: usize,
+        now_ms: u64,
+    ) -> u16 {
+        let used = self.used(access, false, records, now_ms);
+        if self.hints.are_wanted.load(Relaxed) && self.hinted.len() < HINTS_PER_SHARD {
+            let is_news = match self.policy {
+                EvictionPolicy::AllKeysLfu => access & USES < USES,
+                EvictionPolicy::AllKeysLru => used.wrapping_sub(access) > OLD_TICKS,
+                EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl => used != access,
+            };
+            // A key that is read all the time never ages here, but it does at the other owners.
+            if is_news || self.chance(READS_PER_HINT) {
+                let uses = if self.policy == EvictionPolicy::AllKeysLfu { used & USES } else { OTHER_USES };
+                self.hinted.push((slot as u8, hash, uses as u8));
+                self.hints.are_waiting.store(true, Relaxed);
+            }
+        }
+        used
+    }
+
+    /// What a record remembers after another owner has counted a read and come to `uses`.
+    pub(super) fn hinted(&mut self, access: u16, uses: u16, records: usize, now_ms: u64) -> u16 {
+        let used = self.used(access, false, records, now_ms);
+        if self.policy == EvictionPolicy::AllKeysLfu {
+            used & !USES | (used & USES).max(uses & USES)
+        } else {
+            used
+        }
+    }
+
+    /// Remembers the use count of an evicted key; `records` is how many the shard has.
+    pub(super) fn evicted(&mut self, hash: u64, access: u16, records: usize) {
+        if self.policy == EvictionPolicy::AllKeysLfu {
+            self.ghosts.insert(hash, access & USES, records);
+        }
+    }
+
+    /// Bytes of heap that count towards the limit.
+    pub(super) fn bytes(&self) -> usize {
+        self.newcomers.bytes() + self.ghosts.bytes()
     }
 
     /// What is known of the use of a record that was changed last at `changed_ms`.
@@ -212,7 +281,7 @@ mod tests {
     use super::*;
 
     fn usage(policy: EvictionPolicy) -> Usage {
-        Usage::new(policy, Arc::new(Ticks::new(policy)), Newcomers::new(Arc::default()), 1)
+        Usage::new(policy, Arc::new(Ticks::new(policy)), Newcomers::new(Arc::default()), Arc::default(), 1)
     }
 
     fn idle_ms(usage: &Usage, access: u16, changed_ms: u64, now_ms: u64) -> u64 {
@@ -227,7 +296,7 @@ mod tests {
         for policy in [EvictionPolicy::NoEviction, EvictionPolicy::VolatileTtl] {
             let mut usage = usage(policy);
             let start_ms = 1_700_000_000_123;
-            let created = usage.created((0, 0), None, 1, start_ms);
+            let created = usage.created((0, 0), 1, start_ms);
             for later_ms in [0, 1, 2_999, 86_400_000, 30 * 86_400_000] {
                 assert_eq!(idle_ms(&usage, created, start_ms, start_ms + later_ms), later_ms);
             }
@@ -247,7 +316,7 @@ mod tests {
         let policy = EvictionPolicy::AllKeysLru;
         let mut usage = usage(policy);
         let start_ms = 1_700_000_000_000;
-        let created = usage.created((0, 0), None, 1, start_ms);
+        let created = usage.created((0, 0), 1, start_ms);
         assert_eq!(idle_ms(&usage, created, start_ms, start_ms + 60_000), 0, "nothing else was used");
         let mut latest = created;
         for second in 1..=100 {

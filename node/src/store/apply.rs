@@ -1,9 +1,14 @@
-//! Merging what comes from peers: what may not come back, what may be a part, and what a peer has to be told.
+//! Merging what comes from peers: what may not come back, and what a peer has to be told.
 
-use rumour_crdt::{Entry, Hlc, Merged, Stamp};
+use std::sync::atomic::Ordering::Relaxed;
 
+use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp};
+
+use super::confirmations::ANY_WRITER;
+use super::doubt::Copy;
+use super::key_filter::EvictedWrite;
 use super::overwrite::Target;
-use super::record::Record;
+use super::shard::Shard;
 use super::{SLOTS_PER_SHARD, Store};
 use crate::database::database_of;
 use crate::invalidations::Hidden;
@@ -11,16 +16,22 @@ use crate::invalidations::Hidden;
 /// How an entry came from a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Brought {
-    /// By replication, which brings every change: to a key of which nothing is held and nothing was evicted, a delta is all that there
-    /// is. Since this time it may have been on its way: what was evicted meanwhile may have been more.
-    ByReplication(Hlc),
-    /// As the peer holds it, which may be a part. What was evicted of the key had gone before the peer was asked, and stays away.
+    ByReplication(Sender),
+    BySync(Sender),
+    /// As the answer to a read. For a key that may have been evicted here, it waits for [`Store::conclude`].
     AsHeld,
-    /// As the peer held it when this was [left](Store::left_at) of the key here: it may lack what was held and evicted since.
-    After(Option<u64>),
-    /// From this node's disk. It counts only as long as its very version is all that is left of the key, and becomes a tombstone
-    /// if it was hidden meanwhile.
+    FromSnapshot,
+    /// From this node's disk. It counts only while the disk index lists its version, and becomes a tombstone if it was
+    /// invalidated meanwhile.
     FromDisk(Option<Hidden>),
+}
+
+/// The peer that sent an entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Sender {
+    pub(crate) actor: ActorId,
+    /// Its clock before it read the entry.
+    pub(crate) read: Hlc,
 }
 
 /// What became of an entry that came from a peer.
@@ -30,10 +41,8 @@ pub(crate) enum Applied {
     Flushed,
     /// It was held, and is dead and removed already.
     Collected(Dead),
-    /// It may be less than what was evicted here, and would pass for all that there is: it has to be asked for.
-    Late,
-    /// It was evicted here, or what it takes something away from: nothing of it is held.
-    Evicted,
+    /// It may be older than an evicted entry, or a part of one. It counts as merged and evicted at once.
+    Discarded,
     /// It was merged, with this effect.
     Merged(Merged),
 }
@@ -47,15 +56,32 @@ pub(crate) struct Dead {
     pub(crate) outlived: bool,
 }
 
+/// A key with its slot and hash.
+pub(super) type Located<'a> = (usize, u64, &'a [u8]);
+
+impl Brought {
+    /// Whose confirmations cover the writes that an entry brings.
+    fn writer_of(self, entry: &Entry) -> ActorId {
+        match self {
+            Self::ByReplication(sender) if entry.is_delta() || is_only_by(entry, sender.actor) => {
+                sender.actor
+            }
+            _ => ANY_WRITER,
+        }
+    }
+}
+
+/// Whether an actor has made all that an entry holds above its epoch.
+pub(crate) fn is_only_by(entry: &Entry, actor: ActorId) -> bool {
+    entry.writers().skip(1).all(|writer| writer == actor)
+}
+
 impl Store {
     /// Merges an entry that came from a peer, in place.
     ///
-    /// An expiry that is due at `now_ms` takes effect at once, so that nothing expired becomes visible. The very version that
-    /// was evicted here does not come back unless it is [wanted](Self::want), and no older epoch does while it is; nor does a removal
-    /// by itself, or what may have been sent too early to be all that was evicted. Any other takes the evicted version's place, contributions
-    /// without the rest as a part of the state. `is_collected` tells whether an entry was seen here and would be held if it had not been
-    /// removed; it must not use the store. Where eviction may be why nothing is held, or
-    /// something older, it is asked of dead entries alone.
+    /// An expiry that is due at `now_ms` takes effect at once, so that nothing expired becomes visible. `is_collected` tells whether an
+    /// entry was seen here and would be held if it had not been removed; it must not use the store. In a slot with a horizon it is
+    /// asked of dead entries alone.
     pub(crate) fn apply(
         &self,
         key: &[u8],
@@ -66,109 +92,173 @@ impl Store {
     ) -> Applied {
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
         if let Brought::FromDisk(hidden) = brought {
-            let left = shard.slot(slot % SLOTS_PER_SHARD).evicted_version(hash);
-            if !left.is_some_and(|left| left.stands_for(&incoming)) {
-                return Applied::Late;
+            if shard.slot(index).on_disk(hash).is_none_or(|listed| listed.version != incoming.version()) {
+                return Applied::Discarded;
             }
             self.bury(key, &mut incoming, (false, None), |_, _, _, _| hidden);
         }
         // Its writer has to know that it does not show.
-        let was_hidden =
-            self.hide_incoming(key, &mut incoming, matches!(brought, Brought::AsHeld | Brought::FromDisk(_)));
+        let is_fetched = !matches!(brought, Brought::ByReplication(_) | Brought::BySync(_));
+        let was_hidden = self.hide_incoming(key, &mut incoming, is_fetched);
         if incoming.stamp() < shard.flushed() && database_of(key) == 0 {
             return Applied::Flushed;
         }
-        if let Brought::After(left) = brought
-            && shard.is_late(slot % SLOTS_PER_SHARD, hash, key, &incoming, left)
-        {
-            return Applied::Late;
-        }
-        let evicted = shard.slot(slot % SLOTS_PER_SHARD).evicted_version(hash);
-        if let Brought::ByReplication(sent) = brought
-            && self.has_evicted_keys()
-            && shard.may_precede(slot % SLOTS_PER_SHARD, hash, key, &incoming, sent)
-        {
-            if evicted.is_some_and(|evicted_version| evicted_version.follows(&incoming)) {
-                return Applied::Merged(Merged { overtaken: true, ..Merged::default() });
-            }
-            incoming.unsettle();
-        }
-        if let Some(evicted_version) = evicted {
-            // Who wants the key back asks on for what was here; sync takes what is left of it in the cluster.
-            let refused = match self.memory.is_wanted(hash) {
-                true => evicted_version.outlives(&incoming),
-                false => evicted_version.stands_for(&incoming),
-            };
-            // A removal by itself would be taken for a dead key. Sync sees the difference and brings the rest.
-            if refused || incoming.is_delta() && !incoming.is_visible() {
-                return Applied::Evicted;
-            }
-        }
-        let may_lack = match evicted {
-            Some(evicted_version) => {
-                evicted_version.is_doubted() || evicted_version.may_hold_more_than(&incoming)
-            }
-            // It may have been evicted, and that forgotten.
-            None => {
-                self.memory.has_forgotten()
-                    && incoming.contents().is_some()
-                    && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none()
-            }
-        };
-        // Under the lock: what is evicted from now on is not among what comes in.
-        if let Some(contents) = incoming.contents_mut() {
-            contents.set_unbroken_since(self.memory.contributed_until());
-            contents.set_doubted_since(may_lack.then(|| self.memory.heard_until()));
-        }
-        let was_evicted = evicted.is_some();
-        let target = Target { slot: slot % SLOTS_PER_SHARD, hash, key };
-        if self.supersede(&mut shard, target, &incoming, now_ms) {
+        if self.supersede(&mut shard, Target { slot: index, hash, key }, &incoming, now_ms) {
             drop(shard);
             self.keep_within_limit();
             return Applied::Merged(Merged { changed: true, ..Merged::default() });
         }
-        let remembers = !was_evicted && !self.memory.has_forgotten() && self.served.contains(slot);
+        let (at, writer) = ((slot, hash, key), brought.writer_of(&incoming));
+        let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
+        let is_absent = has_horizon && shard.slot(index).find(hash, key).is_none();
+        let remembers_all = !has_horizon && self.served.contains(slot);
+        let is_collected = |entry: &Entry| (remembers_all || !entry.is_visible()) && is_collected(entry);
+        let applied = if is_absent && !self.is_current(&shard, at, &incoming, brought) {
+            self.discard(&mut shard, at, incoming, brought);
+            Applied::Discarded
+        } else {
+            let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, is_collected);
+            if is_absent && matches!(applied, Applied::Merged(_)) {
+                // Deltas may have come first.
+                self.admit_unproven(&mut shard, at, now_ms, |_| true);
+            }
+            applied
+        };
+        drop(shard);
+        self.keep_within_limit();
+        match applied {
+            Applied::Merged(merged) => {
+                Applied::Merged(Merged { overtaken: merged.overtaken || was_hidden, ..merged })
+            }
+            applied => applied,
+        }
+    }
+
+    /// Whether an entry for an absent key contains or replaces everything that this node may have evicted of it.
+    fn is_current(
+        &self,
+        shard: &Shard,
+        (slot, hash, key): Located<'_>,
+        entry: &Entry,
+        brought: Brought,
+    ) -> bool {
+        let (epoch, newest) = (entry.stamp().time, entry.newest().time);
+        let is_since_recall =
+            || self.pins.with(hash, |pin| pin.absent_since.is_some_and(|asked| newest > asked));
+        if epoch > shard.recent.horizon(slot) || is_since_recall() == Some(true) {
+            return true;
+        }
+        let may_evict = self.may_evict(key, || entry.expiry().at_ms.is_some());
+        let sender = match brought {
+            Brought::FromSnapshot | Brought::FromDisk(_) => return true,
+            _ if entry.is_delta() => return false,
+            _ if !may_evict => return true,
+            Brought::AsHeld => return false,
+            Brought::BySync(sender) => sender,
+            Brought::ByReplication(sender) => {
+                let is_owner = self.peers().confirmations.owns(sender.actor, slot as u16);
+                match is_owner || !self.served.contains(slot) {
+                    true => sender,
+                    // No write is sent to that node. All that it knows of the key is what it has just written itself.
+                    false if is_only_by(entry, sender.actor) => {
+                        Sender { read: sender.read.min(newest), ..sender }
+                    }
+                    false => return false,
+                }
+            }
+        };
+        let copy = [Copy { owner: sender.actor, read: sender.read, version: entry.version() }];
+        self.doubts(shard, slot, hash).iter().all(|doubt| doubt.is_resolved(epoch, &copy))
+    }
+
+    /// Treats an entry as merged and evicted at once. A running recall keeps it.
+    fn discard(&self, shard: &mut Shard, (slot, hash, key): Located<'_>, entry: Entry, brought: Brought) {
+        if brought != Brought::AsHeld {
+            let (stamp, time) = (entry.stamp(), entry.newest().time);
+            let writer = if time == stamp.time { stamp.writer() } else { brought.writer_of(&entry) };
+            let version = if entry.is_delta() { 0 } else { entry.version() };
+            if time > self.floor_time() {
+                shard.recent.push((slot, hash), writer, EvictedWrite { time, version }, entry.is_delta());
+                self.memory.note_recent();
+            }
+            let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
+            if open.slot().on_disk(hash).is_some_and(|listed| listed.epoch <= stamp.time) {
+                open.unlist(hash);
+            }
+            if entry.is_delta() {
+                open.mark_held_elsewhere(hash);
+            }
+            drop(open);
+            if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {
+                self.memory.misses_unevictable.store(true, Relaxed);
+            }
+            self.memory.discarded.fetch_add(1, Relaxed);
+            if let Some(observer) = &self.observer {
+                observer.discarded(&self.node, key, &entry);
+            }
+        }
+        self.pins.with(hash, |pin| pin.keep(entry));
+    }
+
+    /// Merges what was kept for a pinned key if it is `wanted`, and drops it otherwise.
+    pub(super) fn admit_unproven(
+        &self,
+        shard: &mut Shard,
+        at: Located<'_>,
+        now_ms: u64,
+        wanted: impl Fn(&Entry) -> bool,
+    ) {
+        let (_, hash, key) = at;
+        let Some(mut entry) = self.pins.with(hash, |pin| pin.unproven.take()).flatten().filter(wanted) else {
+            return;
+        };
+        entry.expire(now_ms);
+        self.hide_incoming(key, &mut entry, true);
+        if entry.stamp() >= shard.flushed() || database_of(key) != 0 {
+            self.merge(shard, at, (entry, ANY_WRITER), now_ms, |_| false);
+        }
+    }
+
+    fn merge(
+        &self,
+        shard: &mut Shard,
+        (slot, hash, key): Located<'_>,
+        (mut incoming, writer): (Entry, ActorId),
+        now_ms: u64,
+        is_collected: impl FnOnce(&Entry) -> bool,
+    ) -> Applied {
+        // Under the lock: what is evicted from now on is not among what comes in.
+        if let Some(contents) = incoming.contents_mut() {
+            contents.set_unbroken_since(self.contributed_until());
+        }
         let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         // A local expiry that is due takes effect before the merge: nothing older may show again.
         self.expire_if_due(&mut slot, hash, key, now_ms);
-        let applied = slot.modify(hash, key, now_ms, |present| {
+        slot.change = Some((writer, self.floor_time()));
+        slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
             // Contributions to an epoch that lies below were made when nothing was held any more.
             let outlived = |entry: &Entry| entry.contents().is_some() && entry.stamp() < incoming.stamp();
-            // Where something was evicted, what is held may be an older value that came back.
-            let remembers_all = remembers && (present.is_none() || !self.has_evicted_keys());
-            let known = remembers_all || !incoming.is_visible();
-            if known && present.as_ref().is_none_or(outlived) && is_collected(&incoming) {
+            if present.as_ref().is_none_or(outlived) && is_collected(&incoming) {
                 let (version, newest) = (incoming.version(), incoming.newest());
                 return Applied::Collected(Dead { version, newest, outlived: present.is_some() });
             }
             let Some(entry) = present else {
-                match remembers && matches!(brought, Brought::ByReplication(_)) {
-                    true => incoming.settle(),
-                    false => self.memory.holds_part(&incoming),
-                }
+                incoming.settle();
                 if let Some(observer) = &self.observer {
                     observer.merged(&self.node, key, None, &incoming, &incoming);
                 }
                 *present = Some(incoming);
-                return Applied::Merged(Merged { changed: true, overtaken: was_hidden, ..Merged::default() });
+                return Applied::Merged(Merged { changed: true, ..Merged::default() });
             };
             let before = self.observer.is_some().then(|| entry.clone());
             let merged = entry.merge(&incoming);
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }
-            Applied::Merged(Merged { overtaken: merged.overtaken || was_hidden, ..merged })
-        });
-        if self.has_evicted_keys() && slot.slot().find(hash, key).is_some_and(Record::is_doubted) {
-            slot.forgotten.older_came = self.memory.heard_until();
-        }
-        self.memory.held(slot.slot(), hash, key);
-        drop(slot);
-        drop(shard);
-        self.keep_within_limit();
-        applied
+            Applied::Merged(merged)
+        })
     }
 }

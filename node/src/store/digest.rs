@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::{Position, Replica};
-use rumour_crdt::{Cell, DigestKey, Entry, Stamp};
+use rumour_crdt::{Cell, DigestKey, Entry, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
 use super::actors::Actors;
@@ -28,17 +28,8 @@ pub(crate) enum Found {
     Entries(Vec<(Bytes, Entry)>),
     /// More than was asked for, under these keys.
     TooLarge(Vec<Bytes>),
-    /// What it was before it was evicted here.
-    Evicted(EvictedItem),
-}
-
-/// What is left of an evicted entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EvictedItem {
-    /// Its key and version.
-    pub(crate) item: VersionItem,
-    /// When its value expires, in milliseconds since the Unix epoch; [`u64::MAX`] if it stays.
-    pub(crate) ends_at_ms: u64,
+    /// Its version, which lies on disk.
+    OnDisk(VersionItem),
 }
 
 /// Where a key lies, if it does.
@@ -56,16 +47,10 @@ impl<'a> Place<'a> {
         self.slot.find_hash(self.digest_key, self.at.hash)
     }
 
-    /// What is left if it was evicted, unless its value has expired by `now_ms`.
-    fn evicted(self, now_ms: u64) -> Option<EvictedItem> {
-        let Self { at, slot, .. } = self;
-        let evicted_version =
-            slot.evicted_version(at.hash).filter(|evicted_version| evicted_version.ends_at_ms() > now_ms)?;
-        let item = VersionItem { at, version: evicted_version.version };
-        self.records()
-            .next()
-            .is_none()
-            .then_some(EvictedItem { item, ends_at_ms: evicted_version.ends_at_ms() })
+    /// Its version if it lies on disk, unless its value has expired by `now_ms`.
+    fn on_disk(self, now_ms: u64) -> Option<VersionItem> {
+        let on_disk = self.slot.on_disk(self.at.hash).filter(|on_disk| on_disk.ends_at_ms() > now_ms)?;
+        self.records().next().is_none().then_some(VersionItem { at: self.at, version: on_disk.version })
     }
 }
 
@@ -114,7 +99,7 @@ impl Store {
         digests
     }
 
-    /// The versions of one slot's keys from `from` on, in the order of their hashes. Those of evicted ones are among them, as long as
+    /// The versions of one slot's keys from `from` on, in the order of their hashes. Those on disk are among them, as long as
     /// their values may show anywhere.
     pub(crate) fn versions(&self, slot: u16, from: u64, now_ms: u64) -> Vec<VersionItem> {
         let shard = self.shard(usize::from(slot));
@@ -133,16 +118,25 @@ impl Store {
         Position { slot: slot as u16, hash }
     }
 
-    /// The version under which a listing names a key, evicted or not.
+    /// The version under which a listing names a key, in memory or on disk.
     pub(crate) fn version(&self, key: &[u8]) -> Option<u64> {
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
         let slot = shard.slot(slot % SLOTS_PER_SHARD);
         let record = slot.find(hash, key).map(|record| record.version(shard.actors()));
-        record.or_else(|| slot.evicted_version(hash).map(|evicted_version| evicted_version.version))
+        record.or_else(|| slot.on_disk(hash).map(|on_disk| on_disk.version))
     }
 
-    /// The entries that lie there, if they take no more than this many bytes: none if nothing is held, or if it was evicted and its
+    /// The epoch of a key, in memory or on disk.
+    pub(crate) fn epoch_of(&self, key: &[u8]) -> Option<Hlc> {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        let slot = shard.slot(slot % SLOTS_PER_SHARD);
+        let held = slot.find(hash, key).map(|record| record.stamp(shard.actors()).time);
+        held.or_else(|| Some(slot.on_disk(hash)?.epoch))
+    }
+
+    /// The entries that lie there, if they take no more than this many bytes: none if nothing is held, or if it lies on disk and its
     /// value has expired by `now_ms`; more than one only if two keys share a hash.
     pub(crate) fn entries_at(
         &self,
@@ -152,8 +146,8 @@ impl Store {
         copies: &mut Copies,
     ) -> Found {
         self.look_at(at, |place| {
-            if let Some(evicted) = place.evicted(now_ms) {
-                return Found::Evicted(evicted);
+            if let Some(item) = place.on_disk(now_ms) {
+                return Found::OnDisk(item);
             }
             if place.records().map(Record::heap_bytes).sum::<usize>() > bytes_limit {
                 return Found::TooLarge(place.records().map(|record| copies.copy(record.key())).collect());
@@ -165,9 +159,20 @@ impl Store {
         })
     }
 
-    /// What is left if nothing is held there because it was evicted, and its value has not expired by `now_ms`.
-    pub(crate) fn evicted_at(&self, at: Position, now_ms: u64) -> Option<EvictedItem> {
-        self.look_at(at, |place| place.evicted(now_ms))
+    /// The version that the disk index lists at a position, unless its value has expired by `now_ms`.
+    pub(crate) fn on_disk_at(&self, at: Position, now_ms: u64) -> Option<VersionItem> {
+        self.disk()?;
+        self.look_at(at, |place| place.on_disk(now_ms))
+    }
+
+    /// Removes a version from the disk index if the disk no longer has it.
+    pub(crate) fn unlist_if_lost(&self, VersionItem { at, version }: VersionItem) {
+        let mut shard = self.lock(usize::from(at.slot) / SLOTS_PER_SHARD);
+        if self.disk().is_some_and(|disk| !disk.has(at.hash, version)) {
+            let mut slot = shard.slot_mut(&self.digest_key, usize::from(at.slot) % SLOTS_PER_SHARD);
+            let lost = slot.unlist_where(|on_disk| (on_disk.hash, on_disk.version) == (at.hash, version));
+            self.memory.note_unlisted(lost);
+        }
     }
 
     /// The version of the entry that lies there, if any is held.
@@ -179,18 +184,6 @@ impl Store {
     pub(crate) fn newest_at(&self, at: Position) -> Vec<Stamp> {
         self.look_at(at, |place| {
             place.records().map(|record| record.read(place.actors, Entry::newest)).collect()
-        })
-    }
-
-    /// The version of what is left of a key where it was evicted, or a part of it: of the evicted version, or of the other
-    /// part. `None` where all of it is held, or nothing is known.
-    pub(crate) fn left_at(&self, at: Position) -> Option<u64> {
-        if !self.has_evicted_keys() {
-            return None;
-        }
-        self.look_at(at, |place| match place.records().next() {
-            Some(record) => record.is_partial().then(|| record.version(place.actors)),
-            None => place.slot.evicted_version(at.hash).map(|evicted_version| evicted_version.version),
         })
     }
 

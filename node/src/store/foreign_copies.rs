@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqC
 use bytes::Bytes;
 use rumour_crdt::Entry;
 
+use super::key_filter::EvictedWrite;
 use super::shard::Shard;
 use super::slots::Slot;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
@@ -75,11 +76,6 @@ impl Store {
         self.held.is_all()
     }
 
-    /// Whether somebody here uses a key now.
-    pub(crate) fn is_wanted(&self, key: &[u8]) -> bool {
-        self.memory.is_wanted(self.digest_key.key_hash(key))
-    }
-
     /// Whether a key is in a slot that this node does not hold.
     pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
         !self.held.is_all() && !self.held.contains(usize::from(slot_of(key)))
@@ -105,7 +101,7 @@ impl Store {
         (foreign_copies, None)
     }
 
-    /// Lets go of a foreign copy, at this version only if there is one; gives whether it went. It stays while somebody [wants](Self::want) it, or
+    /// Lets go of a foreign copy, at this version only if there is one; gives whether it went. It stays while it is [pinned](Self::pin), or
     /// `is_queued` says that an owner may lack it; that is asked under the shard's lock and must not wait.
     pub(crate) fn release(
         &self,
@@ -121,6 +117,16 @@ impl Store {
         let may_go = |name: &[u8], entry: &Entry| {
             name == key && version.is_none_or(|version| entry.version() == version)
         };
+        // An owner whose queue had no room lacks the change, and the other owners may evict it before they notice.
+        if version.is_none() && self.has_evicted_keys() {
+            let written = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|record| {
+                let (time, version) =
+                    record.read(shard.actors(), |entry| (entry.newest().time, entry.version()));
+                EvictedWrite { time, version }
+            });
+            written.into_iter().for_each(|write| shard.recent.push((slot, hash), self.actor, write, false));
+            self.memory.note_recent();
+        }
         self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go) > 0
     }
 
@@ -145,15 +151,7 @@ impl Store {
                 }
             }
         }
-        self.forget_versions(slot);
-    }
-
-    /// Forgets what was evicted of a slot: that says nothing of what its owners hold.
-    pub(crate) fn forget_versions(&self, slot: usize) {
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        if !shard.slot(slot % SLOTS_PER_SHARD).evicted_versions.is_empty() {
-            shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).remove_versions(|_| true);
-        }
+        self.forget_evictions(slot);
     }
 
     /// Calls `then` if nothing is held of a key, under the shard's lock: nothing comes meanwhile. Gives whether it did.
@@ -167,13 +165,8 @@ impl Store {
         is_gone
     }
 
-    /// Nobody asks for these any more: that the owners did not have them is true no longer.
-    pub(crate) fn forget_absent(&self, key: &[u8]) {
-        self.memory.absent.remove(self.digest_key.key_hash(key));
-    }
-
     fn is_in_use(&self, slot: usize, hash: u64, key: &[u8], is_queued: impl Fn(&[u8]) -> bool) -> bool {
-        self.memory.is_wanted(hash) || self.memory.is_changing(slot / SLOTS_PER_SHARD) || is_queued(key)
+        self.pins.contains(hash) || self.memory.is_changing(slot / SLOTS_PER_SHARD) || is_queued(key)
     }
 
     /// How many keys there are in slots that this node does not hold.

@@ -38,7 +38,7 @@ impl EvictionPolicy {
 #[error("unknown eviction policy {0:?}: it is noeviction, allkeys-lru, allkeys-lfu or volatile-ttl")]
 pub struct UnknownPolicy(String);
 
-/// How much memory entries, evicted versions and tombstones may take together.
+/// How much memory entries, tombstones and the disk index may take together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct MemoryLimit {
     /// Bytes, as far as the store can tell; `None` for no limit.

@@ -3,30 +3,38 @@
 //!
 //! No clock, no network and no queue lives here: callers pass stamps and `now` in.
 
-mod absent;
 mod access;
 mod actors;
 mod apply;
+mod budget;
+mod confirmations;
 mod copies;
+mod debts;
 mod digest;
-mod evicted_by_peers;
-mod evicted_keys;
-mod evicted_versions;
+mod disk_index;
+mod doubt;
 mod eviction;
 mod expiry;
 mod foreign_copies;
+mod ghosts;
+mod hints;
+mod horizon;
 mod hot_keys;
 mod invalidation;
+mod key_filter;
+mod last_writes;
 mod memory;
 mod newcomers;
 mod overwrite;
+mod pins;
 mod prefetch;
+mod purge;
+mod recent_evictions;
 mod record;
 mod scan;
 mod set;
 mod shard;
 mod shares;
-mod slot_eviction;
 mod slots;
 mod status;
 mod table_place;
@@ -54,27 +62,37 @@ use crate::worker;
 pub use access::KeyUse;
 use access::{Ticks, Usage};
 use actors::Actors;
-pub(crate) use apply::{Applied, Brought, Dead};
+pub(crate) use apply::{Applied, Brought, Dead, Sender, is_only_by};
+pub(crate) use budget::Hooks;
+use budget::Memory;
+use confirmations::Confirmations;
+pub(crate) use confirmations::{Capacity, Confirmed, OwnerSlots, OwnerView};
 pub(crate) use copies::Copies;
-pub(crate) use digest::{EvictedItem, Found, VersionItem};
-pub(crate) use evicted_keys::Pinned;
-use eviction::Memory;
+use debts::Debts;
+pub(crate) use debts::{Debt, Handover};
+pub(crate) use digest::{Found, VersionItem};
+pub(crate) use doubt::{Copy, Doubt, Evidence, Verdict};
 pub(crate) use expiry::ExpiryCursor;
 use foreign_copies::Marked;
+pub(crate) use hints::Hint;
+use hints::Hints;
 pub(crate) use hot_keys::HotKeys;
 pub use memory::{EvictionPolicy, MemoryLimit, UnknownPolicy};
 use newcomers::{NewcomerCounts, Newcomers};
 pub(crate) use overwrite::Overwrite;
 use overwrite::Target;
+pub(crate) use pins::Pinned;
+use pins::Pins;
 pub(crate) use prefetch::PREFETCH_LIMIT;
 use prefetch::Places;
+pub(crate) use purge::{Peers, Purged};
 use record::Record;
 pub(crate) use record::{Held, Register};
 pub(crate) use scan::{CURSORS_END, Walked, cut, slot_at};
 use shard::Shard;
 pub(crate) use shares::Shares;
-use slots::{Counts, Slot, SlotMut};
-pub use status::{ExpiryStatus, MemoryStatus};
+use slots::{Counts, SlotMut};
+pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
 use tag_index::{ShardTags, TagIndex};
 
 /// Slots that share a lock.
@@ -95,6 +113,9 @@ pub(crate) struct Store {
     invalidations: Invalidations,
     tags: Arc<TagIndex>,
     memory: Memory,
+    pins: Pins,
+    peers: Mutex<Peers>,
+    hints: Arc<Hints>,
     /// Slots that this node holds.
     held: Marked,
     /// Those of them of which it holds all that there is.
@@ -122,11 +143,11 @@ impl Store {
         limit: MemoryLimit,
     ) -> Self {
         let (ticks, newcomers) = (Arc::new(Ticks::new(limit.policy)), Arc::<NewcomerCounts>::default());
-        let tags = Arc::new(TagIndex::new());
+        let (tags, hints) = (Arc::new(TagIndex::new()), Arc::<Hints>::default());
         let shard = |index| {
             let newcomers = Newcomers::new(Arc::clone(&newcomers));
             let seed = digest_key.entry_hash(index, 0);
-            let usage = Usage::new(limit.policy, Arc::clone(&ticks), newcomers, seed);
+            let usage = Usage::new(limit.policy, Arc::clone(&ticks), newcomers, Arc::clone(&hints), seed);
             let tags = ShardTags::new(Arc::clone(&tags), index as usize * SLOTS_PER_SHARD);
             Mutex::new(Shard::new(SLOTS_PER_SHARD, usage, tags))
         };
@@ -143,6 +164,9 @@ impl Store {
             invalidations: Invalidations::default(),
             tags,
             memory: Memory::new(limit, newcomers),
+            pins: Pins::default(),
+            peers: Mutex::new(Peers { confirmations: Confirmations::new(actor), debts: Debts::new(actor) }),
+            hints,
             held: Marked::all(),
             served: Marked::all(),
         }
@@ -221,7 +245,7 @@ impl Store {
 
     /// Changes the present state of a key in place, in one step under the shard's lock: `None` stands for a key of
     /// which nothing is known. Nothing large is copied, so the cost does not depend on how much the key holds. `modify` is told
-    /// whether this node lacks what the key holds, or a part of it.
+    /// whether the key [may have been evicted](Self::may_be_evicted).
     ///
     /// `modify` must mint its stamp inside the call, so that a flush that comes first is below it. The store may be over its limit
     /// afterwards: once the change is queued for peers, [`keep_within_limit`](Self::keep_within_limit) must follow.
@@ -233,10 +257,11 @@ impl Store {
     ) -> R {
         let (index, hash) = self.locate(key);
         let mut shard = self.lock(index / SLOTS_PER_SHARD);
+        let lacks = self.lacks(&shard, index, hash, key);
         let mut slot = shard.slot_mut(&self.digest_key, index % SLOTS_PER_SHARD);
         self.expire_if_due(&mut slot, hash, key, now_ms);
-        let lacks = self.lacks(index, slot.slot(), hash, key);
-        let reply = slot.modify(hash, key, now_ms, |present| {
+        slot.change = Some((self.actor, self.floor_time()));
+        slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
             let Some(observer) = &self.observer else { return modify(present, lacks) };
             let before = present.clone();
@@ -245,9 +270,7 @@ impl Store {
                 observer.minted(&self.node, key, before.as_ref(), after);
             }
             reply
-        });
-        self.memory.held(slot.slot(), hash, key);
-        reply
+        })
     }
 
     /// Raises the flush watermark: every entry of database 0 stamped below it is gone. Returns whether it rose.
@@ -372,12 +395,6 @@ impl Store {
     ) {
         // Set once, when the node is put together.
         let _ = self.memory.tell_ending.set(Box::new(ending));
-    }
-
-    /// Whether peers may hold more of a key than this node.
-    fn lacks(&self, index: usize, slot: &Slot, hash: u64, key: &[u8]) -> bool {
-        let is_served = self.served.contains(index);
-        (self.has_evicted_keys() || !is_served) && self.memory.lacks(slot, hash, key, is_served)
     }
 
     /// The slot and the hash of a key, which is about to be looked up: what it takes is on its way.

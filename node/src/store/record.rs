@@ -5,9 +5,10 @@ mod compact;
 use std::ops::Range;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Body, Contents, Entry, Hlc, Stamp, Tags};
+use rumour_crdt::{ActorId, Body, Contents, Entry, Stamp, Tags};
 
 use super::actors::Actors;
+use super::last_writes::LastWrites;
 use super::overwrite::Overwrite;
 use super::tag_index::BYTES_PER_TAG;
 use compact::Compact;
@@ -25,7 +26,7 @@ pub(super) struct Whole {
     key: Box<[u8]>,
     entry: Entry,
     access: u16,
-    doubted: bool,
+    writes: LastWrites,
     /// How many of the entry's expired fields listeners have been notified of. Expired fields stay until all owners agree.
     reported_fields: u32,
 }
@@ -71,7 +72,7 @@ impl Record {
                 key: key.into(),
                 entry,
                 access,
-                doubted: false,
+                writes: LastWrites::default(),
                 reported_fields: 0,
             })),
         }
@@ -164,45 +165,37 @@ impl Record {
         }
     }
 
-    /// Whether contributions are missing in it that this node has had: the rest is with others.
-    pub(super) fn is_partial(&self) -> bool {
-        match self {
-            Self::Compact(_) => false,
-            Self::Whole(whole) => whole.entry.is_delta(),
-        }
-    }
-
-    /// Since when some of what this node has had may be missing although it looks whole; see
-    /// [`Contents::doubted_since`](rumour_crdt::Contents::doubted_since).
-    pub(super) fn doubted_since(&self) -> Option<Hlc> {
+    /// The entry and its writers, unless it is a small register, whose stamp names its only writer.
+    pub(super) fn whole(&self) -> Option<(&Entry, &LastWrites)> {
         match self {
             Self::Compact(_) => None,
-            Self::Whole(whole) => whole.entry.contents()?.doubted_since(),
+            Self::Whole(whole) => Some((&whole.entry, &whole.writes)),
         }
     }
 
-    /// Whether this came back where a later state may have been evicted and forgotten.
-    pub(super) fn is_doubted(&self) -> bool {
+    pub(super) fn take_writes(&mut self) -> LastWrites {
         match self {
-            Self::Compact(compact) => compact.is_doubted(),
-            Self::Whole(whole) => whole.doubted,
+            Self::Compact(_) => LastWrites::default(),
+            Self::Whole(whole) => std::mem::take(&mut whole.writes),
         }
     }
 
-    pub(super) fn doubt(&mut self, doubted: bool) {
+    pub(super) fn set_writes(&mut self, writes: LastWrites) {
+        if let Self::Whole(whole) = self {
+            whole.writes = writes;
+        }
+    }
+
+    /// Whether it is a counter or a collection that was built from single writes, and never merged with a peer's whole state.
+    pub(super) fn may_be_fragment(&self) -> bool {
+        self.whole().is_some_and(|(entry, writes)| entry.contents().is_some() && !writes.has_merged_state())
+    }
+
+    /// Whether it has an expiry, or has expired.
+    pub(super) fn has_expiry(&self) -> bool {
         match self {
-            Self::Compact(compact) => compact.doubt(doubted),
-            Self::Whole(whole) => whole.doubted = doubted,
-        }
-    }
-
-    /// Nothing of what it holds is missing.
-    pub(super) fn trust(&mut self) {
-        self.doubt(false);
-        if let Self::Whole(whole) = self
-            && let Some(contents) = whole.entry.contents_mut()
-        {
-            contents.set_doubted_since(None);
+            Self::Compact(compact) => compact.expires_at_ms().is_some(),
+            Self::Whole(whole) => whole.entry.expiry().at_ms.is_some(),
         }
     }
 
@@ -320,7 +313,11 @@ impl Record {
                 let held = allocated(whole.entry.heap_bytes());
                 let tags = whole.entry.tags();
                 let indexed = (tags.hashes().len() + tags.parents().len()) * BYTES_PER_TAG;
-                allocated(size_of::<Whole>()) + allocated(whole.key.len()) + held + indexed
+                allocated(size_of::<Whole>())
+                    + allocated(whole.key.len())
+                    + held
+                    + indexed
+                    + allocated(whole.writes.heap_bytes())
             }
         }
     }

@@ -4,13 +4,15 @@
 
 use std::sync::Arc;
 
-use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
+use rumour_crdt::reconcile::Position;
+use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Stamp};
 
 use super::access::{Usage, settled};
 use super::actors::Actors;
-use super::evicted_versions::{ELSEWHERE, Forgotten};
+use super::hints::Hint;
 use super::newcomers::Newcomer;
 use super::overwrite::{Overwrite, Target};
+use super::recent_evictions::RecentEvictions;
 use super::record::{Held, Record};
 use super::slots::{Counts, Slot, SlotMut};
 use super::table_place::TablePlace;
@@ -34,12 +36,12 @@ pub(super) struct Shard {
     actors: Actors,
     usage: Usage,
     tags: ShardTags,
-    forgotten: Forgotten,
+    pub(super) recent: RecentEvictions,
     /// What died here and was not removed yet.
     pub(super) tombstone_queue: TombstoneQueue,
     /// Where the next look for something to evict begins.
     hand: Place,
-    /// The slot whose evicted versions are dropped next.
+    /// The slot whose disk index is trimmed next.
     version_hand: usize,
 }
 
@@ -72,7 +74,7 @@ impl Shard {
             actors: Actors::default(),
             usage,
             tags,
-            forgotten: Forgotten::default(),
+            recent: RecentEvictions::default(),
             tombstone_queue: TombstoneQueue::default(),
             hand: Place::default(),
             version_hand: 0,
@@ -81,76 +83,6 @@ impl Shard {
 
     pub(super) fn slot(&self, index: usize) -> &Slot {
         &self.slots[index]
-    }
-
-    /// Whether an entry that was sent when this was left of its key here may lack something that was evicted since, and would pass for
-    /// all that there is.
-    pub(super) fn is_late(
-        &self,
-        slot: usize,
-        hash: u64,
-        key: &[u8],
-        entry: &Entry,
-        left: Option<u64>,
-    ) -> bool {
-        // A part does not pass for the whole.
-        if entry.is_delta() {
-            return false;
-        }
-        let slot = &self.slots[slot];
-        match (slot.find(hash, key), slot.evicted_version(hash)) {
-            // It may have grown since. That it was evicted once more and came back in part is seen by its reader, who recalls it.
-            (Some(record), _) => {
-                record.is_partial() && record.stamp(&self.actors) <= entry.stamp() && left.is_none()
-            }
-            (None, Some(evicted_version)) => {
-                !evicted_version.stands_for(entry)
-                    && evicted_version.may_belong_to(entry.stamp())
-                    && left != Some(evicted_version.version)
-            }
-            (None, None) => false,
-        }
-    }
-
-    /// Whether an entry may have been sent before its sender had what was evicted here of the key. It had that before it was evicted, unless nothing
-    /// else was left to go.
-    pub(super) fn may_precede(&self, slot: usize, hash: u64, key: &[u8], entry: &Entry, sent: Hlc) -> bool {
-        let slot = &self.slots[slot];
-        match (slot.find(hash, key), slot.evicted_version(hash)) {
-            (Some(record), _) => {
-                record.is_partial()
-                    && record.stamp(&self.actors) <= entry.stamp()
-                    && record.doubted_since().is_some_and(|since| sent < since)
-            }
-            (None, Some(evicted_version)) => {
-                sent < slot.evicted_at() && evicted_version.may_hold_more_than(entry)
-            }
-            (None, None) => false,
-        }
-    }
-
-    /// Whether something that was written after this time may have been evicted of a key.
-    pub(super) fn may_have_evicted_after(&self, slot: usize, hash: u64, time: Hlc) -> bool {
-        match self.slots[slot].evicted_version(hash) {
-            Some(evicted_version) => evicted_version.epoch > time && evicted_version.epoch != ELSEWHERE,
-            None => self.forgotten.has_any_after(time),
-        }
-    }
-
-    /// Since when some of what this node has had of a key may be missing although it looks whole.
-    pub(super) fn doubted_since(&self, slot: usize, hash: u64, key: &[u8]) -> Option<Hlc> {
-        let record = self.slots[slot].find(hash, key)?;
-        let register = record.is_doubted().then_some(self.forgotten.older_came);
-        register.or_else(|| record.doubted_since())
-    }
-
-    /// Takes what is held of a key for all that this node has had of it.
-    pub(super) fn trust(&mut self, slot: usize, hash: u64, key: &[u8]) {
-        self.slots[slot]
-            .records
-            .find_mut(hash, |record| record.key() == key)
-            .into_iter()
-            .for_each(Record::trust);
     }
 
     pub(super) fn slots(&self) -> &[Slot] {
@@ -206,10 +138,10 @@ impl Shard {
     pub(super) fn slot_mut<'a>(&'a mut self, digest_key: &'a DigestKey, index: usize) -> SlotMut<'a> {
         let slot = &mut self.slots[index];
         self.cell -= slot.cell;
-        let queues = self.tombstone_queue.bytes() + self.usage.newcomers().bytes();
+        let queues = self.tombstone_queue.bytes() + self.usage.bytes();
         SlotMut {
             table_bytes: slot.table_bytes() + self.actors.bytes() + queues,
-            version_bytes: slot.evicted_versions.bytes(),
+            version_bytes: slot.on_disk.bytes(),
             slot,
             index,
             occupied: &mut self.occupied,
@@ -221,7 +153,7 @@ impl Shard {
             actors: &mut self.actors,
             usage: &mut self.usage,
             tags: &self.tags,
-            forgotten: &mut self.forgotten,
+            change: None,
         }
     }
 
@@ -238,9 +170,6 @@ impl Shard {
     ) -> bool {
         let records = self.counts.live + self.counts.dead;
         let slot = &mut self.slots[slot];
-        if slot.evicted_version(hash).is_some() {
-            return false;
-        }
         let Some(record) = slot.records.find_mut(hash, |record| record.key() == key) else { return false };
         if record.is_due(now_ms) {
             return false;
@@ -265,19 +194,53 @@ impl Shard {
     ) -> Result<Option<R>, F> {
         let records = self.counts.live + self.counts.dead;
         let found = self.slots[slot].records.find_mut(hash, |record| record.key() == key);
-        let Some(record) = found else { return Ok(None) };
+        let Some(record) = found else {
+            if self.usage.ghosts.take_mark(hash) {
+                self.usage.hints.note_missed(key);
+            }
+            return Ok(None);
+        };
         if record.is_due(now_ms) {
             return Err(read);
         }
         let access = record.access();
-        let used = self.usage.used(access, false, records, now_ms);
+        let used = self.usage.read(access, (slot, hash), records, now_ms);
         if used != access {
             record.set_access(used);
         }
         Ok(Some(record.look(&self.actors, read)))
     }
 
-    /// Drops every record stamped below the watermark, and what is left of evicted ones.
+    /// Moves the hints of this shard, whose first slot is `first`, to a list.
+    pub(super) fn drain_hints(&mut self, first: usize, hints: &mut Vec<Hint>) {
+        let hint = |(slot, hash, uses)| Hint {
+            at: Position { slot: (first + usize::from(slot)) as u16, hash },
+            uses,
+        };
+        hints.extend(self.usage.hinted.drain(..).map(hint));
+    }
+
+    /// Counts a read at another owner. Returns whether the key is held here.
+    pub(super) fn apply_hint(
+        &mut self,
+        digest_key: &DigestKey,
+        slot: usize,
+        hint: Hint,
+        now_ms: u64,
+    ) -> bool {
+        let (hash, uses, records) = (hint.at.hash, u16::from(hint.uses), self.counts.live + self.counts.dead);
+        let same = |record: &Record| digest_key.key_hash(record.key()) == hash;
+        if let Some(record) = self.slots[slot].records.find_mut(hash, same) {
+            record.set_access(self.usage.hinted(record.access(), uses, records, now_ms));
+            return true;
+        }
+        let before = self.usage.bytes();
+        self.usage.evicted(hash, uses, self.counts.live);
+        self.counts.bytes = self.counts.bytes + self.usage.bytes() - before;
+        self.slots[slot].on_disk(hash).is_some()
+    }
+
+    /// Drops every record stamped below the watermark, also from the disk index.
     pub(super) fn flush(&mut self, digest_key: &DigestKey, watermark: Stamp) {
         self.flushed = self.flushed.max(watermark);
         let mut from = 0;
@@ -397,16 +360,16 @@ impl Shard {
         self.counts.bytes = self.counts.bytes + self.tombstone_queue.bytes() - before;
     }
 
-    /// A slot that has evicted versions: each in turn.
+    /// A slot that has entries on disk: each in turn.
     pub(super) fn next_slot_with_versions(&mut self) -> Option<usize> {
         let slots = self.slots.len();
         let found = (0..slots).map(|ahead| (self.version_hand + ahead) % slots);
-        let found = { found }.find(|slot| !self.slots[*slot].evicted_versions.is_empty())?;
+        let found = { found }.find(|slot| !self.slots[*slot].on_disk.all().is_empty())?;
         self.version_hand = (found + 1) % slots;
         Some(found)
     }
 
-    /// Lets due expiries take effect from `from` on, looking at up to about `looks` records. Evicted versions of values that had expired by
+    /// Lets due expiries take effect from `from` on, looking at up to about `looks` records. Entries on disk that had expired by
     /// `agreed_ms` go: by then nobody holds anything of them. So do elements that had ended by then, now and then: before that, another node may
     /// have moved their end. Returns where to go on, `None` at the end of the shard, with how many were looked at.
     pub(super) fn expire_from(
@@ -429,8 +392,7 @@ impl Shard {
                 at = Place { slot, bucket: 0 };
             }
             if at.bucket == 0 && self.slots[at.slot].has_due_version(agreed_ms) {
-                self.slot_mut(digest_key, at.slot)
-                    .remove_versions(|evicted_version| evicted_version.ends_at_ms() < agreed_ms);
+                self.slot_mut(digest_key, at.slot).unlist_where(|on_disk| on_disk.ends_at_ms() < agreed_ms);
             }
             let buckets =
                 if !self.counts.has_expiring() { 0 } else { self.slots[at.slot].records.num_buckets() };
@@ -466,14 +428,14 @@ impl Shard {
 impl Shard {
     /// The counts computed anew; equal to [`Self::counts`] unless there is a bug.
     pub(super) fn rebuilt_counts(&self) -> Counts {
-        let Counts { expired, versions_dropped, .. } = self.counts;
-        let bytes = self.actors.bytes() + self.tombstone_queue.bytes() + self.usage.newcomers().bytes();
-        let mut counts = Counts { bytes, expired, versions_dropped, ..Counts::default() };
+        let Counts { expired, .. } = self.counts;
+        let bytes = self.actors.bytes() + self.tombstone_queue.bytes() + self.usage.bytes();
+        let mut counts = Counts { bytes, expired, ..Counts::default() };
         for (_, slot) in self.occupied() {
             slot.records.iter().for_each(|record| counts.add(record));
-            counts.evicted_versions += slot.evicted_versions.len();
+            counts.on_disk += slot.on_disk.all().len();
             counts.bytes += slot.table_bytes();
-            counts.version_bytes += slot.evicted_versions.bytes();
+            counts.version_bytes += slot.on_disk.bytes();
         }
         counts
     }

@@ -1,4 +1,4 @@
-//! One slot: a hash table of records, what is left of those that were evicted, and their digest cell.
+//! One slot: a hash table of records, the index of those on disk, and their digest cell.
 //!
 //! Every change goes through [`SlotMut`], which moves the cells and the counts along.
 
@@ -6,11 +6,12 @@ use std::hint::black_box;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::{Entry as TableEntry, VacantEntry};
-use rumour_crdt::{Cell, DigestKey, Entry, Hlc, Stamp};
+use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
 
 use super::access::Usage;
 use super::actors::Actors;
-use super::evicted_versions::{EvictedVersion, EvictedVersions, Forgotten};
+use super::disk_index::{DiskIndex, OnDisk};
+use super::last_writes::LastWrites;
 use super::memory::EvictionPolicy;
 use super::record::Record;
 use super::table_place::TablePlace;
@@ -45,24 +46,22 @@ pub(super) struct Counts {
     pub(super) dead: usize,
     /// Heap of those records.
     pub(super) dead_bytes: usize,
-    /// Evicted entries of which hash and version are kept.
-    pub(super) evicted_versions: usize,
+    /// Entries in the disk index.
+    pub(super) on_disk: usize,
     /// Heap of records and tables.
     pub(super) bytes: usize,
-    /// Of that, the tables of evicted versions.
+    /// Of that, the disk index.
     pub(super) version_bytes: usize,
-    /// Evicted versions that were dropped so far.
-    pub(super) versions_dropped: usize,
 }
 
-/// One slot: its records, what is left of those that were evicted, and the sum of the versions of both. All of it comes into the processor's cache at
+/// One slot: its records, the index of those on disk, and the sum of the versions of both. All of it comes into the processor's cache at
 /// once.
 #[derive(Default)]
 #[repr(align(64))]
 pub(super) struct Slot {
     pub(super) records: HashTable<Record>,
     pub(super) cell: Cell,
-    pub(super) evicted_versions: EvictedVersions,
+    pub(super) on_disk: DiskIndex,
 }
 
 const _: () = assert!(size_of::<Slot>() == 64, "a slot takes one line");
@@ -80,8 +79,9 @@ pub(super) struct SlotMut<'a> {
     pub(super) actors: &'a mut Actors,
     pub(super) usage: &'a mut Usage,
     pub(super) tags: &'a ShardTags,
-    pub(super) forgotten: &'a mut Forgotten,
-    /// Bytes of tables and of the actors when it was opened, and those of the table of evicted versions alone.
+    /// Whose write the next change brings, and the time up to which all writes are confirmed.
+    pub(super) change: Option<(ActorId, Hlc)>,
+    /// Bytes of tables and of the actors when it was opened, and those of the disk index alone.
     pub(super) table_bytes: usize,
     pub(super) version_bytes: usize,
 }
@@ -99,15 +99,15 @@ impl SlotMut<'_> {
         let rehash = |record: &Record| digest_key.key_hash(record.key());
         let found = self.slot.records.entry(hash, |record| record.key() == key, rehash);
         // Nobody has seen the fields of a new record before they expired.
-        let (mut before, mut is_doubted, mut reported_fields) = (None, true, u32::MAX);
+        let (mut before, mut writes, mut reported_fields) = (None, LastWrites::default(), u32::MAX);
         let mut tags_before = Vec::new();
         let (state, place, access) = match found {
             TableEntry::Occupied(present) => {
-                let (record, place) = present.remove();
+                let (mut record, place) = present.remove();
                 self.counts.take(&record);
                 let (version, access) = (record.version(self.actors), record.access());
                 before = Some((version, record.is_live()));
-                is_doubted = record.is_doubted();
+                writes = record.take_writes();
                 reported_fields = record.reported_fields();
                 tags_before = listed(record.tags());
                 self.slot.cell.remove(digest_key, hash, version);
@@ -119,9 +119,9 @@ impl SlotMut<'_> {
             state,
             place: Some(place),
             before,
-            is_doubted,
+            writes,
             reported_fields,
-            forgotten: self.forgotten,
+            change: self.change.take(),
             slot: self.index,
             hash,
             key,
@@ -132,7 +132,7 @@ impl SlotMut<'_> {
             now_ms,
             tombstone_queue: self.tombstone_queue,
             cell: &mut self.slot.cell,
-            evicted_versions: &mut self.slot.evicted_versions,
+            on_disk: &mut self.slot.on_disk,
             digest_key,
             counts: self.counts,
             actors: self.actors,
@@ -207,10 +207,9 @@ impl SlotMut<'_> {
         removed
     }
 
-    /// Removes all that lies below the watermark. Evicted versions that do not say where they lie go as well.
+    /// Removes all that lies below the watermark.
     pub(super) fn remove_up_to(&mut self, watermark: Stamp) {
-        self.remove_versions(|evicted_version| evicted_version.is_flushed(watermark));
-        self.drop_versions(|evicted_version| evicted_version.may_be_flushed(watermark));
+        self.unlist_where(|on_disk| on_disk.may_be_flushed(watermark));
         let Self { slot, digest_key, counts, actors, tags, index, .. } = self;
         let cell = &mut slot.cell;
         slot.records.retain(|record| {
@@ -225,14 +224,63 @@ impl SlotMut<'_> {
         });
     }
 
+    /// Takes out the record with this hash if it may go.
+    pub(super) fn take(&mut self, hash: u64, may_go: impl Fn(&Record, &Actors) -> bool) -> Option<Record> {
+        let (digest_key, actors) = (self.digest_key, &*self.actors);
+        let is_it = |record: &Record| digest_key.key_hash(record.key()) == hash && may_go(record, actors);
+        let (record, _) = self.slot.records.find_entry(hash, is_it).ok()?.remove();
+        self.counts.take(&record);
+        self.tags.replace(self.index, hash, &listed(record.tags()), &[]);
+        self.slot.cell.remove(digest_key, hash, record.version(actors));
+        Some(record)
+    }
+
+    /// Remembers how often an evicted key was used.
+    pub(super) fn leave_ghost(&mut self, hash: u64, record: &Record) {
+        self.usage.evicted(hash, record.access(), self.counts.live);
+    }
+
+    pub(super) fn mark_held_elsewhere(&mut self, hash: u64) {
+        self.usage.ghosts.mark_held_elsewhere(hash, self.counts.live);
+    }
+
+    /// Adds an entry to the disk index.
+    pub(super) fn list(&mut self, on_disk: OnDisk) {
+        self.slot.cell.insert(self.digest_key, on_disk.hash, on_disk.version);
+        match self.slot.on_disk.insert(on_disk) {
+            None => self.counts.on_disk += 1,
+            Some(other) => self.slot.cell.remove(self.digest_key, other.hash, other.version),
+        }
+    }
+
+    pub(super) fn unlist(&mut self, hash: u64) {
+        if self.slot.on_disk(hash).is_some() {
+            self.unlist_where(|on_disk| on_disk.hash == hash);
+        }
+    }
+
+    /// Removes entries from the disk index. Returns how many.
+    pub(super) fn unlist_where(&mut self, mut which: impl FnMut(&OnDisk) -> bool) -> usize {
+        let (cell, before) = (&mut self.slot.cell, self.counts.on_disk);
+        self.slot.on_disk.retain(|on_disk| {
+            let goes = which(on_disk);
+            if goes {
+                cell.remove(self.digest_key, on_disk.hash, on_disk.version);
+                self.counts.on_disk -= 1;
+            }
+            !goes
+        });
+        before - self.counts.on_disk
+    }
+
     /// Gives memory of the tables back when little is left in them.
     fn shrink(&mut self) {
         let digest_key = self.digest_key;
-        let (records, evicted_versions) = (&mut self.slot.records, &mut self.slot.evicted_versions);
+        let records = &mut self.slot.records;
         if records.len() * 4 < records.capacity() {
             records.shrink_to(records.len() * 2, |record| digest_key.key_hash(record.key()));
         }
-        evicted_versions.shrink();
+        self.slot.on_disk.shrink();
     }
 }
 
@@ -241,7 +289,7 @@ impl Drop for SlotMut<'_> {
         *self.sum += self.slot.cell;
         self.shrink();
         self.table_place.follow(&self.slot.records, self.digest_key);
-        let queues = self.tombstone_queue.bytes() + self.usage.newcomers().bytes();
+        let queues = self.tombstone_queue.bytes() + self.usage.bytes();
         let table_bytes = self.slot.table_bytes() + self.actors.bytes() + queues;
         self.counts.bytes = self.counts.bytes + table_bytes - self.table_bytes;
         let bit = 1 << self.index;
@@ -251,7 +299,7 @@ impl Drop for SlotMut<'_> {
             *self.occupied |= bit;
         }
         self.counts.version_bytes =
-            self.counts.version_bytes + self.slot.evicted_versions.bytes() - self.version_bytes;
+            self.counts.version_bytes + self.slot.on_disk.bytes() - self.version_bytes;
     }
 }
 
@@ -262,10 +310,9 @@ struct Open<'a> {
     place: Option<VacantEntry<'a, Record>>,
     /// Its version and whether there was anything to be seen, before the change.
     before: Option<(u64, bool)>,
-    /// Whether what it holds may be older than what was evicted.
-    is_doubted: bool,
+    writes: LastWrites,
     reported_fields: u32,
-    forgotten: &'a mut Forgotten,
+    change: Option<(ActorId, Hlc)>,
     slot: usize,
     tombstone_queue: &'a mut TombstoneQueue,
     hash: u64,
@@ -276,7 +323,7 @@ struct Open<'a> {
     tags_before: Vec<u64>,
     now_ms: u64,
     cell: &'a mut Cell,
-    evicted_versions: &'a mut EvictedVersions,
+    on_disk: &'a mut DiskIndex,
     digest_key: &'a DigestKey,
     counts: &'a mut Counts,
     actors: &'a mut Actors,
@@ -286,37 +333,27 @@ impl Drop for Open<'_> {
     fn drop(&mut self) {
         let tags = self.state.as_ref().map(|entry| listed(entry.tags())).unwrap_or_default();
         self.tags.replace(self.slot, self.hash, &self.tags_before, &tags);
-        let (Some(mut entry), Some(place)) = (self.state.take(), self.place.take()) else { return };
+        let (Some(entry), Some(place)) = (self.state.take(), self.place.take()) else { return };
         let version = entry.version();
         self.cell.insert(self.digest_key, self.hash, version);
         if !entry.is_visible() && self.before.is_none_or(|(before, live)| live || before != version) {
             self.tombstone_queue.push(self.slot, self.hash, version);
         }
-        let evicted = self.evicted_versions.remove(self.hash);
-        if let Some(evicted_version) = &evicted {
-            self.cell.remove(self.digest_key, evicted_version.hash, evicted_version.version);
-            self.counts.evicted_versions -= 1;
+        if let Some(on_disk) = self.on_disk.remove(self.hash) {
+            self.cell.remove(self.digest_key, on_disk.hash, on_disk.version);
+            self.counts.on_disk -= 1;
         }
-        let mut is_doubted = self.is_doubted && self.forgotten.may_have_held_later(&entry, evicted.as_ref());
-        if let Some(contents) = entry.contents_mut() {
-            // They have a note of their own, which says so of a register that was added to.
-            if is_doubted && self.before.is_some() && contents.doubted_since().is_none() {
-                contents.set_doubted_since(Some(self.forgotten.older_came));
-            }
-            is_doubted = false;
+        let has_changed = self.before.is_none_or(|(before, _)| before != version);
+        if let Some((writer, floor)) = self.change.filter(|_| has_changed) {
+            self.writes.note(writer, &entry, floor);
         }
         let records = self.counts.live + self.counts.dead;
         let access = match self.before {
-            Some((before, _)) => self.usage.used(self.access, before != version, records, self.now_ms),
-            None => self.usage.created(
-                (self.slot, self.hash),
-                evicted.map(|version| version.uses()),
-                records,
-                self.now_ms,
-            ),
+            Some(_) => self.usage.used(self.access, has_changed, records, self.now_ms),
+            None => self.usage.created((self.slot, self.hash), records, self.now_ms),
         };
         let mut record = Record::new(self.key, entry, access, self.actors);
-        record.doubt(is_doubted);
+        record.set_writes(std::mem::take(&mut self.writes));
         record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
         place.insert(record);
@@ -326,7 +363,7 @@ impl Drop for Open<'_> {
 impl Counts {
     /// Whether it holds anything that goes at some time.
     pub(super) fn expires(&self) -> bool {
-        self.has_expiring() || self.evicted_versions > 0
+        self.has_expiring() || self.on_disk > 0
     }
 
     /// Whether any record, or an element of one, goes at some time.
@@ -427,18 +464,8 @@ impl Slot {
         self.records.find(hash, |record| record.key() == key)
     }
 
-    pub(super) fn evicted_version(&self, hash: u64) -> Option<&EvictedVersion> {
-        self.evicted_versions.find(hash)
-    }
-
-    /// Until when peers had been heard when something was last evicted here.
-    pub(super) fn evicted_at(&self) -> Hlc {
-        self.evicted_versions.evicted_at()
-    }
-
-    /// Whether what a key holds, or a part of it, was evicted here and is with others only.
-    pub(super) fn lacks(&self, hash: u64, key: &[u8]) -> bool {
-        self.find(hash, key).map_or_else(|| self.evicted_version(hash).is_some(), Record::is_partial)
+    pub(super) fn on_disk(&self, hash: u64) -> Option<&OnDisk> {
+        self.on_disk.find(hash)
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
@@ -456,14 +483,14 @@ impl Slot {
     }
 
     pub(super) fn has_due_version(&self, now_ms: u64) -> bool {
-        self.evicted_versions.iter().any(|evicted_version| evicted_version.ends_at_ms() < now_ms)
+        self.on_disk.all().iter().any(|on_disk| on_disk.ends_at_ms() < now_ms)
     }
 
     pub(super) fn table_bytes(&self) -> usize {
-        self.records.allocation_size() + self.evicted_versions.bytes()
+        self.records.allocation_size() + self.on_disk.bytes()
     }
 
-    /// Hash and version of everything in the slot, evicted versions included, but for those of values that have expired by `now_ms`.
+    /// Hash and version of everything in the slot, entries on disk included, but for those of values that have expired by `now_ms`.
     pub(super) fn versions<'a>(
         &'a self,
         digest_key: &'a DigestKey,
@@ -474,12 +501,11 @@ impl Slot {
         black_box(self.records.iter().fold(0, |all, record| all ^ record.access()));
         let records =
             self.records.iter().map(|record| (digest_key.key_hash(record.key()), record.version(actors)));
-        let evicted_versions =
-            self.evicted_versions.iter().filter(move |evicted_version| evicted_version.ends_at_ms() > now_ms);
-        records.chain(evicted_versions.map(|evicted_version| (evicted_version.hash, evicted_version.version)))
+        let on_disk = self.on_disk.all().iter().filter(move |on_disk| on_disk.ends_at_ms() > now_ms);
+        records.chain(on_disk.map(|on_disk| (on_disk.hash, on_disk.version)))
     }
 
-    /// The cell computed anew from the records and evicted versions; equal to [`Self::cell`] unless there is a bug.
+    /// The cell computed anew from the records and the disk index; equal to [`Self::cell`] unless there is a bug.
     pub(super) fn rebuilt_cell(&self, digest_key: &DigestKey, actors: &Actors) -> Cell {
         let mut cell = Cell::default();
         for (hash, version) in self.versions(digest_key, actors, 0) {

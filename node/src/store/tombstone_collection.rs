@@ -2,15 +2,20 @@
 //!
 //! Up to when they may go is decided elsewhere ([`Watermarks`](crate::tombstone_watermarks::Watermarks)); nothing here knows of peers.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use rumour_crdt::{Body, Entry, Hlc};
 
+use super::actors::Actors;
+use super::horizon::Cause;
+use super::record::Record;
 use super::shard::Shard;
 use super::tombstone_queue::{PRUNE_FROM, QueuedTombstone};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::env::Removal;
 
-/// Tombstones and expired entries may take one part in this many of the memory limit, their tables not counted.
-pub(super) const TOMBSTONES_SHARE: usize = 4;
+/// Where they cannot be evicted, tombstones and expired entries may take one part in this many of the memory limit, their tables not counted.
+const TOMBSTONES_SHARE: usize = 4;
 /// Queued tombstones looked at while a shard is locked.
 const TOMBSTONES_PER_LOCK: usize = 256;
 
@@ -51,7 +56,7 @@ impl Store {
     /// How many tombstones and expired entries there may be: what they take is bounded to a share of the memory, where that is limited.
     pub(crate) fn tombstones_allowed(&self) -> usize {
         let share = self.memory.bytes_limit() / TOMBSTONES_SHARE;
-        if share == usize::MAX / TOMBSTONES_SHARE {
+        if share == usize::MAX / TOMBSTONES_SHARE || self.evicts_any() {
             return usize::MAX;
         }
         let (mut dead, mut bytes) = (0, 0);
@@ -95,6 +100,37 @@ impl Store {
             }
         }
         (removed, floor)
+    }
+
+    /// Evicts the oldest dead record of the next shard that has one. Returns whether there was one.
+    pub(crate) fn evict_dead(&self) -> bool {
+        (0..SHARDS).any(|_| {
+            let index = self.memory.dead_hand.fetch_add(1, Relaxed) % SHARDS;
+            let mut shard = self.lock(index);
+            let mut spared = None;
+            let mut has_gone = false;
+            while !has_gone && spared.is_none() {
+                let Some(queued) = shard.tombstone_queue.pop() else { break };
+                let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
+                let is_it = |record: &Record, actors: &Actors| {
+                    !record.is_live() && record.version(actors) == queued.version
+                };
+                let found =
+                    shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, queued.hash).next();
+                let Some(record) = found.filter(|record| is_it(record, shard.actors())) else { continue };
+                let is_queued =
+                    record.look(shard.actors(), |held| self.may_be_unacknowledged(index, record.key(), held));
+                match is_queued || self.must_stay(record.key(), queued.hash) {
+                    true => spared = Some(queued),
+                    false => {
+                        has_gone = self.take_out(&mut shard, (slot, queued.hash), Cause::Memory(false), is_it)
+                    }
+                }
+            }
+            spared.into_iter().for_each(|queued| shard.tombstone_queue.push_again(queued));
+            shard.shrink_tombstone_queue(&self.digest_key, PRUNE_FROM);
+            has_gone
+        })
     }
 
     /// Removes a key at a version of which a peer knows that it is dead; gives whether it was there at that version.
@@ -144,14 +180,9 @@ impl Store {
         which: impl FnMut(&[u8], &Entry) -> bool,
     ) -> usize {
         let removed = shard.slot_mut(&self.digest_key, slot).remove(hash, which);
-        // The rest of a part may live on, unless the whole has expired for all.
-        let has_expired = |entry: &Entry| why == Removal::Collected && *entry.body() == Body::Expired;
         if why == Removal::Released {
             // The owners have it.
             removed.iter().for_each(|(_, entry)| self.note_contributions(entry));
-        } else {
-            let parts = removed.iter().filter(|(_, entry)| entry.is_delta() && !has_expired(entry)).count();
-            self.memory.forget(parts);
         }
         if let Some(observer) = &self.observer {
             for (key, entry) in &removed {

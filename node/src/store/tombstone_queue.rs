@@ -40,6 +40,19 @@ impl TombstoneQueue {
         self.undated = 0;
     }
 
+    /// Queues one anew that must stay for now.
+    pub(super) fn push_again(&mut self, queued: QueuedTombstone) {
+        self.push(queued.slot.into(), queued.hash, queued.version);
+    }
+
+    /// The oldest, whatever its date.
+    pub(super) fn pop(&mut self) -> Option<QueuedTombstone> {
+        let oldest = self.queue.pop_front()?;
+        self.undated = self.undated.min(self.queue.len());
+        self.prune_at = self.prune_at.min(self.queue.len() * 2);
+        Some(oldest)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }
@@ -79,8 +92,6 @@ impl TombstoneQueue {
     /// The oldest, if it lies before `floor`: not at it, as a clock may stand still and show one time before and after a death.
     pub(super) fn pop_covered(&mut self, floor: Hlc) -> Option<QueuedTombstone> {
         let covered = self.queue.front().is_some_and(|queued| queued.at < floor);
-        let oldest = covered.then(|| self.queue.pop_front())?;
-        self.prune_at = self.prune_at.min(self.queue.len() * 2);
-        oldest
+        covered.then(|| self.pop())?
     }
 }

@@ -28,7 +28,7 @@ impl EngineState {
         let floor = {
             let mut watermarks = self.watermarks.lock();
             // Here, because both ends of a session collect before they tell what they have seen.
-            if self.store.have_versions_overflowed() {
+            if self.store.has_evicted_keys() {
                 watermarks.stop_vouching();
             }
             let floor = watermarks.advance(now, clock);
@@ -54,6 +54,11 @@ impl EngineState {
         }
         // A tenth more than there must, so that it need not be done at once again.
         let excess = dead - limit + limit / 10;
+        if self.store.evicts_any() {
+            // Eviction leaves a horizon and debts, so nothing deleted returns.
+            (0..excess).map_while(|_| self.store.evict_dead().then_some(())).for_each(drop);
+            return None;
+        }
         // Entries that come meanwhile must meet the fence: it is closed before the first record goes.
         let fence = self.clock.send_time();
         self.watermarks.lock().collecting(fence);

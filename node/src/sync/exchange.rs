@@ -14,7 +14,7 @@ use super::side::Side;
 use super::{Collected, OUT_OF_TURN, Report, SETTLED_AFTER, STALE, Taken, WANT_LIMIT, collect, merge};
 use crate::engine::EngineState;
 use crate::message::{GoneItem, SyncReply, SyncRequest};
-use crate::store::VersionItem;
+use crate::store::{Sender, VersionItem};
 
 /// Requests whose entries are not all merged yet, at most: while one is answered, what the one before brought is taken in. Only one where replies
 /// take longer than [`QUICK`]: two would share the link, and each may be too old when it comes.
@@ -42,8 +42,8 @@ pub(super) struct Exchange {
     /// Whether a second one was too much.
     is_slow: bool,
     arrived: VecDeque<Arrived>,
-    /// Of those that are wanted, what was evicted here: the peer may know nothing of it.
-    evicted: BTreeSet<Position>,
+    /// Whether the peer is not given the keys that it lacks and has confirmed.
+    peer_may_lack: bool,
     repeats: Repeats,
     /// Of theirs, what must go with the next request.
     pub(super) gone: Vec<GoneItem>,
@@ -57,14 +57,12 @@ struct Asked {
     at: Instant,
     want: Vec<Position>,
     given: BTreeSet<Position>,
-    /// What was left here of both then, where it was evicted, or a part of it.
-    left: BTreeMap<Position, u64>,
 }
 
 /// Entries of a reply that are to be merged yet.
 struct Arrived {
     entries: std::vec::IntoIter<(Bytes, Entry)>,
-    left: BTreeMap<Position, u64>,
+    sender: Sender,
 }
 
 impl Exchange {
@@ -82,7 +80,7 @@ impl Exchange {
             limit: 1,
             is_slow: false,
             arrived: VecDeque::new(),
-            evicted: BTreeSet::new(),
+            peer_may_lack: false,
             repeats: Repeats::default(),
             gone: Vec::new(),
             mine: Side::default(),
@@ -92,7 +90,9 @@ impl Exchange {
     }
 
     /// The session begins: `mine` is this end of it, of which nothing is left out yet.
-    pub(super) fn begin(&mut self, mine: Side) {
+    pub(super) fn begin(&mut self, engine: &EngineState, mine: Side) {
+        self.peer_may_lack = engine.store.has_evicted_keys()
+            && engine.store.peers().confirmations.capacity(self.actor).may_lack;
         self.began = mine.until;
         self.mine = mine;
     }
@@ -101,10 +101,12 @@ impl Exchange {
     pub(super) fn differs(&mut self, engine: &EngineState, at: Position) {
         if !self.give(engine, at) {
             self.want(at);
-            if engine.store.evicted_at(at, engine.clock.due_ms()).is_some() {
-                self.evicted.insert(at);
-            }
         }
+    }
+
+    /// Whether the peer may go on lacking a key that this node holds, because it has evicted the key itself.
+    pub(super) fn may_lack(&self, engine: &EngineState, at: Position) -> bool {
+        self.peer_may_lack && engine.store.is_confirmed_for(self.actor, at)
     }
 
     /// The peer has something there that this node may lack.
@@ -122,7 +124,9 @@ impl Exchange {
                 self.report.left_out = true;
                 self.want(at);
             }
-            None if newest.is_empty() && !engine.store.is_on_disk(at, engine.clock.due_ms()) => return false,
+            None if newest.is_empty() && engine.store.on_disk_at(at, engine.clock.due_ms()).is_none() => {
+                return false;
+            }
             None => self.give.push_back(at),
         }
         true
@@ -147,25 +151,18 @@ impl Exchange {
     pub(super) fn request(&mut self, engine: &EngineState, number: u32, now: Instant) -> SyncRequest {
         let count = self.give.len().min(self.give_limit);
         let give = &self.give.make_contiguous()[..count];
-        // What is given comes back if it is merged. From now on nothing that is evicted is among it.
-        let both = self.want.iter().take(WANT_LIMIT).chain(give);
-        let left = both.filter_map(|at| Some((*at, engine.store.left_at(*at)?))).collect();
         let clock = engine.clock.send_time();
-        let Collected { entries, answered, handed, evicted } = collect(engine, &self.peer, give);
+        let Collected { entries, answered, handed } = collect(engine, &self.peer, give, |_| false);
         let given = self.give.drain(..answered).collect();
         let again = self.repeats.giving(&given);
         self.report.sent += entries.len() as u64;
-        if !evicted.is_empty() {
-            // Between its turn and here.
-            self.mine.evicted();
-        }
         if !handed.is_empty() {
             self.mine.hand_over(Hlc::ZERO);
             self.report.handed += handed.len() as u64;
         }
-        self.want.extend(evicted.iter().map(|evicted| evicted.item.at).chain(handed));
+        self.want.extend(handed);
         let want: Vec<_> = self.want.drain(..self.want.len().min(WANT_LIMIT)).collect();
-        self.asked.insert(number, Asked { at: now, want: want.clone(), given, left });
+        self.asked.insert(number, Asked { at: now, want: want.clone(), given });
         let gone = std::mem::take(&mut self.gone);
         SyncRequest::Exchange { clock, entries, again, want, gone }
     }
@@ -183,7 +180,7 @@ impl Exchange {
         else {
             return Err(OUT_OF_TURN);
         };
-        let Asked { at, mut want, given, left } = self.asked.remove(&number).ok_or(OUT_OF_TURN)?;
+        let Asked { at, mut want, given } = self.asked.remove(&number).ok_or(OUT_OF_TURN)?;
         match now.saturating_duration_since(at) <= QUICK && !self.is_slow {
             true => self.limit = UNDER_WAY_LIMIT,
             false => self.slow_down(),
@@ -200,21 +197,10 @@ impl Exchange {
         if !again.iter().map(|item| &item.at).chain(&merged).all(|at| given.contains(at)) {
             return Err("asks again for what it was not given");
         }
-        if !evicted.is_empty() || !self.evicted.is_empty() {
-            let wanted: BTreeSet<_> = want.into_iter().collect();
-            let evicted_at = || evicted.iter().map(|evicted| evicted.item.at);
-            if evicted_at().any(|at| !wanted.contains(&at) && !given.contains(&at)) {
-                return Err("names what was not asked for as evicted");
-            }
-            let known = entries.iter().map(|(key, _)| engine.store.position(key));
-            let known = known.chain(handed.iter().copied()).chain(evicted_at());
-            known.for_each(|at| _ = self.evicted.remove(&at));
-            if wanted.iter().any(|at| self.evicted.remove(at)) {
-                // The peer knows nothing of it, and there is nothing to give.
-                self.mine.evicted();
-            }
-        }
         engine.follow(clock, Stamp::ZERO);
+        if !evicted.is_empty() {
+            engine.store.assume_horizons(engine.clock.send_time());
+        }
         engine.remove_gone(&gone);
         if let Some(refused) = refused {
             self.mine.leave_out(refused);
@@ -231,17 +217,10 @@ impl Exchange {
             self.report.handed += handed.len() as u64;
             engine.await_arrival(handed);
         }
-        let asked_all = engine.watermarks.lock().asked_all();
-        // Such a node never knows all that its peers have evicted. Nor need it: it takes no value for removed because it lacks the key.
-        let is_forgetful = engine.store.have_versions_overflowed();
-        for evicted in &evicted {
-            let is_known = engine.store.evicted_elsewhere(evicted, self.began, asked_all) || is_forgetful;
-            // What came of it before was not taken.
-            if !is_known || self.repeats.was_asked_again(evicted.item.at) {
-                self.theirs.evicted();
-            }
-        }
-        self.arrived.push_back(Arrived { entries: entries.into_iter(), left });
+        self.arrived.push_back(Arrived {
+            entries: entries.into_iter(),
+            sender: Sender { actor: self.actor, read: clock },
+        });
         Ok(())
     }
 
@@ -252,17 +231,10 @@ impl Exchange {
 
     /// Merges some of the entries that came; gives whether there were any.
     pub(super) fn merge(&mut self, engine: &EngineState) -> bool {
-        let Some(Arrived { entries, left }) = self.arrived.front_mut() else { return false };
-        let Taken { changed, refused, gone, late } = merge(engine, entries.take(MERGED_LIMIT), left);
+        let Some(Arrived { entries, sender }) = self.arrived.front_mut() else { return false };
+        let Taken { changed, refused, gone } = merge(engine, *sender, entries.take(MERGED_LIMIT));
         if entries.len() == 0 {
             self.arrived.pop_front();
-        }
-        for item in late {
-            // Asked for now, it is not older than what was evicted here.
-            match self.repeats.ask_again(item.at) {
-                true => self.want(item.at),
-                false => self.theirs.leave_out(Hlc::ZERO),
-            }
         }
         if let Some(refused) = refused {
             self.theirs.leave_out(refused);

@@ -86,11 +86,12 @@ impl Listing {
                 if same.is_some_and(|item| item.version == mine.version) {
                     continue;
                 }
-                // It was evicted here if there is nothing to give.
-                match exchange.give(engine, mine.at) {
-                    true => {}
-                    false if same.is_some() => exchange.want(mine.at),
-                    false => exchange.mine.evicted(),
+                if same.is_none() && exchange.may_lack(engine, mine.at) {
+                    continue;
+                }
+                // It may have been evicted just now.
+                if !exchange.give(engine, mine.at) && same.is_some() {
+                    exchange.want(mine.at);
                 }
             }
         }

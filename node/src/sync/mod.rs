@@ -4,6 +4,9 @@
 //! breaks off leaves nothing behind, and what was merged until then stays merged. `SyncRequest` lists the steps. How keys that
 //! differ are found is in [`rumour_crdt::reconcile`]; where that says that too much differs, all keys are listed.
 //!
+//! Where keys are evicted, owners hold different keys and their digests never agree. A *routine* session then lists a few slots at most, and
+//! a *repair* lists all. Neither gives a full node the keys that it lacks and has confirmed, so both prove only what is confirmed.
+//!
 //! What is too large for a message does not travel here: whoever would give it hands its key to the replication queue for the
 //! peer, which sends it in parts, and the session proves to neither side's watermarks that it was seen.
 
@@ -15,7 +18,6 @@ mod respond;
 mod session;
 mod side;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,13 +27,14 @@ use rumour_transport::{NodeId, codec};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::cluster::configuration::Common;
+use crate::cluster::slot::slot_of;
 use crate::engine::EngineState;
 use crate::message::GoneItem;
-use crate::store::{Applied, Brought, Copies, EvictedItem, Found, PREFETCH_LIMIT, VersionItem};
+use crate::store::{Applied, Brought, Copies, Found, PREFETCH_LIMIT, Sender};
 
 pub(crate) use collect_tombstones::Forced;
 pub(crate) use respond::{Answer, respond};
-pub(crate) use session::{Report, Step, SyncSession};
+pub(crate) use session::{Report, Scope, Step, SyncSession};
 
 /// Versions listed in one message at most.
 const VERSIONS_LIMIT: usize = 8192;
@@ -61,13 +64,16 @@ struct Collected {
     answered: usize,
     /// Those of them whose entries are too large for a message.
     handed: Vec<Position>,
-    /// Those of them that were evicted here.
-    evicted: Vec<EvictedItem>,
 }
 
 /// Collects the entries at these positions until the message is full. What is too large for any message is handed to the
-/// peer's replication queue.
-fn collect(engine: &EngineState, peer: &NodeId, positions: &[Position]) -> Collected {
+/// peer's replication queue. Positions that `is_left_out` picks by their index count as answered.
+fn collect(
+    engine: &EngineState,
+    peer: &NodeId,
+    positions: &[Position],
+    is_left_out: impl Fn(usize) -> bool,
+) -> Collected {
     let mut collected = Collected::default();
     let (mut bytes, now_ms, mut copies) = (0, engine.clock.due_ms(), Copies::new(CHUNK_BYTES));
     'full: for side_by_side in positions.chunks(PREFETCH_LIMIT) {
@@ -75,6 +81,10 @@ fn collect(engine: &EngineState, peer: &NodeId, positions: &[Position]) -> Colle
         for at in side_by_side {
             if bytes >= ENTRIES_BYTES_LIMIT {
                 break 'full;
+            }
+            if is_left_out(collected.answered) {
+                collected.answered += 1;
+                continue;
             }
             match engine.store.entries_at(*at, engine.fanout.whole_entry_bytes(), now_ms, &mut copies) {
                 Found::Entries(found) => {
@@ -87,7 +97,8 @@ fn collect(engine: &EngineState, peer: &NodeId, positions: &[Position]) -> Colle
                     engine.counters.sync_entries_handed.add(keys.len() as u64);
                     collected.handed.push(*at);
                 }
-                Found::Evicted(item) => collected.evicted.push(item),
+                // The disk did not give it, so it counts as evicted.
+                Found::OnDisk(_) => {}
             }
             collected.answered += 1;
         }
@@ -103,24 +114,15 @@ struct Taken {
     changed: u64,
     /// The lowest stamp of those refused for lying in the future.
     refused: Option<Hlc>,
-    /// Those that may lack something that was evicted here, with the versions of what is left.
-    late: Vec<VersionItem>,
     /// Those that are dead and that the peer should drop.
     gone: Vec<GoneItem>,
 }
 
-/// Merges entries that came by sync. `left` says what was left here of those keys that were evicted, or a part of them, when their entries were
-/// asked for.
-fn merge(
-    engine: &EngineState,
-    mut entries: impl Iterator<Item = (Bytes, Entry)>,
-    left: &BTreeMap<Position, u64>,
-) -> Taken {
+/// Merges entries that came by sync.
+fn merge(engine: &EngineState, sender: Sender, mut entries: impl Iterator<Item = (Bytes, Entry)>) -> Taken {
     let mut taken = Taken::default();
-    let left = |key: &Bytes| match left.is_empty() {
-        true => None,
-        false => left.get(&engine.store.position(key)).copied(),
-    };
+    let (is_full, floor) = (engine.capacity().is_full, engine.store.floor_time());
+    let settled_ms = engine.clock.now_ms().saturating_sub(SETTLED_AFTER.as_millis() as u64);
     let mut side_by_side = Vec::with_capacity(PREFETCH_LIMIT);
     loop {
         side_by_side.extend(entries.by_ref().take(PREFETCH_LIMIT));
@@ -130,16 +132,31 @@ fn merge(
         engine.store.prefetch(side_by_side.iter().map(|(key, _)| &key[..]));
         for (key, entry) in side_by_side.drain(..) {
             let newest = entry.newest();
-            match engine.apply(&key, entry, Brought::After(left(&key))) {
-                Some(Applied::Merged(merged)) => taken.changed += u64::from(merged.changed),
-                Some(Applied::Collected(dead)) => taken.gone.extend(engine.gone(key, &dead)),
-                Some(Applied::Flushed | Applied::Evicted) => {}
-                // If nothing is left any more, whoever asks again is told.
-                Some(Applied::Late) => {
-                    let at = engine.store.position(&key);
-                    let version = engine.store.left_at(at).unwrap_or_default();
-                    taken.late.push(VersionItem { at, version });
+            // A peer of wire version 2 offers all that was evicted here, in every session.
+            if is_full
+                && newest.time <= floor
+                && engine.store.may_have_evicted_since(&key, entry.stamp().time)
+            {
+                continue;
+            }
+            match engine.apply(&key, entry, Brought::BySync(sender)) {
+                Some(Applied::Merged(merged)) if merged.changed => {
+                    taken.changed += 1;
+                    if engine.store.has_evicted_keys()
+                        && newest.time > floor
+                        && newest.time.millis() < settled_ms
+                    {
+                        let clock = engine.clock.send_time();
+                        engine.store.peers().confirmations.note_relayed(
+                            sender.actor,
+                            slot_of(&key),
+                            newest,
+                            clock,
+                        );
+                    }
                 }
+                Some(Applied::Collected(dead)) => taken.gone.extend(engine.gone(key, &dead)),
+                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded) => {}
                 None => {
                     taken.refused = Some(taken.refused.map_or(newest.time, |lowest| lowest.min(newest.time)));
                 }

@@ -1,7 +1,5 @@
 //! The side of a sync session that answers.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use rumour_crdt::reconcile::{self, Position, Responder};
 use rumour_crdt::{ActorId, Hlc, Stamp};
@@ -13,7 +11,7 @@ use crate::cluster::configuration::Common;
 use crate::cluster::slot::SLOTS;
 use crate::engine::EngineState;
 use crate::message::{SyncReply, SyncRequest, Terms, Told};
-use crate::store::VersionItem;
+use crate::store::{Sender, VersionItem};
 
 /// What came of a request.
 pub(crate) enum Answer {
@@ -69,7 +67,7 @@ pub(crate) fn respond(
             let (items, next) = list(engine, &slots, from);
             SyncReply::Versions { items, next }
         }
-        SyncRequest::Exchange { clock, entries, again, mut want, gone } => {
+        SyncRequest::Exchange { clock, entries, mut want, gone, .. } => {
             if want.len() > WANT_LIMIT || want.iter().any(|at| usize::from(at.slot) >= SLOTS) {
                 return Err("asks for too much, or for no such slot");
             }
@@ -78,15 +76,14 @@ pub(crate) fn respond(
             }
             engine.follow(clock, Stamp::ZERO);
             engine.remove_gone(&gone);
-            let again: BTreeMap<Position, u64> =
-                again.into_iter().map(|item| (item.at, item.version)).collect();
             let given: Vec<_> = entries
                 .iter()
                 .map(|(key, entry)| {
                     (engine.store.position(key), (!entry.is_delta()).then(|| entry.version()))
                 })
                 .collect();
-            let Taken { refused, gone, late, .. } = merge(engine, entries.into_iter(), &again);
+            let Taken { refused, gone, .. } =
+                merge(engine, Sender { actor: from, read: clock }, entries.into_iter());
             let clock = engine.clock.send_time();
             let differs = |(at, given): &(Position, Option<u64>)| {
                 engine.store.version_at(*at).is_some_and(|held| Some(held) != *given)
@@ -94,7 +91,11 @@ pub(crate) fn respond(
             let merged = given.into_iter().filter(differs).map(|(at, _)| at);
             let wanted = want.len();
             want.extend(merged);
-            let Collected { entries, answered, handed, evicted } = collect(engine, node, &want);
+            let is_full =
+                engine.store.has_evicted_keys() && engine.store.peers().confirmations.capacity(from).is_full;
+            let is_left_out =
+                |index| is_full && index < wanted && engine.store.is_confirmed_for(from, want[index]);
+            let Collected { entries, answered, handed } = collect(engine, node, &want, is_left_out);
             let merged = want.split_off(answered.max(wanted));
             let answered = answered.min(wanted) as u32;
             SyncReply::Exchange {
@@ -105,8 +106,8 @@ pub(crate) fn respond(
                 refused,
                 gone,
                 handed,
-                evicted,
-                again: late,
+                evicted: Vec::new(),
+                again: Vec::new(),
             }
         }
         SyncRequest::Done { until, owners, common, gone } => {
@@ -163,10 +164,13 @@ fn root(
         owners.ended = ended;
         Told { flushed: engine.store.flushed(), owners }
     });
-    let given = Some(engine.given(clock)).filter(|given| *given < clock);
-    let root = Root { theirs, held: heard.held, proves: common.proves(), clock, given, told };
+    let given = Some(engine.given(clock).min(engine.confirmed_for(from))).filter(|given| *given < clock);
     let slots = slots(engine, from, &common);
-    if slots.is_empty() && compared.is_empty() {
+    // The peer may count a purge as seen, which this node could not apply: then only a repair brings it the current values.
+    let is_unchecked = compared.is_empty() && !slots.is_empty() && engine.needs_repair(from);
+    let root =
+        Root { theirs, held: heard.held, proves: common.proves() && !is_unchecked, clock, given, told };
+    if compared.is_empty() {
         return Ok(Answer::Ready(root.reply(engine, from, Bytes::new(), true)));
     }
     Comparing::begin(engine, (from, common), &slots, compared, Some(root))

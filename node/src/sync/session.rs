@@ -13,11 +13,14 @@ use super::listing::Listing;
 use super::side::Side;
 use super::{NONSENSE, OUT_OF_TURN, WANT_LIMIT, digest_of};
 use crate::cluster::configuration::Common;
+use crate::cluster::slot_set::SlotSet;
 use crate::engine::EngineState;
 use crate::message::{OwnerTable, SyncReply, SyncRequest, Terms, Told};
 
 /// Keys that may wait to be exchanged while more are listed.
 const LISTED_AHEAD: usize = 2 * WANT_LIMIT;
+/// Slots that a routine session lists while clients write, so that a difference which nobody knows of heals in the end.
+const ROUTINE_SLOTS: usize = 64;
 const MOVED: &str = "slots are moving: the two go by different configurations";
 
 /// One session, from the root to the last entry.
@@ -27,6 +30,11 @@ const MOVED: &str = "slots are moving: the two go by different configurations";
 pub(crate) struct SyncSession {
     peer: ActorId,
     salt: u64,
+    scope: Scope,
+    /// Whether debts are still to be settled before the session ends.
+    settles: bool,
+    /// The slots that both hold.
+    slots: SlotSet,
     /// By what the two work out which slots both hold.
     common: Common,
     /// What the peer said of itself in that, if its terms were others at first.
@@ -49,6 +57,17 @@ pub(crate) struct SyncSession {
     /// Requests that were not answered yet, by their numbers.
     asked: BTreeMap<u32, Latest>,
     next_number: u32,
+}
+
+/// How a session finds the keys that differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// By digests.
+    Compare,
+    /// By listing all keys. Digests cannot tell a key that the peer has evicted from one that it holds in another version.
+    List,
+    /// It looks at no keys, or at a few slots from this place among the common ones.
+    Routine(Option<usize>),
 }
 
 /// A request, of which the latest one says how far the session is.
@@ -89,6 +108,8 @@ pub(crate) enum Step {
     Working,
     /// Send this and bring the reply, with the number of the request.
     Send(u32, SyncRequest),
+    /// All entries are exchanged: settle debts with the peer, then go on.
+    Settle,
     /// Nothing before another reply has come.
     Wait,
     /// The session is over.
@@ -102,6 +123,9 @@ impl SyncSession {
         Self {
             peer,
             salt,
+            scope: Scope::Compare,
+            settles: false,
+            slots: SlotSet::none(),
             common: Common::default(),
             peer_moved_on: None,
             given: Hlc::ZERO,
@@ -116,6 +140,16 @@ impl SyncSession {
             asked: BTreeMap::new(),
             next_number: 0,
         }
+    }
+
+    /// The same session in a cluster that evicts.
+    pub(crate) fn with_scope(self, scope: Scope) -> Self {
+        Self { scope, settles: !matches!(scope, Scope::Routine(_)), ..self }
+    }
+
+    /// The report so far.
+    pub(crate) fn report(&self) -> Report {
+        self.exchange.report
     }
 
     /// Does a piece of the work, which takes about a millisecond, and says what follows, or why the session breaks off.
@@ -168,9 +202,18 @@ impl SyncSession {
             }
             reconcile::Step::Done => {
                 // What was not compared is listed.
-                let to_list = self.comparison.to_list();
+                let to_list = match self.scope {
+                    Scope::Compare => self.comparison.to_list().to_vec(),
+                    Scope::List => self.slots.iter().collect(),
+                    Scope::Routine(None) => Vec::new(),
+                    Scope::Routine(Some(turn)) => {
+                        let first = turn % self.slots.len().div_ceil(ROUTINE_SLOTS).max(1) * ROUTINE_SLOTS;
+                        self.slots.iter().skip(first).take(ROUTINE_SLOTS).collect()
+                    }
+                };
+                engine.counters.sync_slots_listed.add(to_list.len() as u64);
                 self.exchange.report.listed = to_list.len() as u64;
-                self.listing = Some(Listing::new(to_list));
+                self.listing = Some(Listing::new(&to_list));
                 Step::Working
             }
         })
@@ -205,6 +248,9 @@ impl SyncSession {
 
     /// Everything was exchanged.
     fn finish(&mut self, engine: &EngineState, now: Instant) -> Result<Step, &'static str> {
+        if std::mem::take(&mut self.settles) {
+            return Ok(Step::Settle);
+        }
         // The peer knows by itself what equal roots mean.
         if self.latest == Latest::Root && self.ended.is_empty() && self.heard == self.told {
             return self.end(engine);
@@ -231,8 +277,8 @@ impl SyncSession {
         let flushed = engine.store.flushed();
         let told = self.told.then(|| Told { flushed, owners: engine.watermarks.lock().tell(now, clock) });
         self.given = engine.given(clock);
-        self.exchange.begin(Side::new(clock, engine.watermarks.lock().held()));
-        let slots = {
+        self.exchange.begin(engine, Side::new(clock, engine.watermarks.lock().held()));
+        self.slots = {
             let (cluster, peer) = (engine.cluster.lock(), self.peer.get());
             let common = cluster.common(engine.incarnation, peer);
             let answerer_moved_on = self.peer_moved_on.unwrap_or(common.answerer_moved_on);
@@ -244,13 +290,14 @@ impl SyncSession {
             Some(told) => Terms::Told { common, told },
             None => Terms::Digest(digest_of(flushed, &common)),
         };
-        self.comparison = Initiator::new(slots.iter().collect(), self.salt);
+        self.comparison =
+            Initiator::new(self.slots.iter().filter(|_| self.scope == Scope::Compare).collect(), self.salt);
         let compared = match self.comparison.step(&engine.store) {
             reconcile::Step::Ask(compared) => compared.into(),
-            // The two have no slot in common.
+            // The two have no slot in common, or do not compare.
             _ => Bytes::new(),
         };
-        SyncRequest::Root { clock: self.given, terms, compared }
+        SyncRequest::Root { clock: self.given.min(engine.confirmed_for(self.peer)), terms, compared }
     }
 
     /// Takes the reply to the request of this number in, or says what is wrong with it.
@@ -313,7 +360,13 @@ impl SyncSession {
         }
         owners.ended = std::mem::take(&mut self.ended);
         let gone = std::mem::take(&mut self.exchange.gone);
-        let until = self.exchange.mine.until.min(self.given);
+        let until = match self.scope {
+            // Its root has proved all that it can.
+            Scope::Routine(_) => Hlc::ZERO,
+            Scope::Compare | Scope::List => {
+                self.exchange.mine.until.min(self.given).min(engine.confirmed_for(self.peer))
+            }
+        };
         SyncRequest::Done { until, owners, common: self.common, gone }
     }
 
@@ -324,10 +377,17 @@ impl SyncSession {
             return Err(MOVED);
         }
         let Exchange { began, mine, theirs, report, .. } = &mut self.exchange;
-        report.shown = mine.asked >= *began;
+        let is_routine = matches!(self.scope, Scope::Routine(_));
+        let proves = self.common.proves() && !(is_routine && engine.needs_repair(self.peer));
+        report.shown = !is_routine && mine.asked >= *began;
+        if !is_routine && theirs.asked > Hlc::ZERO {
+            engine.filling.lock().note_filled(&self.slots);
+        }
         let mut watermarks = engine.watermarks.lock();
-        watermarks.asked(self.peer, theirs.asked);
-        if self.common.proves() {
+        if !is_routine {
+            watermarks.asked(self.peer, theirs.asked);
+        }
+        if proves {
             watermarks.completed(self.peer, theirs.until, &theirs.held);
         }
         Ok(Step::Done(*report))

@@ -8,7 +8,7 @@ pub(super) struct Side {
     /// When the session began by this end's clock, as long as nothing is left out that it held then; else just before the first
     /// thing that is.
     pub(super) until: Hlc,
-    /// The same, but what it had evicted already does not count as left out.
+    /// The same, but large entries count as soon as replication has brought them.
     pub(super) asked: Hlc,
     /// What it held of others when the session began.
     pub(super) held: Vec<(ActorId, Hlc)>,
@@ -33,13 +33,5 @@ impl Side {
         let asked = self.asked;
         self.leave_out(Hlc::ZERO);
         self.asked = asked.min(brought);
-    }
-
-    /// An entry that the other end knows nothing of was evicted here: it has not seen what this end held, nor what this end had
-    /// seen of others. Some other node may bring it the entry yet.
-    pub(super) fn evicted(&mut self) {
-        let asked = self.asked;
-        self.leave_out(Hlc::ZERO);
-        self.asked = asked;
     }
 }

@@ -52,20 +52,6 @@ pub(crate) struct Routes {
     pub(crate) owners: Arc<Owners>,
     /// The former members that have not moved on and are within reach.
     pub(crate) former: Vec<bool>,
-    /// The members that have caught up with the configuration, as far as this node knows.
-    pub(crate) caught_up: Vec<bool>,
-}
-
-impl Routes {
-    /// Whether a slot is being handed over: it has an owner that was none before and may lack anything in it.
-    pub(crate) fn is_handed_over(&self, slot: u16) -> bool {
-        let (members, former_members) = (self.owners.configuration().members(), self.owners.former_members());
-        self.owners.now(slot).iter().map(|owner| usize::from(*owner)).any(|owner| {
-            let mut former =
-                self.owners.before(slot).iter().map(|former| &former_members[usize::from(*former)]);
-            !self.caught_up[owner] && !former.any(|former| former.incarnation == members[owner].incarnation)
-        })
-    }
 }
 
 impl ClusterConfig {
@@ -118,10 +104,8 @@ impl ClusterConfig {
                     .get(&member.node)
                     .is_some_and(|peer| peer.connected && peer.share.incarnation == incarnation)
         };
-        let has_caught_up = |member: &Share| self.stands(member.incarnation).caught_up >= epoch;
         let former = owners.former_members().iter().map(takes_writes).collect();
-        let caught_up = owners.configuration().members().iter().map(has_caught_up).collect();
-        Some(Routes { owners: owners.clone(), former, caught_up })
+        Some(Routes { owners: owners.clone(), former })
     }
 
     /// One slot for each set of owners that there is.
@@ -160,21 +144,6 @@ impl ClusterConfig {
     /// Whether an incarnation holds a slot, as far as this node knows: it owns it, or did before and has not moved on.
     pub(crate) fn is_held_by(&self, slot: u16, incarnation: u64) -> bool {
         self.owns(incarnation, slot) || self.still_holds(slot, incarnation)
-    }
-
-    /// Whether an incarnation holds a slot and has caught up with the others there, as far as this node knows: with the latest configuration, or with the one
-    /// before if it held the slot by that as well.
-    pub(crate) fn is_served_by(&self, slot: u16, incarnation: u64) -> bool {
-        let Some(owners) = &self.owners else { return false };
-        let caught_up = self.stands(incarnation).caught_up;
-        match caught_up >= Some(owners.configuration().epoch()) {
-            true => self.is_held_by(slot, incarnation),
-            false => {
-                caught_up.is_some()
-                    && caught_up >= owners.former_epoch()
-                    && self.still_holds(slot, incarnation)
-            }
-        }
     }
 
     /// Whether an incarnation owned a slot by the configuration before and has not moved on from that.

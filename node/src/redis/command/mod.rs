@@ -90,6 +90,8 @@ pub(crate) struct Command {
     pub(crate) deletes: bool,
     /// Whether a request is a blind write, which does not depend on what its keys hold. `None`: never.
     blind_write: Option<fn(Args<'_>) -> bool>,
+    /// Whether a request only writes keys that are absent.
+    if_absent: Option<fn(Args<'_>) -> bool>,
     /// Where further keys stand in a request. `None`: nowhere.
     further_keys: Option<fn(Args<'_>) -> Range<usize>>,
     /// How many keys a request reads before it writes. `None`: none.
@@ -118,6 +120,7 @@ impl Command {
             never_queued: false,
             deletes: false,
             blind_write: None,
+            if_absent: None,
             further_keys: None,
             reads_before: None,
         }
@@ -180,6 +183,12 @@ impl Command {
         self
     }
 
+    /// Which of its requests only write keys that are absent.
+    pub(crate) const fn if_absent(mut self, is_if_absent: fn(Args<'_>) -> bool) -> Self {
+        self.if_absent = Some(is_if_absent);
+        self
+    }
+
     /// It deletes its keys whatever they hold.
     pub(crate) const fn deletes(mut self) -> Self {
         self.deletes = true;
@@ -230,6 +239,16 @@ impl Command {
     pub(crate) fn accepts(&self, len: usize) -> bool {
         let wanted = usize::from(self.arity.unsigned_abs());
         if self.arity < 0 { len >= wanted } else { len == wanted }
+    }
+
+    /// Whether a request is a write whose effect depends on what its keys hold.
+    pub(crate) fn is_update(&self, args: Args<'_>) -> bool {
+        self.has(flag::WRITE) && !self.deletes && !self.is_blind_write(args)
+    }
+
+    /// Whether a request only writes keys that are absent. An owner takes a key that it has evicted for absent.
+    pub(crate) fn is_if_absent(&self, args: Args<'_>) -> bool {
+        self.if_absent.is_some_and(|is_if_absent| is_if_absent(args))
     }
 
     /// Whether the request does not depend on what its keys hold.

@@ -81,6 +81,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "1.0.1", cost::VALUES, "Writes several strings unless one of the keys exists.")
         .keys(Keys::PAIRS)
         .tips(&[MULTI_SHARD, "response_policy:agg_min"])
+        .if_absent(|_| true)
         .exclusive()
         .run(set::msetnx),
     Command::new("psetex", 4, WRITE | DENYOOM, STRING)
@@ -92,6 +93,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "1.0.0", cost::VALUE, "Writes a string, replacing a value of any type.")
         .keys(Keys::ONE)
         .blind_write(set::sets_blindly)
+        .if_absent(set::sets_if_absent)
         .reads_before(|_, args| args.from(3).filter(|option| option.eq_ignore_ascii_case(b"get")).count())
         .run(set::set),
     Command::new("setex", 4, WRITE | DENYOOM, STRING)
@@ -102,6 +104,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("setnx", 3, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Writes a string unless the key exists.")
         .keys(Keys::ONE)
+        .if_absent(|_| true)
         .run(set::setnx),
     Command::new("setrange", 4, WRITE | DENYOOM, STRING)
         .doc(

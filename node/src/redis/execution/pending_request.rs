@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::fetched_keys::FetchedKeys;
 use super::remote_read::query_for_owner;
-use super::transaction::{Queued, TransactionState};
+use super::transaction::TransactionState;
 use crate::consistency::Consistency;
 use crate::engine::{Access, Engine, Query};
 use crate::redis::command::{Command, Keys, flag};
@@ -50,17 +50,14 @@ impl PendingRequest {
         let matters = |command: &Command, args: Args<'_>| {
             !command.is_blind_write(args) || level_of(command, args) > Consistency::One
         };
-        let depends = |command: &Command, args: Args<'_>| {
-            command.access() == Access::Write && !command.deletes && !command.is_blind_write(args)
-        };
         let (mut keys, mut depending, mut level) = (Vec::new(), Vec::new(), Consistency::One);
-        let mut access = command.access();
         let mut add = |command: &Command, args: Args<'a>| {
             if matters(command, args) {
                 keys.extend(command.key_args(args));
                 level = level.max(level_of(command, args));
             }
-            if depends(command, args) {
+            let is_local = || command.key_args(args).all(|key| !engine.lacks(key, Access::Read));
+            if command.is_update(args) && !(command.is_if_absent(args) && is_local()) {
                 depending.extend(command.key_args(args));
             }
         };
@@ -69,8 +66,6 @@ impl PendingRequest {
             Some(_) if !command.never_queued => return None,
             Some(open) if command.name == "exec" => {
                 open.queued().for_each(|queued| add(queued.command, queued.args.args()));
-                let writes = |queued: &Queued| queued.command.access() == Access::Write;
-                access = if open.queued().any(writes) { Access::Write } else { Access::Read };
                 // Whether a watched key has changed must be read at the level for reads.
                 for key in transaction.watched_keys() {
                     level = level.max(engine.level(key, Access::Read));
@@ -79,6 +74,7 @@ impl PendingRequest {
             }
             _ => add(command, args),
         }
+        let access = if depending.is_empty() { Access::Read } else { Access::Write };
         let lacks = |key: &&[u8]| engine.lacks(key, access);
         if keys.is_empty() || level == Consistency::One && !keys.iter().any(lacks) {
             return None;
@@ -102,16 +98,20 @@ impl PendingRequest {
         Some(pending)
     }
 
-    /// Adds the keys of the next requests, so that these do not wait one after the other. All must read, or all must be blind writes, at
-    /// the same level.
+    /// Adds the keys of the next requests, so that these do not wait one after the other. All must be of one [`Batchable`] kind, at the
+    /// same level.
     pub(crate) fn add_followers<'a>(&mut self, next: impl Iterator<Item = Args<'a>>, engine: &Engine) {
-        let Some((_, access)) = blind_or_reading(self.args.args()) else { return };
+        let Some((_, kind)) = batchable(self.args.args()) else { return };
+        // A quorum write has to read what the write before it has left.
+        if kind == Batchable::Update && self.level != Consistency::One {
+            return;
+        }
         for args in next {
-            let Some((command, _)) = blind_or_reading(args).filter(|(_, other)| *other == access) else {
+            let Some((command, _)) = batchable(args).filter(|(_, other)| *other == kind) else {
                 return;
             };
             let keys: Vec<&[u8]> = command.key_args(args).collect();
-            if keys.iter().any(|key| engine.level(key, access) != self.level) {
+            if keys.iter().any(|key| engine.level(key, command.access()) != self.level) {
                 return;
             }
             let query = self.query_of(args, engine);
@@ -146,11 +146,26 @@ impl PendingRequest {
     }
 }
 
-/// The command of a request that only reads, or is a blind write.
-fn blind_or_reading(args: Args<'_>) -> Option<(&'static Command, Access)> {
+/// Requests whose keys can be fetched together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Batchable {
+    Read,
+    BlindWrite,
+    /// A write that depends on its one key. It fails by itself if that could not be recalled.
+    Update,
+}
+
+fn batchable(args: Args<'_>) -> Option<(&'static Command, Batchable)> {
     let command = COMMANDS.find(args.at(0)).filter(|command| command.keys != Keys::NONE)?;
-    let reads = command.has(flag::READONLY);
-    (reads || command.is_blind_write(args)).then(|| (command, command.access()))
+    let kind = match () {
+        () if command.has(flag::READONLY) => Batchable::Read,
+        () if command.is_blind_write(args) => Batchable::BlindWrite,
+        () if command.keys == Keys::ONE && command.is_update(args) && !command.is_if_absent(args) => {
+            Batchable::Update
+        }
+        () => return None,
+    };
+    Some((command, kind))
 }
 
 /// How many of the next requests are blind writes to keys of other owners, which need not be fetched.

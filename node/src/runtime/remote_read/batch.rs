@@ -161,7 +161,7 @@ impl Runtime {
         deadline: Instant,
     ) -> Result<Given, String> {
         let store = &self.engine.store;
-        let held = |key: &Bytes| store.version(key).filter(|_| !store.is_evicted(key));
+        let held = |key: &Bytes| store.version_at(store.position(key));
         let asked = keys.map(|key| KeyAsked { key: key.clone(), held: held(key) }).collect();
         self.ask_peer(peer, asked, wanted, deadline).await
     }

@@ -1,108 +1,183 @@
-//! Reading what was evicted here from peers that still have it.
+//! Recalling keys that may have been evicted: all owners are asked at once, and their copies count if they are provably current.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::watch;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::Peer;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::LOOK_AGAIN;
-use crate::engine::Recalled;
-use crate::message::Wanted;
+use super::{Given, KeyAnswer, LOOK_AGAIN};
+use crate::cluster::membership::MemberState;
+use crate::cluster::slot::slot_of;
+use crate::engine::{EngineState, Recalled};
+use crate::message::{Wanted, kind};
 use crate::runtime::Runtime;
+use crate::runtime::eviction::{Errand, actor_of};
+use crate::store::{Copy, Evidence, Verdict};
 
-/// How long a recall may take, over all peers.
-const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one waits for this node to catch up where nobody else answers: that takes moments in a young cluster.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Keys that are being asked for: whoever wants the same of one of them waits for the same answer.
-pub(in crate::runtime) type Recalls = BTreeMap<(Bytes, Wanted), watch::Receiver<Option<Recalled>>>;
+/// How long an owner may take to answer, apart from three round trips.
+const ANSWER_PATIENCE: Duration = Duration::from_millis(250);
+/// How long confirmations may take to show that a copy is current.
+const DOUBT_PATIENCE: Duration = Duration::from_millis(500);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Keys that this recall asks for, and those that others ask for already. Dropped midway, it leaves nothing behind.
-struct Asking<'a> {
-    runtime: &'a Runtime,
-    wanted: Wanted,
-    keys: BTreeSet<Bytes>,
-    answer: watch::Sender<Option<Recalled>>,
-    others: Vec<(Bytes, watch::Receiver<Option<Recalled>>)>,
+/// The owners' answers about some keys, until each key is held or found to be lost.
+pub(super) struct Inquiry {
+    /// Each owner's latest answer, for the keys that are not held yet.
+    open: BTreeMap<Bytes, BTreeMap<ActorId, KeyAnswer>>,
+    /// The latest clock of an owner's first answer. Everything that was acknowledged before the request is older.
+    until: Hlc,
+    recalled: Recalled,
 }
 
-impl<'a> Asking<'a> {
-    fn begin(runtime: &'a Runtime, keys: Vec<Bytes>, wanted: Wanted) -> Self {
-        let (answer, answered) = watch::channel(None);
-        let mut asking = Self { runtime, wanted, keys: BTreeSet::new(), answer, others: Vec::new() };
-        let mut recalls = runtime.recalls.lock();
-        for key in keys {
-            match recalls.get(&(key.clone(), wanted)) {
-                Some(other) => asking.others.push((key, other.clone())),
-                None => {
-                    recalls.insert((key.clone(), wanted), answered.clone());
-                    asking.keys.insert(key);
-                }
+impl Inquiry {
+    pub(super) fn new(keys: impl IntoIterator<Item = Bytes>, asked: Hlc) -> Self {
+        let open = keys.into_iter().map(|key| (key, BTreeMap::new())).collect();
+        Self { open, until: asked, recalled: Recalled { asked, ..Recalled::default() } }
+    }
+
+    pub(super) fn take(&mut self, owner: ActorId, keys: &[Bytes], given: &Given) {
+        for (key, answer) in keys.iter().zip(&given.held) {
+            if self.open.get_mut(key).is_some_and(|answers| answers.insert(owner, answer.clone()).is_none()) {
+                self.until = self.until.max(answer.read);
             }
         }
-        asking
     }
-}
 
-impl Drop for Asking<'_> {
-    fn drop(&mut self) {
-        let mut recalls = self.runtime.recalls.lock();
-        std::mem::take(&mut self.keys).into_iter().for_each(|key| {
-            recalls.remove(&(key, self.wanted));
+    /// Stores the copies that are current. Closes the keys that `ends` picks by their verdicts, and returns those with the verdicts.
+    fn conclude(
+        &mut self,
+        engine: &EngineState,
+        ends: impl Fn(Verdict) -> bool,
+    ) -> Vec<(Bytes, Verdict, Vec<ActorId>)> {
+        let (mut ended, now_ms) = (Vec::new(), engine.clock.due_ms());
+        self.open.retain(|key, answers| {
+            let copy = |(owner, answer): (&ActorId, &KeyAnswer)| {
+                Some(Copy {
+                    owner: *owner,
+                    read: answer.read,
+                    version: answer.version.filter(|_| answer.is_copy)?,
+                })
+            };
+            let evidence = Evidence {
+                copies: answers.iter().filter_map(copy).collect(),
+                doubts: answers.values().flat_map(|answer| answer.doubts.iter().flatten().cloned()).collect(),
+                answered: answers.keys().copied().collect(),
+                until: self.until,
+            };
+            let verdict = engine.store.conclude(key, &evidence, now_ms);
+            if verdict == Verdict::Held && !engine.store.serves(key) {
+                let same = engine
+                    .store
+                    .version(key)
+                    .filter(|own| evidence.copies.iter().any(|copy| copy.version == *own));
+                self.recalled.copies.extend(same.map(|version| (key.clone(), version)));
+            } else if verdict != Verdict::Held && ends(verdict) {
+                ended.push((key.clone(), verdict, evidence.answered));
+            }
+            verdict != Verdict::Held && !ends(verdict)
         });
+        ended
+    }
+
+    /// Stores the copies that are current. With `accepts_misses`, keys without any copy are not asked for again.
+    pub(super) fn close(&mut self, engine: &EngineState, accepts_misses: bool) {
+        for (key, verdict, _) in self.conclude(engine, |verdict| accepts_misses && verdict != Verdict::Stale)
+        {
+            let missing =
+                if verdict == Verdict::Absent { &mut self.recalled.absent } else { &mut self.recalled.stale };
+            missing.insert(key);
+        }
     }
 }
 
 impl Runtime {
-    /// Asks peers until none of the keys is lacking, or only those of others that hold much, where it is [small](Wanted::Small) ones that are wanted.
-    pub(super) async fn recall(self: &Arc<Self>, keys: Vec<Bytes>, wanted: Wanted) -> Recalled {
-        let deadline = Instant::now() + RECALL_TIMEOUT;
-        let mut asking = Asking::begin(self, keys, wanted);
-        let (served, others): (BTreeSet<Bytes>, BTreeSet<Bytes>) =
-            asking.keys.iter().cloned().partition(|key| self.engine.store.serves(key));
-        let (mut recalled, evicted) = tokio::join!(
-            self.read_owners(others, wanted, deadline),
-            self.read_owners(served, Wanted::Evicted, deadline),
-        );
-        self.await_own(&recalled.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
-        recalled.unsure.extend(evicted.unsure);
-        recalled.absent.extend(evicted.absent);
-        // Nobody may wait for it.
-        let _ = asking.answer.send(Some(recalled.clone()));
-        let others = std::mem::take(&mut asking.others);
-        // Others need not wait for what this one waits for.
-        drop(asking);
-        for (key, mut answered) in others {
-            // Where the other one was dropped midway there is no answer.
-            let answer = match timeout_at(deadline, answered.wait_for(Option::is_some)).await {
-                Ok(Ok(answer)) => answer.clone(),
-                Ok(Err(_)) | Err(_) => None,
-            };
-            let unanswered = || Recalled { unsure: BTreeSet::from([key.clone()]), ..Recalled::default() };
-            let answer = answer.unwrap_or_else(unanswered);
-            recalled.copies.extend(answer.copies.iter().filter(|(copy, _)| *copy == key).cloned());
-            if answer.unsure.contains(&key) {
-                recalled.unsure.insert(key);
-            } else if answer.absent.contains(&key) {
-                recalled.absent.insert(key);
-            } else if answer.large.contains(&key) {
-                recalled.large.insert(key);
+    /// Asks the owners until each key is held, or it is clear that no current copy is within reach.
+    pub(super) async fn inquire(self: &Arc<Self>, mut inquiry: Inquiry, deadline: Instant) -> Recalled {
+        let doubts_until = deadline.min(Instant::now() + DOUBT_PATIENCE);
+        while !inquiry.open.is_empty() {
+            self.ask_holders(&mut inquiry, deadline).await;
+            let is_last = Instant::now() >= doubts_until;
+            for (key, verdict, answered) in
+                inquiry.conclude(&self.engine, |verdict| is_last || verdict != Verdict::Stale)
+            {
+                let recalled = &mut inquiry.recalled;
+                if verdict == Verdict::Stale {
+                    self.engine.store.drop_stale(&key);
+                }
+                match verdict {
+                    Verdict::Stale if self.is_any_silent(&key, &answered) => _ = recalled.unsure.insert(key),
+                    Verdict::Stale | Verdict::StaleElsewhere => _ = recalled.stale.insert(key),
+                    Verdict::Absent | Verdict::Held => _ = recalled.absent.insert(key),
+                }
+            }
+            if !inquiry.open.is_empty() {
+                sleep(LOOK_AGAIN).await;
             }
         }
-        recalled
+        inquiry.recalled
     }
 
-    /// Waits until this node can answer for those of the keys that it holds itself.
-    async fn await_own(&self, keys: &BTreeSet<Bytes>, until: Instant) {
-        let (store, cluster) = (&self.engine.store, &self.engine.cluster);
-        while keys.iter().any(|key| !store.is_foreign(key) && !store.serves(key))
-            && Instant::now() < until
-            && !cluster.lock().has_caught_up()
-        {
-            sleep(LOOK_AGAIN).await;
+    /// Asks every connected holder once, and waits until all keys are held or all have answered or are late.
+    async fn ask_holders(self: &Arc<Self>, inquiry: &mut Inquiry, deadline: Instant) {
+        let mut holders = self.whom_to_ask(&Vec::from_iter(inquiry.open.keys().cloned()));
+        holders.retain(|(peer, _)| !self.errands.lock().contains(&Errand::Probe(actor_of(peer))));
+        let patience =
+            ANSWER_PATIENCE + 3 * holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
+        let mut late: BTreeSet<usize> = (0..holders.len()).collect();
+        let ask = async |index: usize| {
+            let (peer, keys) = &holders[index];
+            (index, self.ask_together(peer, keys.clone(), Wanted::Latest, deadline).await)
+        };
+        let mut asking: FuturesUnordered<_> = (0..holders.len()).map(ask).collect();
+        let (parts, mut until) =
+            (&self.engine.counters.replication_parts_received, Instant::now() + patience);
+        let mut parts_before = parts.get();
+        while !inquiry.open.is_empty() {
+            match timeout_at(until.min(deadline), asking.next()).await {
+                Ok(Some((index, given))) => {
+                    late.remove(&index);
+                    if let Ok(given) = given {
+                        inquiry.take(actor_of(&holders[index].0), &holders[index].1, &given);
+                        inquiry.conclude(&self.engine, |_| false);
+                    }
+                }
+                Ok(None) => return,
+                // A large entry comes in parts before the answer.
+                Err(_)
+                    if std::mem::replace(&mut parts_before, parts.get()) != parts_before
+                        && until < deadline =>
+                {
+                    until += patience;
+                }
+                Err(_) => return late.into_iter().for_each(|index| self.probe(&holders[index].0)),
+            }
         }
+    }
+
+    /// Recalls skip an owner until it answers a probe.
+    fn probe(self: &Arc<Self>, peer: &Peer) {
+        let (runtime, peer) = (Arc::clone(self), peer.clone());
+        self.run_errand(Errand::Probe(actor_of(&peer)), async move {
+            while let Some(peer) = runtime.incarnation(peer.info().incarnation)
+                && peer.request(kind::PROBE, Bytes::new(), PROBE_TIMEOUT).await.is_err()
+            {
+                sleep(LOOK_AGAIN).await;
+            }
+        });
+    }
+
+    /// Whether a holder of the key has not answered although it is not known to be down.
+    fn is_any_silent(&self, key: &Bytes, answered: &[ActorId]) -> bool {
+        let is_silent = |(peer, _): &(Peer, Vec<Bytes>)| {
+            !answered.contains(&actor_of(peer))
+                && self.view.lock().state(peer.node()) != Some(MemberState::Down)
+        };
+        self.whom_to_ask(std::slice::from_ref(key)).iter().any(is_silent)
+            || self.engine.cluster.lock().is_any_out_of_sight(slot_of(key))
     }
 }

@@ -1,6 +1,7 @@
 //! Reading from other nodes. All of it goes by one request, [`ReadRequest`], which a peer answers in `respond`:
 //!
-//! - `evicted`: what this node has evicted, from peers that still have it,
+//! - `recall`: what a request at consistency `One` needs, by the next two,
+//! - `evicted`: keys that may have been evicted, from all owners,
 //! - `owner`: keys that others own, from the first owner that answers; `search` decides whom to ask next,
 //! - `quorum`: the latest state that a quorum of the owners knows,
 //! - `batch`: questions to one peer that go together.
@@ -13,33 +14,34 @@ mod owner;
 #[cfg(feature = "redis")]
 mod query;
 mod quorum;
+mod recall;
 pub(in crate::runtime) mod respond;
 pub(in crate::runtime) mod scan;
 pub(crate) mod search;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::Stamp;
+use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{Peer, codec};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::cluster::configuration::ConfigProgress;
 use crate::consistency::{Consistency, Tally};
 #[cfg(feature = "redis")]
 use crate::engine::Query;
-use crate::engine::{Listed, Recalled, RemoteReader};
+use crate::engine::{Access, Listed, QuorumRead, Recalled, RemoteReader};
 use crate::error::CacheError;
-use crate::message::{KeyAsked, KeyHeld, ReadReply, ReadRequest, Wanted, kind};
+use crate::message::{KeyAsked, KeyHeld, ReadRequest, RecallReply, VERSION_3, Wanted, kind};
 use crate::runtime::Runtime;
-use crate::store::Brought;
+use crate::store::{Brought, Doubt};
 
 pub(in crate::runtime) use batch::Batches;
-pub(in crate::runtime) use evicted::Recalls;
+pub(in crate::runtime) use recall::Recalls;
 
 /// Keys asked for in one request at most.
 pub(in crate::runtime) const KEYS_LIMIT: usize = 1024;
@@ -47,7 +49,7 @@ pub(in crate::runtime) const KEYS_LIMIT: usize = 1024;
 const REQUEST_BYTES_LIMIT: usize = 1024 * 1024;
 /// How long a peer may take to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often one looks for what a peer has announced to come by replication.
+/// The pause before something is looked at or asked for again.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// The engine's way to the peers. Holds the node weakly: the node owns the engine.
@@ -69,11 +71,16 @@ impl RemoteReader for Recall {
         })
     }
 
-    fn recall(&self, keys: Vec<Bytes>, wanted: Wanted) -> Pin<Box<dyn Future<Output = Recalled> + Send>> {
+    fn recall(
+        &self,
+        keys: Vec<Bytes>,
+        wanted: Wanted,
+        access: Access,
+    ) -> Pin<Box<dyn Future<Output = Recalled> + Send>> {
         let runtime = self.0.upgrade();
         Box::pin(async move {
             match runtime {
-                Some(runtime) => runtime.recall(keys, wanted).await,
+                Some(runtime) => runtime.recall(keys, wanted, access).await,
                 None => Recalled { unsure: keys.into_iter().collect(), ..Recalled::default() },
             }
         })
@@ -98,11 +105,12 @@ impl RemoteReader for Recall {
         &self,
         keys: Vec<Bytes>,
         level: Consistency,
-    ) -> Pin<Box<dyn Future<Output = Result<BTreeSet<Bytes>, Tally>> + Send>> {
+        access: Access,
+    ) -> Pin<Box<dyn Future<Output = Result<QuorumRead, Tally>> + Send>> {
         let runtime = self.0.upgrade();
         Box::pin(async move {
             match runtime {
-                Some(runtime) => runtime.read_quorum(keys, level).await,
+                Some(runtime) => runtime.read_quorum(keys, level, access).await,
                 None => Err(Tally::default()),
             }
         })
@@ -114,13 +122,27 @@ pub(in crate::runtime) struct Given {
     /// Where it stood when it had given the last.
     pub(in crate::runtime) progress: ConfigProgress,
     /// What it had of each.
-    pub(in crate::runtime) held: Vec<KeyHeld>,
+    pub(in crate::runtime) held: Vec<KeyAnswer>,
     /// Those that hold so much that they were not given.
     pub(in crate::runtime) large: BTreeSet<Bytes>,
 }
 
+/// What a peer said of one key.
+#[derive(Debug, Clone)]
+pub(in crate::runtime) struct KeyAnswer {
+    version: Option<u64>,
+    /// Whether the peer counts for the key; see [`KeyHeld::whole`].
+    whole: bool,
+    /// Whether this node has the peer's complete copy now.
+    is_copy: bool,
+    /// The peer's clock before it looked.
+    read: Hlc,
+    /// Present if the peer lacks the key and may have evicted it.
+    doubts: Option<Vec<Doubt>>,
+}
+
 impl Given {
-    /// Whether nothing of them may have been evicted there.
+    /// Whether the peer counts for all keys.
     pub(in crate::runtime) fn is_whole(&self) -> bool {
         self.held.iter().all(|held| held.whole)
     }
@@ -137,9 +159,6 @@ impl Runtime {
     ) -> Result<Given, String> {
         let (mut progress, mut held, mut large) = (None, Vec::with_capacity(asked.len()), BTreeSet::new());
         while !asked.is_empty() {
-            if wanted == Wanted::Evicted && !self.engine.store.has_room() {
-                return Err("what came back already fills the memory".to_owned());
-            }
             let mut bytes = 0;
             let fits = |asked: &&KeyAsked| {
                 let fits = bytes < REQUEST_BYTES_LIMIT;
@@ -150,9 +169,18 @@ impl Runtime {
             let request = ReadRequest { clock: self.engine.clock.send_time(), keys: keys.clone(), wanted };
             let body = codec::encode(&request).map_err(|error| error.to_string())?;
             let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-            let body =
-                self.request_about(keys.iter().map(KeyAsked::key), peer, (kind::READ, body), limit).await?;
-            let reply: ReadReply = codec::decode(&body).map_err(|error| error.to_string())?;
+            let is_version_3 = peer.protocol_version() >= VERSION_3;
+            let request = (if is_version_3 { kind::RECALL } else { kind::READ }, body);
+            self.engine.counters.recall_requests.add(1);
+            let body = self.request_about(keys.iter().map(KeyAsked::key), peer, request, limit).await?;
+            let reply = match is_version_3 {
+                true => codec::decode(&body),
+                false => codec::decode(&body).map(|read| RecallReply { read, evicted: BTreeMap::new() }),
+            };
+            let RecallReply { read: reply, mut evicted } = reply.map_err(|error| error.to_string())?;
+            if !evicted.is_empty() {
+                self.engine.store.note_evictions();
+            }
             let answered = reply.held.len();
             if answered == 0 || answered > keys.len() {
                 return Err("answers something else than what was asked".to_owned());
@@ -161,26 +189,28 @@ impl Runtime {
                 return Err("answered too long ago".to_owned());
             }
             self.engine.follow(reply.clock, Stamp::ZERO);
+            let mut given = BTreeSet::new();
             for (key, entry) in reply.entries {
+                // A node of version 2 gives parts too, and they must not pass for the whole.
+                if entry.is_delta() && self.engine.store.is_foreign(&key) {
+                    continue;
+                }
+                given.extend((!is_version_3 && !entry.is_delta()).then(|| key.clone()));
                 if self.engine.apply(&key, entry, Brought::AsHeld).is_none() {
                     return Err("gave what lies in the future".to_owned());
                 }
             }
-            let mut coming = reply.coming;
-            if wanted == Wanted::Small {
-                large.extend(coming.drain(..));
-            }
-            while coming.iter().any(|key| self.engine.store.may_be_evicted(key)) {
-                if Instant::now() >= deadline {
-                    return Err("what was to come by replication did not come in time".to_owned());
-                }
-                sleep(LOOK_AGAIN).await;
-            }
+            large.extend(reply.coming.into_iter().filter(|_| wanted == Wanted::Small));
             asked.drain(..answered);
             // All that it gave it gave as one who had caught up with that, and who did not know of a later one.
             let first = *progress.get_or_insert(reply.progress);
             progress = Some(ConfigProgress { caught_up: first.caught_up, ..reply.progress });
-            held.extend(reply.held);
+            for (index, (KeyHeld { version, whole }, asked)) in reply.held.into_iter().zip(&keys).enumerate()
+            {
+                let is_copy = is_version_3 || whole || given.contains(&asked.key);
+                let doubts = evicted.remove(&(index as u32));
+                held.push(KeyAnswer { version, whole, is_copy, read: reply.clock, doubts });
+            }
         }
         Ok(Given { progress: progress.unwrap_or_default(), held, large })
     }

@@ -1,4 +1,4 @@
-//! Fetching keys that others own, and those that were evicted here, from whoever answers first.
+//! Fetching keys that others own from whoever answers first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::Given;
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::engine::Recalled;
-use crate::message::{KeyAsked, VERSION_2, Wanted};
+use crate::message::Wanted;
 use crate::runtime::Runtime;
 use crate::runtime::remote_read::search::{Search, Sources};
 
@@ -21,26 +21,28 @@ use crate::runtime::remote_read::search::{Search, Sources};
 type Answered = (NodeId, Vec<Bytes>, Option<Given>);
 
 impl Runtime {
-    /// Merges what others hold of these keys. Of those that others own one owner's word is enough if it holds all that there is of a slot and has evicted
-    /// nothing of the key. Where there is none within reach, everybody is asked, as somebody may have stood in for them. What all owners within reach
-    /// give together is all that there is.
+    /// Merges what others hold of these keys. Of those that others own one owner's word is enough if it serves the slot.
+    /// Where there is none within reach, everybody is asked, as somebody may have stood in for them. What all owners within reach
+    /// give together is all that there is. Also returns the keys that the answering owner may have evicted.
     pub(in crate::runtime) async fn read_owners(
         self: &Arc<Self>,
         keys: BTreeSet<Bytes>,
         wanted: Wanted,
         deadline: Instant,
-    ) -> Recalled {
+    ) -> (Recalled, BTreeSet<Bytes>) {
         let is_large = |key: &Bytes| wanted == Wanted::Small && self.is_large(key);
         let (large, keys) = keys.into_iter().partition(is_large);
         let mut recalled = Recalled { large, ..Recalled::default() };
         let ask = |source, keys| self.ask_source(source, keys, wanted, deadline);
-        let take = |answered, search: &mut Search| self.take_given(answered, wanted, search, &mut recalled);
-        let ended = self.seek(self.search(keys, wanted), deadline, ask, take).await;
+        let mut evicted = BTreeSet::new();
+        let take =
+            |answered, search: &mut Search| self.take_given(answered, search, (&mut recalled, &mut evicted));
+        let ended = self.seek(self.search(keys), deadline, ask, take).await;
         for (key, in_doubt) in ended {
             let ended = if in_doubt { &mut recalled.unsure } else { &mut recalled.absent };
             ended.insert(key);
         }
-        recalled
+        (recalled, evicted)
     }
 
     /// Asks for keys as a search has it, until it is over. Gives those that nobody settled, and whether somebody might have who did not answer.
@@ -88,25 +90,14 @@ impl Runtime {
     fn take_given(
         &self,
         (source, keys, given): Answered,
-        wanted: Wanted,
         search: &mut Search,
-        recalled: &mut Recalled,
+        (recalled, evicted): (&mut Recalled, &mut BTreeSet<Bytes>),
     ) {
         let Some(given) = given else {
             return self.take_silence(&source, &keys, search);
         };
         for (key, held) in keys.into_iter().zip(given.held) {
             let store = &self.engine.store;
-            if wanted == Wanted::Evicted {
-                let is_back = !store.may_be_evicted(&key);
-                if !is_back && held.version.is_some() && held.version != store.version(&key) {
-                    // It has yet to hear of what was here, and so has another one that knows.
-                    search.unanswered(&source, &key, true);
-                } else {
-                    search.answered(&source, &key, is_back);
-                }
-                continue;
-            }
             if !search.answered(&source, &key, held.whole) || !held.whole {
                 continue;
             }
@@ -116,6 +107,7 @@ impl Runtime {
                 continue;
             }
             match (held.version, store.version(&key)) {
+                (None, None) if held.doubts.is_some() => drop(evicted.insert(key)),
                 (None, None) => drop(recalled.absent.insert(key)),
                 (theirs, ours) if theirs == ours => {
                     recalled.copies.extend(ours.map(|ours| (key, ours)));
@@ -126,7 +118,7 @@ impl Runtime {
         }
     }
 
-    pub(in crate::runtime) fn search(&self, keys: BTreeSet<Bytes>, wanted: Wanted) -> Search {
+    pub(in crate::runtime) fn search(&self, keys: BTreeSet<Bytes>) -> Search {
         let connected = self.transport().map(Transport::peers).unwrap_or_default();
         let mut by_slot: BTreeMap<u16, Sources> = BTreeMap::new();
         {
@@ -136,30 +128,13 @@ impl Runtime {
             everybody.shuffle(&mut *rng);
             for slot in keys.iter().map(|key| slot_of(key)) {
                 by_slot.entry(slot).or_insert_with(|| {
-                    let mut owners = match wanted {
-                        Wanted::Latest | Wanted::Small => {
-                            let (mut sources, counting) = cluster.sources(slot);
-                            sources.truncate(counting);
-                            sources
-                        }
-                        Wanted::Evicted => {
-                            let those = |test: &dyn Fn(u64) -> bool| -> Vec<NodeId> {
-                                let those = everybody.iter().filter(|peer| test(peer.info().incarnation));
-                                those.map(|peer| peer.node().clone()).collect()
-                            };
-                            let serving = those(&|incarnation| cluster.is_served_by(slot, incarnation));
-                            // Where nobody has caught up yet, together they hold all that there is.
-                            match serving.is_empty() {
-                                true => those(&|incarnation| cluster.is_held_by(slot, incarnation)),
-                                false => serving,
-                            }
-                        }
-                    };
+                    let (mut owners, counting) = cluster.sources(slot);
+                    owners.truncate(counting);
                     owners.retain(|owner| *owner != self.me.node);
                     let others = everybody.iter().map(|peer| peer.node());
                     let others = others.filter(|node| !owners.contains(node)).cloned().collect();
                     let out_of_sight = cluster.is_any_out_of_sight(slot);
-                    Sources { owners, others, owned_here: wanted == Wanted::Evicted, out_of_sight }
+                    Sources { owners, others, out_of_sight }
                 });
             }
         }
@@ -182,16 +157,7 @@ impl Runtime {
             return (source, keys, None);
         };
         let asked_at = Instant::now();
-        let given = match wanted {
-            Wanted::Latest | Wanted::Small => {
-                let wanted = if peer.protocol_version() < VERSION_2 { Wanted::Latest } else { wanted };
-                self.ask_together(&peer, keys.clone(), wanted, deadline).await
-            }
-            Wanted::Evicted => {
-                let asked = keys.iter().map(|key| KeyAsked { key: key.clone(), held: None });
-                self.ask_peer(&peer, asked.collect(), wanted, deadline).await
-            }
-        };
+        let given = self.ask_together(&peer, keys.clone(), wanted, deadline).await;
         match given {
             Ok(given) => {
                 self.paces.lock().answered(&source, asked_at.elapsed());

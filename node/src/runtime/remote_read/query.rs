@@ -10,7 +10,7 @@ use rumour_transport::{NodeId, Peer, Transport, codec};
 use tokio::time::Instant;
 
 use crate::engine::{Engine, Query};
-use crate::message::{QueryReply, QueryRequest, Wanted, kind};
+use crate::message::{QueryReply, QueryRequest, kind};
 use crate::redis::Answerer;
 use crate::runtime::Runtime;
 use crate::runtime::remote_read::search::Search;
@@ -33,7 +33,7 @@ impl Runtime {
         }
         // Whoever has not heard what was invalidated would show it.
         let has_heard = |owner: &NodeId| self.peer(owner).is_some_and(|peer| self.has_heard(&peer));
-        let search = self.search(about.keys().cloned().collect(), Wanted::Latest).among_owners(has_heard);
+        let search = self.search(about.keys().cloned().collect()).among_owners(has_heard);
         let mut answers = vec![None; queries.len()];
         let ask = async |owner: NodeId, keys: Vec<Bytes>| -> Answered {
             let asked = keys.iter().flat_map(|key| &about[key]);

@@ -6,14 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use rumour_crdt::Entry;
+use rumour_crdt::{ActorId, Entry, Hlc};
 use rumour_transport::{NodeId, Peer, Transport};
 use tokio::time::{Instant, timeout_at};
 
 use super::Given;
+use super::evicted::Inquiry;
 use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
 use crate::cluster::slot::slot_of;
 use crate::consistency::{Consistency, Tally};
+use crate::engine::{Access, QuorumRead, Recalled};
 use crate::message::Wanted;
 use crate::runtime::Runtime;
 
@@ -39,14 +41,18 @@ impl Runtime {
         self: &Arc<Self>,
         keys: Vec<Bytes>,
         level: Consistency,
-    ) -> Result<BTreeSet<Bytes>, Tally> {
+        access: Access,
+    ) -> Result<QuorumRead, Tally> {
         let deadline = Instant::now() + self.tuning.consistency_patience;
+        let asked = self.engine.clock.send_time();
         let (mut best, mut pause) = (Tally::default(), ASK_AGAIN);
         loop {
-            let (tally, differing) = self.ask_owners(&keys, level, deadline, pause).await;
+            let (tally, answers) = self.ask_owners(&keys, level, deadline, pause).await;
             if tally.is_reached() {
-                return Ok(differing);
+                let recalled = self.judge_copies(&keys, &answers, (asked, access), deadline).await;
+                return Ok((self.repair(&keys, &answers), recalled));
             }
+            self.repair(&keys, &answers);
             if tally.answered >= best.answered {
                 best = tally;
             }
@@ -63,6 +69,31 @@ impl Runtime {
         }
     }
 
+    /// Where keys are evicted, an owner that lacks a key counts, and the other owners' copies must contain what it has lost. A write
+    /// asks the remaining owners too before it starts a key afresh.
+    async fn judge_copies(
+        self: &Arc<Self>,
+        keys: &[Bytes],
+        answers: &[Answer],
+        (asked, access): (Hlc, Access),
+        deadline: Instant,
+    ) -> Recalled {
+        if !self.engine.store.has_evicted_keys() {
+            return Recalled { asked, ..Recalled::default() };
+        }
+        let mut inquiry = Inquiry::new(keys.iter().cloned(), asked);
+        answers
+            .iter()
+            .for_each(|answer| inquiry.take(ActorId::new(answer.incarnation), &answer.keys, &answer.given));
+        inquiry.close(&self.engine, access == Access::Read || answers.len() == self.whom_to_ask(keys).len());
+        let mut recalled = self.inquire(inquiry, deadline).await;
+        if access == Access::Read {
+            // A miss is never wrong.
+            recalled.stale.append(&mut recalled.unsure);
+        }
+        recalled
+    }
+
     /// Whether so many owners of each key may answer: none does who is down.
     fn may_reach(&self, keys: &[Bytes], level: Consistency) -> bool {
         let cluster = self.engine.cluster.lock();
@@ -77,11 +108,11 @@ impl Runtime {
         level: Consistency,
         deadline: Instant,
         pause: Duration,
-    ) -> (Tally, BTreeSet<Bytes>) {
+    ) -> (Tally, Vec<Answer>) {
         let mut answers: Vec<Answer> = Vec::new();
         let mut tally = self.tally(keys, level, &answers);
         if tally.is_reached() {
-            return (tally, BTreeSet::new());
+            return (tally, answers);
         }
         let asked = self.whom_to_ask(keys);
         let mut asking: FuturesUnordered<_> =
@@ -99,12 +130,12 @@ impl Runtime {
                 until = until.min(Instant::now() + pause);
             }
         }
-        (tally, self.repair(keys, &answers))
+        (tally, answers)
     }
 
     /// The connected nodes that hold any of the keys, each with those that it holds. One that has moved on from them would count for nothing, and be
     /// sent them as one that lacks them.
-    fn whom_to_ask(&self, keys: &[Bytes]) -> Vec<(Peer, Vec<Bytes>)> {
+    pub(super) fn whom_to_ask(&self, keys: &[Bytes]) -> Vec<(Peer, Vec<Bytes>)> {
         let peers = self.transport().map(Transport::peers).unwrap_or_default();
         let cluster = self.engine.cluster.lock();
         let peers = peers.into_iter().filter(|peer| cluster.is_met(peer.node()));
@@ -127,7 +158,7 @@ impl Runtime {
         )
     }
 
-    /// Where something was evicted an owner does not count, unless all have answered: more is not to be had then.
+    /// An owner of wire version 2 that has evicted a key does not count, unless all have answered: more is not to be had then.
     fn tally_slot(
         &self,
         cluster: &ClusterConfig,
@@ -136,7 +167,6 @@ impl Runtime {
         level: Consistency,
         answers: &[Answer],
     ) -> Tally {
-        let lacks = !keys.iter().all(|key| self.engine.store.vouches_for(key));
         let progress = |of: &mut dyn Iterator<Item = &Answer>| -> BTreeMap<u64, ConfigProgress> {
             of.map(|answer| (answer.incarnation, answer.given.progress)).collect()
         };
@@ -144,7 +174,7 @@ impl Runtime {
         let all = progress(&mut asked.clone());
         let whole = progress(&mut asked.by_ref().filter(|answer| answer.given.is_whole()));
         let everyone = cluster.tally_told(Consistency::All, slot, &all, true);
-        if everyone.is_reached() { everyone } else { cluster.tally_told(level, slot, &whole, !lacks) }
+        if everyone.is_reached() { everyone } else { cluster.tally_told(level, slot, &whole, true) }
     }
 
     async fn ask_owner(self: &Arc<Self>, peer: &Peer, keys: &[Bytes], deadline: Instant) -> Option<Answer> {

@@ -1,5 +1,6 @@
 //! Answering peers that read from this node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rumour_crdt::Stamp;
@@ -9,7 +10,7 @@ use tokio::time::timeout;
 use super::{ANSWER_TIMEOUT, KEYS_LIMIT};
 use crate::cluster::configuration::ConfigProgress;
 use crate::engine::EngineState;
-use crate::message::{KeyAsked, KeyHeld, ReadReply, ReadRequest, Wanted};
+use crate::message::{KeyAsked, KeyHeld, ReadReply, ReadRequest, RecallReply, Wanted};
 use crate::outbox::AckTracker;
 use crate::store::{Copies, Found};
 
@@ -23,7 +24,7 @@ pub(in crate::runtime) async fn answer(
     engine: &EngineState,
     peer: &PeerInfo,
     request: &ReadRequest,
-) -> Result<ReadReply, &'static str> {
+) -> Result<RecallReply, &'static str> {
     let tracker = Arc::<AckTracker>::default();
     let mut reply = give(engine, &peer.node, request, &tracker)?;
     if request.wanted != Wanted::Evicted && tracker.has_changes() {
@@ -37,8 +38,8 @@ pub(in crate::runtime) async fn answer(
             .map_err(|_| "what is too large for a reply did not arrive in time")?;
     }
     // Looked at last: what is taken in from now on is acknowledged by one who stands there at least.
-    reply.progress =
-        ConfigProgress { caught_up: reply.progress.caught_up, ..engine.cluster.lock().progress() };
+    reply.read.progress =
+        ConfigProgress { caught_up: reply.read.progress.caught_up, ..engine.cluster.lock().progress() };
     Ok(reply)
 }
 
@@ -48,7 +49,8 @@ fn give(
     peer: &NodeId,
     request: &ReadRequest,
     tracker: &Arc<AckTracker>,
-) -> Result<ReadReply, &'static str> {
+) -> Result<RecallReply, &'static str> {
+    engine.follow(request.clock, Stamp::ZERO);
     let mut reply = ReadReply {
         clock: engine.clock.send_time(),
         entries: Vec::new(),
@@ -56,24 +58,25 @@ fn give(
         held: Vec::new(),
         progress: engine.cluster.lock().progress(),
     };
-    engine.follow(request.clock, Stamp::ZERO);
-    let mut bytes = 0;
+    let (mut bytes, mut evicted) = (0, BTreeMap::new());
     let whole_bytes = engine.fanout.whole_entry_bytes().min(REPLY_BYTES_LIMIT);
     for KeyAsked { key, held: theirs } in request.keys.iter().take(KEYS_LIMIT) {
         if bytes >= REPLY_BYTES_LIMIT {
             break;
         }
-        let version = engine.store.version(key);
-        let whole = engine.store.serves(key) && engine.store.vouches_for(key);
-        reply.held.push(KeyHeld { version, whole });
+        let (at, now_ms) = (engine.store.position(key), engine.clock.due_ms());
+        let (mut version, whole) = (engine.store.version_at(at), engine.store.serves(key));
         if theirs.is_some() && *theirs == version {
+            reply.held.push(KeyHeld { version, whole });
             continue;
         }
-        let (at, now_ms) = (engine.store.position(key), engine.clock.due_ms());
+        let given = reply.entries.len();
         // Who holds a part of it needs all, and who has not all of it gives what there is.
         let only_small = request.wanted == Wanted::Small && theirs.is_none() && whole;
         let limit = if only_small { whole_bytes.min(SMALL_BYTES) } else { whole_bytes };
-        match engine.store.entries_at(at, limit, now_ms, &mut Copies::default()) {
+        let found = engine.store.entries_at(at, limit, now_ms, &mut Copies::default());
+        let is_too_large = matches!(&found, Found::TooLarge(held) if held.contains(key));
+        match found {
             Found::Entries(held) => {
                 for (key, entry) in held.into_iter().filter(|(held, _)| held == key) {
                     bytes += key.len() + entry.payload_bytes();
@@ -81,7 +84,7 @@ fn give(
                 }
             }
             // Should the queue be full, the peer waits in vain and asks another one.
-            Found::TooLarge(held) if held.contains(key) => match request.wanted {
+            Found::TooLarge(_) if is_too_large => match request.wanted {
                 Wanted::Small if only_small => reply.coming.push(key.clone()),
                 Wanted::Latest | Wanted::Small if engine.fanout.enqueue_for(peer, key, Some(tracker)) => {}
                 // It will not come: the peer asks another one.
@@ -93,10 +96,26 @@ fn give(
                     reply.coming.push(key.clone());
                 }
             },
-            Found::TooLarge(_) | Found::Evicted(_) => {}
+            Found::TooLarge(_) | Found::OnDisk(_) => {}
         }
+        match reply.entries.get(given) {
+            Some((_, entry)) => version = Some(entry.version()),
+            None if is_too_large => {}
+            None => {
+                version = None;
+                evicted
+                    .extend(engine.store.doubts_about(key).map(|doubts| (reply.held.len() as u32, doubts)));
+            }
+        }
+        reply.held.push(KeyHeld { version, whole });
     }
-    Ok(reply)
+    Ok(RecallReply { read: reply, evicted })
+}
+
+/// The answer for a node of wire version 2, which must not count this node for keys that it may have evicted.
+pub(in crate::runtime) fn for_version_2(RecallReply { mut read, evicted }: RecallReply) -> ReadReply {
+    evicted.into_keys().for_each(|index| read.held[index as usize].whole = false);
+    read
 }
 
 #[cfg(test)]
@@ -122,7 +141,7 @@ mod tests {
         let ask = |wanted, held| {
             let keys = ["small", "large"].map(|key| KeyAsked { key: key.into(), held }).to_vec();
             let request = ReadRequest { clock: engine.clock.send_time(), keys, wanted };
-            let reply = give(&engine, &peer, &request, &Arc::default()).expect("it has all of them");
+            let reply = give(&engine, &peer, &request, &Arc::default()).expect("it has all of them").read;
             let given = reply.entries.into_iter().map(|(key, _)| key).collect::<Vec<Bytes>>();
             (given, reply.coming)
         };

@@ -111,8 +111,6 @@ pub(crate) struct Sources {
     pub(crate) owners: Vec<NodeId>,
     /// Everybody else within reach: they may have stood in for owners.
     pub(crate) others: Vec<NodeId>,
-    /// Whether this node is an owner itself.
-    pub(crate) owned_here: bool,
     /// Whether there is an owner that is neither within reach nor known to be down.
     pub(crate) out_of_sight: bool,
 }
@@ -123,7 +121,7 @@ struct Sought {
     others: Vec<NodeId>,
     /// Who has not answered yet.
     asked: Vec<Asked>,
-    /// Whether an owner has answered, this node included.
+    /// Whether an owner has answered.
     heard: bool,
     /// Whether one that may be alive did not.
     unheard: bool,
@@ -159,10 +157,10 @@ pub(crate) struct Next {
 
 impl Search {
     pub(crate) fn add(&mut self, key: Bytes, sources: Sources, paces: &Paces, now: Instant) {
-        let Sources { mut owners, others, owned_here, out_of_sight } = sources;
+        let Sources { mut owners, others, out_of_sight } = sources;
         paces.sort(&mut owners, now);
         let (owners, asked) = (owners.into(), Vec::new());
-        self.keys.insert(key, Sought { owners, others, asked, heard: owned_here, unheard: out_of_sight });
+        self.keys.insert(key, Sought { owners, others, asked, heard: false, unheard: out_of_sight });
     }
 
     /// Only owners that `may` answer are asked.

@@ -125,6 +125,9 @@ impl Runtime {
         let readings = plan::readings(&located, &wanted, self.me.incarnation)?;
         self.engine.clock.resume_after(manifest.until());
         self.engine.store.flush(manifest.flushed());
+        // All owners load the same entries, so none is owed a purge for those that do not fit here.
+        self.engine.store.raise_floor(manifest.until());
+        self.engine.filling.lock().note_filled(&wanted);
         let (total, mut done) = (readings.len(), 0);
         // What was invalidated has to be known before the entries come.
         let stages: (Vec<_>, Vec<_>) = readings.into_iter().partition(|reading| reading.file.slots.is_none());

@@ -150,8 +150,8 @@ impl PortionWriter {
                 Found::Entries(entries) => {
                     entries.into_iter().for_each(|one| self.add_owned(item.at.slot, one, now_ms));
                 }
-                Found::Evicted(evicted) if store.disk().is_some() => on_disk.push(evicted.item),
-                Found::Evicted(_) | Found::TooLarge(_) => {}
+                Found::OnDisk(item) => on_disk.push(item),
+                Found::TooLarge(_) => {}
             }
         }
         on_disk

@@ -1,10 +1,9 @@
 //! The search for a key to evict when sampling has found none, and the verdict on a store that has none.
 
-use super::Room;
+use super::{DEAD_SHARE, Room};
 use crate::database::{JOURNAL, database_of};
 use crate::store::shard::Candidate;
 use crate::store::shares::weight;
-use crate::store::tombstone_collection::TOMBSTONES_SHARE;
 use crate::store::{Held, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// The result of a search through all shards.
@@ -46,7 +45,7 @@ impl Store {
                 }
             }
         }
-        let has_excess_tombstones = policy.evicts_any() && dead_bytes > limit / TOMBSTONES_SHARE;
+        let has_excess_tombstones = policy.evicts_any() && dead_bytes > limit / DEAD_SHARE;
         Search::Exhausted(if bytes <= limit {
             Room::Free
         } else if bytes - pinned_bytes <= limit || has_excess_tombstones {

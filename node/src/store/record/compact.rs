@@ -2,7 +2,7 @@
 //!
 //! | part | bytes |
 //! | --- | --- |
-//! | flags: kind of body, whether it expires, how many further dots, whether it is in doubt | 1 |
+//! | flags: kind of body, whether it expires, how many further dots | 1 |
 //! | access, for eviction | 2 |
 //! | time of the stamp | 8 |
 //! | number of the stamp's actor | 2 |
@@ -33,7 +33,6 @@ const EXPIRED: u8 = 2;
 const EXPIRES: u8 = 1 << 2;
 const FURTHER_SHIFT: u8 = 3;
 const FURTHER_LIMIT: usize = 3;
-const DOUBTED: u8 = 1 << 7;
 const EXPIRY_BYTES: usize = 6;
 const ACCESS: Range<usize> = 1..3;
 const TIME: Range<usize> = 3..11;
@@ -133,7 +132,6 @@ impl Compact {
         let parts = self.parts();
         let stamp = stamp(&parts, actors);
         let takes = self.is_live()
-            && !self.is_doubted()
             && stamp.actor == actor
             && further_dots(parts.flags) < ENTRY_DOTS_LIMIT
             && new.value.len() <= VALUE_BYTES_LIMIT
@@ -207,15 +205,6 @@ impl Compact {
     /// Where the key ends.
     fn key_end(&self) -> usize {
         self.0.len() - self.split().1.len()
-    }
-
-    /// See [`Record::is_doubted`](super::Record::is_doubted).
-    pub(super) fn is_doubted(&self) -> bool {
-        self.0[0] & DOUBTED != 0
-    }
-
-    pub(super) fn doubt(&mut self, doubted: bool) {
-        self.0[0] = self.0[0] & !DOUBTED | if doubted { DOUBTED } else { 0 };
     }
 
     /// Whether it has a value, due or not.

@@ -46,6 +46,12 @@ pub(crate) fn sets_blindly(args: Args<'_>) -> bool {
     !args.from(3).any(|option| DEPENDING.iter().any(|depending| option.eq_ignore_ascii_case(depending)))
 }
 
+/// Whether a `SET` writes only if the key is absent, and does not return the previous value.
+pub(crate) fn sets_if_absent(args: Args<'_>) -> bool {
+    let has = |name: &[u8]| args.from(3).any(|option| option.eq_ignore_ascii_case(name));
+    has(b"nx") && !has(b"get")
+}
+
 pub(crate) fn setnx(
     session: &mut Session,
     args: Args<'_>,

@@ -1,0 +1,172 @@
+//! The engine's part in keeping a full cache consistent: who the other owners are, what they have confirmed, and what this node is
+//! still to be filled with. The decisions are the store's.
+
+use std::sync::Arc;
+
+use rumour_crdt::{ActorId, Hlc};
+
+use super::{Engine, EngineState};
+use crate::cluster::placement::RingEpoch;
+use crate::cluster::slot_set::SlotSet;
+use crate::namespace::Counted;
+use crate::store::{Capacity, Confirmed, EvictionStatus, Hooks, OwnerSlots, OwnerView};
+
+/// A write is queued a moment after its stamp was minted, so confirmations stay this far behind the clock.
+const QUEUEING_MS: u64 = 20;
+
+/// How far this node is with copying the slots that it has gained.
+#[derive(Debug)]
+pub(crate) struct Filling {
+    /// The slots that no peer has given yet.
+    pub(crate) unfilled: SlotSet,
+    /// Lasts until the node has caught up.
+    is_active: bool,
+    /// The configuration and the owners for which slots were last assigned.
+    assigned: Option<(Option<RingEpoch>, Vec<ActorId>)>,
+    /// The watermark when this node last knew no other owner. It says nothing about owners that are met later.
+    alone_until: Hlc,
+}
+
+impl Default for Filling {
+    fn default() -> Self {
+        Self { unfilled: SlotSet::all(), is_active: true, assigned: None, alone_until: Hlc::ZERO }
+    }
+}
+
+impl Filling {
+    pub(crate) fn gain(&mut self, slots: &SlotSet) {
+        (self.unfilled, self.is_active) = (&self.unfilled | slots, true);
+    }
+
+    pub(crate) fn note_filled(&mut self, slots: &SlotSet) {
+        self.unfilled = &self.unfilled & &!slots;
+    }
+}
+
+impl Engine {
+    /// Debts, purges and repairs in numbers.
+    #[must_use]
+    pub fn eviction(&self) -> EvictionStatus {
+        let (store, counters) = (&self.inner.store, &self.inner.counters);
+        EvictionStatus {
+            debts: store.creditors() as u64,
+            purges: counters.purges.get(),
+            purged: counters.purged.get(),
+            discarded: store.discarded(),
+            repairs: counters.repairs.get(),
+            listed: counters.sync_slots_listed.get(),
+            recall_requests: counters.recall_requests.get(),
+        }
+    }
+}
+
+impl EngineState {
+    /// Connects the store with this engine.
+    pub(crate) fn advise_store(self: &Arc<Self>) {
+        let [in_transit, clock, ended] = [(); 3].map(|()| Arc::downgrade(self));
+        let [limits, counts] = [(); 2].map(|()| Arc::clone(&self.namespaces));
+        let tracked = Arc::clone(&self.tracked);
+        self.store.set_hooks(Hooks {
+            is_in_transit: Box::new(move |key| {
+                in_transit.upgrade().is_some_and(|engine| engine.is_in_transit(key))
+            }),
+            has_share: Box::new(move |key| limits.now().limit(key).is_some()),
+            clock: Box::new(move || clock.upgrade().map_or(Hlc::ZERO, |engine| engine.clock.latest())),
+            evicted: Box::new(move |key| {
+                counts.now().count(key, Counted::Eviction);
+                tracked.changed(key, None);
+            }),
+        });
+        self.advise_of_shares();
+        self.store.tell_endings(move |key, before| {
+            ended.upgrade().into_iter().for_each(|engine| engine.ended(key, before));
+        });
+    }
+
+    /// Says to the store whether it may have to evict although there is room.
+    pub(crate) fn advise_of_shares(&self) {
+        if self.namespaces.now().have_limits() {
+            self.store.share_memory();
+        }
+    }
+
+    /// Brings the store's list of owners up to date, and what they have confirmed of this node's writes. `link` tells whether
+    /// an incarnation is connected, and with which wire version.
+    pub(crate) fn track_owners(&self, link: impl Fn(ActorId) -> OwnerView) {
+        let (actors, agreed) = {
+            let watermarks = self.watermarks.lock();
+            (watermarks.owners(), watermarks.agreed())
+        };
+        let (routes, is_established, has_caught_up) = {
+            let cluster = self.cluster.lock();
+            (cluster.routes(), cluster.is_established(), cluster.has_caught_up())
+        };
+        let holds = self.slot_state.lock().holds.clone();
+        let owners: Vec<OwnerView> = actors.iter().copied().map(link).collect();
+        let before = self.clock.send_time();
+        let confirmed =
+            self.fanout.confirmed(Hlc::from_parts(before.millis().saturating_sub(QUEUEING_MS), 0));
+        let (mut filling, clock) = (self.filling.lock(), self.clock.send_time());
+        self.store.set_alone(owners.is_empty());
+        match owners.is_empty() {
+            true => filling.alone_until = agreed,
+            false if agreed > filling.alone_until => self.store.raise_floor(agreed),
+            false => {}
+        }
+        match (is_established, filling.is_active) {
+            // A founder has nobody to be filled from.
+            (true, _) if owners.is_empty() => {
+                (filling.unfilled, filling.is_active) = (SlotSet::none(), false)
+            }
+            (true, _) => filling.is_active &= !has_caught_up || !(&filling.unfilled & &holds).is_empty(),
+            // This node has gone over to another cluster.
+            (false, false) => filling.gain(&SlotSet::all()),
+            (false, true) => {}
+        }
+        let confirmations = &mut self.store.peers().confirmations;
+        confirmations.track(&owners, clock);
+        let is_owner = |(owner, _): &(ActorId, Hlc)| actors.contains(owner);
+        let confirmed = Confirmed(confirmed.into_iter().filter(is_owner).collect());
+        confirmations.report(ActorId::new(self.incarnation), &confirmed, clock);
+        let assigned = Some((routes.as_ref().map(|routes| routes.owners.configuration().epoch()), actors));
+        if filling.assigned != assigned {
+            filling.assigned = assigned;
+            let slots_of = |actor: ActorId| {
+                let owners = &routes.as_ref()?.owners;
+                let owned = owners.slots_of(actor.get());
+                Some(OwnerSlots { held: &owned | &owners.former_slots_of(actor.get()), owned })
+            };
+            confirmations.assign(slots_of, clock);
+        }
+    }
+
+    pub(crate) fn is_filling(&self) -> bool {
+        self.filling.lock().is_active
+    }
+
+    /// What peers are told of this node's memory. While it is being filled it takes everything.
+    pub(crate) fn capacity(&self) -> Capacity {
+        let capacity = self.store.capacity();
+        if self.is_filling() { Capacity { may_lack: false, is_full: false, ..capacity } } else { capacity }
+    }
+
+    /// The time through which a peer has, or has been purged of, everything that this node holds. Where keys are evicted, a sync
+    /// session proves no more than this, because it does not bring every key.
+    pub(crate) fn confirmed_for(&self, peer: ActorId) -> Hlc {
+        if self.store.has_evicted_keys() {
+            self.store.peers().confirmations.has_all_until(peer)
+        } else {
+            Hlc::MAX
+        }
+    }
+
+    /// Requests a repair with every other owner.
+    pub(crate) fn want_repairs(&self) {
+        let clock = self.clock.send_time();
+        self.store.peers().confirmations.want_repairs(clock);
+    }
+
+    pub(crate) fn needs_repair(&self, peer: ActorId) -> bool {
+        self.store.peers().confirmations.needs_repair(peer)
+    }
+}

@@ -1,0 +1,80 @@
+//! The time through which a peer has acknowledged all writes, without a time for each key: keys are acknowledged in their order.
+
+use std::collections::VecDeque;
+
+use rumour_crdt::Hlc;
+
+/// Marks that wait for their acknowledgements, at most.
+const MARKS_LIMIT: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct ConfirmedTime {
+    incarnation: Option<u64>,
+    until: Hlc,
+    acknowledged: u64,
+    /// Times, each with the number of keys that must be acknowledged before it is confirmed.
+    marks: VecDeque<(Hlc, u64)>,
+}
+
+impl ConfirmedTime {
+    /// A link to this incarnation begins. Returns whether it replaces another incarnation.
+    pub(super) fn link(&mut self, incarnation: u64) -> bool {
+        let is_other = self.incarnation.is_some_and(|before| before != incarnation);
+        if is_other {
+            *self = Self::default();
+        }
+        self.incarnation = Some(incarnation);
+        is_other
+    }
+
+    pub(super) fn acknowledge(&mut self, keys: usize) {
+        self.acknowledged += keys as u64;
+    }
+
+    /// Keys have changed their places in the queue, so the marks no longer count the right ones.
+    pub(super) fn reorder(&mut self) {
+        self.marks.clear();
+    }
+
+    /// `pending` is the number of unacknowledged keys, or `None` while the peer lacks writes that are not queued.
+    pub(super) fn advance(&mut self, pending: Option<usize>, queued: Hlc) -> Option<(u64, Hlc)> {
+        match pending {
+            None => self.marks.clear(),
+            Some(0) => {
+                self.marks.clear();
+                self.until = self.until.max(queued);
+            }
+            Some(pending) => {
+                while let Some((time, _)) = self.marks.pop_front_if(|(_, due)| *due <= self.acknowledged) {
+                    self.until = self.until.max(time);
+                }
+                if self.marks.len() < MARKS_LIMIT {
+                    self.marks.push_back((queued, self.acknowledged + pending as u64));
+                }
+            }
+        }
+        Some((self.incarnation?, self.until))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_advances_with_acknowledgements_and_stalls_while_writes_are_missing() {
+        let mut confirmed = ConfirmedTime::default();
+        confirmed.link(7);
+        let mut step = |acknowledged, pending, time| {
+            confirmed.acknowledge(acknowledged);
+            confirmed.advance(pending, Hlc::from_bits(time)).unwrap().1.bits()
+        };
+        assert_eq!([step(0, Some(0), 1), step(0, Some(10), 2), step(9, Some(10), 3)], [1, 1, 1]);
+        assert_eq!(
+            [step(1, Some(10), 4), step(10, None, 5), step(0, Some(1), 6), step(1, Some(0), 7)],
+            [2, 2, 2, 7]
+        );
+        assert!(confirmed.link(8));
+        assert_eq!(confirmed.advance(None, Hlc::MAX), Some((8, Hlc::ZERO)));
+    }
+}

@@ -1,0 +1,191 @@
+//! The background work of a cache with a memory limit: confirmations, access hints, and starting the repairs that are due.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour_crdt::reconcile::Position;
+use rumour_crdt::{ActorId, Hlc, Stamp};
+use rumour_transport::{Peer, Transport};
+use tokio::time::{Instant, sleep};
+
+use super::Runtime;
+use super::configuration::ask;
+use super::sync::Care;
+use crate::engine::Engine;
+use crate::message::{Confirmation, VERSION_3, kind};
+use crate::store::{Hint, OwnerView};
+
+/// The time between two rounds of confirmations and hints.
+const TICK: Duration = Duration::from_millis(100);
+/// The time between two looks while no node has a memory limit.
+const IDLE_TICK: Duration = Duration::from_millis(500);
+/// Writers that are asked for confirmations in one round, on average.
+const WRITERS_PER_TICK: usize = 16;
+/// A connected owner is repaired when it has lacked something for this long.
+const LAG_LIMIT_MS: u64 = 5_000;
+/// The least time between two sessions with one peer that this task starts.
+const SESSION_PAUSE: Duration = Duration::from_secs(3);
+
+/// Work of which one piece runs at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Errand {
+    Confirmation(ActorId),
+    Hints(ActorId),
+    /// Probing an owner that left a recall unanswered.
+    Probe(ActorId),
+    RecallMissed,
+}
+
+pub(super) type Errands = BTreeSet<Errand>;
+
+pub(super) fn actor_of(peer: &Peer) -> ActorId {
+    ActorId::new(peer.info().incarnation)
+}
+
+impl Runtime {
+    pub(super) async fn eviction_loop(self: Arc<Self>) {
+        let (store, mut sessions) = (&self.engine.store, BTreeMap::new());
+        for round in 0_usize.. {
+            let is_needed = store.has_evicted_keys() || store.may_evict_at_all() || store.collects_hints();
+            sleep(if is_needed { TICK } else { IDLE_TICK }).await;
+            if !is_needed {
+                continue;
+            }
+            let peers = self.track_owners();
+            self.send_hints(&peers);
+            if !store.has_evicted_keys() {
+                continue;
+            }
+            let awaited = store.review_evictions(self.engine.clock.send_time(), None);
+            if round.is_multiple_of(peers.len().div_ceil(WRITERS_PER_TICK).max(1)) {
+                self.ask_for_confirmations(&peers, &awaited);
+            }
+            if store.take_missing_unevictable() {
+                self.engine.want_repairs();
+            }
+            self.start_due_sessions(&peers, &mut sessions);
+            self.recall_missed();
+        }
+    }
+
+    /// Brings the store's list of owners up to date. Returns the connected members that speak wire version 3.
+    pub(super) fn track_owners(&self) -> Vec<Peer> {
+        let mut peers = self.transport().map(Transport::peers).unwrap_or_default();
+        self.engine.track_owners(|actor| {
+            let peer = peers.iter().find(|peer| actor_of(peer) == actor);
+            let is_version_2 = peer.is_some_and(|peer| peer.protocol_version() < VERSION_3);
+            OwnerView { actor, is_connected: peer.is_some(), is_version_2 }
+        });
+        peers.retain(|peer| peer.protocol_version() >= VERSION_3 && self.is_met(peer.node()));
+        peers
+    }
+
+    /// Runs a piece of work unless the previous one of its kind is still running.
+    pub(super) fn run_errand(
+        self: &Arc<Self>,
+        errand: Errand,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) {
+        if self.errands.lock().insert(errand) {
+            let runtime = Arc::clone(self);
+            self.spawn(async move {
+                work.await;
+                runtime.errands.lock().remove(&errand);
+            });
+        }
+    }
+
+    fn ask_for_confirmations(self: &Arc<Self>, peers: &[Peer], awaited: &[ActorId]) {
+        for peer in peers {
+            let writer = actor_of(peer);
+            if !awaited.contains(&writer) && !self.engine.store.peers().confirmations.awaits_report(writer) {
+                continue;
+            }
+            let (runtime, peer) = (Arc::clone(self), peer.clone());
+            self.run_errand(Errand::Confirmation(writer), async move {
+                // An unanswered request is repeated in the next round.
+                if let Ok(Confirmation { clock, confirmed }) =
+                    ask(&peer, kind::CONFIRM, &runtime.engine.clock.send_time()).await
+                    && let Ok(clock) = runtime.clock_after(clock)
+                {
+                    runtime.engine.store.peers().confirmations.report(writer, &confirmed, clock);
+                }
+            });
+        }
+    }
+
+    /// Answers a peer that evicts: how far the other owners have this node's writes.
+    pub(super) fn confirmation(&self, clock: Hlc) -> Confirmation {
+        self.engine.follow(clock, Stamp::ZERO);
+        self.engine.store.note_evictions();
+        let confirmed = self.engine.store.peers().confirmations.own_report();
+        Confirmation { clock: self.engine.clock.send_time(), confirmed }
+    }
+
+    /// Moves this node's clock past a peer's and returns it.
+    pub(super) fn clock_after(&self, clock: Hlc) -> Result<Hlc, String> {
+        self.engine.clock.observe(clock).map_err(|_| "the peer's clock is too far ahead")?;
+        Ok(self.engine.clock.send_time())
+    }
+
+    fn send_hints(self: &Arc<Self>, peers: &[Peer]) {
+        let store = &self.engine.store;
+        let is_limited = |peer: &&Peer| store.peers().confirmations.capacity(actor_of(peer)).is_limited;
+        let limited: Vec<&Peer> = peers.iter().filter(is_limited).collect();
+        store.collect_hints(!limited.is_empty());
+        let hints = store.take_hints();
+        for peer in limited.into_iter().filter(|_| !hints.is_empty()) {
+            let owned: Vec<Hint> = {
+                let confirmations = &store.peers().confirmations;
+                hints
+                    .iter()
+                    .filter(|hint| confirmations.owns(actor_of(peer), hint.at.slot))
+                    .copied()
+                    .collect()
+            };
+            if owned.is_empty() {
+                continue;
+            }
+            let (runtime, peer) = (Arc::clone(self), peer.clone());
+            self.run_errand(Errand::Hints(actor_of(&peer)), async move {
+                let lacking: Vec<Position> = ask(&peer, kind::HINTS, &owned).await.unwrap_or_default();
+                let lacking = lacking.into_iter().take(owned.len());
+                for key in lacking.filter_map(|at| runtime.engine.store.hinted_key(at)) {
+                    runtime.engine.fanout.offer_to(peer.node(), &key);
+                }
+            });
+        }
+    }
+
+    /// Pays debts to owners that are back, and repairs those that need it.
+    fn start_due_sessions(self: &Arc<Self>, peers: &[Peer], started: &mut BTreeMap<ActorId, Instant>) {
+        started.retain(|_, at| at.elapsed() < SESSION_PAUSE);
+        for peer in peers.iter().filter(|_| self.engine.phase.is_serving()) {
+            let (owner, now_ms) = (actor_of(peer), self.engine.clock.send_time().millis());
+            let lags = self.engine.confirmed_for(owner).millis().saturating_add(LAG_LIMIT_MS) < now_ms;
+            let care = match lags || self.engine.needs_repair(owner) {
+                true => Care::Everything,
+                false if self.engine.store.peers().debts.owes(owner) => Care::Settled,
+                false => continue,
+            };
+            // The pause counts from the end of a session.
+            let is_syncing = self.syncing.lock().under_way.contains_key(peer.node());
+            if !is_syncing && !started.contains_key(&owner) {
+                self.spawn_session(peer.node().clone(), care);
+            } else if !is_syncing {
+                continue;
+            }
+            started.insert(owner, Instant::now());
+        }
+    }
+
+    /// Brings back keys that clients have missed here although they keep changing at another owner.
+    fn recall_missed(self: &Arc<Self>) {
+        let keys = self.engine.store.take_missed();
+        if !keys.is_empty() {
+            let engine = Engine::new(Arc::clone(&self.engine));
+            self.run_errand(Errand::RecallMissed, async move { drop(engine.bring_back(keys).await) });
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Recalling keys for requests at consistency `One`. Requests that need the same key at the same time share one recall.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::LOOK_AGAIN;
+use super::evicted::Inquiry;
+use crate::engine::{Access, Recalled};
+use crate::message::Wanted;
+use crate::runtime::Runtime;
+
+/// How long a recall may take, over all peers.
+const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one waits for this node to catch up where nobody else answers: that takes moments in a young cluster.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// What a key is recalled for.
+type Need = (Wanted, Access);
+/// Keys that are being asked for: whoever wants the same of one of them waits for the same answer.
+pub(in crate::runtime) type Recalls = BTreeMap<(Bytes, Need), watch::Receiver<Option<Recalled>>>;
+
+/// Keys that this recall asks for, and those that others ask for already. Dropped midway, it leaves nothing behind.
+struct Asking<'a> {
+    runtime: &'a Runtime,
+    wanted: Need,
+    keys: BTreeSet<Bytes>,
+    answer: watch::Sender<Option<Recalled>>,
+    others: Vec<(Bytes, watch::Receiver<Option<Recalled>>)>,
+}
+
+impl<'a> Asking<'a> {
+    fn begin(runtime: &'a Runtime, keys: Vec<Bytes>, wanted: Need) -> Self {
+        let (answer, answered) = watch::channel(None);
+        let mut asking = Self { runtime, wanted, keys: BTreeSet::new(), answer, others: Vec::new() };
+        let mut recalls = runtime.recalls.lock();
+        for key in keys {
+            match recalls.get(&(key.clone(), wanted)) {
+                Some(other) => asking.others.push((key, other.clone())),
+                None => {
+                    recalls.insert((key.clone(), wanted), answered.clone());
+                    asking.keys.insert(key);
+                }
+            }
+        }
+        asking
+    }
+}
+
+impl Drop for Asking<'_> {
+    fn drop(&mut self) {
+        let mut recalls = self.runtime.recalls.lock();
+        std::mem::take(&mut self.keys).into_iter().for_each(|key| {
+            recalls.remove(&(key, self.wanted));
+        });
+    }
+}
+
+impl Runtime {
+    /// Asks peers until none of the keys is lacking, or only those of others that hold much, where it is [small](Wanted::Small) ones that are wanted.
+    pub(super) async fn recall(
+        self: &Arc<Self>,
+        keys: Vec<Bytes>,
+        wanted: Wanted,
+        access: Access,
+    ) -> Recalled {
+        let deadline = Instant::now() + RECALL_TIMEOUT;
+        let mut asking = Asking::begin(self, keys, (wanted, access));
+        let asked = self.engine.clock.send_time();
+        let (served, others): (BTreeSet<Bytes>, BTreeSet<Bytes>) =
+            asking.keys.iter().cloned().partition(|key| self.engine.store.serves(key));
+        let fetch = async {
+            let (mut recalled, evicted) = self.read_owners(others, wanted, deadline).await;
+            // One owner's miss is enough for a read.
+            match access {
+                Access::Read => recalled.absent.extend(evicted),
+                Access::Write => recalled.join(self.inquire(Inquiry::new(evicted, asked), deadline).await),
+            }
+            self.await_own(&recalled.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
+            recalled
+        };
+        let (fetched, mut recalled) =
+            tokio::join!(fetch, self.inquire(Inquiry::new(served, asked), deadline));
+        recalled.join(fetched);
+        // Nobody may wait for it.
+        let _ = asking.answer.send(Some(recalled.clone()));
+        let others = std::mem::take(&mut asking.others);
+        // Others need not wait for what this one waits for.
+        drop(asking);
+        for (key, mut answered) in others {
+            // Where the other one was dropped midway there is no answer.
+            let answer = match timeout_at(deadline, answered.wait_for(Option::is_some)).await {
+                Ok(Ok(answer)) => answer.clone(),
+                Ok(Err(_)) | Err(_) => None,
+            };
+            let unanswered = || Recalled { unsure: BTreeSet::from([key.clone()]), ..Recalled::default() };
+            let answer = answer.unwrap_or_else(unanswered);
+            recalled.copies.extend(answer.copies.iter().filter(|(copy, _)| *copy == key).cloned());
+            if answer.unsure.contains(&key) {
+                recalled.unsure.insert(key);
+            } else if answer.absent.contains(&key) {
+                recalled.absent.insert(key);
+            } else if answer.stale.contains(&key) {
+                recalled.stale.insert(key);
+            } else if answer.large.contains(&key) {
+                recalled.large.insert(key);
+            }
+        }
+        recalled
+    }
+
+    /// Waits until this node can answer for those of the keys that it holds itself.
+    async fn await_own(&self, keys: &BTreeSet<Bytes>, until: Instant) {
+        let (store, cluster) = (&self.engine.store, &self.engine.cluster);
+        while keys.iter().any(|key| !store.is_foreign(key) && !store.serves(key))
+            && Instant::now() < until
+            && !cluster.lock().has_caught_up()
+        {
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! What two owners settle around a sync session where keys may be evicted: their capacities, and the purges that they owe.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::{Peer, codec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep};
+
+use super::Runtime;
+use super::eviction::actor_of;
+use crate::cluster::slot_set::SlotSet;
+use crate::message::{Purge, Settlement, Stage, kind};
+use crate::store::{Handover, Purged};
+use crate::tombstone_watermarks::later;
+use crate::worker;
+
+/// How long a settlement or a purge may take: it may bring megabytes, and a pass over the peer's store.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
+const CONFIRMATION_PATIENCE: Duration = Duration::from_millis(350);
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// For this long after a copy, a writer may not know yet that this node holds its slot.
+const INTRODUCTION: Duration = Duration::from_secs(2);
+
+impl Runtime {
+    /// Settles with a peer: each side sends its debts. Returns the peer's highest horizon.
+    pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<Hlc, String> {
+        self.track_owners();
+        let request = self.settlement(stage);
+        let (paid, reply) =
+            tokio::join!(self.pay(peer, stage), request_of::<_, Settlement>(peer, kind::SETTLE, &request));
+        let reply = reply?;
+        self.take_settlement(actor_of(peer), &reply)?;
+        paid.map(|()| reply.horizon)
+    }
+
+    /// Answers [`settle_with`](Self::settle_with).
+    pub(super) async fn answer_settlement(
+        &self,
+        peer: &Peer,
+        request: &Settlement,
+    ) -> Result<Settlement, String> {
+        self.track_owners();
+        self.take_settlement(actor_of(peer), request)?;
+        self.pay(peer, request.stage).await?;
+        Ok(self.settlement(request.stage))
+    }
+
+    fn settlement(&self, stage: Stage) -> Settlement {
+        let (store, capacity) = (&self.engine.store, self.engine.capacity());
+        let has_evicted = store.has_evicted_keys();
+        let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
+        let reports = {
+            let confirmations = &store.peers().confirmations;
+            let own = (ActorId::new(self.me.incarnation), confirmations.own_report());
+            if has_evicted {
+                confirmations.reports_of_absent().into_iter().chain([own]).collect()
+            } else {
+                Vec::new()
+            }
+        };
+        let (clock, floor) = (self.engine.clock.send_time(), store.floor_time());
+        Settlement { clock, stage, capacity, has_evicted, horizon, floor, reports }
+    }
+
+    fn take_settlement(&self, peer: ActorId, settlement: &Settlement) -> Result<(), String> {
+        let store = &self.engine.store;
+        store.peers().confirmations.set_capacity(peer, settlement.capacity);
+        if settlement.capacity.is_limited {
+            store.collect_hints(true);
+        }
+        if !settlement.has_evicted {
+            return Ok(());
+        }
+        store.note_evictions();
+        let clock = self.clock_after(settlement.clock)?;
+        if self.engine.is_filling() {
+            store.raise_floor(settlement.floor);
+        }
+        let confirmations = &mut store.peers().confirmations;
+        let others = settlement.reports.iter().filter(|(writer, _)| writer.get() != self.me.incarnation);
+        others.for_each(|(writer, confirmed)| confirmations.report(*writer, confirmed, clock));
+        Ok(())
+    }
+
+    /// Sends a peer the debts that concern it.
+    async fn pay(&self, peer: &Peer, stage: Stage) -> Result<(), String> {
+        let (store, owner) = (&self.engine.store, actor_of(peer));
+        if stage == Stage::Repaired && store.has_evicted_keys() {
+            // What was evicted before its turn in the repair came is in no message.
+            let (until, deadline) =
+                (self.engine.clock.send_time(), Instant::now() + CONFIRMATION_PATIENCE + 2 * peer.rtt());
+            while !store.review_evictions(until, None).is_empty() && Instant::now() < deadline {
+                sleep(LOOK_AGAIN).await;
+            }
+            let reviewed = store.peers().confirmations.updated().min(later(until, LOOK_AGAIN));
+            store.review_evictions(self.engine.clock.send_time(), Some((owner, until.max(reviewed))));
+        }
+        let handovers = {
+            let peers = &mut *store.peers();
+            peers.debts.handovers(owner, stage != Stage::Routine, &peers.confirmations)
+        };
+        for Handover { creditor, debt, is_paid } in handovers {
+            let purge = Purge { clock: self.engine.clock.send_time(), creditor, debt: &*debt, is_paid };
+            let clock = self.clock_after(request_of(peer, kind::PURGE, &purge).await?)?;
+            if creditor == owner {
+                store.peers().debts.note_paid(creditor, &debt, clock);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a debt over, and drops this node's copies that may be stale by it. Returns this node's clock afterwards.
+    pub(super) async fn take_purge(&self, purge: Purge) -> Result<Hlc, String> {
+        let (store, counters) = (&self.engine.store, &self.engine.counters);
+        let clock = self.clock_after(purge.clock)?;
+        let handover =
+            Handover { creditor: purge.creditor, debt: Arc::new(purge.debt), is_paid: purge.is_paid };
+        store.note_evictions();
+        let until = store.peers().debts.take_over(&handover, clock);
+        if let Some(until) = until {
+            let mut purged = Purged::default();
+            let slots: Vec<u16> = handover.debt.slots().iter().collect();
+            for slots in slots.chunks(16) {
+                slots.iter().for_each(|slot| store.purge_slot(*slot, &handover.debt, until, &mut purged));
+                worker::give_way().await;
+            }
+            let clock = self.engine.clock.send_time();
+            store.peers().debts.note_applied(&handover, clock);
+            counters.purges.add(1);
+            counters.purged.add(purged.dropped);
+            // Other owners may hold the current values. A node that evicts nothing must get them all.
+            if purged != Purged::default() || !store.capacity().is_full {
+                self.engine.want_repairs();
+            }
+            tracing::info!(
+                purged.dropped,
+                purged.kept,
+                "dropped keys whose latest writes a peer had evicted"
+            );
+        }
+        Ok(self.engine.clock.send_time())
+    }
+
+    /// This node is about to copy these slots from a peer with this horizon.
+    pub(super) async fn inherit_horizon(&self, slots: &SlotSet, horizon: Hlc) {
+        let unfilled = &self.engine.filling.lock().unfilled & slots;
+        let slots: Vec<u16> = unfilled.iter().filter(|_| horizon > Hlc::ZERO).collect();
+        for slots in slots.chunks(256) {
+            for slot in slots {
+                // A node that serves the slot has taken clients' writes, which may be nowhere else.
+                let is_new =
+                    !self.engine.phase.is_serving() || !self.engine.store.serves_slot(usize::from(*slot));
+                self.engine.store.inherit_horizon(*slot, horizon, is_new);
+            }
+            worker::give_way().await;
+        }
+    }
+
+    /// While this node is being filled, it may copy values from a peer that is owed a purge of them.
+    pub(super) fn note_source(&self, peer: ActorId) {
+        if self.engine.is_filling() {
+            let until = later(self.engine.clock.send_time(), INTRODUCTION);
+            self.engine.store.peers().debts.note_source(peer, until);
+        }
+    }
+}
+
+async fn request_of<M: Serialize, R: DeserializeOwned>(
+    peer: &Peer,
+    kind: u8,
+    message: &M,
+) -> Result<R, String> {
+    let body = codec::encode(message).map_err(|error| error.to_string())?;
+    let reply = peer.request(kind, body, TIMEOUT).await.map_err(|error| error.to_string())?;
+    codec::decode(&reply).map_err(|error| error.to_string())
+}

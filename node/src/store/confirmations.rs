@@ -1,0 +1,293 @@
+//! Which writes each other owner is known to have.
+//!
+//! Every writer reports the time through which each peer has acknowledged all its writes. A write is *confirmed* for an owner if that
+//! time covers it: the owner has merged it, or has been purged of older copies. Nothing here knows of the store, the network or a clock.
+
+use std::collections::BTreeMap;
+
+use rumour_crdt::{ActorId, Hlc, Stamp};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::slot_set::SlotSet;
+
+/// Stands for the writers of a state that another node has merged and passed on.
+pub(super) const ANY_WRITER: ActorId = Stamp::ZERO.actor;
+/// Writers that are remembered at most, and owners in one report.
+const WRITERS_LIMIT: usize = 2048;
+
+/// Through which time each owner has all writes of one writer.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Confirmed(pub(crate) BTreeMap<ActorId, Hlc>);
+
+/// What a node says about its memory at the start of a sync session.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Capacity {
+    /// Whether it may evict.
+    pub(crate) is_limited: bool,
+    /// Whether a repair may leave out the confirmed keys that it lacks.
+    pub(crate) may_lack: bool,
+    /// Whether it does not want those keys either when it asks for them.
+    pub(crate) is_full: bool,
+}
+
+/// Another owner, as the runtime sees it.
+#[derive(Debug, Clone)]
+pub(crate) struct OwnerView {
+    pub(crate) actor: ActorId,
+    pub(crate) is_connected: bool,
+    /// Whether it is connected with wire version 2, which has no confirmations or purges.
+    pub(crate) is_version_2: bool,
+}
+
+/// The slots of an owner where nodes do not hold everything.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OwnerSlots {
+    pub(crate) owned: SlotSet,
+    /// The owned slots and those of the previous configuration.
+    pub(crate) held: SlotSet,
+}
+
+#[derive(Debug)]
+struct Owner {
+    is_connected: bool,
+    is_version_2: bool,
+    slots: Option<OwnerSlots>,
+    capacity: Capacity,
+    /// The local times at which this node first knew the owner, and at which the owner last gained slots.
+    met: Hlc,
+    gained: Hlc,
+    /// The local times at which a repair last became necessary, and at which the latest complete one began.
+    repair_wanted: Hlc,
+    repaired: Hlc,
+}
+
+/// One node's knowledge of what the other owners have.
+#[derive(Debug)]
+pub(crate) struct Confirmations {
+    me: ActorId,
+    /// All owners have everything that was written until then.
+    floor: Hlc,
+    /// The local time of the latest report. An owner's message from after it was read after the owner's acknowledgements.
+    updated: Hlc,
+    writers: BTreeMap<ActorId, Confirmed>,
+    owners: BTreeMap<ActorId, Owner>,
+    /// The local time at which each writer's latest batch was merged.
+    received: BTreeMap<ActorId, Hlc>,
+}
+
+impl Confirmed {
+    fn lowest(&self) -> Option<Hlc> {
+        self.0.values().copied().min()
+    }
+}
+
+impl Confirmations {
+    pub(super) fn new(me: ActorId) -> Self {
+        let (writers, owners, received) = Default::default();
+        Self { me, floor: Hlc::ZERO, updated: Hlc::ZERO, writers, owners, received }
+    }
+
+    /// Replaces the list of the other owners.
+    pub(crate) fn track(&mut self, owners: &[OwnerView], clock: Hlc) {
+        self.owners.retain(|actor, _| owners.iter().any(|owner| owner.actor == *actor));
+        let own = self.writers.entry(self.me).or_default();
+        // If all previous owners have a write, a new one cannot copy an older value from any of them.
+        let inherited = own.lowest().unwrap_or(Hlc::ZERO);
+        own.0.retain(|actor, _| self.owners.contains_key(actor));
+        for view in owners {
+            own.0.entry(view.actor).or_insert(inherited);
+            let owner = self.owners.entry(view.actor).or_insert_with(|| Owner {
+                is_connected: false,
+                is_version_2: false,
+                slots: None,
+                capacity: Capacity::default(),
+                met: clock,
+                gained: clock,
+                repair_wanted: clock,
+                repaired: Hlc::ZERO,
+            });
+            owner.is_connected = view.is_connected;
+            owner.is_version_2 |= view.is_version_2;
+        }
+        // Nothing is known of the writes of version 2 nodes, and purging for all of them would empty the other nodes.
+        for view in owners.iter().filter(|view| view.is_version_2) {
+            let all = self.owners.keys().chain([&self.me]).map(|owner| (*owner, clock));
+            self.writers.insert(view.actor, Confirmed(all.collect()));
+        }
+    }
+
+    /// Sets the slots of each owner; `None` stands for all slots.
+    pub(crate) fn assign(&mut self, slots_of: impl Fn(ActorId) -> Option<OwnerSlots>, clock: Hlc) {
+        for (actor, owner) in &mut self.owners {
+            let slots = slots_of(*actor);
+            if let (Some(before), Some(now)) = (&owner.slots, &slots)
+                && !(&now.held & &!&before.owned).is_empty()
+                && before != now
+            {
+                (owner.gained, owner.repair_wanted) = (clock, clock);
+            }
+            owner.slots = slots;
+        }
+    }
+
+    /// Merges a writer's report, which may have been relayed. `clock` must be past the clock of the message that brought it.
+    pub(crate) fn report(&mut self, writer: ActorId, confirmed: &Confirmed, clock: Hlc) {
+        if self.writers.len() >= WRITERS_LIMIT && !self.writers.contains_key(&writer) {
+            return;
+        }
+        let known = self.writers.entry(writer).or_default();
+        known.0.retain(|owner, _| confirmed.0.contains_key(owner) || self.owners.contains_key(owner));
+        for (owner, until) in confirmed.0.iter().take(WRITERS_LIMIT) {
+            let known = known.0.entry(*owner).or_default();
+            *known = (*known).max(*until);
+        }
+        self.updated = self.updated.max(clock);
+    }
+
+    /// This node's own report.
+    pub(crate) fn own_report(&self) -> Confirmed {
+        self.writers.get(&self.me).cloned().unwrap_or_default()
+    }
+
+    /// The last reports of writers that cannot be asked any more.
+    pub(crate) fn reports_of_absent(&self) -> Vec<(ActorId, Confirmed)> {
+        let is_absent = |writer: ActorId| writer != self.me && !self.is_connected(writer);
+        let absent = self.writers.iter().filter(|(writer, _)| is_absent(**writer));
+        absent.map(|(writer, confirmed)| (*writer, confirmed.clone())).collect()
+    }
+
+    /// A batch of this writer was merged.
+    pub(crate) fn note_received(&mut self, writer: ActorId, clock: Hlc) {
+        self.received.insert(writer, clock);
+    }
+
+    /// All owners have everything that was written until `floor`.
+    pub(super) fn raise_floor(&mut self, floor: Hlc) {
+        if floor > self.floor {
+            self.floor = floor;
+            self.received.retain(|_, received| *received > floor);
+            let is_news = |confirmed: &Confirmed| confirmed.0.values().any(|until| *until > floor);
+            self.writers.retain(|writer, confirmed| *writer == self.me || is_news(confirmed));
+        }
+    }
+
+    pub(super) fn floor(&self) -> Hlc {
+        self.floor
+    }
+
+    pub(crate) fn updated(&self) -> Hlc {
+        self.updated
+    }
+
+    /// The time through which an owner has all writes of a writer.
+    pub(super) fn until(&self, writer: ActorId, owner: ActorId) -> Hlc {
+        if writer == owner {
+            return Hlc::MAX;
+        }
+        if writer == ANY_WRITER {
+            return self.has_all_until(owner);
+        }
+        let reported = self.writers.get(&writer).and_then(|confirmed| {
+            // A writer that did not know the owner yet reports nothing for it.
+            let inherited = || Some(confirmed.lowest()?.min(self.owners.get(&owner)?.met));
+            confirmed.0.get(&owner).copied().or_else(inherited)
+        });
+        reported.unwrap_or_default().max(self.floor)
+    }
+
+    /// The time through which an owner has everything that this node has merged.
+    pub(crate) fn has_all_until(&self, owner: ActorId) -> Hlc {
+        let Some(known) = self.owners.get(&owner) else { return self.floor };
+        if known.is_version_2 {
+            return Hlc::MAX;
+        }
+        let repaired = known.repaired.max(self.floor);
+        if known.repair_wanted >= known.repaired {
+            return repaired;
+        }
+        let pending = self.received.iter().filter(|(_, received)| **received >= repaired);
+        let pending = pending.filter_map(|(writer, received)| {
+            Some(self.until(*writer, owner)).filter(|until| until < received)
+        });
+        pending.fold(self.until(self.me, owner), Hlc::min).max(repaired)
+    }
+
+    /// The owners of a slot that may lack a write and can be purged.
+    pub(super) fn lacking(&self, slot: u16, writer: ActorId, time: Hlc) -> impl Iterator<Item = ActorId> {
+        let holds = move |owner: &Owner| owner.slots.as_ref().is_none_or(|slots| slots.held.contains(slot));
+        let owners = self.owners.iter().filter(move |(_, owner)| !owner.is_version_2 && holds(owner));
+        owners.map(|(actor, _)| *actor).filter(move |actor| self.until(writer, *actor) < time)
+    }
+
+    /// The time through which every owner has all writes of a writer.
+    pub(super) fn everywhere_until(&self, writer: ActorId) -> Hlc {
+        let owners = self.owners.iter().filter(|(_, owner)| !owner.is_version_2);
+        owners.map(|(actor, _)| self.until(writer, *actor)).min().unwrap_or(Hlc::MAX)
+    }
+
+    /// Whether a writer's report would tell something new about a connected owner.
+    pub(crate) fn awaits_report(&self, writer: ActorId) -> bool {
+        let Some(received) = self.received.get(&writer) else { return false };
+        let mut owners = self.owners.iter().filter(|(_, owner)| owner.is_connected && !owner.is_version_2);
+        owners.any(|(owner, _)| self.until(writer, *owner) < *received)
+    }
+
+    /// Whether writes to a slot are sent to this owner, so that confirmations say something about its copies.
+    pub(crate) fn owns(&self, owner: ActorId, slot: u16) -> bool {
+        let slots = self.owners.get(&owner).and_then(|owner| owner.slots.as_ref());
+        slots.is_none_or(|slots| slots.owned.contains(slot))
+    }
+
+    pub(super) fn is_connected(&self, owner: ActorId) -> bool {
+        self.owners.get(&owner).is_some_and(|owner| owner.is_connected)
+    }
+
+    pub(super) fn is_owner(&self, owner: ActorId) -> bool {
+        self.owners.contains_key(&owner)
+    }
+
+    /// Whether an owner has gained slots since `time`, and so may have copied values that were stale then.
+    pub(super) fn has_gained_since(&self, owner: ActorId, time: Hlc) -> bool {
+        self.owners.get(&owner).is_some_and(|owner| owner.gained >= time)
+    }
+
+    /// Those owners, as long as no repair has handed them this node's debts.
+    pub(super) fn unchecked_since(&self, time: Hlc) -> impl Iterator<Item = ActorId> {
+        let is_unchecked =
+            move |owner: &Owner| !owner.is_version_2 && owner.gained >= time.max(owner.repaired);
+        self.owners.iter().filter(move |(_, owner)| is_unchecked(owner)).map(|(actor, _)| *actor)
+    }
+
+    pub(crate) fn capacity(&self, owner: ActorId) -> Capacity {
+        self.owners.get(&owner).map(|owner| owner.capacity).unwrap_or_default()
+    }
+
+    pub(crate) fn set_capacity(&mut self, owner: ActorId, capacity: Capacity) {
+        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.capacity = capacity);
+    }
+
+    /// Requests a repair with every owner.
+    pub(crate) fn want_repairs(&mut self, clock: Hlc) {
+        self.owners.values_mut().for_each(|owner| owner.repair_wanted = clock);
+    }
+
+    /// Sync has brought a write that replication did not. Requests a repair with the owners that may lack it as well.
+    pub(crate) fn note_relayed(&mut self, from: ActorId, slot: u16, write: Stamp, clock: Hlc) {
+        for actor in Vec::from_iter(self.lacking(slot, write.writer(), write.time)) {
+            let owner = self.owners.get_mut(&actor).filter(|_| actor != from);
+            owner.into_iter().for_each(|owner| owner.repair_wanted = clock);
+        }
+    }
+
+    pub(crate) fn needs_repair(&self, owner: ActorId) -> bool {
+        self.owners.get(&owner).is_none_or(|owner| owner.repair_wanted >= owner.repaired)
+    }
+
+    /// A repair that began at this local time has brought an owner everything, and the purges that it was owed.
+    pub(crate) fn note_repaired(&mut self, owner: ActorId, began: Hlc) {
+        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.repaired = owner.repaired.max(began));
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,68 @@
+use super::*;
+
+const ME: ActorId = ActorId::new(1);
+const WRITER: ActorId = ActorId::new(2);
+const OWNER: ActorId = ActorId::new(3);
+const NEW: ActorId = ActorId::new(4);
+
+fn at(time: u64) -> Hlc {
+    Hlc::from_bits(time)
+}
+
+fn connected(owners: &[ActorId]) -> Vec<OwnerView> {
+    owners.iter().map(|actor| OwnerView { actor: *actor, is_connected: true, is_version_2: false }).collect()
+}
+
+fn confirmed(times: &[(ActorId, u64)]) -> Confirmed {
+    Confirmed(times.iter().map(|(owner, time)| (*owner, at(*time))).collect())
+}
+
+fn of_three() -> Confirmations {
+    let mut confirmations = Confirmations::new(ME);
+    confirmations.track(&connected(&[WRITER, OWNER]), at(1));
+    confirmations.report(ME, &confirmed(&[(WRITER, 100), (OWNER, 100)]), at(100));
+    confirmations.report(WRITER, &confirmed(&[(ME, 90), (OWNER, 50)]), at(100));
+    confirmations
+}
+
+#[test]
+fn write_is_lacking_at_owners_that_its_writer_has_not_confirmed() {
+    let mut confirmations = of_three();
+    let lacking = |of: &Confirmations, time| Vec::from_iter(of.lacking(0, WRITER, at(time)));
+    assert_eq!((lacking(&confirmations, 50), lacking(&confirmations, 51)), (vec![], vec![OWNER]));
+    confirmations.report(WRITER, &confirmed(&[(ME, 10), (OWNER, 10)]), at(101));
+    assert_eq!(lacking(&confirmations, 50), [], "an older report takes nothing back");
+    confirmations.raise_floor(at(70));
+    assert_eq!(lacking(&confirmations, 70), []);
+}
+
+#[test]
+fn new_owner_inherits_only_what_all_previous_owners_had() {
+    let mut confirmations = of_three();
+    confirmations.track(&connected(&[WRITER, OWNER, NEW]), at(120));
+    assert_eq!((confirmations.until(WRITER, NEW), confirmations.until(ME, NEW)), (at(50), at(100)));
+    confirmations.report(WRITER, &confirmed(&[(ME, 200), (OWNER, 200)]), at(200));
+    assert_eq!(confirmations.until(WRITER, NEW), at(120), "the writer sends it nothing");
+}
+
+#[test]
+fn lost_writer_holds_an_owner_back_until_a_repair() {
+    let mut confirmations = of_three();
+    confirmations.note_repaired(OWNER, at(10));
+    confirmations.note_received(WRITER, at(80));
+    assert_eq!(confirmations.has_all_until(OWNER), at(50));
+    confirmations.want_repairs(at(85));
+    assert_eq!((confirmations.needs_repair(OWNER), confirmations.has_all_until(OWNER)), (true, at(10)));
+    confirmations.note_repaired(OWNER, at(86));
+    assert_eq!((confirmations.needs_repair(OWNER), confirmations.has_all_until(OWNER)), (false, at(100)));
+}
+
+#[test]
+fn version_2_nodes_are_owed_nothing_and_their_writes_cause_no_debts() {
+    let mut confirmations = of_three();
+    let mut owners = connected(&[WRITER, OWNER]);
+    owners[0].is_version_2 = true;
+    confirmations.track(&owners, at(300));
+    assert_eq!(Vec::from_iter(confirmations.lacking(0, WRITER, at(300))), []);
+    assert_eq!(Vec::from_iter(confirmations.lacking(0, ME, at(300))), [OWNER]);
+}

@@ -1,0 +1,245 @@
+//! What follows from losing an entry: its slot gets a horizon, and a copy of its key is accepted only if it is provably not older.
+//!
+//! An entry of an epoch above the horizon replaces whatever was lost. Any other copy must resolve the key's [doubts](Doubt).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use rumour_crdt::{Entry, Hlc};
+
+use super::access::USES;
+use super::disk_index::OnDisk;
+use super::doubt::{Copy, Doubt, Evidence, Verdict};
+use super::key_filter::EvictedWrite;
+use super::record::Record;
+use super::shard::Shard;
+use super::{EvictionPolicy, SLOTS_PER_SHARD, Store};
+use crate::database::{JOURNAL, database_of};
+
+/// Why an entry leaves memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// Its memory is needed. The flag says whether its latest change is still queued for a peer.
+    Memory(bool),
+    /// It may be stale.
+    Stale,
+}
+
+impl Store {
+    /// Whether any node is known to have evicted anything. Until then no key is lacking. Takes no lock.
+    pub(crate) fn has_evicted_keys(&self) -> bool {
+        self.memory.has_evicted_keys.load(Relaxed)
+    }
+
+    /// This node or a peer has evicted something.
+    pub(crate) fn note_evictions(&self) {
+        if !self.has_evicted_keys() {
+            self.memory.has_evicted_keys.store(true, Relaxed);
+        }
+    }
+
+    /// Whether a key must be recalled before a write that depends on it: it is absent here, and a peer or the disk may hold it.
+    pub(crate) fn may_be_evicted(&self, key: &[u8]) -> bool {
+        let (slot, hash) = self.locate(key);
+        self.lacks(&self.shard(slot), slot, hash, key)
+    }
+
+    pub(super) fn lacks(&self, shard: &Shard, slot: usize, hash: u64, key: &[u8]) -> bool {
+        let (here, is_served) = (shard.slot(slot % SLOTS_PER_SHARD), self.served.contains(slot));
+        let may_be_elsewhere = || {
+            !is_served
+                || here.on_disk(hash).is_some()
+                || !self.memory.is_alone.load(Relaxed) && self.has_horizon(shard, slot, key)
+        };
+        (self.has_evicted_keys() || !is_served)
+            && here.find(hash, key).is_none()
+            && may_be_elsewhere()
+            && self.pins.with(hash, |pin| pin.absent_since.is_some()) != Some(true)
+    }
+
+    /// Whether this node may have lost an entry of this key.
+    pub(super) fn has_horizon(&self, shard: &Shard, slot: usize, key: &[u8]) -> bool {
+        shard.recent.horizon(slot) > Hlc::ZERO && self.may_evict(key, || true)
+    }
+
+    /// Whether this node's limits and policy allow it to evict a key. `expires` tells whether its entry has an expiry.
+    pub(super) fn may_evict(&self, key: &[u8], expires: impl FnOnce() -> bool) -> bool {
+        let by_policy = || match self.memory.limit.policy {
+            _ if self.memory.limit.bytes.is_none() => false,
+            EvictionPolicy::NoEviction => false,
+            EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => true,
+            EvictionPolicy::VolatileTtl => expires(),
+        };
+        let has_share = || self.memory.hooks.get().is_some_and(|hooks| (hooks.has_share)(key));
+        database_of(key) != JOURNAL && (by_policy() || self.memory.has_shares.load(Relaxed) && has_share())
+    }
+
+    /// Whether a key is absent here, and an entry of this epoch or a later one may have been evicted.
+    pub(crate) fn may_have_evicted_since(&self, key: &[u8], epoch: Hlc) -> bool {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        shard.recent.horizon(slot) >= epoch.max(Hlc::from_bits(1))
+            && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none()
+    }
+
+    /// Whether a write of this very key from after `time` may have been evicted or purged here.
+    pub(crate) fn may_have_evicted_after(&self, key: &[u8], time: Hlc) -> bool {
+        if !self.has_evicted_keys() {
+            return false;
+        }
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        let peers = self.peers();
+        shard.recent.may_have_evicted_after((slot, hash), time)
+            || peers.debts.doubt(hash, &peers.confirmations).is_some_and(|doubt| doubt.write.time > time)
+    }
+
+    /// This node's doubts about other owners' copies of a key that it lacks. `None` if it cannot have evicted the key.
+    pub(crate) fn doubts_about(&self, key: &[u8]) -> Option<Vec<Doubt>> {
+        if !self.has_evicted_keys() {
+            return None;
+        }
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        self.has_horizon(&shard, slot, key).then(|| self.doubts(&shard, slot, hash))
+    }
+
+    pub(super) fn doubts(&self, shard: &Shard, slot: usize, hash: u64) -> Vec<Doubt> {
+        let peers = self.peers();
+        let mut doubts = shard.recent.doubts((slot, hash), &peers.confirmations);
+        doubts.extend(peers.debts.doubt(hash, &peers.confirmations));
+        doubts
+    }
+
+    /// Judges the owners' answers about a pinned key, and stores the merge of their copies if it is current.
+    pub(crate) fn conclude(&self, key: &[u8], evidence: &Evidence, now_ms: u64) -> Verdict {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let (mut copies, mut doubts) = (evidence.copies.clone(), evidence.doubts.clone());
+        let held = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
+        let epoch = match held {
+            // No other owner had a copy, so this one was written here meanwhile.
+            Some(_) if copies.is_empty() && !self.served.contains(slot) => return Verdict::Held,
+            Some(record) if !self.may_drop(slot, record) => return Verdict::Held,
+            Some(record) => {
+                let own = Copy { owner: self.actor, read: Hlc::MAX, version: record.version(shard.actors()) };
+                copies.extend(self.served.contains(slot).then_some(own));
+                Some(record.stamp(shard.actors()).time)
+            }
+            None => {
+                doubts.extend(self.doubts(&shard, slot, hash));
+                let whole = |entry: &Entry| (!entry.is_delta()).then(|| entry.stamp().time);
+                self.pins.with(hash, |pin| pin.unproven.as_ref().and_then(whole)).flatten()
+            }
+        };
+        let Some(epoch) = epoch.filter(|_| !copies.is_empty()) else {
+            let mut lacking = doubts.iter().flat_map(|doubt| &doubt.lacking);
+            return match lacking.any(|owner| *owner != self.actor && !evidence.answered.contains(owner)) {
+                true => Verdict::StaleElsewhere,
+                false => Verdict::Absent,
+            };
+        };
+        let is_concurrent = |doubt: &Doubt| doubt.is_delta && doubt.write.time > evidence.until;
+        if !doubts.iter().all(|doubt| is_concurrent(doubt) || doubt.is_resolved(epoch, &copies)) {
+            return Verdict::Stale;
+        }
+        self.admit_unproven(&mut shard, (slot, hash, key), now_ms, |_| true);
+        drop(shard);
+        self.keep_within_limit();
+        Verdict::Held
+    }
+
+    /// The owners were asked for a pinned key at `asked`, in vain: a write may start it afresh.
+    pub(crate) fn note_absent(&self, key: &[u8], asked: Hlc, now_ms: u64) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        // Another node has started it since.
+        self.admit_unproven(&mut shard, (slot, hash, key), now_ms, |entry| entry.newest().time > asked);
+        shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).unlist(hash);
+        self.pins.with(hash, |pin| pin.absent_since = Some(asked));
+    }
+
+    /// Evicts this node's copy of a key, which a recall has found to be stale.
+    pub(crate) fn drop_stale(&self, key: &[u8]) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        self.take_out(&mut shard, (slot, hash), Cause::Stale, |record, _| record.key() == key);
+        self.pins.with(hash, |pin| pin.unproven = None);
+    }
+
+    pub(super) fn may_drop(&self, slot: usize, record: &Record) -> bool {
+        let is_foreign = !self.held.contains(slot) && database_of(record.key()) != JOURNAL;
+        is_foreign || self.may_evict(record.key(), || record.has_expiry())
+    }
+
+    /// Takes the record with this hash out of memory if it may go. Returns whether it did.
+    pub(super) fn take_out(
+        &self,
+        shard: &mut Shard,
+        (slot, hash): (usize, u64),
+        cause: Cause,
+        may_go: impl Fn(&Record, &super::Actors) -> bool,
+    ) -> bool {
+        let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
+        let Some(record) = open.take(hash, may_go) else { return false };
+        let is_queued = cause == Cause::Memory(true);
+        let disk =
+            self.disk().filter(|_| cause != Cause::Stale && record.is_live() && self.held.contains(slot));
+        if let Some(disk) = disk {
+            let entry = record.to_entry(open.actors);
+            // Other policies count no uses.
+            let was_used =
+                self.memory.limit.policy != EvictionPolicy::AllKeysLfu || record.access() & USES > 0;
+            disk.offer((record.key(), hash), &entry, was_used, &self.invalidations);
+            open.list(OnDisk::new(hash, &entry, database_of(record.key()) == 0));
+        }
+        open.leave_ghost(hash, &record);
+        drop(open);
+        self.note_lost(shard, (slot, hash), &record, is_queued);
+        self.pins.with(hash, |pin| pin.absent_since = None);
+        if record.is_live() {
+            self.memory.hooks.get().into_iter().for_each(|hooks| (hooks.evicted)(record.key()));
+            self.memory.evicted.fetch_add(1, Relaxed);
+        }
+        if let Some(observer) = &self.observer {
+            record.read(shard.actors(), |entry| observer.evicted(&self.node, record.key(), entry, is_queued));
+        }
+        true
+    }
+
+    /// Raises the horizon, and remembers the writes in a record until every owner has confirmed them.
+    pub(super) fn note_lost(&self, shard: &mut Shard, at: (usize, u64), record: &Record, is_queued: bool) {
+        let (stamp, floor) = (record.stamp(shard.actors()), self.floor_time());
+        let version = record.version(shard.actors());
+        self.note_evictions();
+        shard.recent.raise_horizon(at.0, stamp.time);
+        let mut remember = |(writer, time): (_, Hlc)| {
+            if time > floor {
+                shard.recent.push(at, writer, EvictedWrite { time, version }, false);
+            }
+        };
+        match record.whole() {
+            Some((entry, writes)) => {
+                self.note_contributions(entry);
+                writes.of(entry).for_each(&mut remember);
+            }
+            None => remember((stamp.writer(), stamp.time)),
+        }
+        // A loaded value is stamped with the start of its load, which may be confirmed already.
+        if let Some(hooks) = self.memory.hooks.get().filter(|_| is_queued && stamp.writer() == self.actor) {
+            remember((self.actor, stamp.time.max((hooks.clock)())));
+        }
+        self.memory.note_recent();
+    }
+
+    /// This node's later contributions must not continue those that it has lost.
+    pub(super) fn note_contributions(&self, entry: &Entry) {
+        if let Some(contents) = entry.contents() {
+            self.memory.contributed_until.fetch_max(contents.last_of(self.actor), Relaxed);
+        }
+    }
+
+    /// Up to which of its own contributions this node may have evicted some.
+    pub(crate) fn contributed_until(&self) -> u64 {
+        self.memory.contributed_until.load(Relaxed)
+    }
+}

@@ -1,0 +1,41 @@
+//! Whose writes an entry contains, so that its eviction can be checked against their confirmations.
+
+use rumour_crdt::{ActorId, Entry, Hlc};
+use smallvec::SmallVec;
+
+use super::confirmations::ANY_WRITER;
+
+/// The nodes that have changed an entry under its epoch, each with the time of its latest change. The entry cannot tell that itself,
+/// because a removal leaves no trace of its writer.
+#[derive(Debug, Clone, Default)]
+pub(super) struct LastWrites(SmallVec<[(ActorId, Hlc); 1]>);
+
+impl LastWrites {
+    /// Notes a change. Writes up to `floor` are confirmed everywhere, and make room.
+    pub(super) fn note(&mut self, writer: ActorId, entry: &Entry, floor: Hlc) {
+        let (epoch, time) = (entry.stamp().time, entry.newest().time);
+        self.0.retain(|(other, time)| {
+            *other != writer && *time > epoch && (*time > floor || *other == ANY_WRITER)
+        });
+        if entry.newest() != entry.stamp() {
+            self.0.push((writer, time));
+        }
+    }
+
+    /// Each writer with its latest write in the entry.
+    pub(super) fn of(&self, entry: &Entry) -> impl Iterator<Item = (ActorId, Hlc)> {
+        let (stamp, newest) = (entry.stamp(), entry.newest());
+        // The epoch that follows an expiry is no write.
+        let epoch = (!stamp.is_derived() || entry.contents().is_none()).then(|| (stamp.writer(), stamp.time));
+        let unknown = (self.0.is_empty() && newest != stamp).then_some((ANY_WRITER, newest.time));
+        epoch.into_iter().chain(unknown).chain(self.0.iter().copied())
+    }
+
+    pub(super) fn has_merged_state(&self) -> bool {
+        self.0.iter().any(|(writer, _)| *writer == ANY_WRITER)
+    }
+
+    pub(super) fn heap_bytes(&self) -> usize {
+        if self.0.spilled() { self.0.capacity() * size_of::<(ActorId, Hlc)>() } else { 0 }
+    }
+}

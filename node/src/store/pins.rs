@@ -1,0 +1,109 @@
+//! Keys that running requests use. They are not evicted, and what arrives for them is kept until a recall has judged it.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as MapEntry;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rumour_crdt::reconcile::Position;
+use rumour_crdt::{Entry, Hlc};
+
+use super::Store;
+
+/// The pinned keys of a store, by their hashes.
+#[derive(Default)]
+pub(super) struct Pins {
+    pins: Mutex<BTreeMap<u64, Pin>>,
+    /// Their number, which can be read without the lock.
+    len: AtomicUsize,
+}
+
+#[derive(Default)]
+pub(super) struct Pin {
+    users: usize,
+    /// The merge of all copies and deltas that have arrived and may be stale or incomplete. No client sees it.
+    pub(super) unproven: Option<Entry>,
+    /// The local time at which the owners were asked in vain. A write may start the key afresh.
+    pub(super) absent_since: Option<Hlc>,
+}
+
+/// Keeps keys pinned until it is dropped.
+pub(crate) struct Pinned<'a> {
+    store: &'a Store,
+    hashes: Vec<u64>,
+}
+
+impl Pins {
+    /// Calls `visit` if the key is pinned.
+    #[inline]
+    pub(super) fn with<R>(&self, hash: u64, visit: impl FnOnce(&mut Pin) -> R) -> Option<R> {
+        if self.len.load(Relaxed) == 0 { None } else { self.pins.lock().get_mut(&hash).map(visit) }
+    }
+
+    pub(super) fn contains(&self, hash: u64) -> bool {
+        self.with(hash, |_| ()).is_some()
+    }
+
+    fn add(&self, hashes: impl Iterator<Item = u64>) {
+        let mut pins = self.pins.lock();
+        hashes.for_each(|hash| pins.entry(hash).or_default().users += 1);
+        self.len.store(pins.len(), Relaxed);
+    }
+
+    fn remove(&self, hashes: impl Iterator<Item = u64>) {
+        let mut pins = self.pins.lock();
+        for hash in hashes {
+            if let MapEntry::Occupied(mut pin) = pins.entry(hash) {
+                pin.get_mut().users -= 1;
+                if pin.get().users == 0 {
+                    pin.remove();
+                }
+            }
+        }
+        self.len.store(pins.len(), Relaxed);
+    }
+}
+
+impl Pin {
+    pub(super) fn keep(&mut self, incoming: Entry) {
+        match &mut self.unproven {
+            // Merged into a whole state, a delta of a later epoch would look whole.
+            Some(kept) if kept.stamp() >= incoming.stamp() => drop(kept.merge(&incoming)),
+            kept => *kept = Some(incoming),
+        }
+    }
+}
+
+impl<'a> Pinned<'a> {
+    pub(crate) fn new(store: &'a Store) -> Self {
+        Self { store, hashes: Vec::new() }
+    }
+
+    pub(crate) fn add(&mut self, positions: &[Position]) {
+        self.store.pins.add(positions.iter().map(|at| at.hash));
+        self.hashes.extend(positions.iter().map(|at| at.hash));
+    }
+}
+
+impl Drop for Pinned<'_> {
+    fn drop(&mut self) {
+        self.store.pins.remove(self.hashes.drain(..));
+        self.store.keep_within_limit();
+    }
+}
+
+impl Store {
+    /// Pins keys until they are [unpinned](Self::unpin) as often.
+    pub(crate) fn pin<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) {
+        self.pins.add(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
+    }
+
+    pub(crate) fn unpin<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) {
+        self.pins.remove(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
+    }
+
+    pub(crate) fn is_pinned(&self, key: &[u8]) -> bool {
+        self.pins.contains(self.digest_key.key_hash(key))
+    }
+}

@@ -1,0 +1,180 @@
+//! The store's dealings with other owners: reviewing evictions against confirmations, and applying the purges that it is sent.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::MutexGuard;
+use rumour_crdt::reconcile::Position;
+use rumour_crdt::{ActorId, Hlc};
+
+use super::confirmations::{Capacity, Confirmations};
+use super::debts::{Debt, Debts};
+use super::horizon::Cause;
+use super::recent_evictions::Review;
+use super::record::Record;
+use super::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::database::{JOURNAL, database_of};
+
+/// What this node knows of the other owners. May be locked under a shard; nothing is locked under it.
+pub(crate) struct Peers {
+    pub(crate) confirmations: Confirmations,
+    pub(crate) debts: Debts,
+}
+
+/// What a purge did.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Purged {
+    pub(crate) dropped: u64,
+    /// Copies that may be stale, and that this node may not evict.
+    pub(crate) kept: u64,
+}
+
+impl Store {
+    pub(crate) fn peers(&self) -> MutexGuard<'_, Peers> {
+        self.peers.lock()
+    }
+
+    /// All owners have everything that was written until `floor`, so evicting it causes no debt.
+    pub(crate) fn raise_floor(&self, floor: Hlc) {
+        if self.memory.floor.fetch_max(floor.bits(), Relaxed) < floor.bits() {
+            self.peers().confirmations.raise_floor(floor);
+        }
+    }
+
+    pub(crate) fn floor_time(&self) -> Hlc {
+        Hlc::from_bits(self.memory.floor.load(Relaxed))
+    }
+
+    /// Without other owners there is nobody to recall a key from.
+    pub(crate) fn set_alone(&self, is_alone: bool) {
+        self.memory.is_alone.store(is_alone, Relaxed);
+    }
+
+    /// What this node tells its peers of its memory, unless it is being filled.
+    pub(crate) fn capacity(&self) -> Capacity {
+        let may_lack = self.evicts_any() && self.disk().is_none();
+        Capacity {
+            is_limited: self.may_evict_at_all(),
+            may_lack,
+            is_full: may_lack && self.memory.is_nearly_full(),
+        }
+    }
+
+    /// How many owners are still owed a purge.
+    pub(crate) fn creditors(&self) -> usize {
+        let peers = self.peers();
+        peers.debts.creditors(&peers.confirmations)
+    }
+
+    /// Settles confirmed evictions and turns overdue ones into debts. `due` names an owner that is owed a purge at once for all
+    /// that was reviewed until the given time. Returns the writers whose confirmations are still awaited.
+    pub(crate) fn review_evictions(&self, clock: Hlc, due: Option<(ActorId, Hlc)>) -> Vec<ActorId> {
+        let mut writers = Vec::new();
+        let shards = if self.memory.has_recent.swap(false, Relaxed) { SHARDS } else { 0 };
+        for index in 0..shards {
+            let mut shard = self.look_into(index);
+            if shard.recent.is_empty() {
+                continue;
+            }
+            let Peers { confirmations, debts } = &mut *self.peers();
+            let clock = clock.max(confirmations.updated());
+            shard.recent.review(&mut Review { confirmations, debts, clock, due, writers: &mut writers });
+            if !shard.recent.is_empty() {
+                self.memory.note_recent();
+            }
+        }
+        let Peers { confirmations, debts } = &mut *self.peers();
+        debts.review(confirmations, clock.max(confirmations.updated()));
+        writers.into_iter().filter(|(.., waits)| *waits).map(|(writer, ..)| writer).collect()
+    }
+
+    /// Drops the copies in one slot that may be stale by a debt, if their epoch is not above `until`.
+    pub(crate) fn purge_slot(&self, slot: u16, debt: &Debt, until: Hlc, purged: &mut Purged) {
+        let (slot, index) = (usize::from(slot), usize::from(slot) % SLOTS_PER_SHARD);
+        let is_stale = |hash, epoch: Hlc, version| {
+            epoch <= until
+                && debt.keys.get(hash).is_some_and(|write| write.may_be_missing_from(epoch, version))
+        };
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if self.may_evict_at_all() {
+            shard.recent.raise_horizon(slot, debt.until());
+        }
+        let mut stale = Vec::new();
+        for record in shard.slot(index).records() {
+            let hash = self.digest_key.key_hash(record.key());
+            if is_stale(hash, record.stamp(shard.actors()).time, record.version(shard.actors())) {
+                stale.push(hash);
+            }
+        }
+        for hash in stale {
+            let may_go = |record: &Record, _: &_| self.may_drop(slot, record);
+            let has_gone = self.take_out(&mut shard, (slot, hash), Cause::Stale, may_go);
+            *if has_gone { &mut purged.dropped } else { &mut purged.kept } += 1;
+        }
+        if !shard.slot(index).on_disk.all().is_empty() {
+            let mut open = shard.slot_mut(&self.digest_key, index);
+            purged.dropped += open.unlist_where(|one| is_stale(one.hash, one.epoch, one.version)) as u64;
+        }
+    }
+
+    /// The highest horizon of all slots.
+    pub(crate) fn highest_horizon(&self) -> Hlc {
+        let of_shard = |index| {
+            let shard = self.look_into(index);
+            (0..SLOTS_PER_SHARD).map(|slot| shard.recent.horizon(slot)).max()
+        };
+        (0..SHARDS).filter_map(of_shard).max().unwrap_or_default()
+    }
+
+    /// A slot is about to be filled from a peer that has evicted up to this epoch, and so may lack keys that other owners hold.
+    /// `is_new`: the slot holds nothing but what replication has brought so far.
+    pub(crate) fn inherit_horizon(&self, slot: u16, horizon: Hlc, is_new: bool) {
+        let (slot, index) = (usize::from(slot), usize::from(slot) % SLOTS_PER_SHARD);
+        if !self.may_evict_at_all() {
+            return;
+        }
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if is_new && shard.recent.horizon(slot) == Hlc::ZERO {
+            // Deltas that arrived before this were taken for whole keys.
+            let is_fragment = |record: &&Record| record.may_be_fragment() && self.may_drop(slot, record);
+            let fragments = shard.slot(index).records().filter(is_fragment);
+            for hash in Vec::from_iter(fragments.map(|record| self.digest_key.key_hash(record.key()))) {
+                self.take_out(&mut shard, (slot, hash), Cause::Stale, |_, _| true);
+            }
+        }
+        shard.recent.raise_horizon(slot, horizon);
+    }
+
+    /// A peer of wire version 2 has evicted keys, and cannot say up to which epoch.
+    pub(crate) fn assume_horizons(&self, horizon: Hlc) {
+        self.note_evictions();
+        if self.may_evict_at_all() && !self.memory.has_assumed_horizons.swap(true, Relaxed) {
+            (0..SHARDS * SLOTS_PER_SHARD)
+                .for_each(|slot| self.shard(slot).recent.raise_horizon(slot, horizon));
+        }
+    }
+
+    /// This node no longer holds a slot, or holds it anew: what it has evicted says nothing of what the owners hold.
+    pub(crate) fn forget_evictions(&self, slot: usize) {
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        shard.recent.clear_horizon(slot);
+        if !shard.slot(slot % SLOTS_PER_SHARD).on_disk.all().is_empty() {
+            shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).unlist_where(|_| true);
+        }
+    }
+
+    /// Whether an owner has confirmed every write in the entry at this position.
+    pub(crate) fn is_confirmed_for(&self, owner: ActorId, at: Position) -> bool {
+        let shard = self.shard(usize::from(at.slot));
+        let (slot, peers) = (shard.slot(usize::from(at.slot) % SLOTS_PER_SHARD), self.peers());
+        let is_confirmed = |(writer, time)| peers.confirmations.until(writer, owner) >= time;
+        let mut records = slot.find_hash(&self.digest_key, at.hash);
+        records.all(|record| {
+            let stamp = record.stamp(shard.actors());
+            database_of(record.key()) != JOURNAL
+                && match record.whole() {
+                    Some((entry, writes)) => writes.of(entry).all(is_confirmed),
+                    None => is_confirmed((stamp.writer(), stamp.time)),
+                }
+        })
+    }
+}
