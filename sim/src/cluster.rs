@@ -188,6 +188,11 @@ impl Cluster {
         let _ = self.shared.stores.set(Box::new(add));
     }
 
+    /// Whether the checkers see every change of the nodes; see [`add_stores`](Self::add_stores).
+    pub(crate) fn is_watched(&self) -> bool {
+        self.shared.stores.get().is_none()
+    }
+
     /// Puts nodes into zones, from their next start on.
     pub fn place_in_zones(&self, zones: &[Option<u8>]) {
         *self.shared.zones.lock() = zones.to_vec();

@@ -2,6 +2,7 @@
 //! the node must hold.
 
 mod collections;
+mod pressure;
 mod quorum;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use tokio::time::sleep;
 use crate::check::Shown;
 use crate::cluster::{Cluster, TAGGED_PREFIX};
 pub use collections::CollectionSettings;
+pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
 
@@ -160,7 +162,7 @@ struct Client {
 enum Operation {
     Set,
     SetExpiring,
-    SetConditionally,
+    SetIf(Condition),
     Delete,
     Expire,
     Persist,
@@ -170,10 +172,11 @@ enum Operation {
 }
 
 impl Operation {
-    const ALL: [(Self, u32); 9] = [
+    const ALL: [(Self, u32); 10] = [
         (Self::Set, 350),
         (Self::SetExpiring, 120),
-        (Self::SetConditionally, 60),
+        (Self::SetIf(Condition::IfAbsent), 30),
+        (Self::SetIf(Condition::IfPresent), 30),
         (Self::Delete, 110),
         (Self::Expire, 70),
         (Self::Persist, 30),
@@ -181,6 +184,14 @@ impl Operation {
         (Self::Scan, 10),
         (Self::Flush, 0),
     ];
+
+    /// Only operations that depend on the current value recall an evicted key.
+    fn access(self) -> Access {
+        match self {
+            Self::SetIf(Condition::IfPresent) | Self::Expire | Self::Persist => Access::Write,
+            _ => Access::Read,
+        }
+    }
 
     fn draw(rng: &mut SmallRng, flush_permille: u32) -> Self {
         let weight = |(operation, weight): &(Self, u32)| match operation {
@@ -214,9 +225,15 @@ impl Client {
     }
 
     /// Has the node fetch what it evicted, as doors do. The node to go on with, if it still runs, and what keeps the key there.
-    async fn recall(&self, node: usize, engine: &Engine, key: &[u8]) -> Option<(Engine, Option<PinGuard>)> {
-        let kept = match engine.lacks(key, Access::Write) {
-            true => Some(engine.recall([key], Access::Write).await),
+    async fn recall(
+        &self,
+        node: usize,
+        engine: &Engine,
+        key: &[u8],
+        access: Access,
+    ) -> Option<(Engine, Option<PinGuard>)> {
+        let kept = match engine.lacks(key, access) {
+            true => Some(engine.recall([key], access).await),
             false => None,
         };
         self.cluster.engine(node).map(|engine| (engine, kept))
@@ -227,17 +244,14 @@ impl Client {
         let place = self.rng.random_range(0.0..1.0_f64).powi(self.skew);
         let key = key_name((place * self.settings.keys as f64) as usize);
         let key = key.as_bytes();
-        let Some((engine, _kept)) = &self.recall(node, engine, key).await else { return };
+        let Some((engine, _kept)) = &self.recall(node, engine, key, operation.access()).await else { return };
         let changed = match operation {
             Operation::Set => self.set(engine, key, SetExpiry::Clear, Condition::Always),
             Operation::SetExpiring => {
                 let at_ms = self.expiry_ms(engine);
                 self.set(engine, key, SetExpiry::At(at_ms), Condition::Always)
             }
-            Operation::SetConditionally => {
-                let condition = if self.rng.random() { Condition::IfAbsent } else { Condition::IfPresent };
-                self.set(engine, key, SetExpiry::Keep, condition)
-            }
+            Operation::SetIf(condition) => self.set(engine, key, SetExpiry::Keep, condition),
             Operation::Delete => engine.delete(key),
             Operation::Expire => {
                 let at_ms = self.expiry_ms(engine);
@@ -260,11 +274,13 @@ impl Client {
         self.written += 1;
         let unique = (self.number * 1_000_000) as i64 + self.written as i64;
         let operation = self.settings.collections.operation(&mut self.rng, unique);
-        let Some((engine, _kept)) = &self.recall(node, engine, &operation.key).await else { return };
+        let Some((engine, _kept)) = &self.recall(node, engine, &operation.key, operation.access()).await
+        else {
+            return;
+        };
         let expires_at_ms = self.expiry_ms(engine);
         let changed = operation.perform(engine, expires_at_ms);
         if let Some(watch) = self.cluster.watch(node) {
-            watch.used(&operation.key);
             watch.shown_collection(&operation.key, &shown(engine, &operation.key));
         }
         self.tally.lock().contributions += u64::from(changed == Ok(true));
@@ -296,7 +312,6 @@ impl Client {
     /// Reads what was just written, or whatever is there.
     fn read(&self, node: usize, engine: &Engine, key: &[u8]) {
         if let Some(watch) = self.cluster.watch(node) {
-            watch.used(key);
             watch.shown(key, engine.get(key).as_ref());
         }
     }

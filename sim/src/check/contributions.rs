@@ -119,6 +119,14 @@ impl Contributions {
         })
     }
 
+    /// Lists the stamps of all writes that put an element, under any epoch.
+    pub(crate) fn puts<'a>(&'a self, key: &[u8], name: &'a [u8]) -> impl Iterator<Item = Stamp> + use<'a> {
+        let epochs = self.keys.get(key).into_iter().flat_map(BTreeMap::values);
+        epochs
+            .filter_map(move |epoch| epoch.elements.get(name))
+            .flat_map(|element| element.puts.keys().copied())
+    }
+
     /// The keys that were contributed to.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.keys.keys()

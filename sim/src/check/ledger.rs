@@ -1,5 +1,8 @@
 //! The cluster's book: every value that a client asked to write, every state that a node minted.
 
+mod evictions;
+mod lives;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -7,6 +10,9 @@ use rumour::internals::Removal;
 use rumour_crdt::{Body, Dot, Entry, Stamp};
 use tokio::time::Instant;
 
+pub(crate) use self::evictions::Eviction;
+use self::evictions::Evictions;
+pub(crate) use self::lives::Origins;
 use super::contributions::Contributions;
 use super::{Broken, Checked, Face, is_collection, require, show};
 use crate::cluster::Writers;
@@ -22,19 +28,14 @@ pub(crate) struct Ledger {
     flushed: Stamp,
     /// What became of keys that were invalidated, by their stamps.
     invalidated: BTreeMap<(Bytes, Stamp), Entry>,
-    /// Keys that some node evicted while a peer may have lacked the latest change, and when that last happened.
-    lost: BTreeMap<Bytes, Instant>,
-    /// Keys that any node evicted.
-    evicted: BTreeSet<Bytes>,
-    /// Of each key the highest state that a node held when it lost its memory, and the highest flush that such a node knew.
+    evictions: Evictions,
+    /// Of each key the highest state that a node held or had evicted when it lost its memory, and the highest flush that such a node knew.
     crashed: BTreeMap<Bytes, (Stamp, Stamp)>,
     crashed_flush: Stamp,
     /// Of each key the highest dead state that was removed because every member knew of it.
     collected: BTreeMap<Bytes, (Stamp, Stamp)>,
     /// Keys that were removed although not every member knew of them.
     forced: BTreeSet<Bytes>,
-    /// How often nodes removed a key that was dead.
-    forgotten: BTreeMap<Bytes, u64>,
     removals: Removals,
     /// When a node last passed over the member that grants loads, as that did not answer in time.
     pub(crate) granter_silent: Option<Instant>,
@@ -58,6 +59,7 @@ pub struct Removals {
 struct Minted {
     key: Bytes,
     entry: Entry,
+    origins: Origins,
 }
 
 impl Ledger {
@@ -70,13 +72,11 @@ impl Ledger {
             contributions,
             flushed: Stamp::ZERO,
             invalidated: BTreeMap::new(),
-            lost: BTreeMap::new(),
-            evicted: BTreeSet::new(),
+            evictions: Evictions::default(),
             crashed: BTreeMap::new(),
             crashed_flush: Stamp::ZERO,
             collected: BTreeMap::new(),
             forced: BTreeSet::new(),
-            forgotten: BTreeMap::new(),
             removals: Removals::default(),
             granter_silent: None,
         }
@@ -106,7 +106,8 @@ impl Ledger {
                 before.is_some_and(|before| (before.stamp(), before.body()) == (face.stamp, face.body));
             require(same_value, "a change of expiry leaves the value alone", || show(key))?;
         }
-        let minted = Minted { key: Bytes::copy_from_slice(key), entry: after.clone() };
+        let origins = self.origins_of_write(key, before, after);
+        let minted = Minted { key: Bytes::copy_from_slice(key), entry: after.clone(), origins };
         match self.minted.insert(newest.dot(), minted) {
             None => Ok(()),
             Some(first) => Err(Broken {
@@ -128,33 +129,15 @@ impl Ledger {
         require(asked_for, "a value was written by a client", || format!("{} = {body:?}", show(key)))
     }
 
-    /// A node evicted a key; if `unacknowledged`, although a peer may have lacked it.
-    pub(crate) fn evict(&mut self, key: &[u8], unacknowledged: bool, now: Instant) {
-        let key = Bytes::copy_from_slice(key);
-        if unacknowledged {
-            self.lost.insert(key.clone(), now);
-        }
-        self.evicted.insert(key);
-    }
-
-    pub(crate) fn was_evicted(&self, key: &[u8]) -> bool {
-        self.evicted.contains(key)
-    }
-
-    /// Whether writes of the key may have been lost because memory was needed more.
-    pub(crate) fn is_lost(&self, key: &[u8]) -> bool {
-        self.lost.contains_key(key)
-    }
-
-    /// When that last happened: it excuses no write that began later.
-    pub(crate) fn lost_at(&self, key: &[u8]) -> Option<Instant> {
-        self.lost.get(key).copied()
+    /// Whether anything was written yet.
+    pub(crate) fn has_writes(&self) -> bool {
+        !self.minted.is_empty()
     }
 
     /// A node lost its memory while it held these entries and knew of this flush.
-    pub(crate) fn crash(&mut self, entries: &BTreeMap<Bytes, Entry>, flushed: Stamp) {
-        for (key, entry) in entries {
-            let rank = Face::of(entry).rank();
+    pub(crate) fn crash(&mut self, node: &str, entries: &BTreeMap<Bytes, Entry>, flushed: Stamp) {
+        let held = entries.iter().map(|(key, entry)| (key, Face::of(entry).rank()));
+        for (key, rank) in held.chain(self.evictions.ranks_at(node)) {
             let highest = self.crashed.entry(key.clone()).or_insert(rank);
             *highest = rank.max(*highest);
         }
@@ -204,9 +187,6 @@ impl Ledger {
             || entry.kind(now_ms).is_none()
             || why == Removal::Gone && self.minted.values().any(|one| buried(&one));
         require(dead, "only what is dead is removed", || format!("{}: {face:?}, {why:?}", show(key)))?;
-        if why != Removal::Released {
-            *self.forgotten.entry(Bytes::copy_from_slice(key)).or_default() += 1;
-        }
         match why {
             Removal::Collected => {
                 self.removals.collected += 1;
@@ -232,11 +212,6 @@ impl Ledger {
         require(!returned, "what is deleted stays deleted", || {
             format!("{} shows {face:?} again, collected at {collected:?}", show(key))
         })
-    }
-
-    /// How often nodes have forgotten that a key was dead.
-    pub(crate) fn forgotten(&self, key: &[u8]) -> u64 {
-        self.forgotten.get(key).copied().unwrap_or(0)
     }
 
     /// Whether all was ever forgotten of a key.

@@ -16,9 +16,9 @@ use bytes::Bytes;
 use rumour_crdt::{Body, Entry, Expiry, Stamp};
 
 pub(crate) use self::contributions::{Contributions, Of, Shown, shown_of};
-pub(crate) use self::ledger::Ledger;
 pub use self::ledger::Removals;
-pub(crate) use self::replica::{Replica, Then};
+pub(crate) use self::ledger::{Eviction, Ledger, Origins};
+pub(crate) use self::replica::Replica;
 pub(crate) use self::watch::Watch;
 
 /// A rule that was broken, and how.

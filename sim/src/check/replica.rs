@@ -5,41 +5,19 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use crdts::CvRDT as _;
 use rumour::internals::Removal;
-use rumour_crdt::{ActorId, Body, Contents, Data, Dot, DotSet, Entry, Stamp};
-use tokio::time::Instant;
+use rumour_crdt::{ActorId, Body, Entry, Stamp};
 
-use super::{Broken, Checked, Face, is_collection, require, show};
+use super::{Broken, Checked, Face, require, show};
 
 /// What one incarnation of a node has seen. Decides every merge once more and never lets a key go back.
 #[derive(Debug)]
 pub(crate) struct Replica {
     entries: BTreeMap<Bytes, Entry>,
     flushed: Stamp,
-    /// This node's own latest writes of keys when they were evicted, with the epoch and the dot of its latest put or removal.
-    evicted: BTreeMap<Bytes, Own>,
     /// What each key had come to that was removed here with the knowledge of all.
     removed: BTreeMap<Bytes, (Stamp, Stamp)>,
     actor: Option<ActorId>,
     expired: u64,
-}
-
-/// What a node had written of a key by itself.
-#[derive(Debug)]
-struct Own {
-    latest: Option<Stamp>,
-    epoch: Stamp,
-    dot: Option<Dot>,
-    ends_at_ms: Option<u64>,
-    by: Then,
-}
-
-/// What was true of the cluster at some time: what a node gets back later of an evicted key is all that it had as long as it is true.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Then {
-    /// Since when all owners have been within reach.
-    pub(crate) calm_since: Option<Instant>,
-    /// How often the key had been forgotten: afterwards it begins anew.
-    pub(crate) forgotten: u64,
 }
 
 impl Replica {
@@ -47,7 +25,6 @@ impl Replica {
         Self {
             entries: BTreeMap::new(),
             flushed: Stamp::ZERO,
-            evicted: BTreeMap::new(),
             removed: BTreeMap::new(),
             actor: None,
             expired: 0,
@@ -146,40 +123,11 @@ impl Replica {
         self.store(key, after)
     }
 
-    /// What a key held was taken out of memory: from now on the key shows nothing, and whatever comes next is as good as new.
-    pub(crate) fn evict(&mut self, key: &[u8], entry: &Entry, then: Then, now_ms: u64) -> Checked {
+    /// An entry was evicted or purged. The ledger checks what may come back.
+    pub(crate) fn evict(&mut self, key: &[u8], entry: &Entry, now_ms: u64) -> Checked {
         self.check_before(key, Some(entry), now_ms)?;
-        require(entry.is_visible(), "only what shows is evicted", || format!("{} was {entry:?}", show(key)))?;
         self.entries.remove(key);
-        let is_own = |actor: &ActorId| Some(*actor) == self.actor;
-        let latest = Some(entry.newest()).filter(|newest| is_own(&newest.actor));
-        let dot = entry.contents().and_then(seen).and_then(|seen| seen.tops().find(|dot| is_own(&dot.actor)));
-        let (epoch, ends_at_ms) = (entry.stamp(), entry.expiry().at_ms);
-        self.evicted.insert(Bytes::copy_from_slice(key), Own { latest, epoch, dot, ends_at_ms, by: then });
         Ok(())
-    }
-
-    /// A key that was evicted is whole again, says the node: is there what it wrote itself and all peers had acknowledged?
-    pub(crate) fn check_whole(&self, key: &[u8], now: Then, now_ms: u64) -> Checked {
-        let Some(own) = self.evicted.get(key) else { return Ok(()) };
-        let may_lack = own.by != now || now.calm_since.is_none();
-        let Some(held) = self.entries.get(key) else {
-            let may_be_gone = may_lack || own.ends_at_ms.is_some_and(|at_ms| at_ms <= now_ms);
-            return require(may_be_gone, "what was evicted comes back", || {
-                format!("{} shows nothing and had {own:?}", show(key))
-            });
-        };
-        let lacks = |dot| held.contents().and_then(seen).is_none_or(|seen| !seen.contains(dot));
-        // What only an owner has that is down is not waited for: the rest is taken for all, until that owner is back. And who was cut off may bring back the
-        // value that was overwritten meanwhile.
-        let may_be_older = now.calm_since.is_none() || may_lack && !is_collection(key);
-        // Who replaced it need not have seen all of it.
-        let is_whole = held.stamp() > own.epoch
-            || own.latest.is_none_or(|latest| held.newest() >= latest || may_be_older)
-                && (may_lack || !own.dot.is_some_and(lacks));
-        require(is_whole, "what comes back after eviction is whole", || {
-            format!("{} is {held:?} and had {own:?}", show(key))
-        })
     }
 
     /// A flush took effect.
@@ -189,14 +137,12 @@ impl Replica {
         })?;
         self.flushed = watermark;
         self.entries.retain(|_, entry| entry.stamp() >= watermark);
-        self.evicted.retain(|_, own| own.epoch >= watermark);
         Ok(())
     }
 
     /// A record was removed.
     pub(crate) fn remove(&mut self, key: &[u8], entry: &Entry, why: Removal) -> Checked {
         let known = self.entries.remove(key);
-        self.evicted.remove(key);
         let same = known.as_ref().map(Face::of) == Some(Face::of(entry));
         // After the others, what this node cannot prove to have seen may come back: better that than to lose a write.
         if why == Removal::Collected {
@@ -235,16 +181,6 @@ impl Replica {
         }
         self.entries.insert(Bytes::copy_from_slice(key), after.clone());
         Ok(())
-    }
-}
-
-/// Which puts and removals a collection has seen.
-fn seen(contents: &Contents) -> Option<&DotSet> {
-    match contents.data() {
-        Data::Counter(_) => None,
-        Data::Values(fields) | Data::Map(fields) => Some(fields.seen()),
-        Data::Set(fields) => Some(fields.seen()),
-        Data::SortedSet(fields) => Some(fields.seen()),
     }
 }
 

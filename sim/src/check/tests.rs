@@ -5,7 +5,7 @@ use rumour::internals::Removal;
 use rumour_crdt::{ActorId, Contents, Data, Entry, Hlc, Kind, Origin, Stamp};
 use tokio::time::Instant;
 
-use super::{Broken, Checked, Ledger, Replica, Then};
+use super::{Broken, Checked, Eviction, Ledger, Replica};
 use crate::cluster::Writers;
 
 const KEY: &[u8] = b"key";
@@ -156,25 +156,72 @@ fn a_replica_keeps_what_was_flushed_away() {
     assert_eq!(replica.merge(KEY, None, &new, &new, NOW_MS), Ok(()));
 }
 
+const RETURNS: &str = "an evicted key never returns older or in part";
+const OUTLASTS: &str = "no old or partial copy outlasts an eviction";
+
+/// Returns a ledger in which these writes were made, each over the state before it, and `small` evicted the last one.
+fn evicted_after(writes: &[&Entry]) -> Ledger {
+    let (mut ledger, mut before) = (Ledger::new(Writers::Anyone), None);
+    for write in writes {
+        assert_eq!(ledger.mint(KEY, before.replace(*write), write), Ok(()));
+    }
+    let entry = before.expect("there is a write").clone();
+    ledger.evict(KEY, Eviction { node: "small".to_owned(), by_owner: true, entry, at: Instant::now() });
+    ledger
+}
+
 #[test]
-fn what_comes_back_after_eviction_has_what_was_written() {
+fn only_a_protected_copy_may_outlive_an_evicted_value() {
+    let (old, new) = (value("old", None, stamp(5, 1, 1)), value("new", None, stamp(6, 1, 2)));
+    let mut ledger = evicted_after(&[&old, &new]);
+    assert_eq!(ledger.check_stored("small", KEY, &new, true), Ok(()));
+    assert_eq!(ledger.check_stored("other", KEY, &old, true), Ok(()));
+    assert_breaks(ledger.check_stored("small", KEY, &old, true), RETURNS);
+    assert_breaks(ledger.check_at_rest(KEY, &old, &[]), OUTLASTS);
+    ledger.protect("large", KEY, &old, Instant::now());
+    assert_eq!(ledger.check_stored("small", KEY, &old, true), Ok(()));
+    assert_eq!(ledger.check_at_rest(KEY, &old, &[]), Ok(()));
+    ledger.protect("large", KEY, &new, Instant::now());
+    assert_breaks(ledger.check_at_rest(KEY, &old, &[]), OUTLASTS);
+}
+
+#[test]
+fn a_crash_excuses_an_old_value_only_if_no_survivor_evicted_the_new_one() {
+    let (old, new) = (value("old", None, stamp(5, 1, 1)), value("new", None, stamp(6, 1, 2)));
+    let mut ledger = evicted_after(&[&old, &new]);
+    ledger.crash("writer", &[(Bytes::from_static(KEY), new)].into(), Stamp::ZERO);
+    assert_breaks(ledger.check_at_rest(KEY, &old, &["small".to_owned()]), OUTLASTS);
+    assert_eq!(ledger.check_at_rest(KEY, &old, &[]), Ok(()));
+}
+
+#[test]
+fn an_evicted_set_returns_whole_or_starts_afresh() {
     let one = set(None, b"a", stamp(5, 1, 1));
-    let mut replica = Replica::new();
-    let then = Then { calm_since: Some(Instant::now()), forgotten: 0 };
-    assert_eq!(replica.mint(KEY, None, &one, NOW_MS), Ok(()));
     let two = set(Some(&one), b"b", stamp(7, 1, 3));
-    assert_eq!(replica.mint(KEY, Some(&one), &two, NOW_MS), Ok(()));
-    assert_eq!(replica.evict(KEY, &two, then, NOW_MS), Ok(()));
-    assert_eq!(replica.merge(KEY, None, &one, &one, NOW_MS), Ok(()));
-    assert_breaks(replica.check_whole(KEY, then, NOW_MS), "what comes back after eviction is whole");
-    let later = set(None, b"c", stamp(9, 2, 1));
-    let mut replica = Replica::new();
-    assert_eq!(replica.mint(KEY, None, &one, NOW_MS), Ok(()));
-    assert_eq!(replica.evict(KEY, &one, then, NOW_MS), Ok(()));
-    assert_breaks(replica.check_whole(KEY, then, NOW_MS), "what was evicted comes back");
-    assert_eq!(replica.merge(KEY, None, &later, &later, NOW_MS), Ok(()));
-    assert_breaks(replica.check_whole(KEY, then, NOW_MS), "what comes back after eviction is whole");
-    assert_eq!(replica.check_whole(KEY, Then { calm_since: None, ..then }, NOW_MS), Ok(()));
+    let fragment = set(None, b"b", stamp(7, 1, 3));
+    let fresh = set(None, b"c", stamp(9, 2, 1));
+    let mut ledger = evicted_after(&[&one, &two]);
+    assert_eq!(ledger.mint(KEY, None, &fresh), Ok(()));
+    for whole in [&two, &fresh] {
+        assert_eq!(ledger.check_stored("small", KEY, whole, true), Ok(()));
+        assert_eq!(ledger.check_at_rest(KEY, whole, &[]), Ok(()));
+    }
+    // Not even a node that never evicts may show a fragment.
+    ledger.protect("large", KEY, &fragment, Instant::now());
+    for partial in [&one, &fragment] {
+        assert_breaks(ledger.check_stored("small", KEY, partial, true), RETURNS);
+        assert_breaks(ledger.check_at_rest(KEY, partial, &[]), OUTLASTS);
+    }
+}
+
+#[test]
+fn a_deleted_set_does_not_return_when_its_tombstone_is_evicted() {
+    let deleted = set(None, b"a", stamp(5, 1, 1));
+    let mut ledger = evicted_after(&[&deleted, &Entry::tombstone(stamp(6, 1, 2), Some(&deleted))]);
+    assert_breaks(ledger.check_stored("small", KEY, &deleted, false), RETURNS);
+    let fresh = set(None, b"c", stamp(9, 2, 1));
+    assert_eq!(ledger.mint(KEY, None, &fresh), Ok(()));
+    assert_eq!(ledger.check_stored("small", KEY, &fresh, true), Ok(()));
 }
 
 #[test]

@@ -3,16 +3,15 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour::NodeId;
-use rumour::internals::{Access, Engine, Observer, Removal};
+use rumour::internals::{Engine, Observer, Removal};
 use rumour_crdt::{Body, Entry, Stamp};
 use tokio::time::Instant;
 
-use super::{Broken, Checked, Ledger, Replica, Shown, Then, require, shown_of};
+use super::{Broken, Checked, Eviction, Ledger, Replica, Shown, is_collection, require, shown_of};
 use crate::clock::SimClock;
 use crate::runner::World;
 
@@ -55,10 +54,6 @@ impl fmt::Debug for Shortened<'_> {
     }
 }
 
-/// After a fault is over nodes have found each other again by then: an attempt to connect that began before may last, and the next one comes up to twelve
-/// seconds later.
-const SETTLED_AFTER: Duration = Duration::from_secs(20);
-
 /// Watches one incarnation from its start until long after its end.
 pub(crate) struct Watch {
     world: World,
@@ -74,6 +69,10 @@ pub(crate) struct Watch {
     skew_ms_max: u64,
     /// The highest stamp that this node's peers knew when it was started, where it must have heard of that.
     floor: Stamp,
+    /// Tests whether this node must keep an entry although other nodes evict.
+    is_protected: fn(&Entry) -> bool,
+    /// Whether the node started before the first write of the run, so that every write was meant to reach it.
+    saw_all_writes: bool,
     seen: Mutex<Seen>,
 }
 
@@ -93,7 +92,29 @@ impl Watch {
     ) -> Self {
         let seen = Mutex::new(Seen { replica: Replica::new(), ended: false });
         let (engine, early_ms_max) = (OnceLock::new(), Arc::default());
-        Self { world, label, clock, engine, ledger, early_ms_max, skew_ms_max, floor: Stamp::ZERO, seen }
+        let saw_all_writes = !ledger.lock().has_writes();
+        Self {
+            world,
+            label,
+            clock,
+            engine,
+            ledger,
+            early_ms_max,
+            skew_ms_max,
+            floor: Stamp::ZERO,
+            is_protected: |_| false,
+            saw_all_writes,
+            seen,
+        }
+    }
+
+    /// Sets which entries the node may not evict.
+    pub(crate) fn protecting(self, is_protected: fn(&Entry) -> bool) -> Self {
+        Self { is_protected, ..self }
+    }
+
+    pub(crate) fn saw_all_writes(&self) -> bool {
+        self.saw_all_writes
     }
 
     /// The same for a node whose every stamp must lie above `floor`.
@@ -164,11 +185,7 @@ impl Watch {
         let seen = self.seen.lock();
         let visible = |(key, entry): (&Bytes, &Entry)| entry.kind(now_ms).map(|_| key.clone());
         let expected: BTreeSet<_> = seen.replica.entries().iter().filter_map(visible).collect();
-        let evicted = |key: &Bytes| {
-            keys.contains(key)
-                && self.ledger.lock().was_evicted(key)
-                && self.engine.get().is_some_and(|engine| engine.lacks(key, Access::Read))
-        };
+        let evicted = |key: &Bytes| keys.contains(key) && self.ledger.lock().was_evicted_at(&self.label, key);
         let differing = keys.symmetric_difference(&expected).filter(|key| !evicted(key));
         let differing: Vec<_> = differing.map(|key| super::show(key)).collect();
         if !differing.is_empty() {
@@ -187,21 +204,36 @@ impl Watch {
         }));
     }
 
-    /// A client is about to use a key: what was evicted here and is not lacking any more, says the node, must be all that it was.
-    pub(crate) fn used(&self, key: &[u8]) {
-        let now_ms = self.now_ms();
-        let replica = &self.seen.lock().replica;
-        if self.engine.get().is_some_and(|engine| !engine.lacks(key, Access::Write)) {
-            let ledger = self.ledger.lock();
-            if !ledger.is_lost(key) {
-                self.report(replica.check_whole(key, self.then(&ledger, key), now_ms));
-            }
+    fn is_owner(&self, key: &[u8]) -> bool {
+        self.engine.get().is_some_and(|engine| engine.holds(key))
+    }
+
+    /// Checks a state that the node has just stored against its evictions.
+    fn stored(&self, key: &[u8], before: Option<&Entry>, after: &Entry) {
+        if !self.is_owner(key) {
+            return;
+        }
+        let is_shown = after.kind(self.now_ms()).is_some();
+        let mut ledger = self.ledger.lock();
+        if is_shown {
+            self.report(ledger.check_stored(&self.label, key, after, before.is_none()));
+        }
+        if (self.is_protected)(after) {
+            ledger.protect(&self.label, key, after, Instant::now());
         }
     }
 
-    fn then(&self, ledger: &Ledger, key: &[u8]) -> Then {
-        let calm_since = self.world.network().calm_since().filter(|since| since.elapsed() >= SETTLED_AFTER);
-        Then { calm_since, forgotten: ledger.forgotten(key) }
+    /// Records an entry that the node evicted, purged, or discarded on arrival.
+    fn dropped(&self, key: &[u8], entry: &Entry) {
+        let by_owner = self.is_owner(key);
+        self.report(require(
+            !(by_owner && (self.is_protected)(entry)),
+            "a node evicts only what its policy allows",
+            || format!("{} was {entry:?}", super::show(key)),
+        ));
+        let eviction =
+            Eviction { node: self.label.clone(), by_owner, entry: entry.clone(), at: Instant::now() };
+        self.ledger.lock().evict(key, eviction);
     }
 
     /// Reports what a book refused.
@@ -237,6 +269,7 @@ impl Observer for Watch {
             "a node has heard its peers' clocks before it writes",
             || format!("{} is not above {}", after.newest(), self.floor),
         ));
+        self.stored(key, before, after);
         self.change("a write", |replica, now_ms| replica.mint(key, before, after, now_ms));
     }
 
@@ -252,6 +285,10 @@ impl Observer for Watch {
             "nothing from the far future is merged",
             || format!("{} of {} lies {ahead_ms} ms ahead", incoming.newest(), super::show(key)),
         ));
+        if before.is_some_and(|before| before.stamp() != incoming.stamp()) && is_collection(key) {
+            self.ledger.lock().epochs_met(key, Instant::now());
+        }
+        self.stored(key, before, after);
         self.change("a merge", |replica, now_ms| replica.merge(key, before, incoming, after, now_ms));
     }
 
@@ -269,11 +306,10 @@ impl Observer for Watch {
         self.change("an expiry", |replica, now_ms| replica.expire(key, after, now_ms));
     }
 
-    fn evicted(&self, node: &NodeId, key: &[u8], entry: &Entry, unacknowledged: bool) {
+    fn evicted(&self, node: &NodeId, key: &[u8], entry: &Entry, _unacknowledged: bool) {
         self.world.trace().merge_into(node.as_str(), "eviction", key, entry.version(), &State(entry));
-        self.ledger.lock().evict(key, unacknowledged, Instant::now());
-        let then = self.then(&self.ledger.lock(), key);
-        self.change("an eviction", |replica, now_ms| replica.evict(key, entry, then, now_ms));
+        self.dropped(key, entry);
+        self.change("an eviction", |replica, now_ms| replica.evict(key, entry, now_ms));
     }
 
     fn flushed(&self, node: &NodeId, watermark: Stamp) {

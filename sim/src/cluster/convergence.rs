@@ -1,18 +1,32 @@
 //! Whether running nodes have become one: that all list each other, and that owners hold the same.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour::MemberState;
-use rumour::placement::{SLOTS, slot_of};
+use rumour::internals::Engine;
+use rumour::placement::SLOTS;
+use rumour::{EvictionPolicy, MemberState};
+use rumour_crdt::{ActorId, Entry};
 
 use super::Cluster;
-use super::inspect::{DIFFERENCES_SHOWN, Snapshot};
-use crate::check::show;
+use super::inspect::DIFFERENCES_SHOWN;
+use crate::check::{Ledger, Replica, Watch, show};
+
+/// A running node with its entries at one moment.
+struct Holder {
+    watch: Arc<Watch>,
+    engine: Engine,
+    actor: Option<ActorId>,
+    may_evict: bool,
+    has_evicted: bool,
+    entries: BTreeMap<Bytes, Entry>,
+}
 
 impl Cluster {
-    /// Waits until all running nodes list each other as healthy and hold the same. Returns how long that took;
+    /// Waits until all running nodes list each other as healthy and hold the same, apart from keys that they evicted.
+    /// Returns how long that took;
     /// when it took longer than `within`, that is a violation.
     pub async fn converge(&self, within: Duration) -> Option<Duration> {
         let took = self.wait_until(within, || self.unlike().is_none()).await;
@@ -36,21 +50,28 @@ impl Cluster {
                 return Some(format!("{name} sees {}", members.collect::<Vec<_>>().join(", ")));
             }
         }
-        if self.world().ownership().replicas.is_some() {
-            return self.unlike_owners();
-        }
-        let mut digests = Vec::new();
-        self.with_running(|_, running| digests.push(running.node.digest()));
-        if digests.windows(2).all(|pair| pair[0] == pair[1]) {
-            return None;
-        }
-        let all: Vec<_> = views.iter().map(|(name, _)| name).collect();
-        let differences = self.differences(&all, |_| true);
-        (!differences.is_empty()).then(|| format!("replicas differ: {differences}"))
+        self.unlike_owners()
     }
 
     /// The first thing that keeps slots from being held by as many nodes as own them, and by all alike.
     pub(super) fn unlike_owners(&self) -> Option<String> {
+        let is_alike = match self.world().ownership().replicas {
+            Some(_) => match self.compare_slots() {
+                Ok(is_alike) => is_alike,
+                Err(misplaced) => return Some(misplaced),
+            },
+            None => {
+                let mut digests = Vec::new();
+                self.with_running(|_, running| digests.push(running.node.digest()));
+                digests.windows(2).all(|pair| pair[0] == pair[1])
+            }
+        };
+        let differences = if is_alike { Vec::new() } else { self.differences() };
+        (!differences.is_empty()).then(|| format!("owners differ: {}", differences.join("; ")))
+    }
+
+    /// Returns whether the owners of each slot have equal digests. Fails if a slot or a key is not with exactly its owners.
+    fn compare_slots(&self) -> Result<bool, String> {
         let mut foreign = None;
         self.with_running(|name, running| {
             let copies = if foreign.is_none() { running.node.foreign_copies() } else { 0 };
@@ -58,53 +79,81 @@ impl Cluster {
                 foreign = Some(format!("{name} has {copies} keys that others own"));
             }
         });
-        if foreign.is_some() {
-            return foreign;
+        if let Some(foreign) = foreign {
+            return Err(foreign);
         }
         let mut nodes = Vec::new();
         self.with_running(|name, running| {
             nodes.push((name.to_owned(), running.node.slot_digests()));
         });
         let owners = self.owners().min(nodes.len());
+        let mut is_alike = true;
         for slot in 0..SLOTS {
             let held: Vec<_> =
                 nodes.iter().filter_map(|(name, digests)| Some((name, digests[slot]?))).collect();
             if held.len() != owners {
                 let holders: Vec<_> = held.iter().map(|(name, _)| *name).collect();
-                return Some(format!("slot {slot} is held by {holders:?} and has {owners} owners"));
+                return Err(format!("slot {slot} is held by {holders:?} and has {owners} owners"));
             }
-            if held.windows(2).any(|pair| pair[0].1 != pair[1].1) {
-                let holders: Vec<_> = held.iter().map(|(name, _)| *name).collect();
-                let differences = self.differences(&holders, |key| usize::from(slot_of(key)) == slot);
-                if !differences.is_empty() {
-                    return Some(format!("owners of slot {slot} differ: {differences}"));
-                }
-            }
+            is_alike &= held.windows(2).all(|pair| pair[0].1 == pair[1].1);
         }
-        None
+        Ok(is_alike)
     }
 
-    /// Those of the `wanted` keys that these nodes do not hold alike, a few of them. Where some hold what is dead, others may have removed it.
-    fn differences(&self, nodes: &[&String], wanted: impl Fn(&Bytes) -> bool) -> String {
-        let mut versions: BTreeMap<Bytes, (BTreeMap<String, u64>, bool)> = BTreeMap::new();
-        for Snapshot { name, now_ms, entries, .. } in &self.snapshots() {
-            for (key, entry) in entries.iter().filter(|(key, _)| nodes.contains(&name) && wanted(key)) {
-                let (held, visible) = versions.entry(key.clone()).or_default();
-                held.insert(name.clone(), entry.version());
-                *visible |= entry.kind(*now_ms).is_some();
-            }
-        }
-        describe(&versions, nodes.len())
+    /// Describes a few keys on which their owners disagree. A dead entry may have been removed at some of them.
+    fn differences(&self) -> Vec<String> {
+        let holders = self.holders();
+        let ledger = self.ledger().lock();
+        let is_partial = self.owners() < self.len();
+        let keys: BTreeSet<&Bytes> = holders.iter().flat_map(|holder| holder.entries.keys()).collect();
+        let describe = |key: &Bytes| {
+            let owners = holders.iter().filter(|holder| !is_partial || holder.engine.holds(key));
+            let copies: Vec<_> =
+                owners.clone().filter_map(|owner| Some((owner, owner.entries.get(key)?))).collect();
+            let is_shown = copies.iter().any(|(owner, entry)| entry.kind(owner.engine.now_ms()).is_some());
+            let writer_kept_it = copies.iter().any(|(owner, entry)| {
+                owner.actor == Some(entry.newest().actor) && !ledger.was_evicted_at(owner.watch.label(), key)
+            });
+            let mut lacking = owners.filter(|owner| !owner.entries.contains_key(key));
+            let lacking =
+                lacking.find(|owner| is_shown && !owner.may_lack(&ledger, key, writer_kept_it, is_partial));
+            let differs = copies.windows(2).any(|pair| pair[0].1.version() != pair[1].1.version());
+            (differs || lacking.is_some()).then(|| {
+                let versions: BTreeMap<_, _> =
+                    copies.iter().map(|(owner, entry)| (owner.watch.label(), entry.version())).collect();
+                let lacking = lacking.map(|owner| format!(" and is missing at {}", owner.watch.label()));
+                format!("{} is {versions:x?}{}", show(key), lacking.unwrap_or_default())
+            })
+        };
+        keys.into_iter().filter_map(describe).take(DIFFERENCES_SHOWN).collect()
+    }
+
+    fn holders(&self) -> Vec<Holder> {
+        let mut holders = Vec::new();
+        self.with_running(|_, running| {
+            let engine = running.node.engine();
+            let memory = engine.memory();
+            holders.push(Holder {
+                watch: running.watch.clone(),
+                engine,
+                actor: running.watch.replica(Replica::actor),
+                may_evict: memory.max_bytes > 0 && memory.policy != EvictionPolicy::NoEviction,
+                has_evicted: memory.evicted > 0,
+                entries: running.node.export().into_iter().collect(),
+            });
+        });
+        holders
     }
 }
 
-/// Names a few of the keys that so many nodes do not hold alike. Of each key: the version that each node holds, and whether it shows anywhere.
-fn describe(versions: &BTreeMap<Bytes, (BTreeMap<String, u64>, bool)>, nodes: usize) -> String {
-    let unlike = |(held, visible): &(BTreeMap<String, u64>, bool)| {
-        (*visible && held.len() != nodes)
-            || held.values().any(|version| Some(version) != held.values().next())
-    };
-    let shown = versions.iter().filter(|(_, held)| unlike(held)).take(DIFFERENCES_SHOWN);
-    let shown = shown.map(|(key, (held, _))| format!("{} is {held:x?}", show(key)));
-    shown.collect::<Vec<_>>().join("; ")
+impl Holder {
+    /// Whether this owner may lack a key that another owner shows.
+    fn may_lack(&self, ledger: &Ledger, key: &[u8], writer_kept_it: bool, slots_move: bool) -> bool {
+        // A new owner takes only what its source still holds, and only as much as fits.
+        let was_filled = slots_move || !self.watch.saw_all_writes();
+        self.may_evict
+            && (ledger.was_evicted_at(self.watch.label(), key)
+                || ledger.was_evicted(key) && (was_filled || !writer_kept_it)
+                || was_filled && self.has_evicted)
+    }
 }

@@ -6,15 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour::config::HANDED_KEYS_LIMIT;
-use rumour::internals::Access;
-use rumour::placement::{SLOTS, slot_of};
+use rumour::placement::SLOTS;
 use rumour_crdt::{Body, Entry, Stamp};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{Cluster, Running, node_name};
-use crate::check::{Face, Ledger, show};
+use crate::check::{Face, show};
 
 /// How long clients use a key at most before they let go of it.
 const USE_BOUND: Duration = Duration::from_secs(7);
@@ -25,7 +24,7 @@ pub(super) const DIFFERENCES_SHOWN: usize = 5;
 pub(super) struct Snapshot {
     pub(super) name: String,
     digest: u64,
-    /// Hash over all keys and versions, those of evicted entries included.
+    /// Hash over all keys and versions, including those on disk.
     versions: u64,
     pub(super) entries: Vec<(Bytes, Entry)>,
     pub(super) now_ms: u64,
@@ -38,17 +37,6 @@ pub(crate) struct Held {
     keys: BTreeMap<Bytes, (Stamp, Stamp)>,
     /// The incarnations that ran.
     holders: Vec<String>,
-}
-
-impl Running {
-    /// Tells which keys the node says that it lacks, and with reason: it does not hold their slots, or somebody evicted them.
-    pub(super) fn may_lack<'a>(&self, ledger: &'a Ledger) -> impl Fn(&[u8]) -> bool + use<'a> {
-        let (engine, slots) = (self.node.engine(), self.node.slot_digests());
-        move |key| {
-            engine.lacks(key, Access::Read)
-                && (slots[usize::from(slot_of(key))].is_none() || ledger.was_evicted(key))
-        }
-    }
 }
 
 impl Cluster {
@@ -209,7 +197,8 @@ impl Cluster {
     /// Checks that the nodes, being equal, hold what they must: of each key the highest write that was not
     /// flushed; the same at the doors as in the store.
     ///
-    /// Each excuse needs an event in the ledger: the crash of a node that held the write, an eviction of the key, a tombstone of it that was forced out.
+    /// Each excuse needs an event in the ledger: the crash of a node that held the write, or a tombstone that was forced out. A key that was
+    /// evicted may be missing, but a copy that is left must be the latest.
     pub fn check_outcome(&self) {
         let clocks_were_wrong = self.shared.clocks_were_wrong.load(Ordering::Relaxed);
         let ledger = self.ledger().lock();
@@ -228,7 +217,7 @@ impl Cluster {
                     self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
                 }
             }
-            let may_lack = running.may_lack(&ledger);
+            let engine = running.node.engine();
             let face = |key: &Bytes| held.get(key).map(|entry| Face::at(entry, now_ms));
             let excused = |key: &Bytes, wanted: &Entry| {
                 let rank = Some(Face::of(wanted).rank());
@@ -237,15 +226,15 @@ impl Cluster {
                 // A node whose clock was ahead let the value go; the others keep it until their time comes, or never had it.
                 let expired_early = let_go.contains(&(key.clone(), Face::of(wanted).rank()))
                     && face(key).is_none_or(|face| face == Face { body: &Body::Expired, ..Face::of(wanted) });
-                let evicted = may_lack(key) || ledger.is_lost(key);
                 // What is dead may have been removed.
                 let collected = face(key).is_none() && Face::at(wanted, now_ms).visible().is_none();
                 // Where a tombstone was forced out, what was written beside it and not seen is kept.
                 let unburied = ledger.was_forced_out(key) && Face::at(wanted, now_ms).visible().is_none();
-                lost_with_its_holder || expired_early || collected || unburied || evicted
+                lost_with_its_holder || expired_early || collected || unburied
             };
             let wrong = expected
                 .iter()
+                .filter(|(key, _)| engine.holds(key) && !ledger.was_evicted(key))
                 .filter(|(key, wanted)| face(key) != Some(Face::at(wanted, now_ms)) && !excused(key, wanted))
                 .map(|(key, wanted)| format!("{} is {:?}, expected {wanted:?}", show(key), face(key)));
             let wrong: Vec<_> = wrong.collect();
@@ -255,12 +244,32 @@ impl Cluster {
                 self.world().violation("the highest acknowledged write wins", detail);
             }
             for key in expected.keys() {
-                let shown = running.node.engine().get(key);
+                let shown = engine.get(key);
                 running.watch.shown(key, shown.as_ref());
             }
         });
         drop(ledger);
         self.check_contributions();
+        self.check_evicted_keys();
+    }
+
+    /// Checks that every remaining copy of a key that some node evicted is current and complete.
+    fn check_evicted_keys(&self) {
+        let snapshots = self.snapshots();
+        let running: Vec<String> = snapshots.iter().map(|snapshot| snapshot.name.clone()).collect();
+        let ledger = self.ledger().lock();
+        let mut checked = BTreeSet::new();
+        for Snapshot { name, entries, now_ms, .. } in &snapshots {
+            for (key, entry) in entries {
+                if ledger.was_evicted(key)
+                    && entry.kind(*now_ms).is_some()
+                    && checked.insert((key, entry.version()))
+                    && let Err(broken) = ledger.check_at_rest(key, entry, &running)
+                {
+                    self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
+                }
+            }
+        }
     }
 
     /// What nodes hold as expired: keys and the ranks of their entries.
@@ -283,21 +292,10 @@ impl Cluster {
         holders.values().filter(|holders| **holders < snapshots.len()).count() as u64
     }
 
-    /// Waits until no running node remembers anything dead and all are equal to the last bit; when that takes longer than
+    /// Waits until no running node remembers anything dead and all agree; when that takes longer than
     /// `within`, it is a violation.
     pub async fn forget_the_dead(&self, within: Duration) {
-        let clean = || {
-            let (mut dead, mut digests) = (0, Vec::new());
-            self.with_running(|_, running| {
-                dead += running.node.status().tombstones;
-                digests.push(running.node.digest());
-            });
-            dead == 0
-                && match self.world().ownership().replicas {
-                    Some(_) => self.unlike_owners().is_none(),
-                    None => digests.windows(2).all(|pair| pair[0] == pair[1]),
-                }
-        };
+        let clean = || self.sum(|status| status.tombstones) == 0 && self.unlike_owners().is_none();
         if self.wait_until(within, clean).await.is_none() {
             let mut detail = format!("not within {} s:", within.as_secs());
             self.with_running(|name, running| {

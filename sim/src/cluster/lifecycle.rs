@@ -9,8 +9,8 @@ use std::time::Duration;
 use rand::Rng;
 use rumour::internals::Environment;
 use rumour::placement::Replicas;
-use rumour::{NamespaceSettings, Node, NodeError};
-use rumour_crdt::Stamp;
+use rumour::{EvictionPolicy, NamespaceSettings, Node, NodeError};
+use rumour_crdt::{Entry, Stamp};
 
 use super::{Cluster, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, TAGGED_PREFIX, node_name};
 use crate::check::{Replica, Watch};
@@ -62,10 +62,11 @@ impl Cluster {
         let skew_ms_max = u64::try_from(shared.tuning.max_clock_skew.as_millis()).unwrap_or(u64::MAX);
         let watch =
             Watch::new(shared.world.clone(), label, clock.clone(), shared.ledger.clone(), skew_ms_max);
-        let watch = Arc::new(watch.above(floor).expiring(shared.early_ms_max.clone()));
+        let watch = watch.above(floor).expiring(shared.early_ms_max.clone());
+        let watch = Arc::new(watch.protecting(self.protection(node)));
         let environment = Environment {
             wall: Arc::new(clock),
-            observer: shared.stores.get().is_none().then(|| watch.clone() as _),
+            observer: self.is_watched().then(|| watch.clone() as _),
             seed: Some(shared.rng.lock().random()),
             binding: Some(socket.into_binding()),
         };
@@ -105,6 +106,19 @@ impl Cluster {
         watch.attach(node_started.engine());
         shared.members.lock()[node].running = Some(Running { node: node_started, watch });
         Ok(())
+    }
+
+    /// Returns a test for the entries that a node may not evict. Without any limit in the cluster there is no need to track them.
+    fn protection(&self, node: usize) -> fn(&Entry) -> bool {
+        let limits = self.shared.memory.lock();
+        if limits.iter().all(|limit| limit.bytes.is_none()) || self.shared.tagged.lock()[node].is_some() {
+            return |_| false;
+        }
+        match limits[node].bytes.map(|_| limits[node].policy) {
+            None | Some(EvictionPolicy::NoEviction) => |_| true,
+            Some(EvictionPolicy::VolatileTtl) => |entry| entry.is_visible() && entry.expiry().at_ms.is_none(),
+            Some(_) => |_| false,
+        }
     }
 
     /// Starts every node at once and waits until all serve; what does not is a violation.
@@ -158,7 +172,7 @@ impl Cluster {
     fn lose_memory(&self, watch: &Watch) {
         watch.replica(|replica| {
             *self.shared.lost_entries.lock() += replica.entries().len() as u64;
-            self.ledger().lock().crash(replica.entries(), replica.flushed());
+            self.ledger().lock().crash(watch.label(), replica.entries(), replica.flushed());
         });
     }
 

@@ -19,8 +19,8 @@ impl Cluster {
     }
 
     /// Checks that the nodes, being equal, show what was contributed: exactly that when no node crashed with the key; otherwise
-    /// at least what the running incarnations contributed and nothing that nobody did. What was evicted before peers had it
-    /// need not be there.
+    /// at least what the running incarnations contributed and nothing that nobody did. A key that was evicted may have lost
+    /// whole lives: here it only must not count anything twice.
     pub(super) fn check_contributions(&self) {
         let clocks_were_wrong = self.shared.clocks_were_wrong.load(Ordering::Relaxed);
         let (mut survivors, mut latest_ms) = (BTreeSet::new(), 0);
@@ -33,16 +33,16 @@ impl Cluster {
         self.with_running(|name, running| {
             let now_ms = running.node.engine().now_ms();
             let held: std::collections::BTreeMap<Bytes, Entry> = running.node.export().into_iter().collect();
-            let may_lack = running.may_lack(&ledger);
+            let engine = running.node.engine();
             let is_flush_lost = running.watch.replica(Replica::flushed) < flushed;
             // What is contributed after a key was forgotten begins anew, which the books of its epochs do not tell.
             for key in contributions.keys().filter(|key| !ledger.is_forgotten(key)) {
-                if may_lack(key) {
+                if !engine.holds(key) {
                     continue;
                 }
                 let entry = held.get(key);
                 let shown = entry.map(|entry| shown_of(entry, now_ms)).unwrap_or_default();
-                let wrong = if ledger.is_lost(key) {
+                let wrong = if ledger.was_evicted(key) {
                     possible(contributions, key, entry, &shown, &BTreeSet::new(), flushed, now_ms)
                 } else if is_flush_lost || ledger.crashed_with(key).is_some() {
                     possible(contributions, key, entry, &shown, &survivors, flushed, now_ms)

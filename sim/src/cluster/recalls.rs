@@ -1,9 +1,10 @@
-//! Checks that whatever is somewhere is given everywhere.
+//! Checks that a write finds a key as long as any owner holds it.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rumour::internals::{Access, Engine};
+use rumour::internals::Access;
+use rumour::placement::slot_of;
 use rumour_crdt::Entry;
 
 use super::{Cluster, node_name};
@@ -13,8 +14,8 @@ use crate::check::show;
 const AT_ONCE: usize = 10;
 
 impl Cluster {
-    /// Has every running node show each key that any of them holds, as a client would who asked for it: however long ago it was evicted there, it
-    /// comes back. Only to be asked while nothing is written.
+    /// Has every running node recall each key that any of them holds, as it does before a write that depends on the key. The node must not
+    /// start afresh while another one still shows the key. Call it only while nothing is written.
     pub async fn check_recalls(&self) {
         let entries = self.snapshots().into_iter().flat_map(|snapshot| snapshot.entries);
         let held: BTreeMap<Bytes, Entry> = entries.filter(|(_, entry)| entry.is_visible()).collect();
@@ -22,25 +23,23 @@ impl Cluster {
         for node in self.running() {
             for keys in keys.chunks(AT_ONCE) {
                 let Some(engine) = self.engine(node) else { break };
-                let mut missing = Vec::new();
-                // Memory may be too small for all of them together.
-                for key in self.missing_after_recall(&engine, keys).await {
-                    missing.extend(self.missing_after_recall(&engine, &[key]).await);
-                }
+                let _pinned = engine.recall(keys.iter().map(|key| &key[..]), Access::Write).await;
+                // A recall takes room, so the holders may have evicted a key since they were listed.
+                let is_held = |key: &[u8]| self.running().into_iter().any(|other| self.stores(other, key));
+                let missing = keys.iter().filter(|key| !engine.exists(key) && is_held(key));
+                let missing: Vec<String> = missing.map(|key| show(key)).collect();
                 if !missing.is_empty() {
-                    let missing: Vec<String> = missing.iter().map(|key| show(key)).collect();
                     let detail = format!("{} does not show {}", node_name(node), missing.join(", "));
-                    self.world().violation("what one node holds every node gives", detail);
+                    self.world().violation("a write recalls what another owner holds", detail);
                 }
             }
         }
     }
 
-    /// Those of the keys that a node does not show although it asked its peers for them.
-    async fn missing_after_recall<'a>(&self, engine: &Engine, keys: &[&'a Bytes]) -> Vec<&'a Bytes> {
-        let _kept = engine.recall(keys.iter().map(|key| &key[..]), Access::Read).await;
-        let ledger = self.ledger().lock();
-        // What was evicted before others had it is gone, and nothing older takes its place.
-        keys.iter().copied().filter(|key| !engine.exists(key) && !ledger.is_lost(key)).collect()
+    /// Whether a node owns a key and has a value for it in memory. Unlike a read, this does not count as a use of the key.
+    pub(crate) fn stores(&self, node: usize, key: &[u8]) -> bool {
+        self.engine(node).is_some_and(|engine| {
+            engine.holds(key) && engine.keys_in_slot(slot_of(key), usize::MAX).iter().any(|held| held == key)
+        })
     }
 }

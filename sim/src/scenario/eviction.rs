@@ -1,4 +1,4 @@
-//! Nodes with little memory, each with another limit, and one with much, under more writes than fit, cut apart meanwhile.
+//! Nodes with little memory, each with another limit, get more writes than fit and are partitioned meanwhile.
 
 use std::time::Duration;
 
@@ -15,15 +15,11 @@ use crate::workload::{Workload, WorkloadSettings};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "eviction",
-    summary: "nodes with little memory evict under more writes than fit; nothing comes back by sync and all end alike",
+    summary: "nodes with little memory evict under more writes than fit; all remaining copies end up current",
     nodes_default: 4,
     nodes_min: 2,
     evidence: &[
         Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
-        Evidence {
-            what: "the version of an evicted value, known to the end",
-            met: |report| report.figures.stubs > 0,
-        },
         Evidence {
             what: "a key that one node shows and another one has evicted",
             met: |report| report.figures.evicted_elsewhere > 0,
@@ -42,7 +38,7 @@ const TABLES_BYTES: u64 = 40_000;
 /// Memory for each key.
 const KEY_BYTES: std::ops::Range<u64> = 160..260;
 
-/// So much that the versions of so many keys fit, and by far not all values.
+/// Draws a limit under which by far not all of so many keys fit.
 pub(super) fn limit_bytes(rng: &mut SmallRng, keys: usize) -> u64 {
     TABLES_BYTES + keys as u64 * rng.random_range(KEY_BYTES)
 }
@@ -50,11 +46,10 @@ pub(super) fn limit_bytes(rng: &mut SmallRng, keys: usize) -> u64 {
 async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     let mut rng = world.rng("memory");
-    // One owner of each key has room for everything, so that all that peers acknowledged has to be there in the end.
     let owners = cluster.owners();
     let keys = rng.random_range(200..400);
     let keys_held = keys * owners / nodes;
-    let limits: Vec<u64> = (1..nodes).map(|_| limit_bytes(&mut rng, keys_held)).collect();
+    let limits: Vec<u64> = (0..nodes).map(|_| limit_bytes(&mut rng, keys_held)).collect();
     let policies = [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu];
     let policy = policies.choose(&mut rng).copied().unwrap_or_default();
     world.parameter("limits", &limits);
@@ -63,9 +58,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     let mut shares = world.rng("shares");
     let share = shares.random_ratio(1, 3).then(|| shares.random_range(4..40));
     world.parameter("tagged_share", share.unwrap_or(0));
-    for (node, bytes) in limits.iter().enumerate().skip(nodes - owners) {
-        cluster.limit_memory(node + 1, MemoryLimit { bytes: Some(*bytes), policy });
-        share.into_iter().for_each(|share| cluster.limit_tagged(node + 1, bytes / share));
+    // In half of the runs one owner of each key has room for everything.
+    let unlimited = if rng.random() { nodes - owners + 1 } else { 0 };
+    for (node, bytes) in limits.iter().enumerate().skip(unlimited) {
+        cluster.limit_memory(node, MemoryLimit { bytes: Some(*bytes), policy });
+        share.into_iter().for_each(|share| cluster.limit_tagged(node, bytes / share));
     }
     cluster.start_all().await;
     draw_links(&world);
@@ -95,15 +92,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     finish(&cluster, workload, settings).await
 }
 
-/// Heals everything, demands that the nodes agree also on what they have evicted, and that sync then is at rest.
+/// Heals everything, demands that all remaining copies agree and are current, and that sync then is at rest.
 pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: WorkloadSettings) -> Figures {
     let tally = workload.stop().await;
     cluster.inspect();
     cluster.heal();
     let sync_interval = cluster.tuning().sync_interval;
     let converged = cluster.converge(FORGET_BOUND).await;
-    // Until every expiry has taken effect everywhere, and what is dead was removed: an evicted value that would have expired
-    // comes once more meanwhile, without its value.
+    // Until every expiry has taken effect everywhere.
     pass(cluster, Duration::from_millis(settings.ttl_ms_max) + sync_interval * 2).await;
     cluster.forget_the_dead(FORGET_BOUND).await;
     cluster.converge(Duration::ZERO).await;
@@ -130,7 +126,6 @@ pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: Work
         conflicts: cluster.conflicts(),
         evicted,
         recalled: cluster.memory().iter().map(|memory| memory.recalled).sum(),
-        stubs: cluster.memory().iter().map(|memory| memory.stubs).sum(),
         evicted_elsewhere: cluster.shown_by_some(),
         converged_after_s: converged.map(|took| took.as_secs_f64()),
         ..Figures::default()

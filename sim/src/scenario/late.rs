@@ -53,7 +53,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.start_all().await;
     if evicts && let Some(cache) = cluster.cache(0) {
         for key in 0..5 * FILLING {
-            // Nodes forget even what they have evicted, for a while. Whether all is taken does not matter.
+            // Whether all is taken does not matter.
             let _ = cache.set(format!("filling {key}"), vec![b'.'; 400]).ttl(STEADY / 2).await;
         }
     }

@@ -14,6 +14,7 @@ mod eviction;
 mod expiry;
 mod former_owners;
 mod founder;
+mod full_cache;
 mod history;
 mod invalidation;
 mod join;
@@ -121,7 +122,7 @@ pub struct Figures {
     pub recalled: u64,
     /// Values that nodes evicted; counted by those that ran last.
     pub evicted: u64,
-    /// Versions of evicted values that nodes knew in the end.
+    /// Always 0: nodes keep versions of evicted values only for their disk tier.
     pub stubs: u64,
     /// Keys that in the end some node showed and another had evicted.
     pub evicted_elsewhere: u64,
@@ -185,6 +186,18 @@ pub fn all() -> &'static [Scenario] {
         skew::SCENARIO,
         eviction::SCENARIO,
         overfull::SCENARIO,
+        full_cache::stale::STALE_OWNER,
+        full_cache::stale::CRASHED_WRITER,
+        full_cache::stale::STALE_SOURCE,
+        full_cache::snapshot::SCENARIO,
+        full_cache::absent::ORPHAN_DELTA,
+        full_cache::absent::ABSENT_KEY,
+        full_cache::quorum_race::SCENARIO,
+        full_cache::outage::BYSTANDER,
+        full_cache::outage::NO_EVICTION,
+        full_cache::outage::HOT_KEYS,
+        full_cache::outage::REFILL,
+        full_cache::notices::SCENARIO,
         collections::COUNTERS,
         collections::SETS,
         collections::MAPS,

@@ -1,4 +1,4 @@
-//! Far more keys than nodes can even remember having evicted: what is dead has to be forgotten all the same, and to stay dead.
+//! Far more keys than fit: tombstones and invalidations must still be collected, and what they removed must stay removed.
 
 use std::time::Duration;
 
@@ -14,13 +14,10 @@ use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "overfull",
-    summary: "nodes forget what they have evicted: tombstones and invalidations still go, and nothing dead comes back",
+    summary: "nodes evict most keys: tombstones and invalidations still go, and nothing dead comes back",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: &[Evidence {
-        what: "an evicted version that was forgotten",
-        met: |report| report.figures.evicted > report.figures.stubs,
-    }],
+    evidence: &[Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 }],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -55,11 +52,9 @@ async fn script(world: World, nodes: usize) -> Figures {
             world.violation("what is dead stays dead", format!("{}: {shown:?}", cache.engine().node()));
         }
     }
-    let memory = cluster.memory();
-    let evicted = memory.iter().map(|memory| memory.evicted).sum();
-    let stubs = memory.iter().map(|memory| memory.stubs).sum();
+    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
     cluster.end().await;
-    Figures { evicted, stubs, ..Figures::default() }
+    Figures { evicted, ..Figures::default() }
 }
 
 /// Writes all keys, and removes the doomed ones while the first node is cut off.

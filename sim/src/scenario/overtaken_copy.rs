@@ -15,7 +15,7 @@ use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "overtaken-copy",
-    summary: "values arrive, by replication or sync, after later ones came and were evicted: reads show the later ones",
+    summary: "values arrive, by replication or sync, after later ones came and were evicted: reads never show the earlier ones",
     nodes_default: 3,
     nodes_min: 3,
     evidence: &[
@@ -68,9 +68,9 @@ async fn overtake(cluster: Cluster, key: String, apart: Duration) -> Option<()> 
     cluster.cache(QUICK)?.with(Consistency::All).set(key.clone(), later.clone()).await.ok()?;
     sleep(Duration::from_millis(LATENCY_MS) + PACE).await;
     let shown = cluster.cache(SMALL)?.get(&key).await.ok()?;
-    if shown != Some(later) {
+    if shown.as_ref().is_some_and(|shown| *shown != later) {
         let detail = format!("{key} at {}: {shown:?}", node_name(SMALL));
-        cluster.world().violation("what all owners acknowledged each of them shows", detail);
+        cluster.world().violation("no owner shows less than all of them acknowledged", detail);
     }
     Some(())
 }

@@ -2,7 +2,7 @@
 
 mod faults;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use super::common::{
 use super::{Evidence, Figures, MET, Scenario, Script, eviction};
 use crate::cluster::{Cluster, Cut, SEEDS};
 use crate::runner::World;
-use crate::workload::{QUORUM_KEYS, QuorumClients, QuorumSettings, Workload};
+use crate::workload::{Pressure, QUORUM_KEYS, QuorumClients, QuorumSettings, Workload};
 use faults::{Fault, Faults};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -44,8 +44,8 @@ struct Plan {
     owners: Option<NonZeroU16>,
     rebalance_after: Duration,
     sync_interval: Duration,
-    /// Nodes that have little memory.
-    small: usize,
+    /// Nodes whose memory is full, counted from the last one.
+    full: usize,
     /// How much hotter some keys are than others.
     skew: i32,
     quorum: QuorumSettings,
@@ -69,11 +69,8 @@ impl Plan {
         let asked_for = world.ownership();
         let drawn = [None, NonZeroU16::new(2), NonZeroU16::new(3), NonZeroU16::new(3), NonZeroU16::new(5)];
         let owners = asked_for.replicas.or(drawn.choose(rng).copied().flatten());
-        let count = owners.map_or(nodes, |owners| usize::from(owners.get()).min(nodes));
         let rebalance_after = Duration::from_secs(*[2, 5, 15, 60].choose(rng).unwrap_or(&60));
-        let evicts = rng.random_ratio(1, 3);
-        // Longer than a fault lasts: the one that has room for everything must not lose its slots because it was out of sight.
-        let rebalance_after = if evicts { Duration::from_secs(120) } else { rebalance_after };
+        let evicts = rng.random_ratio(1, 2);
         // Some features are left out altogether: they may keep others from going wrong.
         let ambush = rng.random_ratio(1, 4);
         let weight = |fault| {
@@ -86,8 +83,7 @@ impl Plan {
             owners,
             sync_interval: Duration::from_secs(*[3, 5, 10, 30].choose(rng).unwrap_or(&30)),
             rebalance_after: asked_for.rebalance_after().unwrap_or(rebalance_after),
-            // One owner of each key has room for everything: what all have evicted is gone.
-            small: if evicts { rng.random_range(1..=count.max(2) - 1) } else { 0 },
+            full: if evicts { rng.random_range(1..=nodes) } else { 0 },
             skew: *[1, 1, 3, 8].choose(rng).unwrap_or(&1),
             quorum: QuorumSettings {
                 clients: rng.random_range(0..=4),
@@ -112,11 +108,7 @@ impl Plan {
         self.calm = self.calm.min(Duration::from_secs(2));
         self.sync_interval = self.sync_interval.min(Duration::from_secs(5));
         self.calm_after = None;
-        if rng.random() {
-            // What was evicted can be compared only once all that is dead is forgotten.
-            self.small = 0;
-        }
-        self.small = self.small.min(self.nodes - 1);
+        self.full = if rng.random() && self.full > 0 { self.nodes } else { self.full.min(self.nodes) };
         if self.nodes <= 4 && rng.random_ratio(1, 3) {
             self.rest = Some(Duration::from_secs(rng.random_range(35..=70)));
             self.fault = Duration::from_secs(90);
@@ -132,7 +124,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     if is_brief {
         plan.abridge(&mut length);
     }
-    let quorum_keys = if plan.small > 0 && length.random() { 12 } else { QUORUM_KEYS };
+    let quorum_keys = if plan.full > 0 && length.random() { 12 } else { QUORUM_KEYS };
     world.parameter("plan", &plan);
     let world = match plan.owners {
         Some(owners) => world.with_replicas(owners),
@@ -153,10 +145,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     let policy =
         if world.rng("policy").random() { EvictionPolicy::AllKeysLru } else { EvictionPolicy::AllKeysLfu };
     world.parameter("policy", policy);
-    let small: BTreeSet<usize> = (plan.nodes - plan.small..plan.nodes).collect();
-    for node in &small {
-        let bytes = eviction::limit_bytes(&mut rng, keys * cluster.owners() / plan.nodes) + HISTORY_BYTES;
-        cluster.limit_memory(*node, MemoryLimit { bytes: Some(bytes), policy });
+    for node in plan.nodes - plan.full..plan.nodes {
+        let least = eviction::limit_bytes(&mut rng, keys * cluster.owners() / plan.nodes) + HISTORY_BYTES;
+        let bytes = least * [1, 1, 2, 4].choose(&mut rng).unwrap_or(&1);
+        cluster.limit_memory(node, MemoryLimit { bytes: Some(bytes), policy });
     }
     let founders: Vec<usize> = (0..rng.random_range(plan.nodes / 2 + 1..=plan.nodes)).collect();
     for node in &founders {
@@ -176,7 +168,8 @@ async fn script(world: World, nodes: usize) -> Figures {
         }
     });
     let workload = Workload::start_skewed(&cluster, settings, plan.skew);
-    let mut faults = Faults::new(&cluster, &plan, founders.into_iter().collect(), small);
+    let pressure = (plan.full > 0).then(|| Pressure::start(&cluster));
+    let mut faults = Faults::new(&cluster, &plan, founders.into_iter().collect());
     let ambush =
         plan.ambush.then(|| tokio::spawn(lie_in_ambush(cluster.clone(), world.rng("ambush"), plan.fault)));
     let drawn = faults.strike(&mut rng).await;
@@ -198,7 +191,8 @@ async fn script(world: World, nodes: usize) -> Figures {
         pass(&cluster, calm).await;
     }
     let quorum = clients.stop().await;
-    if plan.small > 0 {
+    if let Some(pressure) = pressure {
+        pressure.stop().await;
         return Figures { quorum, faults: drawn, ..eviction::finish(&cluster, workload, settings).await };
     }
     let healed =

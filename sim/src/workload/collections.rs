@@ -5,7 +5,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rumour::CacheError;
-use rumour::internals::{Amount, Engine, Score, SetExpiry, View, Writer};
+use rumour::internals::{Access, Amount, Engine, Score, SetExpiry, View, Writer};
 use rumour::values::Kind;
 use serde::Serialize;
 
@@ -89,9 +89,17 @@ impl CollectionSettings {
 }
 
 impl Contribution {
+    /// Only operations that depend on the current value recall an evicted key.
+    pub(super) fn access(&self) -> Access {
+        match self.action {
+            Action::Read | Action::Delete | Action::Replace => Access::Read,
+            _ => Access::Write,
+        }
+    }
+
     /// Does it. Returns whether anything changed. Expiries are at `expires_at_ms`.
     pub(super) fn perform(&self, engine: &Engine, expires_at_ms: u64) -> Result<bool, CacheError> {
-        engine.write(&self.key, |key| match self.action {
+        let change = |key: &mut Writer<'_>| match self.action {
             Action::Read => Ok(false),
             Action::Delete => Ok(key.delete()),
             Action::Expire => Ok(key.expire_at(Some(expires_at_ms))),
@@ -105,7 +113,11 @@ impl Contribution {
                 Ok(true)
             }
             Action::Put | Action::Add | Action::Remove => self.contribute(key),
-        })?
+        };
+        match self.access() {
+            Access::Read => engine.overwrite(&self.key, change)?,
+            Access::Write => engine.write(&self.key, change)?,
+        }
     }
 
     fn contribute(&self, key: &mut Writer<'_>) -> Result<bool, CacheError> {

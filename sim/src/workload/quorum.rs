@@ -1,6 +1,9 @@
 //! Clients that read and write with a quorum, and are never shown less than what was acknowledged before.
+//!
+//! After an eviction they may be shown nothing, or a counter or set that started afresh. They are never shown an older value or a part.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +18,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::check::register::{self, Done};
+use crate::check::{Origins, shown_of};
 use crate::cluster::Cluster;
 
 /// Registers, sets and counters that all clients share: so many of each, unless told otherwise.
@@ -76,8 +80,8 @@ struct State {
     /// What was shown of registers.
     shown: BTreeMap<usize, Vec<Done>>,
     added: BTreeMap<usize, Vec<Written>>,
-    /// Of each counter what was acknowledged, with when, and what was tried.
-    counted: BTreeMap<usize, (Vec<Instant>, i64)>,
+    /// Of each counter when each acknowledged increment began and ended, and how many were tried.
+    counted: BTreeMap<usize, (Vec<Range<Instant>>, i64)>,
     writes: u64,
     tally: QuorumTally,
 }
@@ -137,8 +141,6 @@ impl QuorumClients {
         }
         let state = self.state.lock();
         for (key, writes) in &state.registers {
-            let lost_at = self.cluster.ledger().lock().lost_at(name(REGISTER, *key).as_bytes());
-            let writes = &writes[writes.partition_point(|write| Some(write.began) <= lost_at)..];
             if let Err(detail) = check_order(writes, state.shown.get(key).map_or(&[], Vec::as_slice)) {
                 self.cluster.world().violation(
                     "a quorum shows values in one order",
@@ -218,18 +220,8 @@ impl Client {
         outcome.ok()
     }
 
-    /// A read missed a write that began at this time, or at any.
-    fn missed(&self, what: &str, key: usize, cache: &Cache, began: Option<Instant>, detail: &str) {
-        // Memory was needed more than what only some owners had.
-        if self
-            .cluster
-            .ledger()
-            .lock()
-            .lost_at(name(what, key).as_bytes())
-            .is_some_and(|at| Some(at) >= began)
-        {
-            return;
-        }
+    /// Reports a read that missed an acknowledged write.
+    fn missed(&self, what: &str, key: usize, cache: &Cache, detail: &str) {
         let node = cache.engine().node();
         let detail = format!("{} at {node}: {detail}", name(what, key));
         self.cluster.world().violation("a quorum reads what a quorum has acknowledged", detail);
@@ -268,10 +260,6 @@ impl Client {
         let began = Instant::now();
         let Some(shown) = self.read(cache.get(name(REGISTER, key)).await) else { return };
         let mut state = self.state.lock();
-        if let Some(value) = shown.clone() {
-            let ended = Instant::now();
-            state.shown.entry(key).or_default().push(Done { value, began, ended });
-        }
         let writes = state.registers.get(&key).map(Vec::as_slice).unwrap_or_default();
         // Of several deletes it may have been any.
         let shown_writes: Vec<_> = writes.iter().filter(|write| write.value == shown).collect();
@@ -281,11 +269,20 @@ impl Client {
                 && write.was_acknowledged_before(began)
                 && shown_writes.iter().all(|shown| shown.was_acknowledged_before(write.began))
         });
-        let missed =
-            missed.map(|missed| (missed.began, format!("shown {shown:?} and not {:?}", missed.value)));
-        drop(state);
-        if let Some((began, missed)) = missed {
-            self.missed(REGISTER, key, cache, Some(began), &missed);
+        let Some(missed) = missed else {
+            let read = shown.map(|value| Done { value, began, ended: Instant::now() });
+            state.shown.entry(key).or_default().extend(read);
+            return;
+        };
+        let (name, ledger) = (name(REGISTER, key), self.cluster.ledger().lock());
+        let is_excused = match &shown {
+            None => ledger.last_loss(name.as_bytes()) >= Some(missed.began),
+            Some(_) => {
+                ledger.outlived_eviction(name.as_bytes(), missed.began, |copy| copy.live_value(0) == shown)
+            }
+        };
+        if !is_excused {
+            self.missed(REGISTER, key, cache, &format!("shown {shown:?} and not {:?}", missed.value));
         }
     }
 
@@ -307,22 +304,30 @@ impl Client {
         let shown: BTreeSet<Bytes> = shown.into_iter().collect();
         let state = self.state.lock();
         let added = state.added.get(&key).map(Vec::as_slice).unwrap_or_default();
-        let missed = added.iter().rfind(|add| {
-            add.was_acknowledged_before(began)
-                && add.value.as_ref().is_some_and(|value| !shown.contains(value))
+        let (name, ledger) = (name(SET, key), self.cluster.ledger().lock());
+        let name = name.as_bytes();
+        let lives: Origins =
+            shown.iter().flat_map(|member| ledger.origins_of_element(name, member)).collect();
+        let is_excused = |member: &Bytes, since: Instant| {
+            let is_from_other_life = !ledger.origins_of_element(name, member).is_subset(&lives);
+            is_from_other_life && ledger.last_loss(name) >= Some(since)
+                || ledger.outlived_eviction(name, since, |copy| !shown_of(copy, 0).contains_key(member))
+        };
+        let mut acknowledged = added.iter().filter(|add| add.was_acknowledged_before(began));
+        let missed = acknowledged.rfind(|add| {
+            add.value.as_ref().is_some_and(|member| !shown.contains(member) && !is_excused(member, add.began))
         });
-        let missed = missed.map(|missed| (missed.began, format!("not shown {:?}", missed.value)));
-        drop(state);
-        if let Some((began, missed)) = missed {
-            self.missed(SET, key, cache, Some(began), &missed);
+        if let Some(missed) = missed {
+            self.missed(SET, key, cache, &format!("not shown {:?}", missed.value));
         }
     }
 
     async fn count(&self, cache: &Cache, key: usize) {
         self.state.lock().counted.entry(key).or_default().1 += 1;
+        let began = Instant::now();
         let outcome = cache.counter(name(COUNTER, key)).add(1).await;
         if let Some(acknowledged) = self.ended(&outcome) {
-            self.state.lock().counted.entry(key).or_default().0.push(acknowledged);
+            self.state.lock().counted.entry(key).or_default().0.push(began..acknowledged);
         }
     }
 
@@ -330,13 +335,16 @@ impl Client {
         let began = Instant::now();
         let Some(shown) = self.read(cache.counter(name(COUNTER, key)).get().await) else { return };
         let state = self.state.lock();
+        // The counter may have started afresh since then. The ledger checks that each of its lives is complete.
+        let last_loss = self.cluster.ledger().lock().last_loss(name(COUNTER, key).as_bytes());
+        let must_count = |add: &&Range<Instant>| Some(add.start) > last_loss && add.end < began;
         let (acknowledged, tried) = state.counted.get(&key).map_or((0, 0), |(acknowledged, tried)| {
-            (acknowledged.iter().filter(|at| **at < began).count() as i64, *tried)
+            (acknowledged.iter().filter(must_count).count() as i64, *tried)
         });
         drop(state);
         if !(acknowledged..=tried).contains(&shown) {
             let detail = format!("{shown} is not between {acknowledged} and {tried}");
-            self.missed(COUNTER, key, cache, None, &detail);
+            self.missed(COUNTER, key, cache, &detail);
         }
     }
 }

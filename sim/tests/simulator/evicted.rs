@@ -36,8 +36,7 @@ fn what_nobody_holds_any_more_begins_anew_also_at_nodes_that_do_not_own_it() {
             }
         }
         sleep(Duration::from_secs(5)).await;
-        // Owners do not know any more what they have evicted.
-        assert!(cluster.memory().iter().all(|memory| memory.stubs_dropped > 0), "{:?}", cluster.memory());
+        assert!(cluster.memory().iter().all(|memory| memory.evicted > 0), "{:?}", cluster.memory());
         let mut added = Vec::new();
         for (node, engine) in engines.iter().enumerate() {
             for key in 0..20 {

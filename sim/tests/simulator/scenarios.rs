@@ -437,6 +437,66 @@ fn overfull() {
 }
 
 #[test]
+fn stale_owner() {
+    assert_passes("stale-owner");
+}
+
+#[test]
+fn crashed_writer() {
+    assert_passes("crashed-writer");
+}
+
+#[test]
+fn stale_source() {
+    assert_passes("stale-source");
+}
+
+#[test]
+fn stale_snapshot() {
+    assert_passes("stale-snapshot");
+}
+
+#[test]
+fn orphan_delta() {
+    assert_passes("orphan-delta");
+}
+
+#[test]
+fn absent_key() {
+    assert_passes("absent-key");
+}
+
+#[test]
+fn quorum_race() {
+    assert_passes("quorum-race");
+}
+
+#[test]
+fn bystander() {
+    assert_passes("bystander");
+}
+
+#[test]
+fn no_eviction() {
+    assert_passes("no-eviction");
+}
+
+#[test]
+fn hot_keys() {
+    assert_passes("hot-keys");
+}
+
+#[test]
+fn refill() {
+    assert_passes("refill");
+}
+
+#[test]
+fn purge_notices() {
+    assert_passes("purge-notices");
+}
+
+#[test]
 fn lost_writer() {
     assert_passes("lost-writer");
 }
@@ -565,6 +625,18 @@ fn every_scenario_with_nodes_is_guarded() {
         "replaced-writer",
         "early-writer",
         "overfull",
+        "stale-owner",
+        "crashed-writer",
+        "stale-source",
+        "stale-snapshot",
+        "orphan-delta",
+        "absent-key",
+        "quorum-race",
+        "bystander",
+        "no-eviction",
+        "hot-keys",
+        "refill",
+        "purge-notices",
         "lost-writer",
         "loading",
         "invalidation",

@@ -61,9 +61,6 @@ impl Fault {
     }
 }
 
-/// After a fault that kept nodes apart is over they have brought each other everything by then.
-const SETTLED_AFTER: Duration = Duration::from_secs(10);
-
 /// What a fault may meet besides others that last.
 const SLOTS_MOVE: &str = "slots move";
 const NODES_EVICT: &str = "nodes evict";
@@ -106,7 +103,6 @@ pub(super) struct Faults<'a> {
     plan: &'a Plan,
     /// Nodes that belong to the cluster, those included that will be back.
     members: BTreeSet<usize>,
-    small: BTreeSet<usize>,
     /// What is under way, with when it ends.
     ends: Vec<(Instant, Fault, Undo)>,
     leaving: Option<JoinHandle<()>>,
@@ -114,13 +110,8 @@ pub(super) struct Faults<'a> {
 }
 
 impl<'a> Faults<'a> {
-    pub(super) fn new(
-        cluster: &'a Cluster,
-        plan: &'a Plan,
-        members: BTreeSet<usize>,
-        small: BTreeSet<usize>,
-    ) -> Self {
-        Self { cluster, plan, members, small, ends: Vec::new(), leaving: None, met: Met::nothing() }
+    pub(super) fn new(cluster: &'a Cluster, plan: &'a Plan, members: BTreeSet<usize>) -> Self {
+        Self { cluster, plan, members, ends: Vec::new(), leaving: None, met: Met::nothing() }
     }
 
     /// Gives how many faults were drawn.
@@ -195,9 +186,8 @@ impl<'a> Faults<'a> {
         self.ends.iter().any(|(_, _, undo)| test(*undo))
     }
 
-    /// Whether a node may go without its memory: fewer than half of the owners of each key are without it then, and no key is with nodes alone that
-    /// may have evicted it.
-    fn is_dispensable(&self, node: usize, for_good: bool) -> bool {
+    /// Whether a node may go without its memory: fewer than half of the owners of each key are without it then.
+    fn is_dispensable(&self, for_good: bool) -> bool {
         let counts = |node: &&usize| {
             self.cluster.engine(**node).is_some_and(|engine: Engine| engine.check_caught_up().is_ok())
         };
@@ -208,14 +198,9 @@ impl<'a> Faults<'a> {
         let missing = unreplaced + self.members.len() - self.members.iter().filter(counts).count();
         let owners = self.cluster.owners().min(self.members.len());
         let losable = owners.saturating_sub(1) / 2;
-        // What was written a moment ago is not with the one yet that has room for everything, if that is out of reach.
-        let calm_since = self.cluster.world().network().calm_since();
-        let is_calm = calm_since.is_some_and(|since| since.elapsed() >= SETTLED_AFTER);
         let is_leaving = self.leaving.as_ref().is_some_and(|leaving| !leaving.is_finished());
         let left = self.members.len() - 1;
-        !is_leaving
-            && (self.small.is_empty() || self.small.contains(&node) && is_calm)
-            && if for_good { missing == 0 && left >= owners && left > 2 } else { missing < losable }
+        !is_leaving && if for_good { missing == 0 && left >= owners && left > 2 } else { missing < losable }
     }
 
     /// What is so by now.
@@ -227,7 +212,7 @@ impl<'a> Faults<'a> {
         if slots_move(self.cluster) {
             present.insert(SLOTS_MOVE.to_owned());
         }
-        if !self.small.is_empty() {
+        if self.plan.full > 0 {
             present.insert(NODES_EVICT.to_owned());
         }
         present
@@ -245,7 +230,7 @@ impl<'a> Faults<'a> {
         let running = self.cluster.running();
         let Some(node) = running.choose(rng).copied() else { return false };
         let end = Instant::now() + self.plan.fault.mul_f64(rng.random_range(0.0..1.0));
-        if fault.loses() && !self.is_dispensable(node, fault == Fault::Leave) {
+        if fault.loses() && !self.is_dispensable(fault == Fault::Leave) {
             return false;
         }
         let undo = match fault {

@@ -1,0 +1,165 @@
+//! The rules for evicted keys: a key may be missing after an eviction, but it is never old or partial.
+//!
+//! There are two exceptions. A node that may not evict keeps its copy when every newer copy is evicted, and others may recall it.
+//! And a write is gone when every node that knew of it has crashed.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use rumour_crdt::{Entry, Stamp};
+use tokio::time::Instant;
+
+use super::Ledger;
+use super::lives::includes;
+use crate::check::{Checked, Face, require, show};
+
+/// The evictions of one run, and the copies that were exempt from eviction.
+#[derive(Debug, Default)]
+pub(super) struct Evictions {
+    evicted: BTreeMap<Bytes, Vec<Eviction>>,
+    protected: BTreeMap<Bytes, Vec<ProtectedCopy>>,
+    /// When each key was last evicted, or a life of it gave way to a later epoch.
+    last_loss: BTreeMap<Bytes, Instant>,
+}
+
+/// An entry that an incarnation evicted, purged, or discarded on arrival.
+#[derive(Debug)]
+pub(crate) struct Eviction {
+    pub(crate) node: String,
+    /// Whether the node held the key's slot. Other nodes fetch the key anew each time, from any owner.
+    pub(crate) by_owner: bool,
+    pub(crate) entry: Entry,
+    pub(crate) at: Instant,
+}
+
+/// A state that an owner held and was not allowed to evict.
+#[derive(Debug)]
+struct ProtectedCopy {
+    node: String,
+    entry: Entry,
+    replaced_at: Option<Instant>,
+}
+
+impl Evictions {
+    fn of(&self, key: &[u8]) -> &[Eviction] {
+        self.evicted.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Lists the keys that an incarnation evicted, with the rank of each evicted state.
+    pub(super) fn ranks_at<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a Bytes, (Stamp, Stamp))> {
+        self.evicted.iter().flat_map(move |(key, all)| {
+            all.iter().filter(move |one| one.node == node).map(move |one| (key, Face::of(&one.entry).rank()))
+        })
+    }
+
+    /// Lists the protected copies of a key that were still held at `since`, or that were never replaced if it is `None`.
+    fn protected_since(&self, key: &[u8], since: Option<Instant>) -> impl Iterator<Item = &Entry> {
+        let was_held = move |copy: &&ProtectedCopy| {
+            copy.replaced_at.is_none_or(|replaced_at| since.is_some_and(|since| replaced_at >= since))
+        };
+        self.protected.get(key).into_iter().flatten().filter(was_held).map(|copy| &copy.entry)
+    }
+}
+
+impl Ledger {
+    pub(crate) fn evict(&mut self, key: &[u8], eviction: Eviction) {
+        let key = Bytes::copy_from_slice(key);
+        self.evictions.last_loss.insert(key.clone(), eviction.at);
+        self.evictions.evicted.entry(key).or_default().push(eviction);
+    }
+
+    /// Records that two epochs of a key met. If it was evicted before, the later epoch may be a fresh start.
+    pub(crate) fn epochs_met(&mut self, key: &[u8], now: Instant) {
+        if let Some(last_loss) = self.evictions.last_loss.get_mut(key) {
+            *last_loss = now;
+        }
+    }
+
+    /// Records that an owner now holds a state which it may not evict.
+    pub(crate) fn protect(&mut self, node: &str, key: &[u8], entry: &Entry, now: Instant) {
+        let copies = self.evictions.protected.entry(Bytes::copy_from_slice(key)).or_default();
+        if let Some(previous) = copies.iter_mut().rfind(|copy| copy.node == node) {
+            previous.replaced_at = Some(now);
+        }
+        copies.push(ProtectedCopy { node: node.to_owned(), entry: entry.clone(), replaced_at: None });
+    }
+
+    pub(crate) fn was_evicted(&self, key: &[u8]) -> bool {
+        !self.evictions.of(key).is_empty()
+    }
+
+    pub(crate) fn was_evicted_at(&self, node: &str, key: &[u8]) -> bool {
+        self.evictions.of(key).iter().any(|eviction| eviction.node == node)
+    }
+
+    /// Returns when eviction last cost a node something of a key. A write that began later cannot be missing because of that.
+    pub(crate) fn last_loss(&self, key: &[u8]) -> Option<Instant> {
+        self.evictions.last_loss.get(key).copied()
+    }
+
+    /// Whether a protected copy that passes `test` was still held when the key was evicted after `since`.
+    pub(crate) fn outlived_eviction(
+        &self,
+        key: &[u8],
+        since: Instant,
+        test: impl Fn(&Entry) -> bool,
+    ) -> bool {
+        let eviction = self.evictions.of(key).iter().find(|eviction| eviction.at >= since);
+        eviction.is_some_and(|eviction| self.evictions.protected_since(key, Some(eviction.at)).any(test))
+    }
+
+    /// Checks that the state which an owner has just stored is not behind anything that it evicted.
+    ///
+    /// Only a state that arrives for an absent key must be complete. Deltas may reach a key that is held in any order.
+    pub(crate) fn check_stored(&self, node: &str, key: &[u8], state: &Entry, was_absent: bool) -> Checked {
+        let own = self.evictions.of(key).iter().filter(|eviction| eviction.by_owner && eviction.node == node);
+        for Eviction { entry, at, .. } in own {
+            let is_behind =
+                self.is_replaced_by(key, state, entry) || was_absent && self.lacks_part_of(key, state, entry);
+            require(
+                !is_behind || self.is_from_protected_copy(key, state, entry, Some(*at)),
+                "an evicted key never returns older or in part",
+                || format!("{} is {state:?} after {entry:?} was evicted", show(key)),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the state which an owner shows at rest is the latest one, and has every write of its lives.
+    pub(crate) fn check_at_rest(&self, key: &[u8], state: &Entry, running: &[String]) -> Checked {
+        let minted = self.minted.values().filter(|write| write.key == key).map(|write| &write.entry);
+        let invalidated = self.invalidated.iter().filter(|((of, _), _)| of == key).map(|(_, entry)| entry);
+        for write in minted.chain(invalidated).filter(|write| write.stamp() >= self.flushed) {
+            let is_behind = self.is_replaced_by(key, state, write) || self.lacks_part_of(key, state, write);
+            let is_excused = || {
+                self.is_from_protected_copy(key, state, write, None)
+                    || self.died_with_all_who_knew(key, write, running)
+                    || !write.is_visible() && self.was_forced_out(key)
+            };
+            require(!is_behind || is_excused(), "no old or partial copy outlasts an eviction", || {
+                format!("{} is {state:?} and lacks {write:?}", show(key))
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Whether `state` may stem from a protected copy that never received `missing`.
+    fn is_from_protected_copy(
+        &self,
+        key: &[u8],
+        state: &Entry,
+        missing: &Entry,
+        since: Option<Instant>,
+    ) -> bool {
+        self.evictions.protected_since(key, since).any(|copy| {
+            copy.stamp() == state.stamp() && !includes(copy, missing) && self.has_beginning(key, copy)
+        })
+    }
+
+    fn died_with_all_who_knew(&self, key: &[u8], write: &Entry, running: &[String]) -> bool {
+        let remembers =
+            |eviction: &Eviction| running.contains(&eviction.node) && includes(&eviction.entry, write);
+        self.crashed_with(key) >= Some(Face::of(write).rank())
+            && !self.evictions.of(key).iter().any(remembers)
+    }
+}

@@ -1,0 +1,93 @@
+//! Lives of counters and collections.
+//!
+//! A write that finds no copy of a key starts it afresh, often under the same epoch as before. So one epoch can have several
+//! *lives*. Each is named by its *origin*: the stamp of its first write, or of the value or tombstone that it was built on. A write
+//! belongs to all lives that its writer held, and lives merge when they meet. A state may lack a whole life, but never a part of one.
+
+use std::collections::BTreeSet;
+
+use rumour_crdt::{Body, Contents, Data, Dot, Entry, Fields, Payload, Stamp};
+
+use super::Ledger;
+use crate::check::shown_of;
+
+/// The lives that a state belongs to.
+pub(crate) type Origins = BTreeSet<Stamp>;
+
+impl Ledger {
+    /// Returns the lives that a write belongs to.
+    pub(super) fn origins_of_write(&self, key: &[u8], before: Option<&Entry>, after: &Entry) -> Origins {
+        match before.filter(|before| before.stamp() == after.stamp()) {
+            Some(before) => self.origins(key, before),
+            None if after.contents().is_some() => Origins::from([after.newest()]),
+            None => Origins::from([after.stamp()]),
+        }
+    }
+
+    /// Returns the lives of which a state or a delta contains some write.
+    fn origins(&self, key: &[u8], entry: &Entry) -> Origins {
+        let Some(contents) = entry.contents() else { return Origins::from([entry.stamp()]) };
+        let dots = writes_in(contents).into_iter().chain([entry.newest().dot(), entry.expiry().stamp.dot()]);
+        let writes = dots.filter_map(|dot| self.minted.get(&dot));
+        let writes = writes.filter(|write| write.key == key && write.entry.stamp() == entry.stamp());
+        writes.flat_map(|write| write.origins.iter().copied()).collect()
+    }
+
+    /// Returns the lives in which an element of a collection was put.
+    pub(crate) fn origins_of_element(&self, key: &[u8], name: &[u8]) -> Origins {
+        let writes = self.contributions.puts(key, name).filter_map(|stamp| self.minted.get(&stamp.dot()));
+        writes.flat_map(|write| write.origins.iter().copied()).collect()
+    }
+
+    /// Whether `later` replaced the epoch of `state` after one of its lives began.
+    pub(super) fn is_replaced_by(&self, key: &[u8], state: &Entry, later: &Entry) -> bool {
+        later.stamp() > state.stamp()
+            && self.origins(key, state).first().is_some_and(|first| *first < later.stamp())
+    }
+
+    /// Whether `state` lacks a change that `other` made to its own lives.
+    pub(super) fn lacks_part_of(&self, key: &[u8], state: &Entry, other: &Entry) -> bool {
+        state.stamp() == other.stamp()
+            && !includes(state, other)
+            && self.origins(key, other).is_subset(&self.origins(key, state))
+    }
+
+    /// Whether a state contains the first write of at least one of its lives, so that it is more than a stray delta.
+    pub(super) fn has_beginning(&self, key: &[u8], state: &Entry) -> bool {
+        let is_included = |origin: &Stamp| {
+            *origin == state.stamp()
+                || self.minted.get(&origin.dot()).is_none_or(|first| includes(state, &first.entry))
+        };
+        self.origins(key, state).iter().any(is_included)
+    }
+}
+
+/// Whether merging `other` into `state` would change nothing that a client can see.
+pub(super) fn includes(state: &Entry, other: &Entry) -> bool {
+    if state.stamp() != other.stamp() {
+        return state.stamp() > other.stamp();
+    }
+    // Which node noticed an expiry first depends on their clocks.
+    let has_same_elements = || {
+        let mut merged = state.clone();
+        let _ = merged.merge(other);
+        *other.body() == Body::Expired || shown_of(&merged, 0) == shown_of(state, 0)
+    };
+    state.expiry().stamp >= other.expiry().stamp && has_same_elements()
+}
+
+/// Lists the writes that left a trace in a counter or a collection.
+fn writes_in(contents: &Contents) -> Vec<Dot> {
+    fn of_fields<P: Payload>(fields: &Fields<P>) -> Vec<Dot> {
+        let puts = fields.iter(0).flat_map(|(_, field)| field.puts().iter().map(|put| put.stamp.dot()));
+        fields.tops().chain(puts).collect()
+    }
+    let mut dots = match contents.data() {
+        Data::Counter(counter) => counter.tops().collect(),
+        Data::Set(fields) => of_fields(fields),
+        Data::SortedSet(fields) => of_fields(fields),
+        Data::Map(fields) | Data::Values(fields) => of_fields(fields),
+    };
+    dots.push(contents.latest().dot());
+    dots
+}

@@ -1,0 +1,94 @@
+//! Changes to keys that one owner has evicted and others still hold.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{Consistency, Tuning};
+use tokio::time::sleep;
+
+use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
+use crate::cluster::Cluster;
+use crate::scenario::Scenario;
+use crate::scenario::common::start;
+
+pub(in crate::scenario) const ORPHAN_DELTA: Scenario = Scenario {
+    name: "orphan-delta",
+    summary: "a delta reaches an evicted counter or hash, then the last full copy disappears: no fragment shows",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVICTED,
+    script: |world, _| play(cluster_of(&world, &[LARGE, SMALL, SMALL], Tuning::default()), orphan_delta),
+};
+
+pub(in crate::scenario) const ABSENT_KEY: Scenario = Scenario {
+    name: "absent-key",
+    summary: "deletes, expiries and conditional writes at an owner that evicted the key reach the other copies",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVICTED,
+    script: |world, _| play(cluster_of(&world, &[LARGE, SMALL, SMALL], Tuning::default()), absent_key),
+};
+
+const HOLDER: usize = 0;
+const EVICTORS: [usize; 2] = [1, 2];
+
+/// Starts the cluster and leaves the only copy of each key with the holder.
+async fn leave_one_copy(cluster: &Cluster, keys: &[Key]) -> Result<(), Setback> {
+    found(cluster, 3).await;
+    let holder = cache_of(cluster, HOLDER)?.with(Consistency::All);
+    for key in keys {
+        key.write_old(&holder).await?;
+    }
+    sleep(SPREAD).await;
+    evict(cluster, HOLDER, &EVICTORS, &names(keys)).await
+}
+
+async fn orphan_delta(cluster: &Cluster) -> Result<(), Setback> {
+    const RULE: &str = "a counter or a hash never shows a fragment";
+    let mut rng = cluster.world().rng("events");
+    let keys: Vec<Key> = keys(12).into_iter().filter(|key| !key.is_string()).collect();
+    leave_one_copy(cluster, &keys).await?;
+    let holder = cache_of(cluster, HOLDER)?;
+    for key in &keys {
+        key.extend(&holder).await?;
+    }
+    sleep(Duration::from_millis(rng.random_range(20..500))).await;
+    if rng.random() {
+        cluster.crash(HOLDER);
+    } else {
+        cluster.stop(HOLDER).await?;
+    }
+    sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
+    let whole_or_miss = [Shown::Extended, Shown::Miss];
+    expect_everywhere(cluster, &keys, &whole_or_miss, RULE).await;
+    expect(cluster, &cache_of(cluster, EVICTORS[0])?.with(Consistency::Quorum), &keys, &whole_or_miss, RULE)
+        .await;
+    start(cluster, HOLDER).await;
+    Ok(())
+}
+
+async fn absent_key(cluster: &Cluster) -> Result<(), Setback> {
+    const TTL: Duration = Duration::from_secs(1);
+    let keys = keys(9);
+    leave_one_copy(cluster, &keys).await?;
+    sleep(Duration::from_millis(cluster.world().rng("events").random_range(0..25_000))).await;
+    let evictor = cache_of(cluster, EVICTORS[0])?;
+    let (extended, removed) = keys.split_at(3);
+    let (deleted, expired) = removed.split_at(3);
+    for key in extended {
+        key.extend(&evictor).await?;
+    }
+    for key in deleted {
+        evictor.delete(&key.name).await?;
+    }
+    for key in expired {
+        evictor.expire(&key.name, TTL).await?;
+    }
+    sleep(TTL + SPREAD).await;
+    const RULE: &str = "a write to an evicted key reaches the copies of other owners";
+    expect_everywhere(cluster, removed, &[Shown::Miss], RULE).await;
+    expect_everywhere(cluster, extended, &[Shown::Extended, Shown::Miss], RULE).await;
+    expect(cluster, &cache_of(cluster, HOLDER)?, extended, &[Shown::Extended], RULE).await;
+    Ok(())
+}

@@ -1,0 +1,125 @@
+//! Directed scenarios for a full cache. Each one provokes one order of events that a simpler eviction protocol gets wrong.
+
+pub(super) mod absent;
+mod keys;
+pub(super) mod notices;
+pub(super) mod outage;
+pub(super) mod quorum_race;
+pub(super) mod snapshot;
+pub(super) mod stale;
+
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{CacheError, EvictionPolicy, MemoryLimit, Tuning};
+use tokio::time::sleep;
+
+use super::common::{all_settled, skew_clocks, start};
+use super::{Evidence, Figures, Script};
+use crate::cluster::{Cluster, Cut, Writers};
+use crate::runner::World;
+
+/// A limit that a few dozen fillers exceed.
+const SMALL: Option<u64> = Some(150_000);
+/// A limit that no scenario reaches. Unlike a node without a limit, such a node obeys purges.
+const LARGE: Option<u64> = Some(50_000_000);
+
+const FILLER_BYTES: usize = 8_000;
+/// Fillers that may be written to evict a key.
+const FILLERS_MAX: usize = 400;
+/// Time in which a write reaches all connected nodes and is confirmed.
+const SPREAD: Duration = Duration::from_secs(3);
+/// Time in which nodes reconnect, purge and repair after a fault.
+const RECOVERY_BOUND: Duration = Duration::from_secs(90);
+
+const EVICTED: &[Evidence] = &[Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 }];
+
+/// Why a scenario could not set up what it tests.
+type Setback = Box<dyn std::error::Error>;
+
+/// Creates a cluster with one node for each limit. Other tests cover LFU; LRU lets a script decide what is evicted.
+fn cluster_of(world: &World, limits: &[Option<u64>], tuning: Tuning) -> Cluster {
+    let cluster = Cluster::new(world.clone(), limits.len(), tuning, Writers::Anyone);
+    for (node, bytes) in limits.iter().enumerate() {
+        cluster.limit_memory(node, MemoryLimit { bytes: *bytes, policy: EvictionPolicy::AllKeysLru });
+    }
+    skew_clocks(&cluster, &mut world.rng("clocks"));
+    cluster
+}
+
+/// Starts the first `nodes` nodes and waits until they form the cluster.
+async fn found(cluster: &Cluster, nodes: usize) {
+    for node in 0..nodes {
+        start(cluster, node).await;
+    }
+    all_settled(cluster, &cluster.running()).await;
+}
+
+/// Runs `steps` on a cluster, then heals it and checks that it recovers.
+fn play(cluster: Cluster, steps: impl AsyncFnOnce(&Cluster) -> Result<(), Setback> + 'static) -> Script {
+    Box::pin(async move {
+        if let Err(setback) = steps(&cluster).await {
+            cluster.world().violation("a full cluster serves its clients", setback.to_string());
+        }
+        let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+        let mut converged = None;
+        if cluster.is_watched() {
+            cluster.inspect();
+            cluster.heal();
+            converged = cluster.converge(RECOVERY_BOUND).await;
+            cluster.check_outcome();
+        }
+        cluster.end().await;
+        Figures { evicted, converged_after_s: converged.map(|took| took.as_secs_f64()), ..Figures::default() }
+    })
+}
+
+fn cache_of(cluster: &Cluster, node: usize) -> Result<rumour::Cache, CacheError> {
+    cluster.cache(node).ok_or(CacheError::Closed)
+}
+
+/// Writes fillers at `writer` until none of `nodes` stores any of `keys`.
+async fn evict(cluster: &Cluster, writer: usize, nodes: &[usize], keys: &[String]) -> Result<(), Setback> {
+    let cache = cache_of(cluster, writer)?;
+    let is_stored = |key: &String| nodes.iter().any(|node| cluster.stores(*node, key.as_bytes()));
+    for _ in 0..FILLERS_MAX {
+        if !keys.iter().any(is_stored) {
+            return Ok(());
+        }
+        write_filler(&cache).await?;
+    }
+    Err(format!("{:?} was not evicted", keys.iter().find(|key| is_stored(key))).into())
+}
+
+/// Writes a large value under a new key.
+async fn write_filler(cache: &rumour::Cache) -> Result<(), CacheError> {
+    let key = format!("filler-{}-{}", cache.engine().node(), cache.engine().now_ms());
+    cache.set(key, vec![b'.'; FILLER_BYTES]).await?;
+    sleep(Duration::from_millis(10)).await;
+    Ok(())
+}
+
+/// Makes a node unreachable, by a partition or a pause, until the cluster is healed.
+fn isolate(cluster: &Cluster, node: usize) {
+    let is_paused = cluster.world().rng("isolation").random();
+    cluster.world().parameter("paused", is_paused);
+    if is_paused {
+        cluster.stall(node);
+    } else {
+        let others: Vec<usize> = (0..cluster.len()).filter(|other| *other != node).collect();
+        cluster.cut(Cut::BothWays, &[node], &others);
+    }
+}
+
+/// Ends what [`isolate`] began. Unlike healing, this leaves the clocks as they are.
+fn reconnect(cluster: &Cluster, node: usize) {
+    cluster.join_sides();
+    cluster.resume(node);
+}
+
+/// Reports a violation of `rule` unless it `holds`.
+fn require(cluster: &Cluster, holds: bool, rule: &str, detail: impl FnOnce() -> String) {
+    if !holds {
+        cluster.world().violation(rule, detail());
+    }
+}

@@ -1,0 +1,62 @@
+//! One owner answers a quorum read with an old value and receives the new one just after. The other owners then evict the new
+//! value, owe nothing, and answer last. The reader must not take the old value for the latest.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{Consistency, Tuning};
+use tokio::time::sleep;
+
+use super::keys::{Key, expect, keys, names};
+use super::stale::{NEW_OR_MISS, NO_OLD_VALUE};
+use super::{EVICTED, LARGE, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play};
+use crate::cluster::{Cluster, Cut};
+use crate::net::LinkFaults;
+use crate::scenario::Scenario;
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "quorum-race",
+    summary: "owners evict a write between the first and the last answer to a quorum read: it shows no older value",
+    nodes_default: 4,
+    nodes_min: 4,
+    evidence: EVICTED,
+    script: |world, _| {
+        // The reader must wait for its slow links and not give up on them.
+        let patience = Duration::from_secs(40);
+        let tuning = Tuning { suspicion: patience, consistency_patience: patience, ..Tuning::default() };
+        play(cluster_of(&world.with_replicas(OWNERS), &[SMALL, SMALL, LARGE, LARGE], tuning), steps)
+    },
+};
+
+const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
+const EVICTORS: [usize; 2] = [0, 1];
+const LATE: usize = 2;
+const READER: usize = 3;
+
+async fn steps(cluster: &Cluster) -> Result<(), Setback> {
+    let mut rng = cluster.world().rng("events");
+    found(cluster, 4).await;
+    sleep(SPREAD).await;
+    let (writer, reader) = (cache_of(cluster, EVICTORS[0])?, cache_of(cluster, READER)?);
+    let is_foreign = |key: &Key| !reader.engine().holds(key.name.as_bytes());
+    let keys: Vec<Key> = keys(100).into_iter().filter(is_foreign).take(6).collect();
+    for key in &keys {
+        key.write_old(&writer.with(Consistency::All)).await?;
+    }
+    sleep(SPREAD).await;
+    let slow = LinkFaults { latency_ms: rng.random_range(3_000..5_000), ..LinkFaults::NONE };
+    EVICTORS.into_iter().for_each(|evictor| cluster.slow_down(READER, evictor, Some(slow)));
+    cluster.cut(Cut::OneWay, &EVICTORS, &[LATE]);
+    for key in &keys {
+        key.write_new(&writer.with(Consistency::Quorum)).await?;
+    }
+    let reader = reader.with(Consistency::Quorum);
+    let deliver_and_evict = async {
+        sleep(Duration::from_millis(rng.random_range(100..400))).await;
+        cluster.join_sides();
+        sleep(Duration::from_secs(1)).await;
+        evict(cluster, EVICTORS[0], &EVICTORS, &names(&keys)).await
+    };
+    tokio::join!(expect(cluster, &reader, &keys, NEW_OR_MISS, NO_OLD_VALUE), deliver_and_evict).1
+}

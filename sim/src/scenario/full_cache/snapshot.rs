@@ -1,0 +1,62 @@
+//! A snapshot is taken just when a stale owner returns. It must wait for the purge, or it would save the old copies for good.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::Tuning;
+use rumour::snapshot::SnapshotSettings;
+use tokio::time::{Instant, sleep};
+
+use super::keys::{expect_everywhere, keys};
+use super::stale::{NEW_OR_MISS, NO_OLD_VALUE, STALE, WITNESS, WRITER, outdate};
+use super::{LARGE, RECOVERY_BOUND, SMALL, Setback, cache_of, cluster_of, found, play, reconnect};
+use crate::cluster::Cluster;
+use crate::disk::SimDisk;
+use crate::net::LinkFaults;
+use crate::scenario::Scenario;
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "stale-snapshot",
+    summary: "a snapshot is taken as an owner with outdated copies returns: a start from it shows none of them",
+    nodes_default: 3,
+    nodes_min: 3,
+    // A run fails unless its keys were evicted and a snapshot was taken.
+    evidence: &[],
+    script: |world, _| play(cluster_of(&world, &[SMALL, SMALL, LARGE], Tuning::default()), steps),
+};
+
+async fn steps(cluster: &Cluster) -> Result<(), Setback> {
+    let mut rng = cluster.world().rng("events");
+    let disk = SimDisk::new(cluster.world().rng("disk"), 1);
+    cluster.add_stores(move |_, builder| {
+        builder.snapshots(SnapshotSettings::in_storage(Arc::new(disk.clone())))
+    });
+    found(cluster, 3).await;
+    let keys = keys(12);
+    outdate(cluster, &keys, &[WRITER, WITNESS]).await?;
+    // A purge takes several round trips.
+    let latency_ms = rng.random_range(2..200);
+    cluster.world().network().set_faults(LinkFaults { latency_ms, ..LinkFaults::NONE });
+    reconnect(cluster, STALE);
+    let requester = cache_of(cluster, rng.random_range(0..3))?;
+    let until = Instant::now() + RECOVERY_BOUND;
+    while !is_connected(cluster) || requester.engine().take_cluster_snapshot().await.is_err() {
+        if Instant::now() >= until {
+            return Err("no snapshot was taken".into());
+        }
+        sleep(Duration::from_millis(10)).await;
+    }
+    (0..3).for_each(|node| cluster.crash(node));
+    cluster.world().network().heal();
+    sleep(Duration::from_secs(5)).await;
+    found(cluster, 3).await;
+    expect_everywhere(cluster, &keys, NEW_OR_MISS, NO_OLD_VALUE).await;
+    Ok(())
+}
+
+/// Whether every node lists all members as healthy. A snapshot need not wait for an owner that is out of reach.
+fn is_connected(cluster: &Cluster) -> bool {
+    let engines = cluster.running().into_iter().filter_map(|node| cluster.engine(node));
+    engines.flat_map(|engine| engine.members()).all(|member| member.state == rumour::MemberState::Healthy)
+}

@@ -1,0 +1,149 @@
+//! An owner misses a write, and the owners that received it evict it. Its old copy must not come back.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{Consistency, Tuning};
+use tokio::time::{Instant, sleep};
+
+use super::keys::{Key, Shown, expect, expect_everywhere, keys, names};
+use super::{
+    EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate,
+    play, reconnect,
+};
+use crate::cluster::{Cluster, Cut};
+use crate::scenario::Scenario;
+use crate::scenario::common::start;
+
+pub(in crate::scenario) const STALE_OWNER: Scenario = Scenario {
+    name: "stale-owner",
+    summary: "keys are deleted, rewritten and evicted while one owner is away: its old copies do not return",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVICTED,
+    script: |world, _| play(cluster_of(&world, &[SMALL, SMALL, LARGE], Tuning::default()), stale_owner),
+};
+
+pub(in crate::scenario) const CRASHED_WRITER: Scenario = Scenario {
+    name: "crashed-writer",
+    summary: "one owner evicts a write that another one lacks, and the writer crashes: the old copy is purged",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVICTED,
+    script: |world, _| play(cluster_of(&world, &[LARGE, SMALL, LARGE], Tuning::default()), crashed_writer),
+};
+
+pub(in crate::scenario) const STALE_SOURCE: Scenario = Scenario {
+    name: "stale-source",
+    summary: "a new or restarted owner is filled from a peer that is owed a purge: it drops the old copies too",
+    nodes_default: 4,
+    nodes_min: 4,
+    evidence: EVICTED,
+    script: |world, _| {
+        play(cluster_of(&world, &[SMALL, SMALL, LARGE, LARGE], Tuning::default()), stale_source)
+    },
+};
+
+pub(super) const WRITER: usize = 0;
+pub(super) const WITNESS: usize = 1;
+pub(super) const STALE: usize = 2;
+const NEWCOMER: usize = 3;
+
+pub(super) const NO_OLD_VALUE: &str = "an overwritten value does not return after eviction";
+pub(super) const NEW_OR_MISS: &[Shown] = &[Shown::New, Shown::Miss];
+
+/// Writes keys to all owners, isolates the stale node, and replaces the keys with a quorum. `evictors` then evict them.
+pub(super) async fn outdate(cluster: &Cluster, keys: &[Key], evictors: &[usize]) -> Result<(), Setback> {
+    let mut rng = cluster.world().rng("outage");
+    let writer = cache_of(cluster, WRITER)?;
+    for key in keys {
+        key.write_old(&writer.with(Consistency::All)).await?;
+    }
+    sleep(SPREAD).await;
+    isolate(cluster, STALE);
+    // The others may take the node for connected, suspect or down.
+    sleep(Duration::from_millis(rng.random_range(0..6_000))).await;
+    for key in keys {
+        key.write_new(&writer.with(Consistency::Quorum)).await?;
+    }
+    evict(cluster, WRITER, evictors, &names(keys)).await?;
+    sleep(Duration::from_millis(rng.random_range(0..12_000))).await;
+    Ok(())
+}
+
+/// Reads with a quorum at all nodes while they recover, and then at One.
+async fn check_recovery(cluster: &Cluster, keys: &[Key]) {
+    let read_with_quorum = async {
+        let until = Instant::now() + RECOVERY_BOUND;
+        while Instant::now() < until {
+            for cache in cluster.running().into_iter().filter_map(|node| cluster.cache(node)) {
+                expect(cluster, &cache.with(Consistency::Quorum), keys, NEW_OR_MISS, NO_OLD_VALUE).await;
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
+    // Reads may repair what the purge must remove by itself.
+    let reads_meanwhile: bool = cluster.world().rng("reads").random();
+    tokio::select! {
+        biased;
+        _ = cluster.converge(RECOVERY_BOUND) => {}
+        () = read_with_quorum, if reads_meanwhile => {}
+    }
+    expect_everywhere(cluster, keys, NEW_OR_MISS, NO_OLD_VALUE).await;
+}
+
+async fn stale_owner(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, 3).await;
+    let keys = keys(12);
+    outdate(cluster, &keys, &[WRITER, WITNESS]).await?;
+    if cluster.world().rng("removal").random_ratio(1, 4) {
+        sleep(cluster.tuning().rebalance_after * 3 / 2).await;
+    }
+    reconnect(cluster, STALE);
+    check_recovery(cluster, &keys).await;
+    Ok(())
+}
+
+async fn crashed_writer(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, 3).await;
+    let keys = keys(12);
+    outdate(cluster, &keys, &[WITNESS]).await?;
+    cluster.crash(WRITER);
+    // What the writer sent to a paused node would still arrive.
+    cluster.cut(Cut::BothWays, &[WRITER], &[STALE]);
+    cluster.resume(STALE);
+    sleep(Duration::from_millis(cluster.world().rng("restart").random_range(100..8_000))).await;
+    cluster.join_sides();
+    start(cluster, WRITER).await;
+    check_recovery(cluster, &keys).await;
+    Ok(())
+}
+
+async fn stale_source(cluster: &Cluster) -> Result<(), Setback> {
+    let mut rng = cluster.world().rng("events");
+    found(cluster, 3).await;
+    let keys = keys(12);
+    outdate(cluster, &keys, &[WRITER, WITNESS]).await?;
+    let (is_restart, reaches_evictors, source_crashes): (bool, bool, bool) = rng.random();
+    cluster.world().parameter("restart_reach_crash", (is_restart, reaches_evictors, source_crashes));
+    let filled = if is_restart { WRITER } else { NEWCOMER };
+    cluster.crash(filled);
+    // Those that evicted the keys stay out of the stale node's reach.
+    let evictors: Vec<usize> = [WRITER, WITNESS].into_iter().filter(|node| *node != filled).collect();
+    cluster.join_sides();
+    let beyond = if reaches_evictors { vec![STALE] } else { vec![STALE, filled] };
+    cluster.cut(Cut::BothWays, &evictors, &beyond);
+    cluster.resume(STALE);
+    start(cluster, filled).await;
+    cluster.wait_until_serving(filled).await;
+    sleep(Duration::from_millis(rng.random_range(0..10_000))).await;
+    if source_crashes {
+        cluster.crash(STALE);
+        cluster.join_sides();
+        start(cluster, STALE).await;
+    }
+    cluster.join_sides();
+    cluster.converge(RECOVERY_BOUND).await;
+    expect_everywhere(cluster, &keys, NEW_OR_MISS, NO_OLD_VALUE).await;
+    Ok(())
+}

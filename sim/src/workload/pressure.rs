@@ -1,0 +1,52 @@
+//! A client that keeps the memory of nodes full, so that the keys of other clients are evicted all the time.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rumour::internals::SetOptions;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+
+/// Enough keys to overflow the largest limit, and few enough to be compared quickly.
+const KEYS: usize = 150;
+
+/// The running client.
+pub(crate) struct Pressure(JoinHandle<()>);
+
+impl Pressure {
+    pub(crate) fn start(cluster: &Cluster) -> Self {
+        Self(tokio::spawn(write_fillers(cluster.clone())))
+    }
+
+    pub(crate) async fn stop(self) {
+        self.0.abort();
+        // The task only ends by being aborted.
+        let _ = self.0.await;
+    }
+}
+
+async fn write_fillers(cluster: Cluster) {
+    let mut rng = cluster.world().rng("pressure");
+    let (pause_ms_max, value_bytes) = (rng.random_range(40..=400), rng.random_range(2_000..=8_000));
+    // Tombstones are evicted only when there are many.
+    let deletes = if rng.random_ratio(1, 3) { 8 } else { 0 };
+    cluster.world().parameter("pressure", (pause_ms_max, value_bytes, deletes));
+    for count in 0_u64.. {
+        sleep(Duration::from_millis(rng.random_range(1..=pause_ms_max))).await;
+        let engine = cluster.running().choose(&mut rng).and_then(|node| cluster.engine(*node));
+        let Some(engine) = engine.filter(|_| !cluster.clients_rest()) else { continue };
+        let key = format!("filler-{}", rng.random_range(0..KEYS));
+        let value = Bytes::from(format!("{count:.<value_bytes$}"));
+        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        // A node that refuses a filler gets the next one.
+        let _ = engine.set(key.as_bytes(), value, SetOptions::default());
+        for _ in 0..deletes {
+            let key = format!("deleted-{}", rng.random_range(0..KEYS));
+            let _ = engine.overwrite(key.as_bytes(), |key| key.replace());
+        }
+    }
+}
