@@ -8,6 +8,7 @@ mod contributions;
 mod ledger;
 pub(crate) mod register;
 mod replica;
+mod state;
 #[cfg(test)]
 mod tests;
 mod watch;

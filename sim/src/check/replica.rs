@@ -130,6 +130,11 @@ impl Replica {
         Ok(())
     }
 
+    /// An entry arrived and was not stored. That is allowed only for an absent key.
+    pub(crate) fn discard(&self, key: &[u8], now_ms: u64) -> Checked {
+        self.check_before(key, None, now_ms)
+    }
+
     /// A flush took effect.
     pub(crate) fn flush(&mut self, watermark: Stamp) -> Checked {
         require(watermark > self.flushed, "a flush never goes back", || {

@@ -1,7 +1,6 @@
 //! The eye on one incarnation of a node: feeds the books and the trace, reports what the books refuse.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -11,48 +10,10 @@ use rumour::internals::{Engine, Observer, Removal};
 use rumour_crdt::{Body, Entry, Stamp};
 use tokio::time::Instant;
 
+use super::state::State;
 use super::{Broken, Checked, Eviction, Ledger, Replica, Shown, is_collection, require, shown_of};
 use crate::clock::SimClock;
 use crate::runner::World;
-
-/// Elements of a collection that people are shown.
-const ELEMENTS_SHOWN: usize = 8;
-
-/// What a key holds, for people to read.
-struct State<'a>(&'a Entry);
-
-impl fmt::Display for State<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0.body() {
-            Body::Value(value) => write!(f, "{:?}", Shortened(value))?,
-            Body::Tombstone if self.0.is_visible() => {}
-            Body::Tombstone => f.write_str("deleted")?,
-            Body::Expired => f.write_str("expired")?,
-        }
-        if self.0.contents().is_some() {
-            let shown = shown_of(self.0, 0);
-            let left_out = shown.len().saturating_sub(ELEMENTS_SHOWN);
-            let last = shown.iter().skip(left_out);
-            f.debug_map().entries(last.map(|(name, value)| (Shortened(name), Shortened(value)))).finish()?;
-            if left_out > 0 {
-                write!(f, " and {left_out} more")?;
-            }
-        }
-        let part = if self.0.is_delta() { " in part" } else { "" };
-        write!(f, "{part} of {}, latest {}", self.0.stamp(), self.0.newest())
-    }
-}
-
-/// The beginning of a value.
-struct Shortened<'a>(&'a [u8]);
-
-impl fmt::Debug for Shortened<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const BYTES: usize = 24;
-        let rest = if self.0.len() > BYTES { "…" } else { "" };
-        write!(f, "{}{rest}", self.0[..self.0.len().min(BYTES)].escape_ascii())
-    }
-}
 
 /// Watches one incarnation from its start until long after its end.
 pub(crate) struct Watch {
@@ -210,6 +171,7 @@ impl Watch {
 
     /// Checks a state that the node has just stored against its evictions.
     fn stored(&self, key: &[u8], before: Option<&Entry>, after: &Entry) {
+        self.report(require(!after.is_delta(), "a store holds no deltas", || super::show(key)));
         if !self.is_owner(key) {
             return;
         }
@@ -229,7 +191,7 @@ impl Watch {
         self.report(require(
             !(by_owner && (self.is_protected)(entry)),
             "a node evicts only what its policy allows",
-            || format!("{} was {entry:?}", super::show(key)),
+            || format!("{} was {}", super::show(key), State(entry)),
         ));
         let eviction =
             Eviction { node: self.label.clone(), by_owner, entry: entry.clone(), at: Instant::now() };
@@ -310,6 +272,13 @@ impl Observer for Watch {
         self.world.trace().merge_into(node.as_str(), "eviction", key, entry.version(), &State(entry));
         self.dropped(key, entry);
         self.change("an eviction", |replica, now_ms| replica.evict(key, entry, now_ms));
+    }
+
+    fn discarded(&self, node: &NodeId, key: &[u8], entry: &Entry) {
+        self.world.trace().merge_into(node.as_str(), "discard", key, entry.version(), &State(entry));
+        self.report(self.ledger.lock().recognise(key, entry));
+        self.dropped(key, entry);
+        self.change("a discarded entry", |replica, now_ms| replica.discard(key, now_ms));
     }
 
     fn flushed(&self, node: &NodeId, watermark: Stamp) {

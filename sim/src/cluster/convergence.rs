@@ -9,6 +9,7 @@ use rumour::internals::Engine;
 use rumour::placement::SLOTS;
 use rumour::{EvictionPolicy, MemberState};
 use rumour_crdt::{ActorId, Entry};
+use tokio::time::sleep;
 
 use super::Cluster;
 use super::inspect::DIFFERENCES_SHOWN;
@@ -39,6 +40,23 @@ impl Cluster {
         took
     }
 
+    /// Lets `time` pass and checks that nodes which evict do no work meanwhile. Call it only when they have converged and nothing is written.
+    pub(crate) async fn check_idle(&self, time: Duration) {
+        let work = || {
+            let evicted: u64 = self.memory().iter().map(|memory| memory.evicted).sum();
+            let listed: u64 = self.engines().map(|engine| engine.eviction().listed).sum();
+            (self.sync_entries_sent() + self.entries_handed(), evicted, listed)
+        };
+        let before = work();
+        sleep(time).await;
+        let after = work();
+        if after != before {
+            let (sent, evicted, listed) = (after.0 - before.0, after.1 - before.1, after.2 - before.2);
+            let detail = format!("{sent} entries were sent, {evicted} evicted and {listed} slots listed");
+            self.world().violation("an idle cluster exchanges only digests", detail);
+        }
+    }
+
     /// The first thing that keeps the nodes from being one.
     fn unlike(&self) -> Option<String> {
         let mut views = Vec::new();
@@ -49,6 +67,9 @@ impl Cluster {
                 let members = members.iter().map(|member| format!("{} {}", member.node, member.state));
                 return Some(format!("{name} sees {}", members.collect::<Vec<_>>().join(", ")));
             }
+        }
+        if let Some(debtor) = self.engines().find(|engine| engine.eviction().debts > 0) {
+            return Some(format!("{} still owes a purge", debtor.node()));
         }
         self.unlike_owners()
     }

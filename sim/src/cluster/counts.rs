@@ -1,6 +1,7 @@
 //! What the nodes count, over all of them.
 
 use rumour::Status;
+use rumour::internals::Engine;
 use rumour::status::MemoryStatus;
 
 use super::Cluster;
@@ -32,9 +33,22 @@ impl Cluster {
         self.sum(|status| status.replication.overtaken)
     }
 
+    /// Requests that running nodes sent to recall keys or to read with a quorum.
+    pub(crate) fn recall_requests(&self) -> u64 {
+        self.engines().map(|engine| engine.eviction().recall_requests).sum()
+    }
+
+    /// Purges that running nodes received.
+    pub(crate) fn purges(&self) -> u64 {
+        self.engines().map(|engine| engine.eviction().purges).sum()
+    }
+
+    pub(super) fn engines(&self) -> impl Iterator<Item = Engine> {
+        self.running().into_iter().filter_map(|node| self.engine(node))
+    }
+
     pub(super) fn sum(&self, count: impl Fn(&Status) -> u64) -> u64 {
-        let engines = self.running().into_iter().filter_map(|node| self.engine(node));
-        engines.map(|engine| count(&engine.status())).sum()
+        self.engines().map(|engine| count(&engine.status())).sum()
     }
 
     /// Entries that were in the memory of nodes when they crashed or left without handing all over, all crashes added.

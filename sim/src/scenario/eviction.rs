@@ -104,18 +104,8 @@ pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: Work
     cluster.forget_the_dead(FORGET_BOUND).await;
     cluster.converge(Duration::ZERO).await;
     cluster.check_outcome();
-    let brought = || cluster.sync_entries_sent() + cluster.entries_handed();
-    let (evicted, sent) = (evictions(cluster), brought());
-    pass(cluster, sync_interval * 4).await;
-    let (evicted_since, sent_since) = (evictions(cluster) - evicted, brought() - sent);
-    if evicted_since + sent_since > 0 {
-        let memory: Vec<_> =
-            cluster.memory().iter().map(|memory| (memory.used_bytes, memory.max_bytes)).collect();
-        let detail = format!(
-            "{sent_since} entries sent and {evicted_since} evicted by nodes that agree and use so much of their memory: {memory:?}"
-        );
-        cluster.world().violation("what was evicted is not pulled back", detail);
-    }
+    cluster.check_idle(sync_interval * 4).await;
+    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
     cluster.check_recalls().await;
     let figures = Figures {
         acked_writes: tally.acked_writes,
@@ -132,8 +122,4 @@ pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: Work
     };
     cluster.end().await;
     figures
-}
-
-fn evictions(cluster: &Cluster) -> u64 {
-    cluster.memory().iter().map(|memory| memory.evicted).sum()
 }

@@ -186,6 +186,7 @@ pub fn all() -> &'static [Scenario] {
         skew::SCENARIO,
         eviction::SCENARIO,
         overfull::SCENARIO,
+        full_cache::healthy::SCENARIO,
         full_cache::stale::STALE_OWNER,
         full_cache::stale::CRASHED_WRITER,
         full_cache::stale::STALE_SOURCE,

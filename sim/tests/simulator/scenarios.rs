@@ -437,6 +437,11 @@ fn overfull() {
 }
 
 #[test]
+fn healthy_full() {
+    assert_passes("healthy-full");
+}
+
+#[test]
 fn stale_owner() {
     assert_passes("stale-owner");
 }
@@ -625,6 +630,7 @@ fn every_scenario_with_nodes_is_guarded() {
         "replaced-writer",
         "early-writer",
         "overfull",
+        "healthy-full",
         "stale-owner",
         "crashed-writer",
         "stale-source",

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::Ledger;
 use super::lives::includes;
+use crate::check::state::State;
 use crate::check::{Checked, Face, require, show};
 
 /// The evictions of one run, and the copies that were exempt from eviction.
@@ -119,7 +120,7 @@ impl Ledger {
             require(
                 !is_behind || self.is_from_protected_copy(key, state, entry, Some(*at)),
                 "an evicted key never returns older or in part",
-                || format!("{} is {state:?} after {entry:?} was evicted", show(key)),
+                || format!("{} is {} after {} was evicted", show(key), State(state), State(entry)),
             )?;
         }
         Ok(())
@@ -137,7 +138,7 @@ impl Ledger {
                     || !write.is_visible() && self.was_forced_out(key)
             };
             require(!is_behind || is_excused(), "no old or partial copy outlasts an eviction", || {
-                format!("{} is {state:?} and lacks {write:?}", show(key))
+                format!("{} is {} and lacks {}", show(key), State(state), State(write))
             })?;
         }
         Ok(())

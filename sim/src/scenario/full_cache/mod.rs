@@ -1,6 +1,7 @@
 //! Directed scenarios for a full cache. Each one provokes one order of events that a simpler eviction protocol gets wrong.
 
 pub(super) mod absent;
+pub(super) mod healthy;
 mod keys;
 pub(super) mod notices;
 pub(super) mod outage;
@@ -11,7 +12,7 @@ pub(super) mod stale;
 use std::time::Duration;
 
 use rand::Rng;
-use rumour::{CacheError, EvictionPolicy, MemoryLimit, Tuning};
+use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
 use super::common::{all_settled, skew_clocks, start};
@@ -37,7 +38,7 @@ const EVICTED: &[Evidence] = &[Evidence { what: "an eviction", met: |report| rep
 /// Why a scenario could not set up what it tests.
 type Setback = Box<dyn std::error::Error>;
 
-/// Creates a cluster with one node for each limit. Other tests cover LFU; LRU lets a script decide what is evicted.
+/// Creates a cluster with one node for each limit. LRU lets a script decide what is evicted.
 fn cluster_of(world: &World, limits: &[Option<u64>], tuning: Tuning) -> Cluster {
     let cluster = Cluster::new(world.clone(), limits.len(), tuning, Writers::Anyone);
     for (node, bytes) in limits.iter().enumerate() {
@@ -74,7 +75,7 @@ fn play(cluster: Cluster, steps: impl AsyncFnOnce(&Cluster) -> Result<(), Setbac
     })
 }
 
-fn cache_of(cluster: &Cluster, node: usize) -> Result<rumour::Cache, CacheError> {
+fn cache_of(cluster: &Cluster, node: usize) -> Result<Cache, CacheError> {
     cluster.cache(node).ok_or(CacheError::Closed)
 }
 
@@ -91,8 +92,25 @@ async fn evict(cluster: &Cluster, writer: usize, nodes: &[usize], keys: &[String
     Err(format!("{:?} was not evicted", keys.iter().find(|key| is_stored(key))).into())
 }
 
+/// Writes `count` keys of `value_bytes` each and returns their names.
+async fn write_keys(
+    cache: &Cache,
+    prefix: &str,
+    count: usize,
+    value_bytes: usize,
+) -> Result<Vec<String>, Setback> {
+    let names: Vec<String> = (0..count).map(|number| format!("{prefix}-{number}")).collect();
+    for batch in names.chunks(10) {
+        for name in batch {
+            cache.set(name.clone(), vec![b'.'; value_bytes]).await?;
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    Ok(names)
+}
+
 /// Writes a large value under a new key.
-async fn write_filler(cache: &rumour::Cache) -> Result<(), CacheError> {
+async fn write_filler(cache: &Cache) -> Result<(), CacheError> {
     let key = format!("filler-{}-{}", cache.engine().node(), cache.engine().now_ms());
     cache.set(key, vec![b'.'; FILLER_BYTES]).await?;
     sleep(Duration::from_millis(10)).await;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use rand::Rng;
-use rumour::{Cache, EvictionPolicy, MemoryLimit, Tuning};
-use tokio::time::{Instant, sleep};
+use rumour::{EvictionPolicy, MemoryLimit, Tuning};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, isolate,
-    play, reconnect, require, write_filler,
+    play, reconnect, require, write_filler, write_keys,
 };
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::Scenario;
@@ -54,23 +54,6 @@ const MEDIUM: Option<u64> = Some(500_000);
 const SMALL_NODE: usize = 2;
 const OUTAGE: Duration = Duration::from_secs(10);
 
-/// Writes `count` keys of `value_bytes` each and returns their names.
-pub(super) async fn write_keys(
-    cache: &Cache,
-    prefix: &str,
-    count: usize,
-    value_bytes: usize,
-) -> Result<Vec<String>, Setback> {
-    let names: Vec<String> = (0..count).map(|number| format!("{prefix}-{number}")).collect();
-    for batch in names.chunks(10) {
-        for name in batch {
-            cache.set(name.clone(), vec![b'.'; value_bytes]).await?;
-        }
-        sleep(Duration::from_millis(20)).await;
-    }
-    Ok(names)
-}
-
 /// Reports a violation of `rule` unless a node stores at least `percent` of the keys.
 fn require_share(cluster: &Cluster, node: usize, keys: &[String], percent: usize, rule: &str) {
     let stored = keys.iter().filter(|key| cluster.stores(node, key.as_bytes())).count();
@@ -93,7 +76,7 @@ async fn write_through_outage(
     isolate(cluster, absent);
     let during = write_keys(&writer, "during", 200, 2_000).await?;
     write_keys(&cache_of(cluster, SMALL_NODE)?, "local", 100, 2_000).await?;
-    tokio::time::sleep_until(end).await;
+    sleep_until(end).await;
     reconnect(cluster, absent);
     cluster.converge(RECOVERY_BOUND).await;
     Ok([before, during])
