@@ -15,7 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::cluster::membership::MemberState;
-use crate::status::{Coverage, NamespaceStats, Status};
+use crate::status::{Coverage, EvictionStatus, NamespaceStats, Status};
 
 /// What stands in a label. The library writes it as it is, and one quote or line end would make all metrics unreadable.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -107,7 +107,11 @@ fn register_sources(registry: &mut Registry, status: &Status) {
 }
 
 /// Renders one status. The registry is made anew each time: the counts live in the node.
-pub(super) fn render(status: &Status, coverage: Option<Coverage>) -> Result<String, std::fmt::Error> {
+pub(super) fn render(
+    status: &Status,
+    coverage: Option<Coverage>,
+    eviction: &EvictionStatus,
+) -> Result<String, std::fmt::Error> {
     let mut all = Registry::default();
     health::register_process(all.sub_registry_with_prefix("process"));
     let registry = all.sub_registry_with_prefix("rumour");
@@ -158,17 +162,24 @@ pub(super) fn render(status: &Status, coverage: Option<Coverage>) -> Result<Stri
     counter("slots_near_hits", "Reads that near copies have answered", status.slots.near_hits);
     counter("evicted", "Keys evicted to stay within the memory limit", status.memory.evicted);
     counter("recalled", "Evicted keys that peers gave back", status.memory.recalled);
-    counter("recalls_failed", "Evicted keys that could not be fetched", status.memory.recalls_failed);
+    counter(
+        "recalls_failed",
+        "Recalls that failed because an owner did not answer",
+        status.memory.recalls_failed,
+    );
+    counter("purged", "Keys dropped because a peer had evicted their latest writes", eviction.purged);
+    counter(
+        "discarded",
+        "Entries from peers not stored because they might be stale or partial",
+        eviction.discarded,
+    );
+    counter("repairs", "Full comparisons begun here in a cluster that evicts", eviction.repairs);
     counter(
         "sync_entries_handed",
         "Entries too large for a sync session, left to replication",
         status.sync.entries_handed,
     );
-    counter(
-        "stubs_dropped",
-        "Versions of evicted values forgotten because memory was short",
-        status.memory.stubs_dropped,
-    );
+    counter("stubs_dropped", "Entries removed from the index of the disk tier", status.memory.stubs_dropped);
     let collection = &status.collection;
     counter("tombstones_collected", "Dead records removed, known to every member", collection.collected);
     counter("tombstones_forced_out", "Dead records removed because there were too many", collection.forced);
@@ -205,7 +216,8 @@ pub(super) fn render(status: &Status, coverage: Option<Coverage>) -> Result<Stri
     gauge("slots_near_copies", "Near copies of keys that others own", slots.near_copies);
     gauge("memory_used_bytes", "Bytes that entries take", status.memory.used_bytes);
     gauge("memory_max_bytes", "The limit for that; 0 for none", status.memory.max_bytes);
-    gauge("stubs", "Versions of evicted values that are kept", status.memory.stubs);
+    gauge("stubs", "Entries in the index of the disk tier", status.memory.stubs);
+    gauge("purge_debts", "Owners that are still owed a purge", eviction.debts);
     gauge("tombstones", "Tombstones and expired entries kept", status.tombstones);
     gauge(
         "invalidations",

@@ -258,7 +258,7 @@ async fn metrics(State(engine): State<Engine>, headers: HeaderMap) -> Response {
     const OLD_FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or("*/*");
     let takes_new = accept.contains("openmetrics") || !accept.contains("text/plain");
-    match metrics::render(&engine.status(), engine.coverage()) {
+    match metrics::render(&engine.status(), engine.coverage(), &engine.eviction()) {
         Ok(text) if takes_new => ([(header::CONTENT_TYPE, OPEN_METRICS)], text).into_response(),
         Ok(text) => ([(header::CONTENT_TYPE, OLD_FORMAT)], metrics::in_old_format(&text)).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),

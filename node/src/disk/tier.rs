@@ -19,7 +19,7 @@ use super::write_queue::WriteQueue;
 use crate::counters::Counter;
 use crate::invalidations::{Hidden, Invalidation, Invalidations};
 
-/// After so long peers are asked instead.
+/// After so long the key counts as evicted.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// A snapshot has nobody else to ask.
 const COPY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -243,7 +243,7 @@ impl DiskTier {
             tracing::warn!(
                 error,
                 so_far = self.counts.errors.get(),
-                "the disk tier fails: what it lacks is asked of peers"
+                "the disk tier fails: the keys that it loses count as evicted"
             );
         }
     }

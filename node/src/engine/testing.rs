@@ -42,7 +42,10 @@ pub(crate) fn engine_in(actor: u64, now_ms: u64, namespaces: &[NamespaceSettings
 
 /// The same for one that evicts what does not fit in so many bytes.
 pub(crate) fn engine_within(actor: u64, now_ms: u64, bytes: u64) -> Arc<EngineState> {
-    let limit = MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru };
+    engine_limited(actor, now_ms, MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru })
+}
+
+pub(crate) fn engine_limited(actor: u64, now_ms: u64, limit: MemoryLimit) -> Arc<EngineState> {
     engine_of(actor, now_ms, &[], limit, Tuning::default().whole_entry_bytes)
 }
 

@@ -17,6 +17,4 @@ mod waiters;
 pub(crate) use ack_tracker::{AckTracker, Replaced};
 pub(crate) use change::{Change, Delta};
 pub(crate) use fanout::{Fanout, PeerQueue};
-#[cfg(test)]
-pub(crate) use resend_queue::Outbox;
 pub(crate) use resend_queue::{Acknowledged, BATCH_KEYS_LIMIT, Behind, Priority};

@@ -211,7 +211,7 @@ fn next_batch(engine: &EngineState, queue: &PeerQueue, link: u64, limit: usize) 
         if outbox.in_flight() >= limit {
             return None;
         }
-        (outbox.next_batch(link, PREFETCH_LIMIT)?, ActorId::new(outbox.linked()?))
+        (outbox.next_batch(link, PREFETCH_LIMIT)?, ActorId::new(outbox.linked().unwrap_or_default()))
     };
     // Read before the entries are, so that it does not make them look younger than they are.
     let (began, now_ms) = (engine.clock.send_time(), engine.clock.due_ms());
@@ -390,12 +390,9 @@ pub(crate) mod testing {
                     }
                     Piece::Last(body) => {
                         bytes += body.len();
-                        let ack = apply(
-                            to,
-                            rumour_crdt::ActorId::new(from.incarnation),
-                            joiner.last(body).expect("own bytes"),
-                        )
-                        .expect("own bytes");
+                        let ack =
+                            apply(to, ActorId::new(from.incarnation), joiner.last(body).expect("own bytes"))
+                                .expect("own bytes");
                         let ack = codec::encode(&ack).expect("it fits");
                         acknowledge(from, &queue, (link, to.incarnation), kind::ACK, &ack).expect("in order");
                     }

@@ -27,8 +27,8 @@ const FREQUENCY_LOOKS: u64 = 96;
 /// Uses of one shard from one tick to the next, as a multiple of its records: as there are 256 shards, the store ticks once
 /// for every 128th part of its records that was used.
 const USES_A_TICK: usize = 2;
-/// Under least-recently-used, a read is hinted if the key was unused for this many ticks: an eighth of the time that it may stay.
-const OLD_TICKS: u16 = 16;
+/// Under least-recently-used, a key is hinted once in this many ticks: an eighth of the time that it may stay unused.
+const TICKS_PER_HINT: u16 = 16;
 /// Of other reads, one in this many is hinted.
 const READS_PER_HINT: u64 = 64;
 /// The use count in a hint from a node whose policy counts none.
@@ -171,10 +171,10 @@ impl Usage {
         if self.hints.are_wanted.load(Relaxed) && self.hinted.len() < HINTS_PER_SHARD {
             let is_news = match self.policy {
                 EvictionPolicy::AllKeysLfu => access & USES < USES,
-                EvictionPolicy::AllKeysLru => used.wrapping_sub(access) > OLD_TICKS,
+                EvictionPolicy::AllKeysLru => used / TICKS_PER_HINT != access / TICKS_PER_HINT,
                 EvictionPolicy::NoEviction | EvictionPolicy::VolatileTtl => used != access,
             };
-            // A key that is read all the time never ages here, but it does at the other owners.
+            // A key need not age here as it does at the other owners: this node may have room, or another policy.
             if is_news || self.chance(READS_PER_HINT) {
                 let uses = if self.policy == EvictionPolicy::AllKeysLfu { used & USES } else { OTHER_USES };
                 self.hinted.push((slot as u8, hash, uses as u8));

@@ -243,3 +243,6 @@ impl Store {
         self.memory.contributed_until.load(Relaxed)
     }
 }
+
+#[cfg(test)]
+mod tests;

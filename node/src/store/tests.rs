@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use rumour_crdt::{ActorId, Cell, Hlc, Minter};
+use rumour_crdt::{ActorId, Cell, Minter};
 
 use super::ExpiryStatus;
 use super::*;
@@ -240,7 +240,7 @@ proptest! {
             if number % 5 != 0 {
                 let written = quick.copy(&key, 0, Bytes::copy_from_slice).expect("it was written");
                 merged.entry(key.to_vec()).and_modify(|entry| drop(entry.merge(&written))).or_insert(written.clone());
-                peer.apply(&key, written, 0, Brought::ByReplication(Hlc::MAX), |_| false);
+                peer.apply(&key, written, 0, Brought::AsHeld, |_| false);
             }
             let seen = |entry: &Entry| (entry.clone(), entry.seen().iter().collect::<Vec<_>>());
             let held = |store: &Store| {

@@ -10,11 +10,11 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::config::HANDED_KEYS_LIMIT;
-use crate::engine::testing::{JUST_SENT, engine_at, engine_with, engine_within};
+use crate::engine::testing::{JUST_SENT, engine_at, engine_limited, engine_with, engine_within};
 use crate::engine::{Engine, EngineState, SetOptions};
 use crate::message::{SyncReply, SyncRequest};
 use crate::replication::testing::carry;
-use crate::store::Dead;
+use crate::store::{Dead, EvictionPolicy, MemoryLimit, VersionItem};
 use crate::trials::effort;
 
 const WRITTEN_MS: u64 = 1_000_000;
@@ -37,7 +37,7 @@ fn actor(node: &EngineState) -> ActorId {
 fn next(session: &mut SyncSession, engine: &EngineState) -> Result<(u32, SyncRequest), Report> {
     loop {
         match session.step(engine, Instant::now()).expect("goes on") {
-            Step::Working => {}
+            Step::Working | Step::Settle => {}
             Step::Send(number, request) => return Ok((number, request)),
             Step::Wait => panic!("everything was answered"),
             Step::Done(report) => return Err(report),
@@ -74,7 +74,7 @@ fn run_with(
     let (mut bytes, mut asked) = (0, Vec::new());
     for _ in 0..100_000 {
         match session.step(a, Instant::now()).expect("goes on") {
-            Step::Working => {}
+            Step::Working | Step::Settle => {}
             Step::Send(number, request) => asked.push((number, request)),
             Step::Done(report) => return (report, bytes),
             Step::Wait => {
@@ -407,7 +407,8 @@ fn what_is_dead_and_too_large_for_a_session_goes_all_the_same() {
 
 #[test]
 fn tombstones_take_no_more_than_their_share_of_the_memory() {
-    let (small, large) = (engine_within(1, 1_000_000, 400_000), engine_at(2, 1_000_000));
+    let limit = MemoryLimit { bytes: Some(400_000), policy: EvictionPolicy::NoEviction };
+    let (small, large) = (engine_limited(1, 1_000_000, limit), engine_at(2, 1_000_000));
     let delete = |engine: &Arc<EngineState>, number: u32| {
         let key = format!("key {number} {:->200}", "");
         set(engine, &key, "v");

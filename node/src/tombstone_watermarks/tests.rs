@@ -286,12 +286,10 @@ fn what_a_node_wrote_before_it_went_may_be_nowhere_else_until_all_owners_have_me
     let mut nodes = Nodes::new(3);
     nodes.sync_all(&[0, 1, 2]);
     nodes.pass(Duration::from_secs(1));
-    let written = nodes.clock();
-    let is_orphan = |nodes: &Nodes| nodes.all[1].is_orphan(written, [Stamp::ZERO.actor, actor(1), actor(2)]);
+    let is_orphan = |nodes: &Nodes| nodes.all[1].may_have_orphans();
     assert!(!is_orphan(&nodes), "who wrote it brings it to the others");
     nodes.all[1].away(&name(2));
     assert!(is_orphan(&nodes));
-    assert!(!nodes.all[1].is_orphan(written, [actor(0)]));
     let clock = nodes.clock();
     (0..2).for_each(|node| nodes.all[node].retire(actor(2), clock));
     nodes.sync_all(&[0, 1]);

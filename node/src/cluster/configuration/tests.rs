@@ -554,7 +554,6 @@ fn who_held_everything_before_a_newcomer_came_still_does() {
     let known = |world: &mut World| world.cluster(0).configuration().map_or(0, |known| known.members().len());
     assert_eq!(known(&mut world), 3);
     world.start(3);
-    let newcomer = world.incarnation(3).expect("it runs");
     world.connect();
     (0..4).for_each(|node| world.propose(node));
     assert_eq!(known(&mut world), 4);
@@ -563,9 +562,8 @@ fn who_held_everything_before_a_newcomer_came_still_does() {
     assert!(owners.configuration().members().iter().all(|member| !cluster.is_caught_up(member.incarnation)));
     for slot in owners.slots() {
         for former in owners.before(slot).iter().map(|owner| &owners.former_members()[usize::from(*owner)]) {
-            assert!(cluster.is_served_by(slot, former.incarnation), "{slot}: {}", former.node);
+            assert!(cluster.is_held_by(slot, former.incarnation), "{slot}: {}", former.node);
         }
-        assert!(!cluster.is_served_by(slot, newcomer), "it has nothing yet");
     }
 }
 

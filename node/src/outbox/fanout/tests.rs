@@ -21,7 +21,7 @@ fn every_owner_within_reach_must_have_room() {
     let key = keys.find(|key| owners.now(slot_of(key.as_bytes())) == [0, 1]).expect("one of a and b");
     let fanout = Fanout::new(1, 1, Arc::default());
     let [_, b] = ["a", "b"].map(|name| fanout.queue(&name.parse().expect("a name")));
-    let routes = Routes { owners, former: vec![false; 3], caught_up: vec![true; 3] };
+    let routes = Routes { owners, former: vec![false; 3] };
     fanout.route(&"me".parse().expect("a name"), Some(routes));
     assert_eq!(fanout.stranded(&[]), 0);
     b.outbox.lock().enqueue(b"other", &Change::Whole, Priority::Normal);
@@ -50,7 +50,7 @@ fn room_in_the_queue_of_a_former_owner_is_not_enough() {
     let [a, b] = ["a", "b"].map(|name| fanout.queue(&name.parse().expect("a name")));
     fanout.route(
         &"me".parse().expect("a name"),
-        Some(Routes { owners: owners.clone(), former: vec![true; 2], caught_up: vec![false; 3] }),
+        Some(Routes { owners: owners.clone(), former: vec![true; 2] }),
     );
     b.outbox.lock().enqueue(&Bytes::from_static(b"other"), &Change::Whole, Priority::Normal);
     assert!(!fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None));
@@ -59,17 +59,6 @@ fn room_in_the_queue_of_a_former_owner_is_not_enough() {
     assert!(a.outbox.lock().holds(key.as_bytes()), "the former owner gets it all the same");
     b.outbox.lock().clear();
     assert!(fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None));
-
-    // Nothing waits for the new owner, which may lack everything until it has caught up.
-    for queue in [&a, &b] {
-        queue.outbox.lock().clear();
-    }
-    for has_caught_up in [false, true] {
-        let routes =
-            Routes { owners: owners.clone(), former: vec![true; 2], caught_up: vec![has_caught_up; 3] };
-        fanout.route(&"me".parse().expect("a name"), Some(routes));
-        assert_eq!(fanout.is_queued(key.as_bytes()), !has_caught_up);
-    }
 }
 
 #[test]

@@ -157,11 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn an_owner_does_not_answer_for_what_it_has_evicted_nor_at_any_length() {
+    fn owner_answers_a_miss_for_an_evicted_key_and_limits_the_length_of_replies() {
         let engine = Engine::new(engine_within(1, 1_000_000, 60_000));
         put(&engine, b"a");
         evict(&engine, b"set");
-        assert_eq!(answer(&Answerer::new(engine), commands(&["SCARD set", "TYPE set"]), false), [None, None]);
+        assert_eq!(
+            answer(&Answerer::new(engine), commands(&["SCARD set"]), false)[0].as_deref(),
+            Some(r":0\r\n")
+        );
 
         let engine = Engine::new(engine_at(1, 1_000_000));
         engine.set(b"k", vec![b'x'; VALUE_BYTES_LIMIT].into(), SetOptions::default()).expect("it serves");

@@ -1,7 +1,5 @@
 use std::sync::Arc;
 
-use rumour_crdt::Hlc;
-
 use super::testing::carry;
 use super::*;
 use crate::consistency::Consistency;
@@ -9,7 +7,7 @@ use crate::engine::testing::{engine_at, engine_with, engine_within, evict};
 use crate::engine::{Engine, SetOptions};
 use crate::outbox::{AckTracker, Priority};
 use crate::replication::fragmentation::Joiner;
-use crate::store::{Brought, ExpiryCursor};
+use crate::store::ExpiryCursor;
 
 /// A set as one peer has it and another one contributes to it.
 const MEMBERS: u32 = 40_000;
@@ -101,7 +99,7 @@ fn nor_where_the_absent_one_still_has_what_they_were_added_to() {
 }
 
 #[test]
-fn what_was_evicted_while_it_waited_is_sent_though_the_key_came_back_without_it() {
+fn delta_of_an_evicted_key_still_reaches_a_peer_that_evicts_nothing() {
     let remove = |engine: &Engine| {
         let removed = engine.write(KEY, |key| key.members().map(|mut set| set.remove(b"member-000000000")));
         removed.expect("it serves").expect("a set");
@@ -131,11 +129,8 @@ fn what_was_evicted_while_it_waited_is_sent_though_the_key_came_back_without_it(
         a.fanout.queue(&b.node);
         first(&here);
         carry(&a, &b);
-        let before = b.export().remove(0).1;
         then(&here);
         evict(&here, KEY);
-        a.apply(KEY, before, Brought::AsHeld);
-        a.watermarks.lock().collecting(Hlc::MAX);
         carry(&a, &b);
         assert_eq!(shown(&Engine::new(b)), expected);
     }
@@ -155,24 +150,6 @@ fn who_waits_is_not_told_of_what_was_evicted_before_it_left() {
     });
     carry(&a, &b);
     assert_eq!([kept, lost].map(|tracker| tracker.is_held_by(b.incarnation)), [true, false]);
-}
-
-#[test]
-fn who_waits_is_not_told_of_what_its_receiver_had_evicted() {
-    let (a, b) = (engine_at(1, 1_000_000), engine_within(2, 1_000_000, 60_000));
-    let (here, there) = (Engine::new(a.clone()), Engine::new(b.clone()));
-    a.fanout.queue(&b.node);
-    add(&here, 0..2);
-    carry(&a, &b);
-    evict(&there, KEY);
-    let here = here.at(Consistency::Quorum.into());
-    let remove = |member: &[u8]| {
-        let removed = here.write(KEY, |key| key.members().map(|mut set| set.remove(member)));
-        assert_eq!(removed, Ok(Ok(true)));
-    };
-    remove(b"member-000000000");
-    carry(&a, &b);
-    assert!(here.held_by().is_empty(), "a removal by itself says nothing of the rest");
 }
 
 #[tokio::test(start_paused = true)]
@@ -232,7 +209,7 @@ fn what_was_overwritten_does_not_come_back_where_the_newer_value_was_evicted() {
     carry(&b, &a);
     evict(&there, b"k");
     carry(&a, &b);
-    assert_eq!((here.get(b"k"), there.get(b"k")), (Some("third".into()), None));
+    assert_eq!((here.get(b"k"), there.get(b"k")), (Some("third".into()), Some("third".into())));
 }
 
 /// The field had ended where nobody had heard yet that it was to stay.

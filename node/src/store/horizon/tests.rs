@@ -1,0 +1,138 @@
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Contents, DigestKey, Kind, Minter, Stamp};
+
+use super::*;
+use crate::store::tests::{get, write};
+use crate::store::{Applied, Brought, Confirmed, MemoryLimit, OwnerView, Purged, Sender};
+
+const ME: ActorId = ActorId::new(1);
+const WRITER: ActorId = ActorId::new(2);
+const OTHER: ActorId = ActorId::new(3);
+const KEY: &[u8] = b"k";
+
+fn at(ms: u64) -> Hlc {
+    Hlc::from_parts(ms, 0)
+}
+
+fn store_of(actor: ActorId, policy: EvictionPolicy) -> Store {
+    let limit = MemoryLimit { bytes: Some(1_000_000), policy };
+    let store = Store::new("a".parse().unwrap(), actor, DigestKey::new(&[7; 32]), None, limit);
+    let others = [ME, WRITER, OTHER].into_iter().filter(|other| *other != actor);
+    let owners =
+        Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true, is_version_2: false }));
+    store.peers().confirmations.track(&owners, at(1));
+    store
+}
+
+fn value(text: &'static str, ms: u64) -> Entry {
+    Entry::value(text.into(), None, Stamp { time: at(ms), actor: WRITER, seq: ms }, None)
+}
+
+fn send(store: &Store, entry: Entry, actor: ActorId, read_ms: u64) -> Applied {
+    store.apply(KEY, entry, 0, Brought::ByReplication(Sender { actor, read: at(read_ms) }), |_| false)
+}
+
+fn confirm(store: &Store, until_ms: u64, clock_ms: u64) {
+    let confirmed = Confirmed([(ME, at(until_ms)), (OTHER, at(until_ms))].into());
+    store.peers().confirmations.report(WRITER, &confirmed, at(clock_ms));
+}
+
+/// A store that has evicted a value written at 200.
+fn after_eviction() -> Store {
+    let store = store_of(ME, EvictionPolicy::AllKeysLru);
+    send(&store, value("new", 200), WRITER, 200);
+    store.drop_stale(KEY);
+    store
+}
+
+#[test]
+fn older_value_is_discarded_and_a_later_one_is_stored() {
+    let store = after_eviction();
+    assert_eq!(send(&store, value("old", 100), OTHER, 300), Applied::Discarded);
+    assert_eq!(get(&store, KEY, 0), None);
+    send(&store, value("later", 201), OTHER, 201);
+    assert_eq!((get(&store, KEY, 0), store.stale_cells()), (Some("later".into()), vec![]));
+}
+
+#[test]
+fn copy_that_was_read_before_the_confirmation_is_discarded() {
+    for review_ms in [None, Some(300), Some(5_000)] {
+        let store = after_eviction();
+        confirm(&store, 250, 300);
+        for ms in review_ms.into_iter().flat_map(|ms| [300, ms]) {
+            store.review_evictions(at(ms), None);
+        }
+        assert_eq!(send(&store, value("old", 100), OTHER, 299), Applied::Discarded, "{review_ms:?}");
+        assert_eq!(store.creditors(), 0);
+    }
+}
+
+#[test]
+fn delta_of_an_absent_key_is_never_shown() {
+    let store = after_eviction();
+    confirm(&store, 250, 300);
+    let delta =
+        Entry::ground(None, Kind::Set, Stamp::ZERO, |above| above).with_contents(Contents::delta(Kind::Set));
+    assert_eq!(send(&store, delta, WRITER, 400), Applied::Discarded);
+    assert!(store.may_be_evicted(KEY));
+}
+
+#[test]
+fn recalled_copy_counts_only_if_its_owner_has_the_evicted_write() {
+    let store = after_eviction();
+    let pinned = [Bytes::from_static(KEY)];
+    store.pin(&pinned);
+    let recall = |entry: Entry, owner| {
+        let copies = vec![Copy { owner, read: at(400), version: entry.version() }];
+        store.apply(KEY, entry, 0, Brought::AsHeld, |_| false);
+        assert_eq!(get(&store, KEY, 0), None);
+        store.conclude(KEY, &Evidence { copies, answered: vec![owner], ..Evidence::default() }, 0)
+    };
+    assert_eq!(
+        store.conclude(KEY, &Evidence { answered: vec![WRITER], ..Evidence::default() }, 0),
+        Verdict::StaleElsewhere
+    );
+    assert_eq!(recall(value("old", 100), OTHER), Verdict::Stale);
+    assert_eq!(recall(value("new", 200), WRITER), Verdict::Held);
+    assert_eq!(get(&store, KEY, 0), Some("new".into()));
+}
+
+#[test]
+fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
+    let debtor = after_eviction();
+    [300, 2_300].into_iter().for_each(|ms| _ = debtor.review_evictions(at(ms), None));
+    let handover = {
+        let peers = &mut *debtor.peers();
+        assert!(!peers.debts.owes(WRITER));
+        peers.debts.handovers(OTHER, false, &peers.confirmations).remove(0)
+    };
+    for (policy, held, left) in [
+        (EvictionPolicy::AllKeysLfu, value("old", 100), None),
+        (EvictionPolicy::AllKeysLfu, value("new", 200), Some("new")),
+        (EvictionPolicy::NoEviction, value("old", 100), Some("old")),
+        (EvictionPolicy::VolatileTtl, value("old", 100), Some("old")),
+    ] {
+        let creditor = store_of(OTHER, policy);
+        send(&creditor, held, WRITER, 200);
+        for slot in handover.debt.slots().iter() {
+            creditor.purge_slot(slot, &handover.debt, Hlc::MAX, &mut Purged::default());
+        }
+        assert_eq!(get(&creditor, KEY, 0), left.map(Bytes::from), "{policy}");
+    }
+}
+
+#[test]
+fn tombstones_take_little_of_a_full_store() {
+    let (store, mut minter) = (store_of(ME, EvictionPolicy::AllKeysLfu), Minter::new(ME));
+    for n in 0..20_000 {
+        write(&store, &mut minter, format!("live{n}").as_bytes(), Some(&[b'v'; 100]), 1000);
+        write(&store, &mut minter, format!("dead{n}").as_bytes(), None, 1000);
+    }
+    assert!(
+        store.tombstones() < 600 && store.len() > 2_500,
+        "{} dead, {} live",
+        store.tombstones(),
+        store.len()
+    );
+    assert_eq!(store.stale_cells(), Vec::<u16>::new());
+}
