@@ -2,6 +2,7 @@
 //! still to be filled with. The decisions are the store's.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc};
 
@@ -10,9 +11,12 @@ use crate::cluster::placement::RingEpoch;
 use crate::cluster::slot_set::SlotSet;
 use crate::namespace::Counted;
 use crate::store::{Capacity, Confirmed, EvictionStatus, Hooks, OwnerSlots, OwnerView};
+use crate::tombstone_watermarks::later;
 
 /// A write is queued a moment after its stamp was minted, so confirmations stay this far behind the clock.
 const QUEUEING_MS: u64 = 20;
+/// For this long after a copy, a writer may not know yet that this node holds its slot.
+const INTRODUCTION: Duration = Duration::from_secs(2);
 
 /// How far this node is with copying the slots that it has gained.
 #[derive(Debug)]
@@ -112,6 +116,9 @@ impl EngineState {
             true => filling.alone_until = agreed,
             false if agreed > filling.alone_until => self.store.raise_floor(agreed),
             false => {}
+        }
+        if filling.is_active && !owners.is_empty() {
+            self.store.peers().debts.note_filling(&filling.unfilled, later(clock, INTRODUCTION));
         }
         match (is_established, filling.is_active) {
             // A founder has nobody to be filled from.

@@ -6,6 +6,8 @@ use rumour_crdt::Hlc;
 
 /// Marks that wait for their acknowledgements, at most.
 const MARKS_LIMIT: usize = 64;
+/// A peer is stalled when a key has waited this long for its acknowledgement.
+const STALL_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
 pub(super) struct ConfirmedTime {
@@ -14,6 +16,7 @@ pub(super) struct ConfirmedTime {
     acknowledged: u64,
     /// Times, each with the number of keys that must be acknowledged before it is confirmed.
     marks: VecDeque<(Hlc, u64)>,
+    is_stalled: bool,
 }
 
 impl ConfirmedTime {
@@ -29,6 +32,11 @@ impl ConfirmedTime {
 
     pub(super) fn acknowledge(&mut self, keys: usize) {
         self.acknowledged += keys as u64;
+    }
+
+    /// How many keys were acknowledged over all links to this incarnation.
+    pub(super) fn acknowledged(&self) -> u64 {
+        self.acknowledged
     }
 
     /// Keys have changed their places in the queue, so the marks no longer count the right ones.
@@ -53,7 +61,14 @@ impl ConfirmedTime {
                 }
             }
         }
+        self.is_stalled =
+            self.marks.front().is_some_and(|(time, _)| time.millis() + STALL_MS < queued.millis());
         Some((self.incarnation?, self.until))
+    }
+
+    /// Whether the peer has stopped acknowledging. A dead peer's connection takes much longer to time out.
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled
     }
 }
 

@@ -59,6 +59,18 @@ pub(crate) struct Outbox {
     bytes: usize,
     lag: Lag,
     confirmed: ConfirmedTime,
+    /// The number of acknowledged keys at which the peer has all that sync has left to this queue.
+    handed_until: u64,
+    /// Whether there was no room for one of those keys.
+    has_dropped_handed: bool,
+}
+
+/// How far the keys have come that sync has left to a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Handing {
+    Done,
+    UnderWay,
+    Failed,
 }
 
 /// What a peer has not taken in of all that changed here.
@@ -147,6 +159,8 @@ impl Outbox {
             bytes: 0,
             lag: Lag::default(),
             confirmed: ConfirmedTime::default(),
+            handed_until: 0,
+            has_dropped_handed: false,
         }
     }
 
@@ -297,6 +311,25 @@ impl Outbox {
         self.overflowed = true;
     }
 
+    /// Sync has just left a key to this queue, which may have had no room for it.
+    pub(crate) fn note_handed(&mut self, is_queued: bool) {
+        self.handed_until = self.confirmed.acknowledged() + self.len() as u64;
+        self.has_dropped_handed |= !is_queued;
+    }
+
+    /// Returns how far the keys from sync have come. A failure is reported once.
+    pub(crate) fn take_handing(&mut self) -> Handing {
+        if self.len() == 0 {
+            // Requeued keys may have been merged, so that fewer were acknowledged.
+            self.handed_until = 0;
+        }
+        match std::mem::take(&mut self.has_dropped_handed) {
+            true => Handing::Failed,
+            false if self.confirmed.acknowledged() < self.handed_until => Handing::UnderWay,
+            false => Handing::Done,
+        }
+    }
+
     /// The peer may have missed writes that were never queued for it.
     pub(crate) fn lose_track(&mut self) {
         self.acquainted = false;
@@ -311,7 +344,7 @@ impl Outbox {
 
     /// Whether the key is on its way to a connected peer that keeps up.
     pub(crate) fn is_in_transit(&self, key: &[u8]) -> bool {
-        self.linked.is_some() && !self.overflowed && self.holds(key)
+        self.linked.is_some() && !self.overflowed && !self.confirmed.is_stalled() && self.holds(key)
     }
 
     /// Takes a batch as done and says what was in it; `None` if it was not the oldest in flight.

@@ -57,6 +57,8 @@ impl Runtime {
             if !store.has_evicted_keys() {
                 continue;
             }
+            // Bookkeeping can grow without a write, for example when tombstones are queued.
+            store.keep_within_limit();
             let awaited = store.review_evictions(self.engine.clock.send_time(), None);
             if round.is_multiple_of(peers.len().div_ceil(WRITERS_PER_TICK).max(1)) {
                 self.ask_for_confirmations(&peers, &awaited);

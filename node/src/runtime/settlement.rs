@@ -13,6 +13,7 @@ use super::Runtime;
 use super::eviction::actor_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::message::{Purge, Settlement, Stage, kind};
+use crate::outbox::Handing;
 use crate::store::{Handover, Purged};
 use crate::tombstone_watermarks::later;
 use crate::worker;
@@ -22,8 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
 const CONFIRMATION_PATIENCE: Duration = Duration::from_millis(350);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
-/// For this long after a copy, a writer may not know yet that this node holds its slot.
-const INTRODUCTION: Duration = Duration::from_secs(2);
+/// How long the end of a repair waits for replication to deliver the entries that were too large for the session.
+const HANDING_PATIENCE: Duration = Duration::from_secs(45);
 
 impl Runtime {
     /// Settles with a peer: each side sends its debts. Returns the peer's highest horizon.
@@ -89,6 +90,9 @@ impl Runtime {
     /// Sends a peer the debts that concern it.
     async fn pay(&self, peer: &Peer, stage: Stage) -> Result<(), String> {
         let (store, owner) = (&self.engine.store, actor_of(peer));
+        if stage == Stage::Repaired {
+            self.await_handed(peer).await?;
+        }
         if stage == Stage::Repaired && store.has_evicted_keys() {
             // What was evicted before its turn in the repair came is in no message.
             let (until, deadline) =
@@ -120,10 +124,10 @@ impl Runtime {
         let handover =
             Handover { creditor: purge.creditor, debt: Arc::new(purge.debt), is_paid: purge.is_paid };
         store.note_evictions();
-        let until = store.peers().debts.take_over(&handover, clock);
-        if let Some(until) = until {
+        let doubted = store.peers().debts.take_over(&handover, clock);
+        if let Some((slots, until)) = doubted {
             let mut purged = Purged::default();
-            let slots: Vec<u16> = handover.debt.slots().iter().collect();
+            let slots: Vec<u16> = slots.iter().collect();
             for slots in slots.chunks(16) {
                 slots.iter().for_each(|slot| store.purge_slot(*slot, &handover.debt, until, &mut purged));
                 worker::give_way().await;
@@ -133,8 +137,12 @@ impl Runtime {
             counters.purges.add(1);
             counters.purged.add(purged.dropped);
             // Other owners may hold the current values. A node that evicts nothing must get them all.
-            if purged != Purged::default() || !store.capacity().is_full {
+            let is_creditor = handover.creditor.get() == self.me.incarnation;
+            if purged != Purged::default() || is_creditor && !store.capacity().is_full {
                 self.engine.want_repairs();
+            } else if is_creditor {
+                // New owners may have copied stale values that this node has evicted since.
+                store.peers().confirmations.want_repairs_if_gained(handover.debt.oldest(), clock);
             }
             tracing::info!(
                 purged.dropped,
@@ -160,11 +168,19 @@ impl Runtime {
         }
     }
 
-    /// While this node is being filled, it may copy values from a peer that is owed a purge of them.
-    pub(super) fn note_source(&self, peer: ActorId) {
-        if self.engine.is_filling() {
-            let until = later(self.engine.clock.send_time(), INTRODUCTION);
-            self.engine.store.peers().debts.note_source(peer, until);
+    /// Waits until a peer has the entries that sync has left to replication. A later session cannot check that, because the peer may
+    /// have evicted them again.
+    async fn await_handed(&self, peer: &Peer) -> Result<(), String> {
+        let (queue, deadline) = (self.engine.fanout.queue(peer.node()), Instant::now() + HANDING_PATIENCE);
+        loop {
+            let handing = queue.outbox.lock().take_handing();
+            match handing {
+                Handing::Done => return Ok(()),
+                Handing::UnderWay if Instant::now() < deadline => sleep(LOOK_AGAIN).await,
+                Handing::UnderWay | Handing::Failed => {
+                    return Err("large entries were not delivered".to_owned());
+                }
+            }
         }
     }
 }

@@ -235,7 +235,8 @@ impl Runtime {
                 Step::Send(number, request) => replies.push(ask(link, number, request)),
                 Step::Settle => {
                     self.settle_with(link, Stage::Repaired).await?;
-                    self.note_repaired(link, session.report(), began);
+                    // Settling has waited for the entries that were left to replication.
+                    self.note_repaired(link, Report { handed: 0, ..session.report() }, began);
                 }
                 Step::Done(report) => {
                     if scope.is_none() {
@@ -246,9 +247,6 @@ impl Runtime {
                     }
                     return Ok(report);
                 }
-            }
-            if session.report().received > 0 {
-                self.note_source(owner);
             }
             // A node that has run out of room must not be sent the rest of a larger peer's keys.
             if scope.is_some()

@@ -158,8 +158,13 @@ impl Store {
             Brought::AsHeld => return false,
             Brought::BySync(sender) => sender,
             Brought::ByReplication(sender) => {
-                let is_owner = self.peers().confirmations.owns(sender.actor, slot as u16);
-                match is_owner || !self.served.contains(slot) {
+                let is_holder = {
+                    let confirmations = &self.peers().confirmations;
+                    // While this node is being filled, former owners send it their large entries.
+                    confirmations.owns(sender.actor, slot as u16)
+                        || !self.served.contains(slot) && confirmations.holds(sender.actor, slot as u16)
+                };
+                match is_holder {
                     true => sender,
                     // No write is sent to that node. All that it knows of the key is what it has just written itself.
                     false if is_only_by(entry, sender.actor) => {

@@ -238,6 +238,12 @@ impl Confirmations {
         slots.is_none_or(|slots| slots.owned.contains(slot))
     }
 
+    /// Whether a node owns a slot or still hands it over.
+    pub(super) fn holds(&self, owner: ActorId, slot: u16) -> bool {
+        let slots = self.owners.get(&owner).and_then(|owner| owner.slots.as_ref());
+        slots.is_none_or(|slots| slots.held.contains(slot))
+    }
+
     pub(super) fn is_connected(&self, owner: ActorId) -> bool {
         self.owners.get(&owner).is_some_and(|owner| owner.is_connected)
     }
@@ -253,8 +259,9 @@ impl Confirmations {
 
     /// Those owners, as long as no repair has handed them this node's debts.
     pub(super) fn unchecked_since(&self, time: Hlc) -> impl Iterator<Item = ActorId> {
-        let is_unchecked =
-            move |owner: &Owner| !owner.is_version_2 && owner.gained >= time.max(owner.repaired);
+        let is_unchecked = move |owner: &Owner| {
+            !owner.is_version_2 && owner.gained >= time && owner.repair_wanted >= owner.repaired
+        };
         self.owners.iter().filter(move |(_, owner)| is_unchecked(owner)).map(|(actor, _)| *actor)
     }
 
@@ -264,6 +271,12 @@ impl Confirmations {
 
     pub(crate) fn set_capacity(&mut self, owner: ActorId, capacity: Capacity) {
         self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.capacity = capacity);
+    }
+
+    /// Requests a repair with the owners that have gained slots since `time`.
+    pub(crate) fn want_repairs_if_gained(&mut self, time: Hlc, clock: Hlc) {
+        let gainers = self.owners.values_mut().filter(|owner| owner.gained >= time);
+        gainers.for_each(|owner| owner.repair_wanted = clock);
     }
 
     /// Requests a repair with every owner.

@@ -58,8 +58,9 @@ struct Account {
 pub(crate) struct Debts {
     me: ActorId,
     accounts: BTreeMap<ActorId, Account>,
-    /// The peers from which this node was filled, each with the local time of the latest copy.
-    sources: BTreeMap<ActorId, Hlc>,
+    /// The slots with which this node was filled lately, and the local time at which that ended. Any source may have been stale, or
+    /// may have copied from a stale owner in turn.
+    filled: Option<(SlotSet, Hlc)>,
     /// Rises with every addition, also while the clock stands still.
     added: Hlc,
 }
@@ -75,8 +76,9 @@ impl Debt {
         self.writers.values().copied().max().unwrap_or_default()
     }
 
-    pub(crate) fn slots(&self) -> &SlotSet {
-        &self.slots
+    /// The time of the earliest evicted write.
+    pub(crate) fn oldest(&self) -> Hlc {
+        self.oldest
     }
 
     pub(crate) fn is_well_formed(&self) -> bool {
@@ -122,7 +124,7 @@ impl Account {
 
 impl Debts {
     pub(super) fn new(me: ActorId) -> Self {
-        Self { me, accounts: BTreeMap::new(), sources: BTreeMap::new(), added: Hlc::ZERO }
+        Self { me, accounts: BTreeMap::new(), filled: None, added: Hlc::ZERO }
     }
 
     /// This node has evicted a write that the creditor may lack.
@@ -151,7 +153,7 @@ impl Debts {
     pub(super) fn review(&mut self, confirmations: &Confirmations, clock: Hlc) {
         let floor = confirmations.floor();
         self.accounts.retain(|_, account| account.changed >= floor);
-        self.sources.retain(|_, copied| *copied >= floor);
+        self.filled.take_if(|(_, until)| *until < floor);
         for (creditor, account) in &mut self.accounts {
             let is_confirmed = |debt: &Arc<Debt>| {
                 debt.writers.iter().all(|(writer, time)| confirmations.until(*writer, *creditor) >= *time)
@@ -194,9 +196,9 @@ impl Debts {
         self.accounts.get_mut(&creditor).into_iter().for_each(|account| account.pay(debt, clock));
     }
 
-    /// Records a debt from a peer. Returns the time up to which this node's own copies may be stale by it, if they may: it is the
-    /// creditor, or it was filled from the creditor. The purge must be followed by [`note_applied`](Self::note_applied).
-    pub(crate) fn take_over(&mut self, handover: &Handover, clock: Hlc) -> Option<Hlc> {
+    /// Records a debt from a peer. Returns the slots in which this node's own copies may be stale by it, and up to which epoch: it is
+    /// the creditor, or it was filled after the writes. The purge must be followed by [`note_applied`](Self::note_applied).
+    pub(crate) fn take_over(&mut self, handover: &Handover, clock: Hlc) -> Option<(SlotSet, Hlc)> {
         let Handover { creditor, debt, is_paid } = handover;
         if self.accounts.len() >= CREDITORS_LIMIT
             && *creditor != self.me
@@ -215,10 +217,11 @@ impl Debts {
         if debt.is_within(&account.applied) {
             return None;
         }
-        match *creditor == self.me {
-            true => Some(Hlc::MAX),
-            false => self.sources.get(creditor).copied().filter(|copied| debt.oldest <= *copied),
+        if *creditor == self.me {
+            return Some((debt.slots.clone(), Hlc::MAX));
         }
+        let (slots, until) = self.filled.as_ref().filter(|(_, until)| debt.oldest <= *until)?;
+        Some((slots & &debt.slots, *until))
     }
 
     /// This node has purged its store by a debt.
@@ -231,9 +234,16 @@ impl Debts {
         own.pay(debt, clock);
     }
 
-    /// This node has copied entries from a peer while it was being filled.
-    pub(crate) fn note_source(&mut self, peer: ActorId, until: Hlc) {
-        raise(&mut self.sources, peer, until);
+    /// This node is being filled with these slots, and may receive stale copies until the given time.
+    pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
+        let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
+        *ended = until.max(*ended);
+        if !(slots & &!&*filled).is_empty() {
+            *filled = &*filled | slots;
+            // Debts that were applied before have not covered the new slots.
+            let others = self.accounts.iter_mut().filter(|(creditor, _)| **creditor != self.me);
+            others.for_each(|(_, account)| account.applied.clear());
+        }
     }
 
     pub(crate) fn owes(&self, creditor: ActorId) -> bool {

@@ -44,6 +44,8 @@ pub(super) struct Exchange {
     arrived: VecDeque<Arrived>,
     /// Whether the peer is not given the keys that it lacks and has confirmed.
     peer_may_lack: bool,
+    /// Whether the session ends only after replication has delivered what was left to it.
+    pub(super) awaits_handed: bool,
     repeats: Repeats,
     /// Of theirs, what must go with the next request.
     pub(super) gone: Vec<GoneItem>,
@@ -81,6 +83,7 @@ impl Exchange {
             is_slow: false,
             arrived: VecDeque::new(),
             peer_may_lack: false,
+            awaits_handed: false,
             repeats: Repeats::default(),
             gone: Vec::new(),
             mine: Side::default(),
@@ -156,9 +159,9 @@ impl Exchange {
         let given = self.give.drain(..answered).collect();
         let again = self.repeats.giving(&given);
         self.report.sent += entries.len() as u64;
-        if !handed.is_empty() {
+        self.report.handed += handed.len() as u64;
+        if !handed.is_empty() && !self.awaits_handed {
             self.mine.hand_over(Hlc::ZERO);
-            self.report.handed += handed.len() as u64;
         }
         self.want.extend(handed);
         let want: Vec<_> = self.want.drain(..self.want.len().min(WANT_LIMIT)).collect();
@@ -208,13 +211,13 @@ impl Exchange {
         }
         self.give_again(&again);
         self.want.extend(merged);
-        if !handed.is_empty() {
+        self.report.handed += handed.len() as u64;
+        if !handed.is_empty() && !self.awaits_handed {
             // Once this node holds all that it should it does not matter.
             let catches_up = !engine.cluster.lock().has_caught_up();
             let brought = handed.iter().filter(|_| catches_up);
             let brought = brought.map(|at| engine.handed.handed(self.actor, *at, clock)).min();
             self.theirs.hand_over(brought.unwrap_or_default());
-            self.report.handed += handed.len() as u64;
             engine.await_arrival(handed);
         }
         self.arrived.push_back(Arrived {

@@ -8,7 +8,8 @@
 //! a *repair* lists all. Neither gives a full node the keys that it lacks and has confirmed, so both prove only what is confirmed.
 //!
 //! What is too large for a message does not travel here: whoever would give it hands its key to the replication queue for the
-//! peer, which sends it in parts, and the session proves to neither side's watermarks that it was seen.
+//! peer, which sends it in parts, and the session proves to neither side's watermarks that it was seen. Only a repair in a
+//! cluster that evicts waits for those entries, because the receiver may evict them before the next session.
 
 mod collect_tombstones;
 mod exchange;
@@ -93,7 +94,10 @@ fn collect(
                     collected.entries.extend(found);
                 }
                 Found::TooLarge(keys) => {
-                    keys.iter().for_each(|key| _ = engine.fanout.enqueue_for(peer, key, None));
+                    for key in &keys {
+                        let is_queued = engine.fanout.enqueue_for(peer, key, None);
+                        engine.fanout.queue(peer).outbox.lock().note_handed(is_queued);
+                    }
                     engine.counters.sync_entries_handed.add(keys.len() as u64);
                     collected.handed.push(*at);
                 }

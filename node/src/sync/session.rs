@@ -143,8 +143,10 @@ impl SyncSession {
     }
 
     /// The same session in a cluster that evicts.
-    pub(crate) fn with_scope(self, scope: Scope) -> Self {
-        Self { scope, settles: !matches!(scope, Scope::Routine(_)), ..self }
+    pub(crate) fn with_scope(mut self, scope: Scope) -> Self {
+        let settles = !matches!(scope, Scope::Routine(_));
+        self.exchange.awaits_handed = settles;
+        Self { scope, settles, ..self }
     }
 
     /// The report so far.

@@ -15,6 +15,9 @@ use super::Cluster;
 use super::inspect::DIFFERENCES_SHOWN;
 use crate::check::{Ledger, Replica, Watch, show};
 
+/// An eviction of an unconfirmed write has become a debt after this time.
+const DEBT_DELAY: Duration = Duration::from_millis(2_500);
+
 /// A running node with its entries at one moment.
 struct Holder {
     watch: Arc<Watch>,
@@ -67,6 +70,9 @@ impl Cluster {
                 let members = members.iter().map(|member| format!("{} {}", member.node, member.state));
                 return Some(format!("{name} sees {}", members.collect::<Vec<_>>().join(", ")));
             }
+        }
+        if self.ledger().lock().latest_eviction().is_some_and(|at| at.elapsed() < DEBT_DELAY) {
+            return Some("nodes still evict".to_owned());
         }
         if let Some(debtor) = self.engines().find(|engine| engine.eviction().debts > 0) {
             return Some(format!("{} still owes a purge", debtor.node()));

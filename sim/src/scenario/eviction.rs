@@ -103,8 +103,8 @@ pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: Work
     pass(cluster, Duration::from_millis(settings.ttl_ms_max) + sync_interval * 2).await;
     cluster.forget_the_dead(FORGET_BOUND).await;
     cluster.converge(Duration::ZERO).await;
-    cluster.check_outcome();
     cluster.check_idle(sync_interval * 4).await;
+    cluster.check_outcome();
     let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
     cluster.check_recalls().await;
     let figures = Figures {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::SmallRng;
+use rumour::internals::Access;
 use rumour::{Cache, CacheError};
 use tokio::time::sleep;
 
@@ -80,7 +81,12 @@ impl History {
         let value = Bytes::from(format!("{:.<1$}", format!("{key} {count}"), self.value_bytes));
         let changed = match kind(key) {
             Kind::Value if removes => {
-                cache.delete(name(key)).await.map(|was_there| present.filter(|_| !was_there))
+                // A node that may have evicted the key deletes it although it finds nothing.
+                let always_deletes = cache.engine().has_evicted_keys();
+                cache
+                    .delete(name(key))
+                    .await
+                    .map(|was_there| present.filter(|_| !was_there && !always_deletes))
             }
             Kind::Value => cache.set(name(key), value.clone()).await.map(|_| Some(value)),
             Kind::Tagged if removes => cache.invalidate_tag(name(key)).await.map(|()| None),
@@ -114,8 +120,19 @@ impl History {
 
     /// Names a key that shows at this node neither the state that it had at `since` nor a later one.
     pub(super) async fn older_than(&self, node: usize, since: &[usize]) -> Option<String> {
+        self.first_older(node, since, false).await
+    }
+
+    /// Like [`older_than`](Self::older_than), but first recalls each key as a write does, so that it may come from a peer.
+    pub(super) async fn older_after_recall(&self, node: usize, since: &[usize]) -> Option<String> {
+        self.first_older(node, since, true).await
+    }
+
+    async fn first_older(&self, node: usize, since: &[usize], recalls: bool) -> Option<String> {
         let cache = self.cluster.cache(node)?;
         for key in self.keys() {
+            let recalled = recalls.then(|| name(key));
+            let _pinned = cache.engine().recall(recalled.iter().map(String::as_bytes), Access::Write).await;
             let shown = Self::read(&cache, key).await;
             let states = &self.states.borrow()[key][since[key]..];
             if !shown.as_ref().is_ok_and(|shown| states.contains(shown)) {

@@ -54,7 +54,7 @@ fn handed_over_debt_is_applied_once_and_does_not_circulate() {
     let handover = debtor.handovers(THIRD, true, &of_debtor).remove(0);
     assert_eq!(third.take_over(&handover, at(11)), None);
     let passed_on = third.handovers(CREDITOR, false, &of_third).remove(0);
-    assert_eq!(creditor.take_over(&passed_on, at(12)), Some(Hlc::MAX));
+    assert_eq!(creditor.take_over(&passed_on, at(12)).map(|(_, until)| until), Some(Hlc::MAX));
     creditor.note_applied(&passed_on, at(12));
     third.note_paid(CREDITOR, &passed_on.debt, at(13));
     assert_eq!(creditor.take_over(&handover, at(14)), None);
@@ -63,13 +63,13 @@ fn handed_over_debt_is_applied_once_and_does_not_circulate() {
 }
 
 #[test]
-fn node_that_was_filled_from_the_creditor_applies_its_debt() {
+fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
     let (mut debtor, confirmations) = node(DEBTOR);
     owe(&mut debtor, 7, 10);
     let handover = debtor.handovers(THIRD, true, &confirmations).remove(0);
     for (copied, purged) in [(9, None), (30, Some(at(30)))] {
         let mut third = Debts::new(THIRD);
-        third.note_source(CREDITOR, at(copied));
-        assert_eq!(third.take_over(&handover, at(40)), purged);
+        third.note_filling(&SlotSet::all(), at(copied));
+        assert_eq!(third.take_over(&handover, at(40)).map(|(_, until)| until), purged);
     }
 }

@@ -21,6 +21,7 @@ pub(super) struct Evictions {
     protected: BTreeMap<Bytes, Vec<ProtectedCopy>>,
     /// When each key was last evicted, or a life of it gave way to a later epoch.
     last_loss: BTreeMap<Bytes, Instant>,
+    latest: Option<Instant>,
 }
 
 /// An entry that an incarnation evicted, purged, or discarded on arrival.
@@ -66,6 +67,7 @@ impl Ledger {
     pub(crate) fn evict(&mut self, key: &[u8], eviction: Eviction) {
         let key = Bytes::copy_from_slice(key);
         self.evictions.last_loss.insert(key.clone(), eviction.at);
+        self.evictions.latest = Some(eviction.at);
         self.evictions.evicted.entry(key).or_default().push(eviction);
     }
 
@@ -83,6 +85,11 @@ impl Ledger {
             previous.replaced_at = Some(now);
         }
         copies.push(ProtectedCopy { node: node.to_owned(), entry: entry.clone(), replaced_at: None });
+    }
+
+    /// Returns when any node last evicted anything.
+    pub(crate) fn latest_eviction(&self) -> Option<Instant> {
+        self.evictions.latest
     }
 
     pub(crate) fn was_evicted(&self, key: &[u8]) -> bool {

@@ -116,6 +116,8 @@ async fn hot_keys(cluster: &Cluster) -> Result<(), Setback> {
     const READER: usize = 0;
     const PEER: usize = 1;
     const VICTIM: usize = 2;
+    // Under LRU, only a sample of the reads of a hot key is passed on to the other owners.
+    const READS_PER_WRITE: usize = 8;
     if cluster.world().rng("policy").random() {
         let limit = MemoryLimit { bytes: MEDIUM, policy: EvictionPolicy::AllKeysLfu };
         (0..3).for_each(|node| cluster.limit_memory(node, limit));
@@ -129,7 +131,9 @@ async fn hot_keys(cluster: &Cluster) -> Result<(), Setback> {
             cluster.crash(VICTIM);
         }
         for _ in 0..150 {
-            reader.get_many(&hot).await?;
+            for _ in 0..READS_PER_WRITE {
+                reader.get_many(&hot).await?;
+            }
             write_filler(&reader).await?;
             sleep(Duration::from_millis(90)).await;
         }
