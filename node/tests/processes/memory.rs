@@ -1,5 +1,7 @@
 //! Nodes with little memory.
 
+use std::time::Duration;
+
 use crate::support::{PATIENCE, Reply, Spec, TempDir, keygen, wait_for};
 
 /// A node that evicts, and one that holds everything.
@@ -24,6 +26,11 @@ fn text(reply: &Reply) -> String {
     }
 }
 
+fn shows(node: &crate::support::Node, command: &str, expected: &str) -> Result<(), String> {
+    let shown = text(&node.client().say(command));
+    if shown == expected { Ok(()) } else { Err(shown) }
+}
+
 /// Writes at the node until it has evicted what was written there before.
 fn evict(node: &crate::support::Node) {
     let mut door = node.client();
@@ -35,7 +42,7 @@ fn evict(node: &crate::support::Node) {
 }
 
 #[test]
-fn what_a_node_has_evicted_is_fetched_when_a_command_needs_it() {
+fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
     let dir = TempDir::new();
     let [small, large] = small_and_large(&dir);
     let (mut here, mut there) = (small.client(), large.client());
@@ -58,16 +65,18 @@ fn what_a_node_has_evicted_is_fetched_when_a_command_needs_it() {
     let status = small.status();
     assert!(status["memory"]["evicted"].as_u64() > Some(1_000), "{status}");
     let answers = [
-        ("GET greeting", "hello"),
+        ("GET greeting", "nil"),
+        ("SCARD set", "0"),
         ("INCR number", "41"),
+        ("SADD set c", "0"),
         ("SCARD set", "3"),
-        ("HGET map field", "value"),
-        ("ZSCORE sorted b", "2"),
+        ("HSETNX map field other", "0"),
+        ("ZINCRBY sorted 1 b", "3"),
+        ("SINTERSTORE both set other", "2"),
     ];
     for (command, answer) in answers {
         assert_eq!(text(&here.say(command)), answer, "{command}");
     }
-    assert_eq!(here.say("SINTERCARD 2 set other"), Reply::Number(2));
     // In a transaction, all keys are fetched before it runs.
     evict(&small);
     for command in ["MULTI", "APPEND greeting !", "SADD set d", "EXEC"] {
@@ -82,25 +91,38 @@ fn what_a_node_has_evicted_is_fetched_when_a_command_needs_it() {
 }
 
 #[test]
-fn what_cannot_be_fetched_is_not_begun_anew() {
+fn counter_whose_only_holder_is_silent_starts_afresh_and_merges_later() {
     let dir = TempDir::new();
     let [small, large] = small_and_large(&dir);
     let mut here = small.client();
     assert_eq!(here.say("INCRBY number 40"), Reply::Number(40));
-    wait_for("the peer has it", PATIENCE, || match text(&large.client().say("GET number")).as_str() {
-        "40" => Ok(()),
-        other => Err(other.to_owned()),
-    });
+    wait_for("the peer has it", PATIENCE, || shows(&large, "GET number", "40"));
     evict(&small);
+    // Until a write is confirmed, which takes two ticks of 100 ms, the node takes a silent peer's copy for stale.
+    assert_eq!(here.say("WAIT 1 0"), Reply::Number(1));
+    std::thread::sleep(Duration::from_secs(1));
     large.signal("STOP");
-    let refused = text(&here.say("INCR number"));
-    assert!(refused.starts_with("TRYAGAIN"), "{refused}");
-    let refused = text(&here.say("RENAME number other"));
-    assert!(refused.starts_with("TRYAGAIN"), "{refused}");
+    assert_eq!(here.say("GET number"), Reply::Nil);
+    assert_eq!(here.say("INCR number"), Reply::Number(1));
     large.signal("CONT");
-    wait_for("the peer answers", PATIENCE, || match here.say("INCR number") {
-        Reply::Number(41) => Ok(()),
-        reply => Err(format!("{reply:?}")),
+    for node in [&small, &large] {
+        wait_for("both counts add up", PATIENCE, || shows(node, "GET number", "41"));
+    }
+}
+
+#[test]
+fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
+    let dir = TempDir::new();
+    let [small, large] = small_and_large(&dir);
+    (0..10).for_each(|field| _ = small.client().say(&format!("HSET hash field{field} value")));
+    wait_for("the peer has it", PATIENCE, || shows(&large, "HLEN hash", "10"));
+    evict(&small);
+    let mut there = large.client();
+    assert_eq!([there.say("HSET hash last value"), there.say("WAIT 1 0")], [Reply::Number(1), Reply::Number(1)]);
+    // The first miss starts a recall in the background.
+    wait_for("the hash is back", PATIENCE, || {
+        let fields = text(&small.client().say("HLEN hash"));
+        assert!(fields == "0" || fields == "11", "{fields} fields");
+        if fields == "11" { Ok(()) } else { Err(fields) }
     });
-    assert_eq!(here.say("EXISTS other"), Reply::Number(0));
 }
