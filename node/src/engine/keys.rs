@@ -96,6 +96,8 @@ impl Engine {
         change: impl FnOnce(&mut Vec<NamespaceSettings>) -> R,
     ) -> Result<R, CacheError> {
         let changed = self.inner.namespaces.change(change);
+        // Keys that were evicted under a limit which is gone now have to come back.
+        self.inner.want_repairs();
         changed.map_err(|problem| CacheError::InvalidNamespace { problem })
     }
 

@@ -113,7 +113,8 @@ impl Store {
         let (at, writer) = ((slot, hash, key), brought.writer_of(&incoming));
         let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
         let is_absent = has_horizon && shard.slot(index).find(hash, key).is_none();
-        let remembers_all = !has_horizon && self.served.contains(slot);
+        let may_be_evicted = has_horizon && self.may_evict(key, || incoming.expiry().at_ms.is_some());
+        let remembers_all = !may_be_evicted && self.served.contains(slot);
         let is_collected = |entry: &Entry| (remembers_all || !entry.is_visible()) && is_collected(entry);
         let applied = if is_absent && !self.is_current(&shard, at, &incoming, brought) {
             self.discard(&mut shard, at, incoming, brought);
@@ -151,10 +152,11 @@ impl Store {
             return true;
         }
         let may_evict = self.may_evict(key, || entry.expiry().at_ms.is_some());
+        let doubts = || self.doubts(shard, slot, hash);
         let sender = match brought {
             Brought::FromSnapshot | Brought::FromDisk(_) => return true,
             _ if entry.is_delta() => return false,
-            _ if !may_evict => return true,
+            _ if !may_evict && !doubts().iter().any(|doubt| doubt.is_delta) => return true,
             Brought::AsHeld => return false,
             Brought::BySync(sender) => sender,
             Brought::ByReplication(sender) => {
@@ -175,7 +177,7 @@ impl Store {
             }
         };
         let copy = [Copy { owner: sender.actor, read: sender.read, version: entry.version() }];
-        self.doubts(shard, slot, hash).iter().all(|doubt| doubt.is_resolved(epoch, &copy))
+        doubts().iter().all(|doubt| doubt.is_resolved(epoch, &copy))
     }
 
     /// Treats an entry as merged and evicted at once. A running recall keeps it.

@@ -117,18 +117,25 @@ impl Store {
         let (mut copies, mut doubts) = (evidence.copies.clone(), evidence.doubts.clone());
         let held = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
         let epoch = match held {
-            // No other owner had a copy, so this one was written here meanwhile.
-            Some(_) if copies.is_empty() && !self.served.contains(slot) => return Verdict::Held,
             Some(record) if !self.may_drop(slot, record) => return Verdict::Held,
             Some(record) => {
-                let own = Copy { owner: self.actor, read: Hlc::MAX, version: record.version(shard.actors()) };
-                copies.extend(self.served.contains(slot).then_some(own));
+                // No write is sent to a node that does not serve the slot. If no owner has a copy, this one is as old as its latest write.
+                let (is_served, version) = (self.served.contains(slot), record.version(shard.actors()));
+                let read =
+                    if is_served { Hlc::MAX } else { record.look(shard.actors(), |held| held.newest().time) };
+                if is_served || copies.is_empty() {
+                    copies.push(Copy { owner: self.actor, read, version });
+                }
                 Some(record.stamp(shard.actors()).time)
             }
             None => {
                 doubts.extend(self.doubts(&shard, slot, hash));
-                let whole = |entry: &Entry| (!entry.is_delta()).then(|| entry.stamp().time);
-                self.pins.with(hash, |pin| pin.unproven.as_ref().and_then(whole)).flatten()
+                let kept = |entry: &Entry| (entry.is_delta(), entry.stamp().time);
+                match self.pins.with(hash, |pin| pin.unproven.as_ref().map(kept)).flatten() {
+                    // Its writer holds the rest, or did a moment ago.
+                    Some((true, _)) => return Verdict::Stale,
+                    kept => kept.map(|(_, epoch)| epoch),
+                }
             }
         };
         let Some(epoch) = epoch.filter(|_| !copies.is_empty()) else {

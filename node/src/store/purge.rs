@@ -133,7 +133,7 @@ impl Store {
             return;
         }
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        if is_new && shard.recent.horizon(slot) == Hlc::ZERO {
+        if is_new {
             // Deltas that arrived before this were taken for whole keys.
             let is_fragment = |record: &&Record| record.may_be_fragment() && self.may_drop(slot, record);
             let fragments = shard.slot(index).records().filter(is_fragment);

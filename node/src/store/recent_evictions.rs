@@ -148,12 +148,9 @@ impl RecentEvictions {
         }
         for one in self.waiting.iter().filter(|one| one.hash == hash) {
             let lacking = confirmations.lacking(one.slot, one.writer, one.write.time).collect();
-            doubts.push(Doubt {
-                write: one.write,
-                lacking,
-                settled: confirmations.updated(),
-                is_delta: one.is_delta,
-            });
+            // The writer itself has the write only in copies that it read afterwards.
+            let settled = confirmations.updated().max(one.write.time);
+            doubts.push(Doubt { write: one.write, lacking, settled, is_delta: one.is_delta });
         }
         doubts
     }

@@ -8,10 +8,12 @@ use rumour_crdt::{Body, Entry, Hlc};
 
 use super::actors::Actors;
 use super::horizon::Cause;
+use super::key_filter::EvictedWrite;
 use super::record::Record;
 use super::shard::Shard;
 use super::tombstone_queue::{PRUNE_FROM, QueuedTombstone};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::cluster::slot::slot_of;
 use crate::env::Removal;
 
 /// Where they cannot be evicted, tombstones and expired entries may take one part in this many of the memory limit, their tables not counted.
@@ -183,6 +185,20 @@ impl Store {
         if why == Removal::Released {
             // The owners have it.
             removed.iter().for_each(|(_, entry)| self.note_contributions(entry));
+        }
+        // In a slot with a horizon, an absent key is not taken for deleted. Only a purge keeps its old value away.
+        for (key, entry) in removed.iter().filter(|_| why == Removal::Forced && self.has_evicted_keys()) {
+            let (slot, stamp) = (usize::from(slot_of(key)), entry.newest());
+            if self.has_horizon(shard, slot, key) {
+                shard.recent.raise_horizon(slot, entry.stamp().time);
+                shard.recent.push(
+                    (slot, hash),
+                    stamp.writer(),
+                    EvictedWrite { time: stamp.time, version: entry.version() },
+                    false,
+                );
+                self.memory.note_recent();
+            }
         }
         if let Some(observer) = &self.observer {
             for (key, entry) in &removed {

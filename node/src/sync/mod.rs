@@ -31,6 +31,7 @@ use crate::cluster::configuration::Common;
 use crate::cluster::slot::slot_of;
 use crate::engine::EngineState;
 use crate::message::GoneItem;
+use crate::outbox::{Change, Priority};
 use crate::store::{Applied, Brought, Copies, Found, PREFETCH_LIMIT, Sender};
 
 pub(crate) use collect_tombstones::Forced;
@@ -143,13 +144,18 @@ fn merge(engine: &EngineState, sender: Sender, mut entries: impl Iterator<Item =
             {
                 continue;
             }
+            let evicts = engine.store.has_evicted_keys();
+            let is_continued = evicts
+                && entry.contents().is_some()
+                && engine.store.epoch_of(&key) == Some(entry.stamp().time);
             match engine.apply(&key, entry, Brought::BySync(sender)) {
                 Some(Applied::Merged(merged)) if merged.changed => {
                     taken.changed += 1;
-                    if engine.store.has_evicted_keys()
-                        && newest.time > floor
-                        && newest.time.millis() < settled_ms
-                    {
+                    // The key may have started afresh here. Owners that took that for all of it need the merge.
+                    if is_continued && !engine.is_filling() {
+                        engine.fanout.enqueue(&key, &Change::Whole, Priority::Normal, None);
+                    }
+                    if evicts && newest.time > floor && newest.time.millis() < settled_ms {
                         let clock = engine.clock.send_time();
                         engine.store.peers().confirmations.note_relayed(
                             sender.actor,

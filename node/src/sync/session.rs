@@ -279,7 +279,8 @@ impl SyncSession {
         let flushed = engine.store.flushed();
         let told = self.told.then(|| Told { flushed, owners: engine.watermarks.lock().tell(now, clock) });
         self.given = engine.given(clock);
-        self.exchange.begin(engine, Side::new(clock, engine.watermarks.lock().held()));
+        let held = engine.watermarks.lock().held();
+        self.exchange.begin(engine, Side::new(clock, held));
         self.slots = {
             let (cluster, peer) = (engine.cluster.lock(), self.peer.get());
             let common = cluster.common(engine.incarnation, peer);

@@ -118,7 +118,10 @@ fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
     wait_for("the peer has it", PATIENCE, || shows(&large, "HLEN hash", "10"));
     evict(&small);
     let mut there = large.client();
-    assert_eq!([there.say("HSET hash last value"), there.say("WAIT 1 0")], [Reply::Number(1), Reply::Number(1)]);
+    assert_eq!(
+        [there.say("HSET hash last value"), there.say("WAIT 1 0")],
+        [Reply::Number(1), Reply::Number(1)]
+    );
     // The first miss starts a recall in the background.
     wait_for("the hash is back", PATIENCE, || {
         let fields = text(&small.client().say("HLEN hash"));

@@ -168,6 +168,8 @@ impl Runtime {
             {
                 sleep(LOOK_AGAIN).await;
             }
+            // Keys that it holds may have started afresh meanwhile.
+            runtime.engine.want_repairs();
         });
     }
 

@@ -107,7 +107,7 @@ impl Runtime {
                 continue;
             }
             match (held.version, store.version(&key)) {
-                (None, None) if held.doubts.is_some() => drop(evicted.insert(key)),
+                (None, _) if held.doubts.is_some() => drop(evicted.insert(key)),
                 (None, None) => drop(recalled.absent.insert(key)),
                 (theirs, ours) if theirs == ours => {
                     recalled.copies.extend(ours.map(|ours| (key, ours)));

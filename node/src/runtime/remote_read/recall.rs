@@ -74,11 +74,11 @@ impl Runtime {
             asking.keys.iter().cloned().partition(|key| self.engine.store.serves(key));
         let fetch = async {
             let (mut recalled, evicted) = self.read_owners(others, wanted, deadline).await;
-            // One owner's miss is enough for a read.
-            match access {
-                Access::Read => recalled.absent.extend(evicted),
-                Access::Write => recalled.join(self.inquire(Inquiry::new(evicted, asked), deadline).await),
-            }
+            // One owner's miss is enough for a read, unless a copy here still waits for another owner and may have been replaced.
+            let is_open = |key: &Bytes| access == Access::Write || self.engine.store.version(key).is_some();
+            let (open, missing): (BTreeSet<Bytes>, _) = evicted.into_iter().partition(is_open);
+            recalled.absent.extend(missing);
+            recalled.join(self.inquire(Inquiry::new(open, asked), deadline).await);
             self.await_own(&recalled.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
             recalled
         };
