@@ -135,8 +135,15 @@ impl Engine {
             || self.has_evicted_keys()
                 && match access {
                     Access::Read => is_on_disk(),
-                    Access::Write => store.may_be_evicted(key),
+                    Access::Write => store.needs_recall(key),
                 }
+    }
+
+    /// Whether a write that follows at once finds its key here without a recall.
+    #[cfg(feature = "redis")]
+    pub(crate) fn reserve(&self, key: &[u8]) -> bool {
+        let store = &self.inner.store;
+        store.serves(key) && (!self.has_evicted_keys() || store.reserve(key) || !store.needs_recall(key))
     }
 
     /// Whether what depends on what a key holds would go wrong although it was recalled.
@@ -166,7 +173,8 @@ impl Engine {
         }
         let keys: Vec<&[u8]> = keys.into_iter().collect();
         let Some(remote_reader) = self.inner.remote_reader.get() else { return PinGuard::none() };
-        if !keys.iter().any(|key| self.lacks(key, access)) {
+        // A write pins present keys too, because it fails if one is evicted before its turn.
+        if keys.is_empty() || access == Access::Read && !keys.iter().any(|key| self.lacks(key, access)) {
             return PinGuard::none();
         }
         // Those that are here stay as well: what comes takes room.

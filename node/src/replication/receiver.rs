@@ -109,9 +109,7 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
             let has_won = entry.contents().is_none()
                 && newest.actor != from
                 && engine.store.newest_at(engine.store.position(&key)).contains(&newest);
-            // What was evicted may have been later.
             let evicts = engine.store.has_evicted_keys();
-            let may_lack = evicts && engine.store.may_have_evicted_since(&key, entry.stamp().time);
             let is_start = evicts && whole && entry.contents().is_some() && is_only_by(&entry, from);
             let started = is_start.then(|| entry.version());
             let applied = match due_ms {
@@ -119,7 +117,7 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
                 None => engine.apply(&key, entry, brought),
             };
             let is_above = matches!(&applied, Some(Applied::Merged(merged)) if !merged.overtaken && !has_won);
-            if may_lack || !is_above {
+            if !is_above {
                 overtaken.insert(slot_of(&key));
             }
             // The sender has started a key afresh that lives on here. Owners that had evicted it would show only the new part.

@@ -116,6 +116,8 @@ impl Store {
         let may_be_evicted = has_horizon && self.may_evict(key, || incoming.expiry().at_ms.is_some());
         let remembers_all = !may_be_evicted && self.served.contains(slot);
         let is_collected = |entry: &Entry| (remembers_all || !entry.is_visible()) && is_collected(entry);
+        // What was evicted may have been later.
+        let may_be_overtaken = is_absent && incoming.stamp().time <= shard.recent.horizon(slot);
         let applied = if is_absent && !self.is_current(&shard, at, &incoming, brought) {
             self.discard(&mut shard, at, incoming, brought);
             Applied::Discarded
@@ -130,9 +132,10 @@ impl Store {
         drop(shard);
         self.keep_within_limit();
         match applied {
-            Applied::Merged(merged) => {
-                Applied::Merged(Merged { overtaken: merged.overtaken || was_hidden, ..merged })
-            }
+            Applied::Merged(merged) => Applied::Merged(Merged {
+                overtaken: merged.overtaken || was_hidden || may_be_overtaken,
+                ..merged
+            }),
             applied => applied,
         }
     }

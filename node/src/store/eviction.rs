@@ -254,12 +254,12 @@ impl Store {
             }
             let looks = self.looks_into(evictable).min(LOOKS - looked);
             looked += shard.look(&self.digest_key, looks, |candidate, key, held| {
-                if self.must_stay(key, candidate.hash) {
-                    return;
-                }
                 let candidate = Candidate { slot: index * SLOTS_PER_SHARD + candidate.slot, ..candidate };
                 let beats = |other: Option<Candidate>| other.is_none_or(|other| candidate.rank < other.rank);
-                if beats(sample.best) && !self.may_be_unacknowledged(index, key, held) {
+                if !beats(sample.best) || self.must_stay(key, candidate.hash) {
+                    return;
+                }
+                if !self.may_be_unacknowledged(index, key, held) {
                     sample.best = Some(candidate);
                 } else if beats(sample.spared) {
                     sample.spared = Some(candidate);
@@ -294,7 +294,11 @@ impl Store {
                 && !self.must_stay(record.key(), hash)
                 && (unacknowledged || !record.look(actors, is_in_transit))
         };
-        self.take_out(&mut self.lock(index), (slot, hash), Cause::Memory(unacknowledged), may_go);
+        let mut shard = self.lock(index);
+        // Each attempt uses up a reservation, so a forgotten one does not keep its key for ever.
+        if shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take).is_none() {
+            self.take_out(&mut shard, (slot, hash), Cause::Memory(unacknowledged), may_go);
+        }
         // Where another thread was faster there is room as well.
         true
     }

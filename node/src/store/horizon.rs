@@ -43,17 +43,25 @@ impl Store {
         self.lacks(&self.shard(slot), slot, hash, key)
     }
 
+    /// The same for a request that has not pinned the key: what another request has found out may not last.
+    pub(crate) fn needs_recall(&self, key: &[u8]) -> bool {
+        let (slot, hash) = self.locate(key);
+        self.may_be_elsewhere(&self.shard(slot), slot, hash, key)
+    }
+
     pub(super) fn lacks(&self, shard: &Shard, slot: usize, hash: u64, key: &[u8]) -> bool {
+        self.may_be_elsewhere(shard, slot, hash, key)
+            && self.pins.with(hash, |pin| pin.absent_since.is_some()) != Some(true)
+    }
+
+    fn may_be_elsewhere(&self, shard: &Shard, slot: usize, hash: u64, key: &[u8]) -> bool {
         let (here, is_served) = (shard.slot(slot % SLOTS_PER_SHARD), self.served.contains(slot));
         let may_be_elsewhere = || {
             !is_served
                 || here.on_disk(hash).is_some()
                 || !self.memory.is_alone.load(Relaxed) && self.has_horizon(shard, slot, key)
         };
-        (self.has_evicted_keys() || !is_served)
-            && here.find(hash, key).is_none()
-            && may_be_elsewhere()
-            && self.pins.with(hash, |pin| pin.absent_since.is_some()) != Some(true)
+        (self.has_evicted_keys() || !is_served) && here.find(hash, key).is_none() && may_be_elsewhere()
     }
 
     /// Whether this node may have lost an entry of this key.

@@ -258,6 +258,7 @@ impl Store {
         let (index, hash) = self.locate(key);
         let mut shard = self.lock(index / SLOTS_PER_SHARD);
         let lacks = self.lacks(&shard, index, hash, key);
+        shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
         let mut slot = shard.slot_mut(&self.digest_key, index % SLOTS_PER_SHARD);
         self.expire_if_due(&mut slot, hash, key, now_ms);
         slot.change = Some((self.actor, self.floor_time()));

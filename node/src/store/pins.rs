@@ -103,6 +103,21 @@ impl Store {
         self.pins.remove(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
     }
 
+    /// Keeps a key from eviction until its next change, which must follow at once. Cheaper than a pin. Returns whether the key is held.
+    #[cfg(feature = "redis")]
+    pub(crate) fn reserve(&self, key: &[u8]) -> bool {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.shard(slot);
+        let is_held = shard.slot(slot % super::SLOTS_PER_SHARD).find(hash, key).is_some();
+        if is_held {
+            let reserved = &mut shard.reserved;
+            // A command that failed before its change has left its reservation behind.
+            let place = reserved.iter().position(Option::is_none).unwrap_or(hash as usize % reserved.len());
+            reserved[place] = Some(hash);
+        }
+        is_held
+    }
+
     pub(crate) fn is_pinned(&self, key: &[u8]) -> bool {
         self.pins.contains(self.digest_key.key_hash(key))
     }

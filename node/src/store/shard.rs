@@ -22,6 +22,9 @@ use super::tombstone_queue::TombstoneQueue;
 /// Elements that have ended go at such intervals, as each time takes a walk through all of their collection.
 const ELEMENTS_EVERY_MS: u64 = 4_000;
 
+/// A reservation lasts microseconds, so there are as many as threads that work in one shard at the same moment.
+const RESERVED_LIMIT: usize = 4;
+
 /// Consecutive slots behind one lock.
 pub(super) struct Shard {
     slots: Box<[Slot]>,
@@ -39,6 +42,8 @@ pub(super) struct Shard {
     pub(super) recent: RecentEvictions,
     /// What died here and was not removed yet.
     pub(super) tombstone_queue: TombstoneQueue,
+    /// Hashes of keys that a command has found present and is about to change. They are evicted last.
+    pub(super) reserved: [Option<u64>; RESERVED_LIMIT],
     /// Where the next look for something to evict begins.
     hand: Place,
     /// The slot whose disk index is trimmed next.
@@ -76,6 +81,7 @@ impl Shard {
             tags,
             recent: RecentEvictions::default(),
             tombstone_queue: TombstoneQueue::default(),
+            reserved: [None; RESERVED_LIMIT],
             hand: Place::default(),
             version_hand: 0,
         }

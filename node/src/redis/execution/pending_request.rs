@@ -76,7 +76,13 @@ impl PendingRequest {
         }
         let access = if depending.is_empty() { Access::Read } else { Access::Write };
         let lacks = |key: &&[u8]| engine.lacks(key, access);
-        if keys.is_empty() || level == Consistency::One && !keys.iter().any(lacks) {
+        let is_ready = || match (access, &keys[..]) {
+            (Access::Write, [key]) if transaction.open().is_none() => engine.reserve(key),
+            // One command's write may evict the key of the next.
+            (Access::Write, _) if engine.has_evicted_keys() => false,
+            _ => !keys.iter().any(lacks),
+        };
+        if keys.is_empty() || level == Consistency::One && is_ready() {
             return None;
         }
         let owned = |keys: Vec<&[u8]>| keys.into_iter().map(Bytes::copy_from_slice).collect();

@@ -21,8 +21,8 @@ use crate::store::{Copy, Evidence, Verdict};
 
 /// How long an owner may take to answer, apart from three round trips.
 const ANSWER_PATIENCE: Duration = Duration::from_millis(250);
-/// How long confirmations may take to show that a copy is current.
-const DOUBT_PATIENCE: Duration = Duration::from_millis(500);
+/// How long confirmations may take to show that a copy is current, apart from six round trips.
+const DOUBT_PATIENCE: Duration = Duration::from_millis(750);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The owners' answers about some keys, until each key is held or found to be lost.
@@ -98,10 +98,10 @@ impl Inquiry {
 impl Runtime {
     /// Asks the owners until each key is held, or it is clear that no current copy is within reach.
     pub(super) async fn inquire(self: &Arc<Self>, mut inquiry: Inquiry, deadline: Instant) -> Recalled {
-        let doubts_until = deadline.min(Instant::now() + DOUBT_PATIENCE);
+        let began = Instant::now();
         while !inquiry.open.is_empty() {
-            self.ask_holders(&mut inquiry, deadline).await;
-            let is_last = Instant::now() >= doubts_until;
+            let rtt = self.ask_holders(&mut inquiry, deadline).await;
+            let is_last = Instant::now() >= deadline.min(began + DOUBT_PATIENCE + 6 * rtt);
             for (key, verdict, answered) in
                 inquiry.conclude(&self.engine, |verdict| is_last || verdict != Verdict::Stale)
             {
@@ -122,12 +122,12 @@ impl Runtime {
         inquiry.recalled
     }
 
-    /// Asks every connected holder once, and waits until all keys are held or all have answered or are late.
-    async fn ask_holders(self: &Arc<Self>, inquiry: &mut Inquiry, deadline: Instant) {
+    /// Asks every connected holder once, and waits until all keys are held or all have answered or are late. Returns the longest round trip.
+    async fn ask_holders(self: &Arc<Self>, inquiry: &mut Inquiry, deadline: Instant) -> Duration {
         let mut holders = self.whom_to_ask(&Vec::from_iter(inquiry.open.keys().cloned()));
         holders.retain(|(peer, _)| !self.errands.lock().contains(&Errand::Probe(actor_of(peer))));
-        let patience =
-            ANSWER_PATIENCE + 3 * holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
+        let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
+        let patience = ANSWER_PATIENCE + 3 * rtt;
         let mut late: BTreeSet<usize> = (0..holders.len()).collect();
         let ask = async |index: usize| {
             let (peer, keys) = &holders[index];
@@ -146,7 +146,7 @@ impl Runtime {
                         inquiry.conclude(&self.engine, |_| false);
                     }
                 }
-                Ok(None) => return,
+                Ok(None) => break,
                 // A large entry comes in parts before the answer.
                 Err(_)
                     if std::mem::replace(&mut parts_before, parts.get()) != parts_before
@@ -154,9 +154,13 @@ impl Runtime {
                 {
                     until += patience;
                 }
-                Err(_) => return late.into_iter().for_each(|index| self.probe(&holders[index].0)),
+                Err(_) => {
+                    late.iter().for_each(|index| self.probe(&holders[*index].0));
+                    break;
+                }
             }
         }
+        rtt
     }
 
     /// Recalls skip an owner until it answers a probe.
