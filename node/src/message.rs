@@ -269,7 +269,7 @@ pub(crate) struct Settlement {
     pub(crate) has_evicted: bool,
     /// Before a repair: the sender's highest horizon.
     pub(crate) horizon: Hlc,
-    /// All owners have everything that was written until then.
+    /// All owners but the receiver have everything that the sender has of the writes until then.
     pub(crate) floor: Hlc,
     /// The confirmations of the sender's writes, and the last ones of writers that it cannot reach.
     pub(crate) reports: Vec<(ActorId, Confirmed)>,

@@ -22,9 +22,10 @@ const TICK: Duration = Duration::from_millis(100);
 const IDLE_TICK: Duration = Duration::from_millis(500);
 /// Writers that are asked for confirmations in one round, on average.
 const WRITERS_PER_TICK: usize = 16;
-/// A connected owner is repaired when it has lacked something for this long.
-const LAG_LIMIT_MS: u64 = 5_000;
-/// The least time between two sessions with one peer that this task starts.
+/// An owner lags while its confirmed time is this far behind, and is repaired once that has lasted.
+const LAG_MS: u64 = 2_000;
+const LAG_PATIENCE: Duration = Duration::from_secs(3);
+/// This task starts no session with a peer so soon after another one.
 const SESSION_PAUSE: Duration = Duration::from_secs(3);
 
 /// Work of which one piece runs at a time.
@@ -37,6 +38,12 @@ pub(super) enum Errand {
     RecallMissed,
 }
 
+/// When a connected owner last had everything, and when a session with it last ran.
+struct Watched {
+    kept_up: Instant,
+    synced: Option<Instant>,
+}
+
 pub(super) type Errands = BTreeSet<Errand>;
 
 pub(super) fn actor_of(peer: &Peer) -> ActorId {
@@ -47,7 +54,7 @@ impl Runtime {
     pub(super) async fn eviction_loop(self: Arc<Self>) {
         let (store, mut sessions) = (&self.engine.store, BTreeMap::new());
         for round in 0_usize.. {
-            let is_needed = store.has_evicted_keys() || store.may_evict_at_all() || store.collects_hints();
+            let is_needed = store.has_evicted_keys() || store.may_evict_at_all();
             sleep(if is_needed { TICK } else { IDLE_TICK }).await;
             if !is_needed {
                 continue;
@@ -101,7 +108,7 @@ impl Runtime {
     fn ask_for_confirmations(self: &Arc<Self>, peers: &[Peer], awaited: &[ActorId]) {
         for peer in peers {
             let writer = actor_of(peer);
-            if !awaited.contains(&writer) && !self.engine.store.peers().confirmations.awaits_report(writer) {
+            if !self.engine.store.peers().confirmations.awaits_report(writer, awaited) {
                 continue;
             }
             let (runtime, peer) = (Arc::clone(self), peer.clone());
@@ -135,7 +142,7 @@ impl Runtime {
         let store = &self.engine.store;
         let is_limited = |peer: &&Peer| store.peers().confirmations.capacity(actor_of(peer)).is_limited;
         let limited: Vec<&Peer> = peers.iter().filter(is_limited).collect();
-        store.collect_hints(!limited.is_empty());
+        store.collect_hints(!limited.is_empty() && store.is_near_eviction());
         let hints = store.take_hints();
         for peer in limited.into_iter().filter(|_| !hints.is_empty()) {
             let owned: Vec<Hint> = {
@@ -161,24 +168,30 @@ impl Runtime {
     }
 
     /// Pays debts to owners that are back, and repairs those that need it.
-    fn start_due_sessions(self: &Arc<Self>, peers: &[Peer], started: &mut BTreeMap<ActorId, Instant>) {
-        started.retain(|_, at| at.elapsed() < SESSION_PAUSE);
+    fn start_due_sessions(self: &Arc<Self>, peers: &[Peer], watched: &mut BTreeMap<ActorId, Watched>) {
+        watched.retain(|owner, _| peers.iter().any(|peer| actor_of(peer) == *owner));
+        let (now, now_ms) = (Instant::now(), self.engine.clock.send_time().millis());
         for peer in peers.iter().filter(|_| self.engine.phase.is_serving()) {
-            let (owner, now_ms) = (actor_of(peer), self.engine.clock.send_time().millis());
-            let lags = self.engine.confirmed_for(owner).millis().saturating_add(LAG_LIMIT_MS) < now_ms;
-            let care = match lags || self.engine.needs_repair(owner) {
+            let owner = actor_of(peer);
+            let watched = watched.entry(owner).or_insert(Watched { kept_up: now, synced: None });
+            // The report of a writer that was idle is old until it has been asked again, so one look does not tell.
+            if self.engine.confirmed_for(owner).millis().saturating_add(LAG_MS) >= now_ms {
+                watched.kept_up = now;
+            }
+            let is_syncing = self.syncing.lock().under_way.contains_key(peer.node());
+            if is_syncing {
+                watched.synced = Some(now);
+            }
+            if watched.synced.is_some_and(|synced| now - synced < SESSION_PAUSE) {
+                continue;
+            }
+            let care = match now - watched.kept_up > LAG_PATIENCE || self.engine.needs_repair(owner) {
                 true => Care::Everything,
                 false if self.engine.store.peers().debts.owes(owner) => Care::Settled,
                 false => continue,
             };
-            // The pause counts from the end of a session.
-            let is_syncing = self.syncing.lock().under_way.contains_key(peer.node());
-            if !is_syncing && !started.contains_key(&owner) {
-                self.spawn_session(peer.node().clone(), care);
-            } else if !is_syncing {
-                continue;
-            }
-            started.insert(owner, Instant::now());
+            watched.synced = Some(now);
+            self.spawn_session(peer.node().clone(), care);
         }
     }
 

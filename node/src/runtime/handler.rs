@@ -79,8 +79,8 @@ impl Handler for Inbox {
             runtime.engine.cluster.lock().lost(&peer.node, peer.incarnation);
             runtime.engine.loader_gone(peer.incarnation);
             runtime.notices_missed();
-            // The peer's last writes may have reached only some owners.
-            runtime.engine.want_repairs();
+            let clock = runtime.engine.clock.send_time();
+            runtime.engine.store.peers().confirmations.note_lost_link(ActorId::new(peer.incarnation), clock);
             runtime.engine.follow_configuration(false);
             let events = runtime.view.lock().disconnected(&peer, Instant::now());
             runtime.view_changed(events);

@@ -21,7 +21,7 @@ use crate::worker;
 /// How long a settlement or a purge may take: it may bring megabytes, and a pass over the peer's store.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the end of a repair waits for recent evictions to be confirmed, before it turns them into debts.
-const CONFIRMATION_PATIENCE: Duration = Duration::from_millis(350);
+const CONFIRMATION_PATIENCE: Duration = Duration::from_millis(750);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// How long the end of a repair waits for replication to deliver the entries that were too large for the session.
 const HANDING_PATIENCE: Duration = Duration::from_secs(45);
@@ -30,7 +30,7 @@ impl Runtime {
     /// Settles with a peer: each side sends its debts. Returns the peer's highest horizon.
     pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<Hlc, String> {
         self.track_owners();
-        let request = self.settlement(stage);
+        let request = self.settlement(actor_of(peer), stage);
         let (paid, reply) =
             tokio::join!(self.pay(peer, stage), request_of::<_, Settlement>(peer, kind::SETTLE, &request));
         let reply = reply?;
@@ -47,10 +47,10 @@ impl Runtime {
         self.track_owners();
         self.take_settlement(actor_of(peer), request)?;
         self.pay(peer, request.stage).await?;
-        Ok(self.settlement(request.stage))
+        Ok(self.settlement(actor_of(peer), request.stage))
     }
 
-    fn settlement(&self, stage: Stage) -> Settlement {
+    fn settlement(&self, peer: ActorId, stage: Stage) -> Settlement {
         let (store, capacity) = (&self.engine.store, self.engine.capacity());
         let has_evicted = store.has_evicted_keys();
         let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
@@ -63,24 +63,23 @@ impl Runtime {
                 Vec::new()
             }
         };
-        let (clock, floor) = (self.engine.clock.send_time(), store.floor_time());
+        let (clock, is_filling) = (self.engine.clock.send_time(), self.engine.is_filling());
+        let floor =
+            if is_filling { store.floor_time() } else { store.peers().confirmations.floor_for(peer, clock) };
         Settlement { clock, stage, capacity, has_evicted, horizon, floor, reports }
     }
 
     fn take_settlement(&self, peer: ActorId, settlement: &Settlement) -> Result<(), String> {
         let store = &self.engine.store;
         store.peers().confirmations.set_capacity(peer, settlement.capacity);
-        if settlement.capacity.is_limited {
-            store.collect_hints(true);
+        if self.engine.is_filling() && settlement.floor <= settlement.clock {
+            store.raise_floor(settlement.floor.min(self.engine.clock.send_time()));
         }
         if !settlement.has_evicted {
             return Ok(());
         }
         store.note_evictions();
         let clock = self.clock_after(settlement.clock)?;
-        if self.engine.is_filling() {
-            store.raise_floor(settlement.floor);
-        }
         let confirmations = &mut store.peers().confirmations;
         let others = settlement.reports.iter().filter(|(writer, _)| writer.get() != self.me.incarnation);
         others.for_each(|(writer, confirmed)| confirmations.report(*writer, confirmed, clock));
@@ -136,11 +135,13 @@ impl Runtime {
             store.peers().debts.note_applied(&handover, clock);
             counters.purges.add(1);
             counters.purged.add(purged.dropped);
-            // Other owners may hold the current values. A node that evicts nothing must get them all.
+            // Other owners may hold the current values. A node that does not evict them must get them all.
             let is_creditor = handover.creditor.get() == self.me.incarnation;
-            if purged != Purged::default() || is_creditor && !store.capacity().is_full {
+            let capacity = store.capacity();
+            if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
+            {
                 self.engine.want_repairs();
-            } else if is_creditor {
+            } else if is_creditor || purged.dropped > 0 {
                 // New owners may have copied stale values that this node has evicted since.
                 store.peers().confirmations.want_repairs_if_gained(handover.debt.oldest(), clock);
             }

@@ -185,7 +185,10 @@ impl Confirmations {
             return Hlc::MAX;
         }
         if writer == ANY_WRITER {
-            return self.has_all_until(owner);
+            let writers =
+                self.owners.keys().chain(self.writers.keys()).filter(|writer| **writer != ANY_WRITER);
+            let by_all = writers.map(|writer| self.until(*writer, owner)).min().unwrap_or_default();
+            return self.has_all_until(owner).max(by_all);
         }
         let reported = self.writers.get(&writer).and_then(|confirmed| {
             // A writer that did not know the owner yet reports nothing for it.
@@ -225,8 +228,11 @@ impl Confirmations {
         owners.map(|(actor, _)| self.until(writer, *actor)).min().unwrap_or(Hlc::MAX)
     }
 
-    /// Whether a writer's report would tell something new about a connected owner.
-    pub(crate) fn awaits_report(&self, writer: ActorId) -> bool {
+    /// Whether a writer's report would tell something new about a connected owner, or about evictions that wait for these writers.
+    pub(crate) fn awaits_report(&self, writer: ActorId, awaited: &[ActorId]) -> bool {
+        if awaited.contains(&writer) || awaited.contains(&ANY_WRITER) {
+            return true;
+        }
         let Some(received) = self.received.get(&writer) else { return false };
         let mut owners = self.owners.iter().filter(|(_, owner)| owner.is_connected && !owner.is_version_2);
         owners.any(|(owner, _)| self.until(writer, *owner) < *received)
@@ -277,6 +283,21 @@ impl Confirmations {
     pub(crate) fn want_repairs_if_gained(&mut self, time: Hlc, clock: Hlc) {
         let gainers = self.owners.values_mut().filter(|owner| owner.gained >= time);
         gainers.for_each(|owner| owner.repair_wanted = clock);
+    }
+
+    /// The link to a peer is gone. Requests a repair with that peer, and with the owners that may lack its last writes.
+    pub(crate) fn note_lost_link(&mut self, peer: ActorId, clock: Hlc) {
+        let received = self.received.get(&peer).copied().unwrap_or_default();
+        let is_affected = |owner: &ActorId| *owner == peer || self.until(peer, *owner) < received;
+        for owner in Vec::from_iter(self.owners.keys().copied().filter(is_affected)) {
+            self.owners.entry(owner).and_modify(|owner| owner.repair_wanted = clock);
+        }
+    }
+
+    /// The time through which all owners but this new one have everything that this node has merged.
+    pub(crate) fn floor_for(&self, newcomer: ActorId, clock: Hlc) -> Hlc {
+        let others = self.owners.keys().filter(|owner| **owner != newcomer);
+        others.map(|owner| self.has_all_until(*owner)).fold(clock, Hlc::min).max(self.floor)
     }
 
     /// Requests a repair with every owner.

@@ -50,10 +50,6 @@ impl Store {
         self.hints.are_wanted.store(are_wanted, Relaxed);
     }
 
-    pub(crate) fn collects_hints(&self) -> bool {
-        self.hints.are_wanted.load(Relaxed)
-    }
-
     /// The hints since the last call.
     pub(crate) fn take_hints(&self) -> Vec<Hint> {
         let mut hints = Vec::new();

@@ -59,6 +59,11 @@ impl Store {
         }
     }
 
+    /// Whether reads at this node are worth access hints: some node evicts, or this one soon will.
+    pub(crate) fn is_near_eviction(&self) -> bool {
+        self.has_evicted_keys() || self.memory_use().used_bytes > self.memory.bytes_limit() as u64 / 2
+    }
+
     /// How many owners are still owed a purge.
     pub(crate) fn creditors(&self) -> usize {
         let peers = self.peers();
