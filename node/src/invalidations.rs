@@ -3,102 +3,32 @@
 //! Plain state, without clock and network. An invalidation is *swept* once all that it hides here has become tombstones; it is kept until all
 //! owners have heard of it, as tombstones are, and until then tested on what comes in.
 
+mod by_key;
+mod key_filter;
 mod pace;
+mod schedule;
+mod scope;
+mod table;
+mod throttle;
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 use rumour_crdt::{Hlc, Stamp, Tags};
-use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::database::{JOURNAL, RESERVED, database_of};
-use crate::glob;
+use crate::database::RESERVED;
+use by_key::Noted;
+pub(crate) use key_filter::KeyFilter;
 pub(crate) use pace::{SweepPace, SweepWork};
+pub(crate) use schedule::{Backlog, SendSchedule};
+pub(crate) use scope::{Basis, Invalidation, Scope, hash_of, tag_of_key};
+use table::{Table, bucket};
+pub(crate) use throttle::Throttle;
 
-/// Tags that are kept one by one. Of older ones the latest invalidation is kept of each [`bucket`].
-const TAGS_LIMIT: usize = 65_536;
-const BUCKETS: u64 = 65_536;
 /// Beginnings of keys and patterns that may be invalidated at a time: each takes a test of whatever comes in.
 const BEGINNINGS_LIMIT: usize = 1024;
 const PATTERNS_LIMIT: usize = 16;
-
-/// What an invalidation is about.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Scope {
-    /// Values with this tag, which stands here by its [hash](hash_of).
-    Tag(u64),
-    /// Keys that begin like this.
-    Prefix(Bytes),
-    /// Keys that match this glob.
-    Pattern(Bytes),
-}
-
-impl Scope {
-    /// Returns the bytes with which every key begins that a prefix or a pattern covers.
-    pub(crate) fn literal_prefix(&self) -> &[u8] {
-        match self {
-            Self::Tag(_) => &[],
-            Self::Prefix(prefix) => prefix,
-            Self::Pattern(pattern) => glob::literal_prefix(pattern),
-        }
-    }
-
-    /// Whether a prefix or a pattern covers the key.
-    pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        match self {
-            Self::Tag(_) => false,
-            Self::Prefix(prefix) => key.starts_with(prefix),
-            Self::Pattern(pattern) => pattern_covers(pattern, key),
-        }
-    }
-}
-
-fn pattern_covers(pattern: &[u8], key: &[u8]) -> bool {
-    database_of(pattern) == database_of(key) && glob::matches(pattern, key, false)
-}
-
-/// What is hidden, and the stamp below which it is.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Invalidation {
-    pub(crate) scope: Scope,
-    pub(crate) stamp: Stamp,
-    /// What was written before this may not even stand in while it is loaded anew.
-    pub(crate) hard: Stamp,
-}
-
-impl Invalidation {
-    pub(crate) fn new(scope: Scope, stamp: Stamp) -> Self {
-        Self { scope, stamp, hard: stamp }
-    }
-
-    /// One that leaves an older value to those who wait for a newer one.
-    pub(crate) fn soft(scope: Scope, stamp: Stamp) -> Self {
-        Self { scope, stamp, hard: Stamp::ZERO }
-    }
-}
-
-/// What a value hangs on.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Basis {
-    pub(crate) tags: Tags,
-    /// When the first of the keys ends that it was made from, Unix milliseconds.
-    pub(crate) ends_by_ms: Option<u64>,
-}
-
-impl Basis {
-    /// The same for a value that stands in for so long at most.
-    pub(crate) fn stale_for(self, stale_ms: Option<u64>) -> Self {
-        Self { tags: self.tags.stale_for(stale_ms), ..self }
-    }
-
-    /// When a value ends that by itself would end at this time.
-    pub(crate) fn end(&self, at_ms: Option<u64>) -> Option<u64> {
-        at_ms.into_iter().chain(self.ends_by_ms).min()
-    }
-}
 
 /// Why something is hidden.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,22 +43,6 @@ pub(crate) enum Hidden {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Full;
 
-/// The hash by which a tag is known.
-pub(crate) fn hash_of(tag: &[u8]) -> u64 {
-    xxh3_64(tag)
-}
-
-/// The hash of the tag that a key has by itself, for values that are made from it.
-pub(crate) fn tag_of_key(key: &[u8]) -> u64 {
-    /// Keeps those tags apart from the ones that people give.
-    const SEED: u64 = 1;
-    xxh3_64_with_seed(key, SEED)
-}
-
-fn bucket(tag: u64) -> u64 {
-    tag % BUCKETS
-}
-
 /// All that one node knows of.
 #[derive(Default)]
 pub(crate) struct Invalidations {
@@ -140,186 +54,6 @@ pub(crate) struct Invalidations {
     /// Whether a tag, and whether a prefix or pattern, may hide something that is held here.
     unswept_tags: AtomicBool,
     unswept_keys: AtomicBool,
-}
-
-#[derive(Default)]
-struct Table {
-    tags: BTreeMap<u64, Noted>,
-    keys: ByKey,
-    /// Those by key that hide nothing any more, with the time when that was. Other nodes may test them yet: what is contributed to keys of which nothing is
-    /// known still begins there.
-    floors: ByKey,
-    /// Of tags that are not kept one by one, the latest stamp.
-    buckets: BTreeMap<u64, Stamp>,
-    /// When a tag was last put there.
-    folded_at: Hlc,
-    /// All but those, in the order in which this node heard of them.
-    in_order: BTreeMap<u64, Scope>,
-    last: u64,
-    /// The numbers of the last invalidation by tag, and of the last one by prefix or pattern.
-    last_by_tag: u64,
-    last_by_key: u64,
-    /// Nothing is held that the invalidations up to this number hide.
-    swept: u64,
-    /// The store holds nothing that the tags up to this number hide. This runs ahead of `swept` during a pass.
-    tags_swept: u64,
-}
-
-/// Invalidations by prefix and pattern.
-#[derive(Default)]
-struct ByKey {
-    prefixes: BTreeMap<Bytes, Noted>,
-    patterns: BTreeMap<Bytes, Noted>,
-    /// How many prefixes have each length.
-    lengths: BTreeMap<usize, usize>,
-}
-
-#[derive(Debug, Clone, Copy)]
-struct Noted {
-    stamp: Stamp,
-    hard: Stamp,
-    /// Its place in the order.
-    number: u64,
-    /// This node's clock then.
-    at: Hlc,
-}
-
-impl ByKey {
-    fn is_empty(&self) -> bool {
-        self.prefixes.is_empty() && self.patterns.is_empty()
-    }
-
-    /// The latest one of a key, by one of its two stamps.
-    fn latest(&self, key: &[u8], stamp: fn(&Noted) -> Stamp) -> Stamp {
-        let database = database_of(key);
-        if database == JOURNAL {
-            return Stamp::ZERO;
-        }
-        // A shorter one is about keys of database 0.
-        let least = if database == 0 { 0 } else { RESERVED.len() };
-        let lengths = self.lengths.keys().filter(|length| (least..=key.len()).contains(length));
-        let prefixes = lengths.filter_map(|length| self.prefixes.get(&key[..*length]));
-        let patterns = self.patterns.iter().filter(|(pattern, _)| pattern_covers(pattern, key));
-        prefixes.chain(patterns.map(|(_, noted)| noted)).map(stamp).max().unwrap_or(Stamp::ZERO)
-    }
-
-    fn insert_prefix(&mut self, prefix: Bytes, noted: Noted) {
-        let bytes = prefix.len();
-        if self.prefixes.insert(prefix, noted).is_none() {
-            *self.lengths.entry(bytes).or_default() += 1;
-        }
-    }
-
-    fn remove_prefix(&mut self, prefix: &[u8]) -> Option<Noted> {
-        let noted = self.prefixes.remove(prefix)?;
-        let of_length = self.lengths.entry(prefix.len()).or_default();
-        *of_length -= 1;
-        if *of_length == 0 {
-            self.lengths.remove(&prefix.len());
-        }
-        Some(noted)
-    }
-
-    /// Takes note of one by prefix or pattern; the highest stamp stays.
-    fn raise(&mut self, scope: Scope, noted: Noted) {
-        let highest = |before: Option<&Noted>| Noted {
-            stamp: before.map_or(noted.stamp, |before| before.stamp.max(noted.stamp)),
-            ..noted
-        };
-        match scope {
-            Scope::Tag(_) => {}
-            Scope::Prefix(prefix) => {
-                let highest = highest(self.prefixes.get(&prefix));
-                self.insert_prefix(prefix, highest);
-            }
-            Scope::Pattern(pattern) => {
-                let highest = highest(self.patterns.get(&pattern));
-                self.patterns.insert(pattern, highest);
-            }
-        }
-    }
-
-    /// Drops those that were noted before this time.
-    fn forget(&mut self, agreed: Hlc) {
-        self.patterns.retain(|_, noted| noted.at >= agreed);
-        let over = self.prefixes.iter().filter(|(_, noted)| noted.at < agreed);
-        for prefix in over.map(|(prefix, _)| prefix.clone()).collect::<Vec<_>>() {
-            self.remove_prefix(&prefix);
-        }
-    }
-}
-
-impl Table {
-    /// Whether one of its tags hides a value, by one of the two stamps of each.
-    fn hides_by_tag(&self, written: Stamp, tags: &Tags, stamp: fn(&Noted) -> Stamp) -> bool {
-        tags.hide(written, |tag| self.tags.get(&tag).map_or(Stamp::ZERO, stamp))
-    }
-
-    fn get(&self, scope: &Scope) -> Option<Noted> {
-        match scope {
-            Scope::Tag(tag) => self.tags.get(tag),
-            Scope::Prefix(prefix) => self.keys.prefixes.get(prefix),
-            Scope::Pattern(pattern) => self.keys.patterns.get(pattern),
-        }
-        .copied()
-    }
-
-    fn insert(&mut self, Invalidation { scope, stamp, hard }: Invalidation, at: Hlc) {
-        self.last += 1;
-        let noted = Noted { stamp, hard, number: self.last, at };
-        self.in_order.insert(self.last, scope.clone());
-        match scope {
-            Scope::Tag(_) => self.last_by_tag = self.last,
-            Scope::Prefix(_) | Scope::Pattern(_) => self.last_by_key = self.last,
-        }
-        let before = match scope {
-            Scope::Tag(tag) => self.tags.insert(tag, noted),
-            Scope::Pattern(pattern) => self.keys.patterns.insert(pattern, noted),
-            Scope::Prefix(prefix) => {
-                let before = self.keys.prefixes.get(&prefix).copied();
-                self.keys.insert_prefix(prefix, noted);
-                before
-            }
-        };
-        before.iter().for_each(|before| _ = self.in_order.remove(&before.number));
-    }
-
-    /// All owners know of it, and hold nothing that it hides.
-    fn retire(&mut self, scope: Scope, at: Hlc) {
-        let noted = match &scope {
-            Scope::Tag(tag) => self.tags.remove(tag),
-            Scope::Prefix(prefix) => self.keys.remove_prefix(prefix),
-            Scope::Pattern(pattern) => self.keys.patterns.remove(pattern),
-        };
-        if let Some(noted) = noted {
-            self.floors.raise(scope, Noted { at, ..noted });
-        }
-    }
-
-    /// Puts the oldest tags together, if there are too many.
-    fn fold(&mut self, now: Hlc) {
-        let excess = self.tags.len().saturating_sub(TAGS_LIMIT);
-        if excess == 0 {
-            return;
-        }
-        // What is here of the others may yet be hidden by them.
-        let swept = self.in_order.iter().take_while(|(number, _)| **number <= self.swept);
-        let tags = swept.filter_map(|(number, scope)| match scope {
-            Scope::Tag(tag) => Some((*number, *tag)),
-            Scope::Prefix(_) | Scope::Pattern(_) => None,
-        });
-        for (number, tag) in tags.take(excess).collect::<Vec<_>>() {
-            self.in_order.remove(&number);
-            let stamp = self.tags.remove(&tag).map_or(Stamp::ZERO, |noted| noted.stamp);
-            self.fold_tag(tag, stamp, now);
-        }
-    }
-
-    fn fold_tag(&mut self, tag: u64, stamp: Stamp, now: Hlc) {
-        let folded = self.buckets.entry(bucket(tag)).or_insert(Stamp::ZERO);
-        *folded = (*folded).max(stamp);
-        self.folded_at = now;
-    }
 }
 
 impl Invalidations {
@@ -516,6 +250,24 @@ impl Invalidations {
     /// The number of the last one that this node has heard of.
     pub(crate) fn last(&self) -> u64 {
         self.table.read().last
+    }
+
+    /// Records that this node has made an invalidation, which peers will not receive from anywhere else.
+    pub(crate) fn mark_local(&self) {
+        let mut table = self.table.write();
+        table.last_local = table.last;
+    }
+
+    /// Records that a client waits for peers to acknowledge the invalidations up to this number.
+    pub(crate) fn mark_awaited(&self, number: u64) {
+        let mut table = self.table.write();
+        table.last_awaited = table.last_awaited.max(number);
+    }
+
+    /// Returns the numbers that decide when invalidations are sent.
+    pub(crate) fn backlog(&self) -> Backlog {
+        let table = self.table.read();
+        Backlog { last: table.last, last_local: table.last_local, last_awaited: table.last_awaited }
     }
 
     /// All that it hid up to this number has become tombstones.

@@ -192,18 +192,29 @@ impl EngineState {
             let watermarks = self.watermarks.lock();
             invalidations.retain(|one| !watermarks.is_collected(&Entry::tombstone(one.stamp, None)));
         }
-        self.note_invalidations(&invalidations);
+        if self.record_invalidations(&invalidations) {
+            self.invalidated.notify_waiters();
+        }
         refused == 0
     }
 
+    /// Applies invalidations that did not come from a peer, and has them sent to all peers soon.
     pub(super) fn note_invalidations(&self, invalidations: &[Invalidation]) {
+        if self.record_invalidations(invalidations) {
+            self.store.invalidations().mark_local();
+            self.invalidated.notify_waiters();
+        }
+    }
+
+    /// Returns whether any of them was new.
+    fn record_invalidations(&self, invalidations: &[Invalidation]) -> bool {
         let are_tags = invalidations.iter().all(|one| matches!(one.scope, Scope::Tag(_)));
         {
             let mut unswept = self.unswept.lock();
             // Until it is swept this node does not say that it has seen what was deleted.
             let hold = Transfer::begin(&self.watermarks, Instant::now());
             if self.store.invalidations().note(invalidations.iter().cloned(), self.clock.send_time()) == 0 {
-                return;
+                return false;
             }
             self.store.disk().into_iter().for_each(|disk| disk.invalidate(invalidations));
             unswept.get_or_insert(hold);
@@ -212,7 +223,7 @@ impl EngineState {
             // What is being loaded may be what was invalidated.
             self.note_flush();
         }
-        self.invalidated.notify_waiters();
+        true
     }
 
     /// Begins to sweep the store: gives up to which invalidation, and what holds tombstones back until it is done. `None`: there is nothing to sweep.
@@ -242,10 +253,7 @@ mod tests {
 
     fn sweep(engine: &EngineState) {
         let (number, _) = engine.begin_sweep().expect("there is something");
-        let mut next = Some(0);
-        while let Some(from) = next {
-            next = engine.store.sweep(from, NOW_MS, &mut crate::invalidations::SweepWork::default());
-        }
+        (0..crate::cluster::slot::SLOTS).for_each(|slot| engine.store.sweep_slot(slot, NOW_MS));
         engine.store.invalidations().swept(number, engine.clock.send_time());
     }
 

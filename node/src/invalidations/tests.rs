@@ -1,5 +1,6 @@
 use rumour_crdt::ActorId;
 
+use super::table::TAGS_LIMIT;
 use super::*;
 
 fn stamp(ms: u64) -> Stamp {

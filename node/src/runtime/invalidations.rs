@@ -8,17 +8,18 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rumour_crdt::Stamp;
 use rumour_transport::{Peer, Transport, codec};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::Runtime;
 use crate::cluster::configuration::ConfigProgress;
 use crate::consistency::{Consistency, Tally};
 use crate::engine::Herald;
 use crate::error::CacheError;
-use crate::invalidations::Invalidation;
+use crate::invalidations::{Invalidation, SendSchedule};
 use crate::message::{Heard, Invalidated, kind};
 
 /// Invalidations told at once: of patterns and beginnings there are few.
@@ -63,53 +64,65 @@ impl Herald for Telling {
 }
 
 impl Runtime {
-    /// Tells everybody at once what was invalidated, and those again that did not answer.
+    /// Sends invalidations to each peer that lacks them, when the [`SendSchedule`] says so. One request to a peer is in flight at a time.
     pub(super) async fn herald_loop(self: Arc<Self>) {
+        let mut schedule = SendSchedule::new(Instant::now());
+        let mut sending = FuturesUnordered::new();
         loop {
+            // A notification counts from the moment that this future is created.
             let invalidated = self.engine.invalidated.notified();
-            tokio::pin!(invalidated);
-            invalidated.as_mut().enable();
+            let wake_at = schedule.advance(self.engine.store.invalidations().backlog(), Instant::now());
             let peers = self.transport().map(Transport::peers).unwrap_or_default();
             self.told.lock().retain(|told, _| peers.iter().any(|peer| peer.info().incarnation == *told));
-            let behind = peers.into_iter().filter(|peer| !self.has_heard(peer) && self.is_met(peer.node()));
-            let mut all_know = true;
-            for peer in behind {
-                all_know = false;
-                // One that is told already is told this as well.
-                if self.being_told.lock().insert(peer.info().incarnation) {
-                    let runtime = self.clone();
-                    self.spawn(async move {
-                        if let Err(error) = runtime.tell_invalidated(&peer).await {
-                            tracing::debug!(peer = %peer.node(), error, "a peer was not told what was invalidated");
-                        }
-                        runtime.being_told.lock().remove(&peer.info().incarnation);
-                    });
+            for peer in peers {
+                let is_due = self.lacks(&peer, schedule.due()) && self.is_met(peer.node());
+                if is_due && self.being_told.lock().insert(peer.info().incarnation) {
+                    sending.push(self.send_or_back_off(peer));
                 }
             }
-            if all_know {
-                invalidated.await;
-            } else {
-                let _ = timeout(TELL_AGAIN, invalidated).await;
+            tokio::select! {
+                biased;
+                Some(incarnation) = sending.next() => {
+                    self.being_told.lock().remove(&incarnation);
+                }
+                () = invalidated => {}
+                Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
             }
         }
     }
 
+    /// Returns the peer's incarnation once it may be sent invalidations again.
+    async fn send_or_back_off(&self, peer: Peer) -> u64 {
+        let last = self.engine.store.invalidations().last();
+        if let Err(error) = self.tell_invalidated(&peer).await {
+            tracing::debug!(peer = %peer.node(), error, "a peer was not told what was invalidated");
+        }
+        if self.lacks(&peer, last) {
+            let _ = timeout(TELL_AGAIN, self.engine.invalidated.notified()).await;
+        }
+        peer.info().incarnation
+    }
+
     /// Whether a peer knows all that this node has heard of.
     pub(super) fn has_heard(&self, peer: &Peer) -> bool {
-        let invalidations = self.engine.store.invalidations();
-        !invalidations.has_any() || self.heard_by(peer) >= invalidations.last()
+        !self.lacks(peer, self.engine.store.invalidations().last())
+    }
+
+    /// Whether a peer has yet to acknowledge an invalidation up to this number.
+    fn lacks(&self, peer: &Peer, number: u64) -> bool {
+        self.engine.store.invalidations().has_any() && self.heard_by(peer) < number
     }
 
     fn heard_by(&self, peer: &Peer) -> u64 {
         self.told.lock().get(&peer.info().incarnation).map_or(0, |(number, _)| *number)
     }
 
-    /// Tells a peer what it has not heard of yet.
+    /// Sends a peer every invalidation that this node had at the call. Waiting for later ones too might never end.
     pub(super) async fn tell_invalidated(&self, peer: &Peer) -> Result<(), String> {
-        let incarnation = peer.info().incarnation;
+        let (incarnation, last) = (peer.info().incarnation, self.engine.store.invalidations().last());
         let is_new = !self.told.lock().contains_key(&incarnation);
         let mut floors = if is_new { self.engine.store.invalidations().floors() } else { Vec::new() };
-        while !self.has_heard(peer) || !floors.is_empty() {
+        while self.lacks(peer, last) || !floors.is_empty() {
             let from = self.heard_by(peer);
             let (invalidations, number) = self.engine.store.invalidations().after(from, TOLD_AT_ONCE);
             let heard = self.tell(peer, invalidations, std::mem::take(&mut floors)).await?;
@@ -180,6 +193,8 @@ impl Runtime {
     /// Waits until so many owners of each slot have heard of the invalidations up to this number.
     async fn await_heard(&self, number: u64, level: Consistency) -> Result<(), CacheError> {
         let deadline = Instant::now() + self.tuning.consistency_patience;
+        self.engine.store.invalidations().mark_awaited(number);
+        self.engine.invalidated.notify_waiters();
         loop {
             let (told, progress) = (self.told_changed.notified(), self.engine.progress_changed.notified());
             tokio::pin!(told, progress);

@@ -4,24 +4,23 @@
 //! an index at once. Prefixes and patterns need a pass over the store, which is paced and serves all that were pending when it began.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use crate::engine::EngineState;
-use crate::invalidations::{Scope, SweepPace, SweepWork};
+use crate::invalidations::{KeyFilter, Scope, SweepPace, SweepWork, Throttle};
 use crate::stale_values::SWEEP_LOOKS;
 use crate::worker;
 
-/// Tags that are invalidated in quick succession are swept together, because each batch locks every shard once.
-const BATCH_INTERVAL: Duration = Duration::from_millis(5);
 /// Records tested before other tasks get a turn.
 const LOOKS_PER_STEP: u64 = 1_000;
 
 pub(super) struct Sweeper {
     engine: Arc<EngineState>,
     pace: SweepPace,
+    /// Tags that are invalidated in quick succession are swept together, because each batch locks every shard once.
+    throttle: Throttle,
     /// The numbers of the last invalidations whose tags were swept, and whose keys were announced to listeners.
     tags_swept: u64,
     announced: u64,
@@ -29,7 +28,8 @@ pub(super) struct Sweeper {
 
 impl Sweeper {
     pub(super) fn new(engine: Arc<EngineState>) -> Self {
-        Self { engine, pace: SweepPace::new(Instant::now()), tags_swept: 0, announced: 0 }
+        let now = Instant::now();
+        Self { engine, pace: SweepPace::new(now), throttle: Throttle::new(now), tags_swept: 0, announced: 0 }
     }
 
     pub(super) async fn run(mut self) {
@@ -37,12 +37,20 @@ impl Sweeper {
         loop {
             // A notification counts from the moment that this future is created.
             let invalidated = engine.invalidated.notified();
-            while let Some((number, hold)) = engine.begin_sweep() {
+            if engine.store.invalidations().pending().is_none() {
+                invalidated.await;
+            }
+            self.await_batch().await;
+            if let Some((number, hold)) = engine.begin_sweep() {
                 self.pass(number).await;
                 drop(hold);
-                sleep(BATCH_INTERVAL).await;
             }
-            invalidated.await;
+        }
+    }
+
+    async fn await_batch(&mut self) {
+        while let Err(until) = self.throttle.take(Instant::now()) {
+            sleep_until(until).await;
         }
     }
 
@@ -54,10 +62,11 @@ impl Sweeper {
 
         let mut next = invalidations.has_unswept_keys().then_some(0);
         let records = next.map_or(0, |_| store.len() + store.tombstones()) as u64;
+        let filter = KeyFilter::new(&invalidations.unswept_keys_after(0).0);
         while next.is_some() {
             let mut work = SweepWork::default();
             while let Some(from) = next.filter(|_| work.looked < LOOKS_PER_STEP) {
-                next = store.sweep(from, engine.clock.due_ms(), &mut work);
+                next = store.sweep(from, &filter, engine.clock.due_ms(), &mut work);
             }
             self.pay(work, records).await;
         }
@@ -83,7 +92,7 @@ impl Sweeper {
             tokio::select! {
                 biased;
                 () = sleep_until(until) => {}
-                () = invalidated => sleep(BATCH_INTERVAL).await,
+                () = invalidated => self.await_batch().await,
             }
         }
         if Instant::now() < until {
@@ -127,6 +136,10 @@ impl Sweeper {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use tokio::time::sleep;
+
     use super::*;
     use crate::engine::testing::engine_at;
     use crate::engine::{Engine, SetOptions, beginning, matching, tagged, tags_of};

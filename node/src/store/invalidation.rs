@@ -8,7 +8,7 @@ use super::record::Record;
 use super::shard::Shard;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::cluster::slot::SLOTS;
-use crate::invalidations::{Hidden, Invalidations, SweepWork};
+use crate::invalidations::{Hidden, Invalidations, KeyFilter, SweepWork};
 
 /// Keys of one tag that are swept before other tasks get a turn.
 const KEYS_PER_STEP: usize = 256;
@@ -109,23 +109,32 @@ impl Store {
             && self.invalidations.hides(record.key(), record.stamp(actors), record.tags()).is_some()
     }
 
-    /// Sweeps the first occupied slot from `from` on, and adds to `work`. Returns the slot to continue with, or `None` at the end.
-    pub(crate) fn sweep(&self, from: usize, now_ms: u64, work: &mut SweepWork) -> Option<usize> {
+    /// Sweeps the keys that `filter` accepts in the first occupied slot from `from` on, and adds to `work`.
+    ///
+    /// Returns the slot to continue with, or `None` at the end.
+    pub(crate) fn sweep(
+        &self,
+        from: usize,
+        filter: &KeyFilter,
+        now_ms: u64,
+        work: &mut SweepWork,
+    ) -> Option<usize> {
         let slot = self.next_occupied(from..SLOTS);
         work.looked += (slot.map_or(SLOTS, |slot| slot + 1) - from) as u64;
-        let in_slot = self.sweep_slot(slot?, now_ms);
-        work.looked += in_slot.looked;
-        work.reclaimed += in_slot.reclaimed;
+        let (index, mut shard) = (slot? % SLOTS_PER_SHARD, self.lock(slot? / SLOTS_PER_SHARD));
+        let hidden =
+            self.hidden_among(filter.select(shard.slot(index).records(), Record::key), shard.actors());
+        work.looked += shard.slot(index).records.len() as u64;
+        work.reclaimed += hidden.len() as u64;
+        self.reclaim(&mut shard, index, &hidden, now_ms);
         Some(slot? + 1)
     }
 
     /// Turns the invalidated values of a slot into tombstones.
-    pub(crate) fn sweep_slot(&self, slot: usize, now_ms: u64) -> SweepWork {
+    pub(crate) fn sweep_slot(&self, slot: usize, now_ms: u64) {
         let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
-        let looked = shard.slot(index).records.len() as u64;
         let hidden = self.hidden_among(shard.slot(index).records(), shard.actors());
         self.reclaim(&mut shard, index, &hidden, now_ms);
-        SweepWork { looked, reclaimed: hidden.len() as u64 }
     }
 
     /// Returns once every change has ended that began before this call.

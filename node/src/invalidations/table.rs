@@ -1,0 +1,115 @@
+//! The invalidations that a node keeps, by scope and in the order of their arrival.
+
+use std::collections::BTreeMap;
+
+use rumour_crdt::{Hlc, Stamp, Tags};
+
+use super::by_key::{ByKey, Noted};
+use super::scope::{Invalidation, Scope};
+
+/// Tags that are kept one by one. Of older ones the latest invalidation is kept of each [`bucket`].
+pub(super) const TAGS_LIMIT: usize = 65_536;
+const BUCKETS: u64 = 65_536;
+
+pub(super) fn bucket(tag: u64) -> u64 {
+    tag % BUCKETS
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    pub(super) tags: BTreeMap<u64, Noted>,
+    pub(super) keys: ByKey,
+    /// Those by key that hide nothing any more, with the time when that was. Other nodes may test them yet: what is contributed to keys of which nothing is
+    /// known still begins there.
+    pub(super) floors: ByKey,
+    /// Of tags that are not kept one by one, the latest stamp.
+    pub(super) buckets: BTreeMap<u64, Stamp>,
+    /// When a tag was last put there.
+    pub(super) folded_at: Hlc,
+    /// All but those, in the order in which this node heard of them.
+    pub(super) in_order: BTreeMap<u64, Scope>,
+    pub(super) last: u64,
+    /// The numbers of the last invalidation by tag, and of the last one by prefix or pattern.
+    pub(super) last_by_tag: u64,
+    pub(super) last_by_key: u64,
+    /// See [`Backlog`](super::Backlog).
+    pub(super) last_local: u64,
+    pub(super) last_awaited: u64,
+    /// Nothing is held that the invalidations up to this number hide.
+    pub(super) swept: u64,
+    /// The store holds nothing that the tags up to this number hide. This runs ahead of `swept` during a pass.
+    pub(super) tags_swept: u64,
+}
+
+impl Table {
+    /// Whether one of its tags hides a value, by one of the two stamps of each.
+    pub(super) fn hides_by_tag(&self, written: Stamp, tags: &Tags, stamp: fn(&Noted) -> Stamp) -> bool {
+        tags.hide(written, |tag| self.tags.get(&tag).map_or(Stamp::ZERO, stamp))
+    }
+
+    pub(super) fn get(&self, scope: &Scope) -> Option<Noted> {
+        match scope {
+            Scope::Tag(tag) => self.tags.get(tag),
+            Scope::Prefix(prefix) => self.keys.prefixes.get(prefix),
+            Scope::Pattern(pattern) => self.keys.patterns.get(pattern),
+        }
+        .copied()
+    }
+
+    pub(super) fn insert(&mut self, Invalidation { scope, stamp, hard }: Invalidation, at: Hlc) {
+        self.last += 1;
+        let noted = Noted { stamp, hard, number: self.last, at };
+        self.in_order.insert(self.last, scope.clone());
+        match scope {
+            Scope::Tag(_) => self.last_by_tag = self.last,
+            Scope::Prefix(_) | Scope::Pattern(_) => self.last_by_key = self.last,
+        }
+        let before = match scope {
+            Scope::Tag(tag) => self.tags.insert(tag, noted),
+            Scope::Pattern(pattern) => self.keys.patterns.insert(pattern, noted),
+            Scope::Prefix(prefix) => {
+                let before = self.keys.prefixes.get(&prefix).copied();
+                self.keys.insert_prefix(prefix, noted);
+                before
+            }
+        };
+        before.iter().for_each(|before| _ = self.in_order.remove(&before.number));
+    }
+
+    /// All owners know of it, and hold nothing that it hides.
+    pub(super) fn retire(&mut self, scope: Scope, at: Hlc) {
+        let noted = match &scope {
+            Scope::Tag(tag) => self.tags.remove(tag),
+            Scope::Prefix(prefix) => self.keys.remove_prefix(prefix),
+            Scope::Pattern(pattern) => self.keys.patterns.remove(pattern),
+        };
+        if let Some(noted) = noted {
+            self.floors.raise(scope, Noted { at, ..noted });
+        }
+    }
+
+    /// Puts the oldest tags together, if there are too many.
+    pub(super) fn fold(&mut self, now: Hlc) {
+        let excess = self.tags.len().saturating_sub(TAGS_LIMIT);
+        if excess == 0 {
+            return;
+        }
+        // What is here of the others may yet be hidden by them.
+        let swept = self.in_order.iter().take_while(|(number, _)| **number <= self.swept);
+        let tags = swept.filter_map(|(number, scope)| match scope {
+            Scope::Tag(tag) => Some((*number, *tag)),
+            Scope::Prefix(_) | Scope::Pattern(_) => None,
+        });
+        for (number, tag) in tags.take(excess).collect::<Vec<_>>() {
+            self.in_order.remove(&number);
+            let stamp = self.tags.remove(&tag).map_or(Stamp::ZERO, |noted| noted.stamp);
+            self.fold_tag(tag, stamp, now);
+        }
+    }
+
+    pub(super) fn fold_tag(&mut self, tag: u64, stamp: Stamp, now: Hlc) {
+        let folded = self.buckets.entry(bucket(tag)).or_insert(Stamp::ZERO);
+        *folded = (*folded).max(stamp);
+        self.folded_at = now;
+    }
+}
