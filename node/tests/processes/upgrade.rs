@@ -2,6 +2,8 @@
 //!
 //! `.ci/release` builds the previous release and gives the path of its binary in `RUMOUR_RELEASED`.
 
+mod full_cache;
+
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -26,6 +28,20 @@ const TYPED_KEYS: [(&str, &str, &str); 5] = [
 fn start_released(spec: &Spec) -> Node {
     let binary = PathBuf::from(std::env::var_os("RUMOUR_RELEASED").expect("the path of the released binary"));
     spec.start_as(|command| run_by(command, &binary, &[]))
+}
+
+/// Starts three nodes of the previous release with one more flag. Returns them, and the specs with which they restart.
+fn start_released_cluster(dir: &TempDir, (flag, value): (&str, &str)) -> (Vec<Spec>, Vec<Node>) {
+    let key = keygen(dir, "cluster.key");
+    let spec = |name| Spec::new(dir, name, &key).with(flag, value);
+    let mut specs = vec![spec("a")];
+    let seed = specs[0].peer();
+    specs.extend(["b", "c"].map(|name| spec(name).seed(seed)));
+    let nodes: Vec<Node> = specs.iter().map(start_released).collect();
+    // The founder needs a seed from now on, or it would found another cluster.
+    specs[0] = specs[0].clone().seed(specs[1].peer());
+    wait_settled(&nodes);
+    (specs, nodes)
 }
 
 fn quorum_client(port: u16) -> Client {
@@ -84,14 +100,7 @@ fn write_until_over(ports: &[u16], away: &AtomicUsize, is_over: &AtomicBool) -> 
 #[ignore = "needs the binary of the previous release"]
 fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let mut specs = vec![Spec::new(&dir, "a", &key).with("--snapshots", "saved")];
-    let seed = specs[0].peer();
-    specs.extend(["b", "c"].map(|name| Spec::new(&dir, name, &key).with("--snapshots", "saved").seed(seed)));
-    let mut nodes: Vec<Node> = specs.iter().map(start_released).collect();
-    // The founder needs a seed from now on, or it would found another cluster.
-    specs[0] = specs[0].clone().seed(specs[1].peer());
-    wait_settled(&nodes);
+    let (specs, mut nodes) = start_released_cluster(&dir, ("--snapshots", "saved"));
     write_all_types(&nodes[0]);
 
     let (away, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
