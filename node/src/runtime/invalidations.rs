@@ -2,13 +2,13 @@
 //!
 //! A node tells each peer what it has heard of in that order, and before it gives it any entries: in a sync session, in a read with other owners.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rumour_crdt::Stamp;
 use rumour_transport::{Peer, Transport, codec};
@@ -25,6 +25,7 @@ use crate::message::{Heard, Invalidated, kind};
 /// Invalidations told at once: of patterns and beginnings there are few.
 const TOLD_AT_ONCE: usize = 4096;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Peers that could not be told are told again after this.
 const TELL_AGAIN: Duration = Duration::from_secs(1);
 
@@ -67,7 +68,7 @@ impl Runtime {
     /// Sends invalidations to each peer that lacks them, when the [`SendSchedule`] says so. One request to a peer is in flight at a time.
     pub(super) async fn herald_loop(self: Arc<Self>) {
         let mut schedule = SendSchedule::new(Instant::now());
-        let mut sending = FuturesUnordered::new();
+        let (mut sending, mut busy) = (FuturesUnordered::new(), BTreeSet::new());
         loop {
             // A notification counts from the moment that this future is created.
             let invalidated = self.engine.invalidated.notified();
@@ -76,14 +77,14 @@ impl Runtime {
             self.told.lock().retain(|told, _| peers.iter().any(|peer| peer.info().incarnation == *told));
             for peer in peers {
                 let is_due = self.lacks(&peer, schedule.due()) && self.is_met(peer.node());
-                if is_due && self.being_told.lock().insert(peer.info().incarnation) {
+                if is_due && busy.insert(peer.info().incarnation) {
                     sending.push(self.send_or_back_off(peer));
                 }
             }
             tokio::select! {
                 biased;
                 Some(incarnation) = sending.next() => {
-                    self.being_told.lock().remove(&incarnation);
+                    busy.remove(&incarnation);
                 }
                 () = invalidated => {}
                 Some(()) = OptionFuture::from(wake_at.map(sleep_until)) => {}
@@ -101,6 +102,21 @@ impl Runtime {
             let _ = timeout(TELL_AGAIN, self.engine.invalidated.notified()).await;
         }
         peer.info().incarnation
+    }
+
+    /// Sends a peer the invalidations that it lacks, ahead of the schedule. Returns whether it acknowledged them in time.
+    pub(super) async fn bring_up_to_date(&self, peer: &Peer, deadline: Instant) -> bool {
+        let last = self.engine.store.invalidations().last();
+        if self.lacks(peer, last) {
+            let _ = timeout_at(deadline, self.tell_invalidated(peer)).await;
+        }
+        !self.lacks(peer, last)
+    }
+
+    /// Sends the invalidations that wait for their batch, before the node stops.
+    pub(super) async fn flush_invalidations(&self) {
+        let (peers, deadline) = (self.met_peers(), Instant::now() + FLUSH_TIMEOUT);
+        join_all(peers.iter().map(|peer| self.bring_up_to_date(peer, deadline))).await;
     }
 
     /// Whether a peer knows all that this node has heard of.

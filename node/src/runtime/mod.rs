@@ -102,8 +102,6 @@ pub(crate) struct Runtime {
     /// How far each incarnation was told of what was invalidated.
     told: Mutex<invalidations::Told>,
     told_changed: Notify,
-    /// Those that are being told.
-    being_told: Mutex<BTreeSet<u64>>,
     /// Peers that poll this node for changes, and those that it polls.
     subscriptions: Mutex<Subscriptions>,
     polling: Mutex<notices::Polling>,

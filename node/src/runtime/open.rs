@@ -118,7 +118,6 @@ impl Runtime {
             load_waits: Semaphore::new(WAITING_LIMIT),
             told: Mutex::default(),
             told_changed: Notify::new(),
-            being_told: Mutex::default(),
             subscriptions: Mutex::default(),
             polling: Mutex::default(),
             sync_pace: sync::pace(config.tuning.sync_rate),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared, join_all, join3};
+use futures_util::future::{BoxFuture, Shared, join_all, join4};
 use rumour_transport::{NodeId, Transport, codec};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -124,8 +124,13 @@ impl Runtime {
         self.engine.phase.close();
         self.engine.cluster.lock().close();
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
-        let (stranded, (), unwritten) =
-            join3(self.drain(hurry), self.pass_on_orphans(), self.write_all_dirty()).await;
+        let (stranded, (), (), unwritten) = join4(
+            self.drain(hurry),
+            self.pass_on_orphans(),
+            self.flush_invalidations(),
+            self.write_all_dirty(),
+        )
+        .await;
         self.say_goodbye(for_good).await;
         self.stop.cancel();
         if let Some(transport) = self.transport() {

@@ -31,9 +31,8 @@ impl Runtime {
         for (at, query) in queries.iter().enumerate() {
             about.entry(query.key.clone()).or_default().push(at);
         }
-        // Whoever has not heard what was invalidated would show it.
-        let has_heard = |owner: &NodeId| self.peer(owner).is_some_and(|peer| self.has_heard(&peer));
-        let search = self.search(about.keys().cloned().collect()).among_owners(has_heard);
+        let is_connected = |owner: &NodeId| self.peer(owner).is_some();
+        let search = self.search(about.keys().cloned().collect()).among_owners(is_connected);
         let mut answers = vec![None; queries.len()];
         let ask = async |owner: NodeId, keys: Vec<Bytes>| -> Answered {
             let asked = keys.iter().flat_map(|key| &about[key]);
@@ -74,6 +73,10 @@ impl Runtime {
         deadline: Instant,
     ) -> Result<Vec<Option<Bytes>>, String> {
         let (peer, asked) = (self.peer(owner).ok_or("it is gone")?, commands.len());
+        // An owner that lacks an invalidation would show what it hides.
+        if !self.bring_up_to_date(&peer, deadline).await {
+            return Err("it has not acknowledged all invalidations".to_owned());
+        }
         let (clock, flushed) = (self.engine.clock.send_time(), self.engine.store.flushed());
         let request = QueryRequest { clock, flushed, resp3, commands };
         let body = codec::encode(&request).map_err(|error| error.to_string())?;
