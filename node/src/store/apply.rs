@@ -6,6 +6,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp};
 
 use super::confirmations::ANY_WRITER;
 use super::doubt::Copy;
+use super::horizon::Cause;
 use super::key_filter::EvictedWrite;
 use super::overwrite::Target;
 use super::shard::Shard;
@@ -112,6 +113,15 @@ impl Store {
         }
         let (at, writer) = ((slot, hash, key), brought.writer_of(&incoming));
         let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
+        if has_horizon
+            && self.replaces_fresh_start(&shard, at, &incoming)
+            && !self.is_current(&shard, at, &incoming, brought)
+        {
+            // What is held would lose to it, and it may have lost to what was evicted. Neither can be shown.
+            self.take_out(&mut shard, (slot, hash), Cause::Stale, |record, _| {
+                record.key() == key && self.may_drop(slot, record)
+            });
+        }
         let is_absent = has_horizon && shard.slot(index).find(hash, key).is_none();
         let may_be_evicted = has_horizon && self.may_evict(key, || incoming.expiry().at_ms.is_some());
         let remembers_all = !may_be_evicted && self.served.contains(slot);
@@ -138,6 +148,16 @@ impl Store {
             }),
             applied => applied,
         }
+    }
+
+    /// Whether an entry would replace a counter or collection that began from nothing. Such a key lies below every epoch that was
+    /// evicted before it began, so holding it proves nothing about the entry.
+    fn replaces_fresh_start(&self, shard: &Shard, (slot, hash, key): Located<'_>, entry: &Entry) -> bool {
+        let held =
+            || shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|record| record.stamp(shard.actors()));
+        let nothing = || self.flushed_of(key).max(self.invalidations().floor(key));
+        entry.stamp().time <= shard.recent.horizon(slot)
+            && held().is_some_and(|epoch| epoch < entry.stamp() && epoch <= nothing())
     }
 
     /// Whether an entry for an absent key contains or replaces everything that this node may have evicted of it.

@@ -44,7 +44,7 @@ pub(crate) enum Verdict {
     Held,
     /// No owner that answered holds the key.
     Absent,
-    /// No owner that answered holds the key, and one that did not answer may hold a stale copy.
+    /// No owner that answered holds the key, but a stale copy may be with one that did not, or on its way.
     StaleElsewhere,
     /// All copies may be stale. Confirmations that are on their way can change that.
     Stale,

@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use rumour_crdt::{Entry, Hlc};
+use rumour_crdt::{ActorId, Entry, Hlc};
 
 use super::access::USES;
 use super::disk_index::OnDisk;
@@ -14,6 +14,9 @@ use super::record::Record;
 use super::shard::Shard;
 use super::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 use crate::database::{JOURNAL, database_of};
+
+/// Two nodes that start a key afresh within this time cannot be expected to know of each other.
+const CONCURRENT_START_MS: u64 = 1_000;
 
 /// Why an entry leaves memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,8 +150,19 @@ impl Store {
             }
         };
         let Some(epoch) = epoch.filter(|_| !copies.is_empty()) else {
-            let mut lacking = doubts.iter().flat_map(|doubt| &doubt.lacking);
-            return match lacking.any(|owner| *owner != self.actor && !evidence.answered.contains(owner)) {
+            // An owner that has answered may still have older writes on their way here, which a new epoch keeps out. A recent write
+            // may be another node's fresh start, and that must add up with this one.
+            let is_missed = |doubt: &Doubt| {
+                let is_recent = doubt.write.time.millis() + CONCURRENT_START_MS > evidence.until.millis();
+                let has_answered =
+                    |owner: &ActorId| *owner == self.actor || evidence.answered.contains(owner);
+                !doubt.lacking.iter().all(|owner| is_recent && has_answered(owner))
+            };
+            let was_owed = || {
+                let peers = self.peers();
+                peers.debts.doubt(hash, &peers.confirmations).is_some()
+            };
+            return match doubts.iter().any(is_missed) || was_owed() {
                 true => Verdict::StaleElsewhere,
                 false => Verdict::Absent,
             };

@@ -83,6 +83,7 @@ async fn write_through_outage(
 }
 
 async fn bystander(cluster: &Cluster) -> Result<(), Setback> {
+    const RULE: &str = "only the absent owner is purged";
     const PRESENT: usize = 0;
     let absent = cluster.world().rng("events").random_range(1..3);
     cluster.world().parameter("absent", absent);
@@ -91,7 +92,9 @@ async fn bystander(cluster: &Cluster) -> Result<(), Setback> {
         require_share(cluster, node, &before, 95, "an outage does not shrink the cache");
     }
     if absent != SMALL_NODE {
-        require_share(cluster, PRESENT, &[before, during].concat(), 100, "only the absent owner is purged");
+        require_share(cluster, PRESENT, &[before, during].concat(), 100, RULE);
+        let purges = cache_of(cluster, PRESENT)?.engine().eviction().purges;
+        require(cluster, purges == 0, RULE, || format!("{} applied {purges} purges", node_name(PRESENT)));
     }
     Ok(())
 }
@@ -116,8 +119,7 @@ async fn hot_keys(cluster: &Cluster) -> Result<(), Setback> {
     const READER: usize = 0;
     const PEER: usize = 1;
     const VICTIM: usize = 2;
-    // Under LRU, only a sample of the reads of a hot key is passed on to the other owners.
-    const READS_PER_WRITE: usize = 8;
+    const READS_PER_WRITE: usize = 4;
     if cluster.world().rng("policy").random() {
         let limit = MemoryLimit { bytes: MEDIUM, policy: EvictionPolicy::AllKeysLfu };
         (0..3).for_each(|node| cluster.limit_memory(node, limit));
