@@ -456,6 +456,13 @@ fn stale_source() {
     assert_passes("stale-source");
 }
 
+/// A new owner kept stale values that its source had pushed to it, or had copied from a stale owner in turn.
+#[test]
+fn filled_owner_applies_debts_whoever_sent_the_stale_copy() {
+    assert_seed_passes("stale-source", 0);
+    assert_seed_passes("stale-source", 3);
+}
+
 #[test]
 fn stale_snapshot() {
     assert_passes("stale-snapshot");

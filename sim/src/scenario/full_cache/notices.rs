@@ -3,6 +3,7 @@
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+use rand::Rng;
 use rumour::cache::Change;
 use rumour::{Consistency, Tuning};
 use tokio::time::{sleep, timeout};
@@ -12,6 +13,7 @@ use super::{
     EVICTED, LARGE, RECOVERY_BOUND, SMALL, SPREAD, Setback, cache_of, cluster_of, evict, found, play, require,
 };
 use crate::cluster::{Cluster, Cut};
+use crate::net::LinkFaults;
 use crate::scenario::Scenario;
 use crate::scenario::common::eventually;
 
@@ -22,7 +24,13 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_min: 3,
     evidence: EVICTED,
     script: |world, _| {
-        play(cluster_of(&world.with_replicas(OWNERS), &[SMALL, LARGE, LARGE], Tuning::default()), steps)
+        let limits = [SMALL, LARGE, LARGE];
+        // A node that does not own every key reports all keys as changed when a peer returns, which would hide a missing notice.
+        if world.rng("variant").random() {
+            play(cluster_of(&world, &limits, Tuning::default()), tracking_client)
+        } else {
+            play(cluster_of(&world.with_replicas(OWNERS), &limits, Tuning::default()), near_copies)
+        }
     },
 };
 
@@ -30,49 +38,67 @@ const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
 const EVICTOR: usize = 0;
 const STALE: usize = 1;
 const READER: usize = 2;
+/// Time after which a cut has closed a connection, so that nothing written from then on is under way.
+const DISCONNECTED: Duration = Duration::from_secs(15);
 
-async fn steps(cluster: &Cluster) -> Result<(), Setback> {
-    cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
-    found(cluster, 3).await;
-    sleep(SPREAD).await;
-    let (writer, stale, reader) =
-        (cache_of(cluster, EVICTOR)?, cache_of(cluster, STALE)?, cache_of(cluster, READER)?);
-    let is_foreign = |key: &Key| key.is_string() && !reader.engine().holds(key.name.as_bytes());
-    let keys: Vec<Key> = keys(300).into_iter().filter(is_foreign).take(4).collect();
-    for key in &keys {
+/// Writes the keys, cuts the evictor off from `beyond`, and then rewrites and evicts them there.
+async fn outdate(cluster: &Cluster, keys: &[Key], beyond: &[usize]) -> Result<(), Setback> {
+    let writer = cache_of(cluster, EVICTOR)?;
+    for key in keys {
         key.write_old(&writer.with(Consistency::All)).await?;
     }
-    cluster.cut(Cut::BothWays, &[EVICTOR], &[STALE, READER]);
-    for key in &keys {
+    cluster.cut(Cut::BothWays, &[EVICTOR], beyond);
+    sleep(DISCONNECTED).await;
+    for key in keys {
         key.write_new(&writer).await?;
     }
-    evict(cluster, EVICTOR, &[EVICTOR], &names(&keys)).await?;
-    sleep(Duration::from_secs(10)).await;
-    let mut changes = stale.changes("string-");
-    for _ in 0..3 {
-        expect(cluster, &reader, &keys, &[Shown::Old], "a reachable owner answers").await;
-        sleep(Duration::from_millis(200)).await;
-    }
-    if reader.engine().status().slots.near_hits == 0 {
-        return Err("the reader keeps no near copies".into());
-    }
+    evict(cluster, EVICTOR, &[EVICTOR], &names(keys)).await?;
+    sleep(SPREAD).await;
+    Ok(())
+}
+
+/// Heals the cut and waits until the stale owner has dropped the keys.
+async fn await_purge(cluster: &Cluster, keys: &[Key]) {
     cluster.join_sides();
-    let first_old = async |cache| {
-        for key in &keys {
-            if key.read(cache).await == Ok(Shown::Old) {
-                return Some(format!("{} still shows its old value", key.name));
-            }
-        }
-        None
+    let still_stored = || async {
+        let stored = keys.iter().find(|key| cluster.stores(STALE, key.name.as_bytes()));
+        stored.map(|key| format!("{} is still stored", key.name))
     };
-    eventually(cluster, "an old copy is purged", RECOVERY_BOUND, || first_old(&stale)).await;
-    eventually(cluster, "a purge drops near copies", SPREAD, || first_old(&reader)).await;
+    eventually(cluster, "an old copy is purged", RECOVERY_BOUND, still_stored).await;
+}
+
+async fn tracking_client(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, 3).await;
+    let keys: Vec<Key> = keys(12).into_iter().filter(Key::is_string).collect();
+    outdate(cluster, &keys, &[STALE, READER]).await?;
+    let mut changes = cache_of(cluster, STALE)?.changes("string-");
+    await_purge(cluster, &keys).await;
     let mut unnotified = names(&keys);
     while let Ok(change) = timeout(Duration::from_millis(100), changes.next()).await {
-        unnotified.retain(|name| matches!(&change, Change::Key(key) if key != name));
+        unnotified.retain(|name| change != Change::Key(name.clone().into()));
     }
     require(cluster, unnotified.is_empty(), "a purge notifies tracking clients", || {
         format!("{unnotified:?}")
     });
+    Ok(())
+}
+
+async fn near_copies(cluster: &Cluster) -> Result<(), Setback> {
+    cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
+    found(cluster, 3).await;
+    sleep(SPREAD).await;
+    let reader = cache_of(cluster, READER)?;
+    let is_foreign = |key: &Key| key.is_string() && !reader.engine().holds(key.name.as_bytes());
+    let keys: Vec<Key> = keys(300).into_iter().filter(is_foreign).take(8).collect();
+    // The reader stays connected to both owners, and the stale one answers first.
+    cluster.slow_down(READER, EVICTOR, Some(LinkFaults { latency_ms: 100, ..LinkFaults::NONE }));
+    outdate(cluster, &keys, &[STALE]).await?;
+    for _ in 0..5 {
+        expect(cluster, &reader, &keys, &[Shown::Old, Shown::Miss], "a reachable owner answers").await;
+        sleep(Duration::from_millis(200)).await;
+    }
+    await_purge(cluster, &keys).await;
+    sleep(Duration::from_millis(500)).await;
+    expect(cluster, &reader, &keys, &[Shown::Miss], "a purge drops near copies").await;
     Ok(())
 }

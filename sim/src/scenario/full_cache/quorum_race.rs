@@ -45,18 +45,23 @@ async fn steps(cluster: &Cluster) -> Result<(), Setback> {
         key.write_old(&writer.with(Consistency::All)).await?;
     }
     sleep(SPREAD).await;
-    let slow = LinkFaults { latency_ms: rng.random_range(3_000..5_000), ..LinkFaults::NONE };
-    EVICTORS.into_iter().for_each(|evictor| cluster.slow_down(READER, evictor, Some(slow)));
+    // The late owner reads its copy at once and the others much later, but its answer arrives just before theirs.
+    let latency_ms = rng.random_range(1_600..1_850);
+    let slow = |latency_ms| Some(LinkFaults { latency_ms, ..LinkFaults::NONE });
+    EVICTORS.into_iter().for_each(|evictor| cluster.slow_down(READER, evictor, slow(latency_ms)));
+    cluster.slow_down(LATE, READER, slow(latency_ms - 10));
     cluster.cut(Cut::OneWay, &EVICTORS, &[LATE]);
     for key in &keys {
         key.write_new(&writer.with(Consistency::Quorum)).await?;
     }
     let reader = reader.with(Consistency::Quorum);
     let deliver_and_evict = async {
-        sleep(Duration::from_millis(rng.random_range(100..400))).await;
+        sleep(Duration::from_millis(rng.random_range(20..100))).await;
         cluster.join_sides();
-        sleep(Duration::from_secs(1)).await;
+        sleep(Duration::from_millis(700)).await;
         evict(cluster, EVICTORS[0], &EVICTORS, &names(&keys)).await
     };
-    tokio::join!(expect(cluster, &reader, &keys, NEW_OR_MISS, NO_OLD_VALUE), deliver_and_evict).1
+    let (failed, evicted) =
+        tokio::join!(expect(cluster, &reader, &keys, NEW_OR_MISS, NO_OLD_VALUE), deliver_and_evict);
+    if failed > 0 { Err(format!("{failed} quorum reads failed").into()) } else { evicted }
 }
