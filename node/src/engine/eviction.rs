@@ -29,11 +29,19 @@ pub(crate) struct Filling {
     assigned: Option<(Option<RingEpoch>, Vec<ActorId>)>,
     /// The watermark when this node last knew no other owner. It says nothing about owners that are met later.
     alone_until: Hlc,
+    /// The time at which this node first looked at its owners, just after it started.
+    pub(crate) started: Hlc,
 }
 
 impl Default for Filling {
     fn default() -> Self {
-        Self { unfilled: SlotSet::all(), is_active: true, assigned: None, alone_until: Hlc::ZERO }
+        Self {
+            unfilled: SlotSet::all(),
+            is_active: true,
+            assigned: None,
+            alone_until: Hlc::ZERO,
+            started: Hlc::ZERO,
+        }
     }
 }
 
@@ -111,6 +119,9 @@ impl EngineState {
         let confirmed =
             self.fanout.confirmed(Hlc::from_parts(before.millis().saturating_sub(QUEUEING_MS), 0));
         let (mut filling, clock) = (self.filling.lock(), self.clock.send_time());
+        if filling.started == Hlc::ZERO {
+            filling.started = clock;
+        }
         self.store.set_alone(owners.is_empty());
         match owners.is_empty() {
             true => filling.alone_until = agreed,

@@ -94,7 +94,7 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
     let (mut refused, mut gone, mut complete, mut overtaken) =
         (Vec::new(), Vec::new(), true, BTreeSet::new());
     let mut entries = Vec::with_capacity(PREFETCH_LIMIT);
-    let brought = Brought::ByReplication(Sender { actor: from, read: batch.clock });
+    let brought = Brought::ByReplication(Sender { actor: from, read: batch.read });
     let has_entries = !batch.is_empty();
     while !batch.is_empty() {
         batch.take(PREFETCH_LIMIT, &mut entries)?;

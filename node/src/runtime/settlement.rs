@@ -73,7 +73,9 @@ impl Runtime {
         let store = &self.engine.store;
         store.peers().confirmations.set_capacity(peer, settlement.capacity);
         if self.engine.is_filling() && settlement.floor <= settlement.clock {
-            store.raise_floor(settlement.floor.min(self.engine.clock.send_time()));
+            // A watermark that rose while this node was cut off does not cover its own writes.
+            let started = self.engine.filling.lock().started;
+            store.raise_floor(settlement.floor.min(started));
         }
         if !settlement.has_evicted {
             return Ok(());
