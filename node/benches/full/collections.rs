@@ -111,6 +111,9 @@ fn read_and_update(
 impl Outcome {
     fn record(&mut self, replies: Vec<Reply>) -> Vec<Reply> {
         self.commands += replies.len() as u64;
+        if let Some(error) = replies.iter().find(|reply| self.errors == 0 && reply.is_error()) {
+            eprintln!("collections: a client's first error was {}", error.line);
+        }
         self.errors += load::count(&replies, Reply::is_error);
         replies
     }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use crate::load::{self, Replay, Tally};
 use crate::report::{Goal, Pair, Row};
@@ -92,7 +92,7 @@ pub(crate) fn restart(setup: &Setup) -> Result<Vec<Row>> {
         let addrs = servers.addrs();
         Replay::new(&addrs, setup.pipeline).run(&warm_up)?;
         servers.settle()?;
-        let peer_keys = key_count(addrs[0])?;
+        let peer_keys = load::key_count(addrs[0])?;
         let restarted = match &mut servers {
             Servers::Rumour(cluster) => {
                 cluster.restart_last(&[&format!("--max-memory={}", setup.memory_bytes)])?;
@@ -107,7 +107,7 @@ pub(crate) fn restart(setup: &Setup) -> Result<Vec<Row>> {
                 replica.addr
             }
         };
-        Ok(100.0 * key_count(restarted)? / peer_keys)
+        Ok(100.0 * load::key_count(restarted)? / peer_keys)
     })?;
     Ok(vec![Row::new("keys of a restarted node when ready, % of a peer's", shares, 1, Goal::AtLeast(90.0))])
 }
@@ -134,9 +134,4 @@ fn is_ready(admin: SocketAddr) -> Result<bool> {
 fn follows_primary(replica: SocketAddr) -> Result<bool> {
     let info = Client::with_timeout(replica)?.text(&[b"INFO", b"replication"])?.unwrap_or_default();
     Ok(String::from_utf8_lossy(&info).contains("master_link_status:up"))
-}
-
-fn key_count(addr: SocketAddr) -> Result<f64> {
-    let replies = load::succeeded(Client::with_timeout(addr)?.exchange(["DBSIZE".to_owned()])?)?;
-    Ok(replies[0].number().context("DBSIZE returned no number")? as f64)
 }

@@ -168,3 +168,8 @@ pub(crate) fn percent_held(addrs: &[SocketAddr], ids: impl Iterator<Item = u64>)
         Ok(lowest.min(100.0 * count(&replies, |reply| reply.text.is_some()) as f64 / reads.len() as f64))
     })
 }
+
+pub(crate) fn key_count(addr: SocketAddr) -> Result<f64> {
+    let replies = succeeded(Client::with_timeout(addr)?.exchange(["DBSIZE".to_owned()])?)?;
+    Ok(replies[0].number().context("DBSIZE returned no number")? as f64)
+}

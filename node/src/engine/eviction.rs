@@ -134,7 +134,7 @@ impl EngineState {
         match (is_established, filling.is_active) {
             // A founder has nobody to be filled from.
             (true, _) if owners.is_empty() => {
-                (filling.unfilled, filling.is_active) = (SlotSet::none(), false)
+                (filling.unfilled, filling.is_active) = (SlotSet::none(), false);
             }
             (true, _) => filling.is_active &= !has_caught_up || !(&filling.unfilled & &holds).is_empty(),
             // This node has gone over to another cluster.

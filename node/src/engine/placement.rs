@@ -166,7 +166,7 @@ impl EngineState {
     /// looked at may be such.
     pub(super) fn is_in_transit(&self, key: &[u8]) -> bool {
         let is_unsent = || self.departing.try_lock().is_none_or(|departing| departing.unsent.contains(key));
-        self.fanout.is_in_transit(key)
+        self.fanout.is_in_transit(key, self.store.spared_limit())
             || !self.store.holds_all()
                 && (is_unsent() || self.store.is_foreign(key) && self.fanout.holds(key))
     }

@@ -195,8 +195,8 @@ impl Fanout {
     }
 
     /// Whether a key is on its way to a connected peer that keeps up. Does not wait: a queue that is busy may hold it.
-    pub(crate) fn is_in_transit(&self, key: &[u8]) -> bool {
-        self.any(key, |outbox| outbox.is_in_transit(key))
+    pub(crate) fn is_in_transit(&self, key: &[u8], keys_limit: usize) -> bool {
+        self.any(key, |outbox| outbox.is_in_transit(key, keys_limit))
     }
 
     /// For each peer the time through which it has acknowledged all writes; see [`Outbox::confirmed`].

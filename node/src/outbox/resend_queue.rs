@@ -342,9 +342,12 @@ impl Outbox {
         self.confirmed.advance(pending, queued)
     }
 
-    /// Whether the key is on its way to a connected peer that keeps up.
-    pub(crate) fn is_in_transit(&self, key: &[u8]) -> bool {
-        self.linked.is_some() && !self.overflowed && !self.confirmed.is_stalled() && self.holds(key)
+    /// Whether the key is on its way to a connected peer that keeps up: no more than `keys_limit` keys or one batch wait for it.
+    pub(crate) fn is_in_transit(&self, key: &[u8], keys_limit: usize) -> bool {
+        let keeps_up = !self.overflowed
+            && !self.confirmed.is_stalled()
+            && self.waiting.len() <= keys_limit.max(BATCH_KEYS_LIMIT);
+        self.linked.is_some() && keeps_up && self.holds(key)
     }
 
     /// Takes a batch as done and says what was in it; `None` if it was not the oldest in flight.

@@ -126,7 +126,7 @@ pub(super) fn apply(engine: &EngineState, from: ActorId, mut batch: Incoming) ->
             }
             match applied {
                 Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded) => {
-                    engine.counters.replication_applied.add(1)
+                    engine.counters.replication_applied.add(1);
                 }
                 Some(Applied::Collected(dead)) => gone.extend(engine.gone(key.clone(), &dead)),
                 None => {

@@ -29,6 +29,8 @@ const LOOKS_A_SHARD: usize = 6;
 const SAMPLES_LIMIT: usize = 4;
 /// One record of so many may be a newcomer that nobody has used yet.
 const NEWCOMERS_SHARE: usize = 64;
+/// One record in this many may be spared for a peer that lacks it.
+const SPARED_SHARE: usize = 4;
 /// Tombstones and expired entries are evicted first once they take more than one part in this many of the limit.
 const DEAD_SHARE: usize = 20;
 /// The disk index may take all but one of this many parts of the limit. Entries that the disk has dropped may take one part.
@@ -72,6 +74,11 @@ impl Store {
     /// Whether a client may write. A passing excess does not prevent that: the write is followed by eviction, so it adds nothing to it.
     pub(crate) fn admits_writes(&self) -> bool {
         self.make_room() != Room::Full
+    }
+
+    /// How many keys may wait for one peer and still be evicted last. A longer queue would leave only the most used keys to evict.
+    pub(crate) fn spared_limit(&self) -> usize {
+        self.memory.live.load(Relaxed) / SPARED_SHARE
     }
 
     /// The memory limit, or `usize::MAX` without one.
@@ -225,6 +232,7 @@ impl Store {
             if !self.look_into(index).usage().newcomers().has_one_before(later) {
                 return false;
             }
+            self.prefetch_newcomers(index);
             let candidate = self.lock(index).settle_newcomer(&self.digest_key, later);
             candidate.is_some_and(|candidate| {
                 self.evict(Candidate { slot: index * SLOTS_PER_SHARD + candidate.slot, ..candidate }, false)

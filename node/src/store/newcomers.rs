@@ -45,6 +45,10 @@ impl Newcomers {
         self.counts.present.fetch_add(1, Relaxed);
     }
 
+    pub(super) fn oldest(&self) -> Option<Newcomer> {
+        self.queue.front().copied()
+    }
+
     /// Takes the oldest, and gives memory back when little is left.
     pub(super) fn pop(&mut self) -> Option<Newcomer> {
         let oldest = self.queue.pop_front()?;

@@ -14,7 +14,7 @@ use super::record::Record;
 use super::shard::Shard;
 use super::slots::Slot;
 use super::table_place::TablePlace;
-use super::{SLOTS_PER_SHARD, Store};
+use super::{SHARDS, SLOTS_PER_SHARD, Store};
 
 /// Keys fetched side by side at most: more are on their way than a processor keeps track of.
 pub(crate) const PREFETCH_LIMIT: usize = 32;
@@ -78,13 +78,28 @@ impl Store {
             self.fetch_table(*slot, *hash);
         }
         for (slot, hash) in &places[..count] {
-            if let Some(record) = self.shard(*slot).slot(slot % SLOTS_PER_SHARD).of_hash(*hash).next() {
-                let addrs = record.addrs();
-                (addrs.start / LINE..addrs.end.div_ceil(LINE))
-                    .take(RECORD_LINES)
-                    .for_each(|line| fetch(line * LINE));
-            }
+            fetch_record(self.shard(*slot).slot(slot % SLOTS_PER_SHARD), *hash);
         }
+    }
+
+    /// Prepares the evictions that follow one from this shard. Shards take turns, so the next shard's oldest newcomer is due
+    /// next: its record is fetched, and the table entry of the one after it.
+    pub(super) fn prefetch_newcomers(&self, after: usize) {
+        let [next, later] = [1, 2].map(|step| (after + step) % SHARDS);
+        if let Some(oldest) = self.look_into(later).usage().newcomers().oldest() {
+            self.fetch_table(later * SLOTS_PER_SHARD + usize::from(oldest.slot), oldest.hash);
+        }
+        let shard = self.look_into(next);
+        if let Some(oldest) = shard.usage().newcomers().oldest() {
+            fetch_record(shard.slot(usize::from(oldest.slot)), oldest.hash);
+        }
+    }
+}
+
+fn fetch_record(slot: &Slot, hash: u64) {
+    if let Some(record) = slot.of_hash(hash).next() {
+        let addrs = record.addrs();
+        (addrs.start / LINE..addrs.end.div_ceil(LINE)).take(RECORD_LINES).for_each(|line| fetch(line * LINE));
     }
 }
 

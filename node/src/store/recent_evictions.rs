@@ -91,7 +91,7 @@ impl RecentEvictions {
         match unreviewed.find(|one| (one.hash, one.writer) == (hash, writer)) {
             Some(earlier) => {
                 (earlier.write, earlier.is_delta) =
-                    (earlier.write.merged(write), earlier.is_delta && is_delta)
+                    (earlier.write.merged(write), earlier.is_delta && is_delta);
             }
             None => self.waiting.push_back(Eviction {
                 hash,

@@ -125,7 +125,8 @@ impl Store {
                 match is_queued || self.must_stay(record.key(), queued.hash) {
                     true => spared = Some(queued),
                     false => {
-                        has_gone = self.take_out(&mut shard, (slot, queued.hash), Cause::Memory(false), is_it)
+                        has_gone =
+                            self.take_out(&mut shard, (slot, queued.hash), Cause::Memory(false), is_it);
                     }
                 }
             }

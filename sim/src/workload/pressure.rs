@@ -46,7 +46,9 @@ async fn write_fillers(cluster: Cluster) {
         let _ = engine.set(key.as_bytes(), value, SetOptions::default());
         for _ in 0..deletes {
             let key = format!("deleted-{}", rng.random_range(0..KEYS));
-            let _ = engine.overwrite(key.as_bytes(), |key| key.replace());
+            let _ = engine.overwrite(key.as_bytes(), |key| {
+                key.replace();
+            });
         }
     }
 }

@@ -38,6 +38,17 @@ fn a_key_written_often_is_sent_once_and_again_when_written_in_flight() {
 }
 
 #[test]
+fn keys_are_not_spared_for_a_peer_that_falls_far_behind() {
+    let mut outbox = Outbox::new(10_000);
+    outbox.connected(1);
+    for number in 0..1_000 {
+        outbox.enqueue(&Bytes::from(number.to_string()), &Change::Whole, Priority::Normal);
+    }
+    assert!(outbox.is_in_transit(b"7", 1_000));
+    assert!(!outbox.is_in_transit(b"7", 999));
+}
+
+#[test]
 fn a_key_counts_as_queued_until_the_peer_has_acknowledged_all_of_it() {
     let mut outbox = Outbox::new(1);
     outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);

@@ -2,6 +2,7 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Contents, DigestKey, Kind, Minter, Stamp};
 
 use super::*;
+use crate::cluster::slot::slot_of;
 use crate::store::tests::{get, write};
 use crate::store::{Applied, Brought, Confirmed, MemoryLimit, OwnerView, Purged, Sender};
 
@@ -114,9 +115,7 @@ fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
     ] {
         let creditor = store_of(OTHER, policy);
         send(&creditor, held, WRITER, 200);
-        for slot in handover.debt.slots().iter() {
-            creditor.purge_slot(slot, &handover.debt, Hlc::MAX, &mut Purged::default());
-        }
+        creditor.purge_slot(slot_of(KEY), &handover.debt, Hlc::MAX, &mut Purged::default());
         assert_eq!(get(&creditor, KEY, 0), left.map(Bytes::from), "{policy}");
     }
 }
