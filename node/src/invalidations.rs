@@ -9,6 +9,7 @@ mod pace;
 mod schedule;
 mod scope;
 mod table;
+mod tag_filter;
 mod throttle;
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -24,6 +25,7 @@ pub(crate) use pace::{SweepPace, SweepWork};
 pub(crate) use schedule::{Backlog, SendSchedule};
 pub(crate) use scope::{Basis, Invalidation, Scope, hash_of, tag_of_key};
 use table::{Table, bucket};
+use tag_filter::TagFilter;
 pub(crate) use throttle::Throttle;
 
 /// Beginnings of keys and patterns that may be invalidated at a time: each takes a test of whatever comes in.
@@ -54,6 +56,8 @@ pub(crate) struct Invalidations {
     /// Whether a tag, and whether a prefix or pattern, may hide something that is held here.
     unswept_tags: AtomicBool,
     unswept_keys: AtomicBool,
+    /// Contains every tag that is not swept yet. It is cleared whenever the sweeper has caught up.
+    pending_tags: TagFilter,
 }
 
 impl Invalidations {
@@ -66,6 +70,9 @@ impl Invalidations {
             if noted.is_none_or(|noted| noted.stamp < one.stamp || noted.hard < one.hard) {
                 if let Some(noted) = noted {
                     (one.stamp, one.hard) = (one.stamp.max(noted.stamp), one.hard.max(noted.hard));
+                }
+                if let Scope::Tag(tag) = one.scope {
+                    self.pending_tags.insert(tag);
                 }
                 table.insert(one, now);
             }
@@ -92,7 +99,10 @@ impl Invalidations {
         self.by_key.store(!table.keys.is_empty(), SeqCst);
         self.floors.store(!table.floors.is_empty(), SeqCst);
         self.by_tag.store(!table.tags.is_empty() || !table.buckets.is_empty(), SeqCst);
-        self.unswept_tags.store(table.swept.max(table.tags_swept) < table.last_by_tag, SeqCst);
+        let has_unswept_tags = table.swept.max(table.tags_swept) < table.last_by_tag;
+        if self.unswept_tags.swap(has_unswept_tags, SeqCst) && !has_unswept_tags {
+            self.pending_tags.clear();
+        }
         self.unswept_keys.store(table.swept < table.last_by_key, SeqCst);
     }
 
@@ -210,6 +220,11 @@ impl Invalidations {
     #[inline]
     pub(crate) fn may_hide_held(&self, key: &[u8]) -> bool {
         self.unswept_tags.load(SeqCst) || self.has_unswept_keys() && self.of_key(key) != Stamp::ZERO
+    }
+
+    /// Whether a value in the store with these tags may be hidden. This takes no lock.
+    pub(crate) fn may_hide_tagged(&self, tags: &Tags) -> bool {
+        self.has_unswept_keys() || self.pending_tags.may_contain_any(tags)
     }
 
     /// Returns the number of the last invalidation, unless a pass has covered it.

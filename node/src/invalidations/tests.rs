@@ -170,3 +170,19 @@ fn floors_are_read_while_others_write() {
         scope.spawn(|| (0..50_000).for_each(|_| assert_eq!(all.floor(b"older"), stamp(1))));
     });
 }
+
+#[test]
+fn only_values_with_an_unswept_tag_need_the_table() {
+    let all = Invalidations::default();
+    let invalidate = |tag| all.note([Invalidation::new(Scope::Tag(tag), stamp(10))], at(1));
+    let suspects = || [1, 2, 3].map(|tag| all.may_hide_tagged(&hashes([tag])));
+    invalidate(1);
+    invalidate(2);
+    all.tags_swept(1, at(2));
+    assert_eq!(suspects(), [true, true, false]);
+    all.tags_swept(2, at(2));
+    invalidate(3);
+    assert_eq!(suspects(), [false, false, true]);
+    all.note([prefix("user:", 20)], at(3));
+    assert_eq!(suspects(), [true; 3]);
+}

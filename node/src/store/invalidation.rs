@@ -106,6 +106,7 @@ impl Store {
     pub(super) fn is_hidden(&self, record: &Record, actors: &Actors) -> bool {
         self.invalidations.is_unswept()
             && record.is_live()
+            && self.invalidations.may_hide_tagged(record.tags())
             && self.invalidations.hides(record.key(), record.stamp(actors), record.tags()).is_some()
     }
 
