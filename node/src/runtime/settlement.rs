@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep};
 
 use super::Runtime;
 use super::eviction::actor_of;
-use crate::cluster::slot_set::SlotSet;
 use crate::message::{Purge, Settlement, Stage, kind};
 use crate::outbox::Handing;
 use crate::store::{Handover, Purged};
@@ -46,6 +45,10 @@ impl Runtime {
     ) -> Result<Settlement, String> {
         self.track_owners();
         self.take_settlement(actor_of(peer), request)?;
+        // The peer's repair would take the fragments that this node has built from deltas for whole keys.
+        if request.stage == Stage::Repair {
+            self.inherit_horizon(actor_of(peer), request.horizon).await;
+        }
         self.pay(peer, request.stage).await?;
         Ok(self.settlement(actor_of(peer), request.stage))
     }
@@ -156,9 +159,14 @@ impl Runtime {
         Ok(self.engine.clock.send_time())
     }
 
-    /// This node is about to copy these slots from a peer with this horizon.
-    pub(super) async fn inherit_horizon(&self, slots: &SlotSet, horizon: Hlc) {
-        let unfilled = &self.engine.filling.lock().unfilled & slots;
+    /// This node is about to copy its unfilled slots from a peer with this horizon.
+    pub(super) async fn inherit_horizon(&self, peer: ActorId, horizon: Hlc) {
+        let (me, peer) = (self.me.incarnation, peer.get());
+        let common = {
+            let cluster = self.engine.cluster.lock();
+            cluster.slots_in_common(&cluster.common(me, peer), me, peer)
+        };
+        let unfilled = &self.engine.filling.lock().unfilled & &common;
         let slots: Vec<u16> = unfilled.iter().filter(|_| horizon > Hlc::ZERO).collect();
         for slots in slots.chunks(256) {
             for slot in slots {

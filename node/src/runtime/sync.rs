@@ -279,15 +279,7 @@ impl Runtime {
         };
         if !is_routine {
             let horizon = self.settle_with(link, Stage::Repair).await?;
-            let slots = {
-                let cluster = self.engine.cluster.lock();
-                cluster.slots_in_common(
-                    &cluster.common(self.me.incarnation, owner.get()),
-                    self.me.incarnation,
-                    owner.get(),
-                )
-            };
-            self.inherit_horizon(&slots, horizon).await;
+            self.inherit_horizon(owner, horizon).await;
         }
         if !store.has_evicted_keys() {
             return Ok(None);
