@@ -180,6 +180,10 @@ async fn script(world: World, nodes: usize) -> Figures {
         cluster.join_sides();
     }
     faults.end_all().await;
+    if let Some(pressure) = pressure {
+        // It can take more bandwidth than lossy links have, and then no new owner could be filled.
+        pressure.stop().await;
+    }
     world.parameter(MET, &faults.met.0);
     // Who has left is listed for long, and a node that has not met all its seeds takes nothing for known to all.
     let returning = (0..plan.nodes).filter(|node| *node < SEEDS || cluster.has_started(*node));
@@ -191,8 +195,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         pass(&cluster, calm).await;
     }
     let quorum = clients.stop().await;
-    if let Some(pressure) = pressure {
-        pressure.stop().await;
+    if plan.full > 0 {
         return Figures { quorum, faults: drawn, ..eviction::finish(&cluster, workload, settings).await };
     }
     let healed =
