@@ -181,13 +181,19 @@ impl Store {
             _ if entry.is_delta() => return false,
             _ if !may_evict && !doubts().iter().any(|doubt| doubt.is_delta) => return true,
             Brought::AsHeld => return false,
-            Brought::BySync(sender) => sender,
-            Brought::ByReplication(sender) => {
+            Brought::BySync(sender) if !self.served.contains(slot) => sender,
+            Brought::BySync(sender) | Brought::ByReplication(sender) => {
                 let is_holder = {
                     let confirmations = &self.peers().confirmations;
-                    // While this node is being filled, former owners send it their large entries.
-                    confirmations.owns(sender.actor, slot as u16)
-                        || !self.served.contains(slot) && confirmations.holds(sender.actor, slot as u16)
+                    match self.served.contains(slot) {
+                        // A node that is leaving is no owner any more, but still syncs.
+                        true => {
+                            confirmations.is_owner(sender.actor)
+                                && confirmations.owns(sender.actor, slot as u16)
+                        }
+                        // While this node is being filled, former owners send it their large entries.
+                        false => confirmations.holds(sender.actor, slot as u16),
+                    }
                 };
                 match is_holder {
                     true => sender,
