@@ -241,8 +241,12 @@ impl Store {
         let version = record.version(shard.actors());
         self.note_evictions();
         shard.recent.raise_horizon(at.0, stamp.time);
+        // Without other owners there is no confirmation to wait for.
+        let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
         let mut remember = |(writer, time): (_, Hlc)| {
-            if time > floor {
+            if is_settled {
+                shard.recent.forget(time);
+            } else if time > floor {
                 shard.recent.push(at, writer, EvictedWrite { time, version }, false);
             }
         };

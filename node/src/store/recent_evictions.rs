@@ -104,6 +104,11 @@ impl RecentEvictions {
         }
     }
 
+    /// Notes that a write which is not remembered was settled at this time.
+    pub(super) fn forget(&mut self, settled: Hlc) {
+        self.forgotten = self.forgotten.max(settled);
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.settled.is_empty()
     }
@@ -126,7 +131,7 @@ impl RecentEvictions {
         while let Some(oldest) = self.settled.front()
             && (self.settled.len() > SETTLED_LIMIT || clock.millis() >= oldest.at.millis() + RETENTION_MS)
         {
-            self.forgotten = self.forgotten.max(oldest.at);
+            self.forget(oldest.at);
             self.settled.pop_front();
         }
         if self.is_empty() {
