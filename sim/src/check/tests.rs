@@ -156,6 +156,8 @@ fn a_replica_keeps_what_was_flushed_away() {
     assert_eq!(replica.merge(KEY, None, &new, &new, NOW_MS), Ok(()));
 }
 
+/// The ledger accepts counters and collections only under such a name.
+const EVICTED: &[u8] = b"+evicted";
 const RETURNS: &str = "an evicted key never returns older or in part";
 const OUTLASTS: &str = "no old or partial copy outlasts an eviction";
 
@@ -163,10 +165,10 @@ const OUTLASTS: &str = "no old or partial copy outlasts an eviction";
 fn evicted_after(writes: &[&Entry]) -> Ledger {
     let (mut ledger, mut before) = (Ledger::new(Writers::Anyone), None);
     for write in writes {
-        assert_eq!(ledger.mint(KEY, before.replace(*write), write), Ok(()));
+        assert_eq!(ledger.mint(EVICTED, before.replace(*write), write), Ok(()));
     }
     let entry = before.expect("there is a write").clone();
-    ledger.evict(KEY, Eviction { node: "small".to_owned(), by_owner: true, entry, at: Instant::now() });
+    ledger.evict(EVICTED, Eviction { node: "small".to_owned(), by_owner: true, entry, at: Instant::now() });
     ledger
 }
 
@@ -174,43 +176,43 @@ fn evicted_after(writes: &[&Entry]) -> Ledger {
 fn only_a_protected_copy_may_outlive_an_evicted_value() {
     let (old, new) = (value("old", None, stamp(5, 1, 1)), value("new", None, stamp(6, 1, 2)));
     let mut ledger = evicted_after(&[&old, &new]);
-    assert_eq!(ledger.check_stored("small", KEY, &new, true), Ok(()));
-    assert_eq!(ledger.check_stored("other", KEY, &old, true), Ok(()));
-    assert_breaks(ledger.check_stored("small", KEY, &old, true), RETURNS);
-    assert_breaks(ledger.check_at_rest(KEY, &old, &[]), OUTLASTS);
-    ledger.protect("large", KEY, &old, Instant::now());
-    assert_eq!(ledger.check_stored("small", KEY, &old, true), Ok(()));
-    assert_eq!(ledger.check_at_rest(KEY, &old, &[]), Ok(()));
-    ledger.protect("large", KEY, &new, Instant::now());
-    assert_breaks(ledger.check_at_rest(KEY, &old, &[]), OUTLASTS);
+    assert_eq!(ledger.check_stored("small", EVICTED, &new, true), Ok(()));
+    assert_eq!(ledger.check_stored("other", EVICTED, &old, true), Ok(()));
+    assert_breaks(ledger.check_stored("small", EVICTED, &old, true), RETURNS);
+    assert_breaks(ledger.check_at_rest(EVICTED, &old, &[]), OUTLASTS);
+    ledger.protect("large", EVICTED, &old, Instant::now());
+    assert_eq!(ledger.check_stored("small", EVICTED, &old, true), Ok(()));
+    assert_eq!(ledger.check_at_rest(EVICTED, &old, &[]), Ok(()));
+    ledger.protect("large", EVICTED, &new, Instant::now());
+    assert_breaks(ledger.check_at_rest(EVICTED, &old, &[]), OUTLASTS);
 }
 
 #[test]
 fn a_crash_excuses_an_old_value_only_if_no_survivor_evicted_the_new_one() {
     let (old, new) = (value("old", None, stamp(5, 1, 1)), value("new", None, stamp(6, 1, 2)));
     let mut ledger = evicted_after(&[&old, &new]);
-    ledger.crash("writer", &[(Bytes::from_static(KEY), new)].into(), Stamp::ZERO);
-    assert_breaks(ledger.check_at_rest(KEY, &old, &["small".to_owned()]), OUTLASTS);
-    assert_eq!(ledger.check_at_rest(KEY, &old, &[]), Ok(()));
+    ledger.crash("writer", &[(Bytes::from_static(EVICTED), new)].into(), Stamp::ZERO);
+    assert_breaks(ledger.check_at_rest(EVICTED, &old, &["small".to_owned()]), OUTLASTS);
+    assert_eq!(ledger.check_at_rest(EVICTED, &old, &[]), Ok(()));
 }
 
 #[test]
 fn an_evicted_set_returns_whole_or_starts_afresh() {
     let one = set(None, b"a", stamp(5, 1, 1));
-    let two = set(Some(&one), b"b", stamp(7, 1, 3));
-    let fragment = set(None, b"b", stamp(7, 1, 3));
-    let fresh = set(None, b"c", stamp(9, 2, 1));
+    let two = set(Some(&one), b"b", stamp(7, 2, 1));
+    let fragment = set(None, b"b", stamp(7, 2, 1));
+    let fresh = set(None, b"c", stamp(9, 3, 1));
     let mut ledger = evicted_after(&[&one, &two]);
-    assert_eq!(ledger.mint(KEY, None, &fresh), Ok(()));
+    assert_eq!(ledger.mint(EVICTED, None, &fresh), Ok(()));
     for whole in [&two, &fresh] {
-        assert_eq!(ledger.check_stored("small", KEY, whole, true), Ok(()));
-        assert_eq!(ledger.check_at_rest(KEY, whole, &[]), Ok(()));
+        assert_eq!(ledger.check_stored("small", EVICTED, whole, true), Ok(()));
+        assert_eq!(ledger.check_at_rest(EVICTED, whole, &[]), Ok(()));
     }
     // Not even a node that never evicts may show a fragment.
-    ledger.protect("large", KEY, &fragment, Instant::now());
+    ledger.protect("large", EVICTED, &fragment, Instant::now());
     for partial in [&one, &fragment] {
-        assert_breaks(ledger.check_stored("small", KEY, partial, true), RETURNS);
-        assert_breaks(ledger.check_at_rest(KEY, partial, &[]), OUTLASTS);
+        assert_breaks(ledger.check_stored("small", EVICTED, partial, true), RETURNS);
+        assert_breaks(ledger.check_at_rest(EVICTED, partial, &[]), OUTLASTS);
     }
 }
 
@@ -218,10 +220,10 @@ fn an_evicted_set_returns_whole_or_starts_afresh() {
 fn a_deleted_set_does_not_return_when_its_tombstone_is_evicted() {
     let deleted = set(None, b"a", stamp(5, 1, 1));
     let mut ledger = evicted_after(&[&deleted, &Entry::tombstone(stamp(6, 1, 2), Some(&deleted))]);
-    assert_breaks(ledger.check_stored("small", KEY, &deleted, false), RETURNS);
-    let fresh = set(None, b"c", stamp(9, 2, 1));
-    assert_eq!(ledger.mint(KEY, None, &fresh), Ok(()));
-    assert_eq!(ledger.check_stored("small", KEY, &fresh, true), Ok(()));
+    assert_breaks(ledger.check_stored("small", EVICTED, &deleted, false), RETURNS);
+    let fresh = set(None, b"c", stamp(9, 3, 1));
+    assert_eq!(ledger.mint(EVICTED, None, &fresh), Ok(()));
+    assert_eq!(ledger.check_stored("small", EVICTED, &fresh, true), Ok(()));
 }
 
 #[test]
