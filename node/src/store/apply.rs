@@ -128,7 +128,12 @@ impl Store {
         let is_collected = |entry: &Entry| (remembers_all || !entry.is_visible()) && is_collected(entry);
         // What was evicted may have been later.
         let may_be_overtaken = is_absent && incoming.stamp().time <= shard.recent.horizon(slot);
-        let applied = if is_absent && !self.is_current(&shard, at, &incoming, brought) {
+        // This node would pass the delta on to the owners as a whole key, and they may have evicted the rest.
+        let is_stray_delta = incoming.is_delta()
+            && self.has_evicted_keys()
+            && !self.held.contains(slot)
+            && shard.slot(index).find(hash, key).is_none();
+        let applied = if is_stray_delta || is_absent && !self.is_current(&shard, at, &incoming, brought) {
             self.discard(&mut shard, at, incoming, brought);
             Applied::Discarded
         } else {

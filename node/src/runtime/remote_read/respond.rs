@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rumour_crdt::Stamp;
+use bytes::Bytes;
+use rumour_crdt::{Entry, Stamp};
 use rumour_transport::{NodeId, PeerInfo};
 use tokio::time::timeout;
 
 use super::{ANSWER_TIMEOUT, KEYS_LIMIT};
 use crate::cluster::configuration::ConfigProgress;
+use crate::cluster::membership::MemberState;
 use crate::engine::EngineState;
 use crate::message::{KeyAsked, KeyHeld, ReadReply, ReadRequest, RecallReply, Wanted};
 use crate::outbox::AckTracker;
@@ -78,7 +80,12 @@ fn give(
         let is_too_large = matches!(&found, Found::TooLarge(held) if held.contains(key));
         match found {
             Found::Entries(held) => {
-                for (key, entry) in held.into_iter().filter(|(held, _)| held == key) {
+                // Until a joining node knows what its peers have evicted, it takes deltas for whole keys.
+                let has_fragments = engine.phase.state() == MemberState::Joining && engine.store.evicts_any();
+                let is_given = |(held, entry): &(Bytes, Entry)| {
+                    held == key && !(has_fragments && entry.contents().is_some())
+                };
+                for (key, entry) in held.into_iter().filter(is_given) {
                     bytes += key.len() + entry.payload_bytes();
                     reply.entries.push((key, entry));
                 }
@@ -120,8 +127,6 @@ pub(in crate::runtime) fn for_version_2(RecallReply { mut read, evicted }: Recal
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::engine::testing::engine_at;
     use crate::engine::{Engine, SetOptions};
