@@ -292,7 +292,12 @@ fn to_send(
 
 /// Whether a key of the same epoch does not hold these contributions any more.
 fn has_lost(engine: &EngineState, present: &Entry, delta: &Delta) -> bool {
-    delta.since <= engine.watermarks.lock().collected() && present.clone().merge(&delta.entry).changed
+    // While the delta waited for an absent peer, its key may have been evicted and started afresh.
+    let waited_ms = || engine.clock.send_time().millis().saturating_sub(delta.since.millis());
+    let may_be_evicted =
+        engine.store.has_evicted_keys() && u128::from(waited_ms()) > WRITTEN_AGE_MAX.as_millis();
+    (may_be_evicted || delta.since <= engine.watermarks.lock().collected())
+        && present.clone().merge(&delta.entry).changed
 }
 
 fn acknowledge(
