@@ -123,7 +123,10 @@ impl Usage {
         match self.policy {
             EvictionPolicy::AllKeysLru => self.used(0, true, records, now_ms),
             EvictionPolicy::AllKeysLfu => match self.ghosts.take(hash) {
-                Some(uses) => NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | USES.min(uses + 1),
+                Some((uses, victim)) => {
+                    victim.into_iter().for_each(|victim| self.newcomers.note_returned(victim));
+                    NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | USES.min(uses + 1)
+                }
                 None => {
                     self.newcomers.push(slot, hash);
                     NEW_KEY_FREQUENCY << FREQUENCY_SHIFT | NEWCOMER
@@ -197,7 +200,14 @@ impl Usage {
     /// Remembers the use count of an evicted key; `records` is how many the shard has.
     pub(super) fn evicted(&mut self, hash: u64, access: u16, records: usize) {
         if self.policy == EvictionPolicy::AllKeysLfu {
-            self.ghosts.insert(hash, access & USES, records);
+            self.ghosts.insert(hash, access & USES, Some(self.newcomers.note_evicted(hash)), records);
+        }
+    }
+
+    /// Remembers the use count that another owner has hinted for an absent key.
+    pub(super) fn heard_of(&mut self, hash: u64, uses: u16, records: usize) {
+        if self.policy == EvictionPolicy::AllKeysLfu {
+            self.ghosts.insert(hash, uses & USES, None, records);
         }
     }
 

@@ -27,8 +27,6 @@ const LOOKS: usize = 16;
 const LOOKS_A_SHARD: usize = 6;
 /// Further samples that are taken while all that could go has changes that peers lack.
 const SAMPLES_LIMIT: usize = 4;
-/// One record of so many may be a newcomer that nobody has used yet.
-const NEWCOMERS_SHARE: usize = 64;
 /// One record in this many may be spared for a peer that lacks it.
 const SPARED_SHARE: usize = 4;
 /// Tombstones and expired entries are evicted first once they take more than one part in this many of the limit.
@@ -206,7 +204,8 @@ impl Store {
         let newcomers = self.memory.newcomers.present.load(Relaxed);
         // Whichever has just come stays: somebody may need it now.
         let later = u32::try_from(newcomers / 2).unwrap_or(u32::MAX).max(1);
-        if newcomers * NEWCOMERS_SHARE > self.memory.live.load(Relaxed) && self.evict_newcomer(later) {
+        let limit = self.memory.newcomers.probation.next_limit(self.memory.live.load(Relaxed));
+        if newcomers > limit && self.evict_newcomer(later) {
             return true;
         }
         let mut spared = None;

@@ -3,13 +3,18 @@
 //! The table is direct-mapped and lossy. It only guides eviction, so a wrong answer costs a miss at most.
 
 use super::access::USES;
+use super::probation::Victim;
 
 /// Fingerprints for each record of the shard. Each takes two bytes.
 const GHOSTS_PER_RECORD: usize = 2;
 const GHOSTS_MIN: usize = 4;
 /// Set if the key has changed at another node since, which therefore holds it.
 const HELD_ELSEWHERE: u16 = 1 << 3;
-const FINGERPRINT: u16 = !(USES | HELD_ELSEWHERE);
+/// How the key was evicted. Neither is set for a key that this node has only heard of.
+const WAS_NEWCOMER: u16 = 1 << 4;
+const WAS_SETTLED: u16 = 1 << 5;
+const FLAGS: u16 = HELD_ELSEWHERE | WAS_NEWCOMER | WAS_SETTLED;
+const FINGERPRINT: u16 = !(USES | FLAGS);
 
 #[derive(Default)]
 pub(super) struct Ghosts {
@@ -21,23 +26,27 @@ pub(super) struct Ghosts {
 
 impl Ghosts {
     /// Remembers a key with its use count, in a shard of `records` records.
-    pub(super) fn insert(&mut self, hash: u64, uses: u16, records: usize) {
+    pub(super) fn insert(&mut self, hash: u64, uses: u16, victim: Option<Victim>, records: usize) {
         let wanted = (records * GHOSTS_PER_RECORD).max(GHOSTS_MIN);
         if !(wanted / 2..=wanted * 2).contains(&self.table.len()) {
             self.table = vec![0; wanted].into();
         }
         let kept = self.find(hash).map_or(0, |ghost| *ghost);
         let place = self.place(hash);
-        self.table[place] = fingerprint(hash) | kept & HELD_ELSEWHERE | (uses & USES).max(kept & USES);
+        let kind =
+            victim.map_or(0, |victim| if victim == Victim::Newcomer { WAS_NEWCOMER } else { WAS_SETTLED });
+        self.table[place] = fingerprint(hash) | kind | kept & FLAGS | (uses & USES).max(kept & USES);
     }
 
-    /// Forgets a key and returns its use count.
-    pub(super) fn take(&mut self, hash: u64) -> Option<u16> {
-        self.find(hash).map(|ghost| std::mem::take(ghost) & USES)
+    /// Forgets a key and returns its use count, and how it was evicted.
+    pub(super) fn take(&mut self, hash: u64) -> Option<(u16, Option<Victim>)> {
+        let ghost = std::mem::take(self.find(hash)?);
+        let kinds = [(WAS_NEWCOMER, Victim::Newcomer), (WAS_SETTLED, Victim::Settled)];
+        Some((ghost & USES, kinds.into_iter().find(|(bit, _)| ghost & bit != 0).map(|(_, victim)| victim)))
     }
 
     pub(super) fn mark_held_elsewhere(&mut self, hash: u64, records: usize) {
-        self.insert(hash, 0, records);
+        self.insert(hash, 0, None, records);
         self.find(hash).into_iter().for_each(|ghost| *ghost |= HELD_ELSEWHERE);
         self.has_marks = true;
     }
@@ -68,5 +77,5 @@ impl Ghosts {
 }
 
 fn fingerprint(hash: u64) -> u16 {
-    (hash as u16 & FINGERPRINT).max(HELD_ELSEWHERE << 1)
+    (hash as u16 & FINGERPRINT).max(WAS_SETTLED << 1)
 }

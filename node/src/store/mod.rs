@@ -28,6 +28,7 @@ mod newcomers;
 mod overwrite;
 mod pins;
 mod prefetch;
+mod probation;
 mod purge;
 mod recent_evictions;
 mod record;

@@ -5,9 +5,10 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
-/// So few are always kept in mind, and beyond that one for so many records.
+use super::probation::{Probation, Victim};
+
+/// A shard tracks this many newcomers beyond its share.
 const LEAST: usize = 64;
-const RECORDS_EACH: usize = 8;
 
 /// Where a newcomer lies.
 #[derive(Debug, Clone, Copy)]
@@ -25,22 +26,29 @@ pub(super) struct NewcomerCounts {
     pub(super) present: AtomicUsize,
     /// How many have come, modulo the size of a number.
     come: AtomicU32,
+    pub(super) probation: Probation,
 }
 
 /// The newcomers of one shard, oldest first. Some may be gone, or have come twice.
 pub(super) struct Newcomers {
     queue: VecDeque<Newcomer>,
+    /// The hash of the one that left the queue last.
+    latest: u64,
     counts: Arc<NewcomerCounts>,
 }
 
 impl Newcomers {
     pub(super) fn new(counts: Arc<NewcomerCounts>) -> Self {
-        Self { queue: VecDeque::new(), counts }
+        Self { queue: VecDeque::new(), latest: 0, counts }
     }
 
     pub(super) fn push(&mut self, slot: usize, hash: u64) {
         // A shard has fewer slots than that.
         let number = self.counts.come.fetch_add(1, Relaxed);
+        if self.queue.len() == self.queue.capacity() {
+            // Doubling would waste memory that counts towards the limit.
+            self.queue.reserve_exact(self.queue.len() / 8 + 2);
+        }
         self.queue.push_back(Newcomer { hash, number, slot: slot as u8 });
         self.counts.present.fetch_add(1, Relaxed);
     }
@@ -53,8 +61,9 @@ impl Newcomers {
     pub(super) fn pop(&mut self) -> Option<Newcomer> {
         let oldest = self.queue.pop_front()?;
         self.counts.present.fetch_sub(1, Relaxed);
-        if self.queue.len() * 4 < self.queue.capacity() {
-            self.queue.shrink_to(self.queue.len() * 2);
+        self.latest = oldest.hash;
+        if self.queue.len() * 3 / 2 + 4 < self.queue.capacity() {
+            self.queue.shrink_to(self.queue.len() * 9 / 8);
         }
         Some(oldest)
     }
@@ -67,7 +76,18 @@ impl Newcomers {
 
     /// Whether there are more than are worth their memory in a shard with so many records.
     pub(super) fn are_too_many(&self, records: usize) -> bool {
-        self.queue.len() > LEAST + records / RECORDS_EACH
+        self.queue.len() > LEAST + self.counts.probation.tracked(records)
+    }
+
+    /// Counts the eviction of a key and returns its kind. An unused newcomer is evicted right after it has left the queue.
+    pub(super) fn note_evicted(&self, hash: u64) -> Victim {
+        let victim = if hash == self.latest { Victim::Newcomer } else { Victim::Settled };
+        self.counts.probation.note_evicted(victim);
+        victim
+    }
+
+    pub(super) fn note_returned(&self, victim: Victim) {
+        self.counts.probation.note_returned(victim);
     }
 
     /// Bytes of heap.

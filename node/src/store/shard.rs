@@ -241,7 +241,7 @@ impl Shard {
             return true;
         }
         let before = self.usage.bytes();
-        self.usage.evicted(hash, uses, self.counts.live);
+        self.usage.heard_of(hash, uses, self.counts.live);
         self.counts.bytes = self.counts.bytes + self.usage.bytes() - before;
         self.slots[slot].on_disk(hash).is_some()
     }

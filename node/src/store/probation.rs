@@ -1,0 +1,119 @@
+//! How much of the cache the [newcomers](super::newcomers) may take.
+//!
+//! A small share suits a stable popularity, and a large one suits keys that are popular for a while. As in ARC, the share follows
+//! the evicted keys that come back: it grows while evicted newcomers return more often than other evicted keys.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// The share is counted in this many parts, of which it has at least one.
+const PARTS: usize = 64;
+const PARTS_MAX: usize = 28;
+/// The share moves by one part this often while the whole cache is replaced once.
+const STEPS_PER_TURNOVER: usize = 16;
+const EVICTIONS_PER_STEP_MIN: usize = 16;
+/// Each step forgets one in this many of the counted events.
+const DECAY: usize = 8;
+/// If fewer than one evicted newcomer in this many returns, they are a scan and displace nothing.
+const SCAN_RETURNS: usize = 256;
+
+/// Where an evicted key was.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Victim {
+    Newcomer,
+    Settled,
+}
+
+/// Recent evictions and returns for each kind of [`Victim`]. A count that is lost in a race does no harm.
+#[derive(Debug)]
+pub(super) struct Probation {
+    parts: AtomicUsize,
+    evicted: [AtomicUsize; 2],
+    returned: [AtomicUsize; 2],
+    since_step: AtomicUsize,
+}
+
+impl Default for Probation {
+    /// The share starts at its largest, because a cache that has just filled knows little about popularity.
+    fn default() -> Self {
+        let (evicted, returned, since_step) = Default::default();
+        Self { parts: AtomicUsize::new(PARTS_MAX), evicted, returned, since_step }
+    }
+}
+
+impl Probation {
+    pub(super) fn note_evicted(&self, victim: Victim) {
+        self.evicted[victim as usize].fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn note_returned(&self, victim: Victim) {
+        self.returned[victim as usize].fetch_add(1, Relaxed);
+    }
+
+    /// How many of so many records are worth tracking as newcomers.
+    pub(super) fn tracked(&self, records: usize) -> usize {
+        records * (self.parts.load(Relaxed) + 4) / PARTS
+    }
+
+    /// How many of so many records may be newcomers. Call it once for each eviction.
+    pub(super) fn next_limit(&self, records: usize) -> usize {
+        if self.since_step.fetch_add(1, Relaxed) >= (records / STEPS_PER_TURNOVER).max(EVICTIONS_PER_STEP_MIN)
+        {
+            self.since_step.store(0, Relaxed);
+            self.step();
+        }
+        let [evicted, returned] =
+            [&self.evicted, &self.returned].map(|counts| counts[Victim::Newcomer as usize].load(Relaxed));
+        let is_scan = returned * SCAN_RETURNS <= evicted;
+        records * if is_scan { 1 } else { self.parts.load(Relaxed) } / PARTS
+    }
+
+    fn step(&self) {
+        let decay = |count: &AtomicUsize| {
+            let before = count.load(Relaxed);
+            count.store(before - before.div_ceil(DECAY), Relaxed);
+            before as u128
+        };
+        let [new_evicted, settled_evicted] = self.evicted.each_ref().map(decay);
+        let [new_returned, settled_returned] = self.returned.each_ref().map(decay);
+        // Newcomers must return a quarter more often, because a settled key that stays is likely to be read more than once.
+        let grows = 4 * new_returned * settled_evicted >= 5 * settled_returned * new_evicted;
+        let parts = self.parts.load(Relaxed);
+        self.parts.store(if grows { parts + 1 } else { parts - 1 }.clamp(1, PARTS_MAX), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RECORDS: usize = 6_400;
+
+    /// Evicts both kinds in turn for four turnovers. One key in so many of each kind returns.
+    fn limit_after(probation: &Probation, newcomers: usize, settled: usize) -> usize {
+        let mut limit = 0;
+        for number in 1..=2 * RECORDS {
+            for (victim, returns_every) in [(Victim::Newcomer, newcomers), (Victim::Settled, settled)] {
+                limit = probation.next_limit(RECORDS);
+                probation.note_evicted(victim);
+                if number % returns_every == 0 {
+                    probation.note_returned(victim);
+                }
+            }
+        }
+        limit
+    }
+
+    #[test]
+    fn the_share_follows_the_kind_of_key_that_returns_more_often() {
+        let probation = Probation::default();
+        assert_eq!(limit_after(&probation, 10, 5), RECORDS / PARTS);
+        assert_eq!(limit_after(&probation, 5, 10), RECORDS * PARTS_MAX / PARTS);
+    }
+
+    #[test]
+    fn a_scan_gets_the_smallest_share_from_the_start() {
+        let probation = Probation::default();
+        assert_eq!(probation.next_limit(RECORDS), RECORDS / PARTS);
+        assert_eq!(limit_after(&probation, usize::MAX, usize::MAX), RECORDS / PARTS);
+    }
+}
