@@ -8,6 +8,7 @@ use crate::engine::{Engine, SetOptions};
 use crate::outbox::{AckTracker, Priority};
 use crate::replication::fragmentation::Joiner;
 use crate::store::ExpiryCursor;
+use crate::store::OwnerView;
 
 /// A set as one peer has it and another one contributes to it.
 const MEMBERS: u32 = 40_000;
@@ -202,6 +203,8 @@ fn what_was_overwritten_does_not_come_back_where_the_newer_value_was_evicted() {
     let set = |engine: &Engine, value: &'static str| {
         engine.set(b"k", value.into(), SetOptions::default()).expect("it serves");
     };
+    let owner = OwnerView { actor: ActorId::new(a.incarnation), is_connected: true, is_version_2: false };
+    b.store.peers().confirmations.track(&[owner], Hlc::ZERO);
     set(&here, "first");
     carry(&a, &b);
     set(&here, "second");
