@@ -32,7 +32,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use trace::Pattern;
 
 /// Measures three nodes whose memory is full, beside valkey-server (or else redis-server) with two replicas. Needs Linux and takes
-/// about six minutes. A missed goal shows in the table; only a scenario that cannot run makes the command fail.
+/// about seven minutes. A missed goal shows in the table; only a scenario that cannot run makes the command fail.
 #[derive(Parser)]
 #[command(name = "bench/run full")]
 struct Args {

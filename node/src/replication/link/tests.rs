@@ -7,8 +7,7 @@ use crate::engine::testing::{engine_at, engine_with, engine_within, evict};
 use crate::engine::{Engine, SetOptions};
 use crate::outbox::{AckTracker, Priority};
 use crate::replication::fragmentation::Joiner;
-use crate::store::ExpiryCursor;
-use crate::store::OwnerView;
+use crate::store::{ExpiryCursor, OwnerView};
 
 /// A set as one peer has it and another one contributes to it.
 const MEMBERS: u32 = 40_000;
