@@ -284,9 +284,10 @@ fn to_send(
         return Some(instead.unwrap_or(delta.entry));
     }
     // The key may have been deleted before it was evicted, so a peer that can be purged is. Any other must lose nothing.
-    let is_limited = store.peers().confirmations.capacity(peer).is_limited;
+    // A peer that has not told its limit yet is not sent the delta, which it might take for the whole key.
+    let keeps_all = store.peers().confirmations.cannot_be_purged(peer);
     let is_needed =
-        !is_limited && may_be_lost(engine, key) && delta.since > engine.watermarks.lock().collected();
+        keeps_all && may_be_lost(engine, key) && delta.since > engine.watermarks.lock().collected();
     is_needed.then_some(delta.entry)
 }
 

@@ -52,7 +52,8 @@ struct Owner {
     is_connected: bool,
     is_version_2: bool,
     slots: Option<OwnerSlots>,
-    capacity: Capacity,
+    /// `None` until the first session.
+    capacity: Option<Capacity>,
     /// The local times at which this node first knew the owner, and at which the owner last gained slots.
     met: Hlc,
     gained: Hlc,
@@ -100,7 +101,7 @@ impl Confirmations {
                 is_connected: false,
                 is_version_2: false,
                 slots: None,
-                capacity: Capacity::default(),
+                capacity: None,
                 met: clock,
                 gained: clock,
                 repair_wanted: clock,
@@ -272,11 +273,17 @@ impl Confirmations {
     }
 
     pub(crate) fn capacity(&self, owner: ActorId) -> Capacity {
-        self.owners.get(&owner).map(|owner| owner.capacity).unwrap_or_default()
+        self.owners.get(&owner).and_then(|owner| owner.capacity).unwrap_or_default()
+    }
+
+    /// Whether an owner is known to drop nothing in a purge.
+    pub(crate) fn cannot_be_purged(&self, owner: ActorId) -> bool {
+        let is_unlimited = |owner: &Owner| owner.capacity.is_some_and(|capacity| !capacity.is_limited);
+        self.owners.get(&owner).is_some_and(|owner| owner.is_version_2 || is_unlimited(owner))
     }
 
     pub(crate) fn set_capacity(&mut self, owner: ActorId, capacity: Capacity) {
-        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.capacity = capacity);
+        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.capacity = Some(capacity));
     }
 
     /// Requests a repair with the owners that have gained slots since `time`.

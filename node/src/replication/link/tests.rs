@@ -98,6 +98,27 @@ fn nor_where_the_absent_one_still_has_what_they_were_added_to() {
     assert_eq!(members(&away), Some(2));
 }
 
+/// Makes `peer` the only other owner that `engine` knows.
+fn track(engine: &EngineState, peer: &EngineState) -> ActorId {
+    let actor = ActorId::new(peer.incarnation);
+    let owner = OwnerView { actor, is_connected: true, is_version_2: false };
+    engine.store.peers().confirmations.track(&[owner], Hlc::ZERO);
+    actor
+}
+
+#[test]
+fn delta_of_an_evicted_key_is_not_sent_to_a_peer_whose_limit_is_unknown() {
+    let (a, b) = (engine_within(1, 1_000_000, 60_000), engine_within(2, 1_000_000, 60_000));
+    let here = Engine::new(a.clone());
+    add(&here, 0..2);
+    track(&a, &b);
+    a.fanout.queue(&b.node);
+    add(&here, 2..3);
+    evict(&here, KEY);
+    carry(&a, &b);
+    assert_eq!(members(&Engine::new(b)), None);
+}
+
 #[test]
 fn delta_of_an_evicted_key_still_reaches_a_peer_that_evicts_nothing() {
     let remove = |engine: &Engine| {
@@ -126,6 +147,8 @@ fn delta_of_an_evicted_key_still_reaches_a_peer_that_evicts_nothing() {
     for (first, then, shown, expected) in cases {
         let (a, b) = (engine_within(1, 1_000_000, 60_000), engine_at(2, 1_000_000));
         let here = Engine::new(a.clone());
+        let peer = track(&a, &b);
+        a.store.peers().confirmations.set_capacity(peer, b.capacity());
         a.fanout.queue(&b.node);
         first(&here);
         carry(&a, &b);
@@ -202,8 +225,7 @@ fn what_was_overwritten_does_not_come_back_where_the_newer_value_was_evicted() {
     let set = |engine: &Engine, value: &'static str| {
         engine.set(b"k", value.into(), SetOptions::default()).expect("it serves");
     };
-    let owner = OwnerView { actor: ActorId::new(a.incarnation), is_connected: true, is_version_2: false };
-    b.store.peers().confirmations.track(&[owner], Hlc::ZERO);
+    track(&b, &a);
     set(&here, "first");
     carry(&a, &b);
     set(&here, "second");
