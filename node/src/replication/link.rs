@@ -283,20 +283,25 @@ fn to_send(
     if let Some(instead) = store.peek(key, now_ms, instead) {
         return Some(instead.unwrap_or(delta.entry));
     }
-    // The key may have been deleted before it was evicted, so a peer that can be purged is. Any other must lose nothing.
-    // A peer that has not told its limit yet is not sent the delta, which it might take for the whole key.
+    // The key may have been deleted before it was evicted, so a peer that can be purged is. Any other gets the delta, unless it has
+    // been away: it may then lack the rest of the key, and would take the delta for all of it.
     let keeps_all = store.peers().confirmations.cannot_be_purged(peer);
-    let is_needed =
-        keeps_all && may_be_lost(engine, key) && delta.since > engine.watermarks.lock().collected();
+    let is_needed = keeps_all
+        && !has_waited_long(engine, &delta)
+        && may_be_lost(engine, key)
+        && delta.since > engine.watermarks.lock().collected();
     is_needed.then_some(delta.entry)
+}
+
+fn has_waited_long(engine: &EngineState, delta: &Delta) -> bool {
+    let waited_ms = engine.clock.send_time().millis().saturating_sub(delta.since.millis());
+    u128::from(waited_ms) > WRITTEN_AGE_MAX.as_millis()
 }
 
 /// Whether a key of the same epoch does not hold these contributions any more.
 fn has_lost(engine: &EngineState, present: &Entry, delta: &Delta) -> bool {
     // While the delta waited for an absent peer, its key may have been evicted and started afresh.
-    let waited_ms = || engine.clock.send_time().millis().saturating_sub(delta.since.millis());
-    let may_be_evicted =
-        engine.store.has_evicted_keys() && u128::from(waited_ms()) > WRITTEN_AGE_MAX.as_millis();
+    let may_be_evicted = engine.store.has_evicted_keys() && has_waited_long(engine, delta);
     (may_be_evicted || delta.since <= engine.watermarks.lock().collected())
         && present.clone().merge(&delta.entry).changed
 }
