@@ -278,9 +278,7 @@ fn to_send(
     // Contributions to an epoch that has ended are void: what ended it is sent, or what began when that was removed.
     let instead = |present: &Entry| {
         let is_void = present.stamp() != delta.entry.stamp() || has_lost(engine, present, &delta);
-        // While the delta waited for an absent peer, this node or another writer may have evicted what it builds on.
-        let may_lack_base = store.has_evicted_keys() && has_waited_long(engine, &delta);
-        (is_void || may_lack_base).then(|| present.clone())
+        is_void.then(|| present.clone())
     };
     if let Some(instead) = store.peek(key, now_ms, instead) {
         return Some(instead.unwrap_or(delta.entry));
@@ -302,7 +300,10 @@ fn has_waited_long(engine: &EngineState, delta: &Delta) -> bool {
 
 /// Whether a key of the same epoch does not hold these contributions any more.
 fn has_lost(engine: &EngineState, present: &Entry, delta: &Delta) -> bool {
-    delta.since <= engine.watermarks.lock().collected() && present.clone().merge(&delta.entry).changed
+    // While the delta waited for an absent peer, its key may have been evicted and started afresh.
+    let may_be_evicted = engine.store.has_evicted_keys() && has_waited_long(engine, delta);
+    (may_be_evicted || delta.since <= engine.watermarks.lock().collected())
+        && present.clone().merge(&delta.entry).changed
 }
 
 fn acknowledge(
