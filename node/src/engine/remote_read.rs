@@ -139,7 +139,7 @@ impl Engine {
                 }
     }
 
-    /// Whether a write that follows at once finds its key here without a recall.
+    /// Whether an immediate write to the key can run without first fetching it from other owners.
     #[cfg(feature = "redis")]
     pub(crate) fn reserve(&self, key: &[u8]) -> bool {
         let store = &self.inner.store;

@@ -264,7 +264,7 @@ fn may_be_lost(engine: &EngineState, key: &[u8]) -> bool {
     engine.store.has_evicted_keys() && engine.store.may_have_evicted_since(key, Hlc::ZERO)
 }
 
-/// What is sent of a key. `None` if it has been evicted, flushed, or deleted and removed.
+/// The entry to send for a queued key. `None` if it has been evicted, flushed, or deleted and removed.
 fn to_send(
     engine: &EngineState,
     peer: ActorId,

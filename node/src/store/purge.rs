@@ -158,7 +158,7 @@ impl Store {
         }
     }
 
-    /// This node no longer holds a slot, or holds it anew: what it has evicted says nothing of what the owners hold.
+    /// Call this when the node loses or regains a slot: its earlier evictions then say nothing about the owners' copies.
     pub(crate) fn forget_evictions(&self, slot: usize) {
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         shard.recent.clear_horizon(slot);

@@ -490,7 +490,7 @@ impl Slot {
         self.records.allocation_size() + self.on_disk.bytes()
     }
 
-    /// Hash and version of everything in the slot, entries on disk included, but for those of values that have expired by `now_ms`.
+    /// The hash and version of each entry in the slot, including those on disk and excluding values that have expired by `now_ms`.
     pub(super) fn versions<'a>(
         &'a self,
         digest_key: &'a DigestKey,
