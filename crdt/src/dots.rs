@@ -98,11 +98,10 @@ impl DotSet {
     /// Returns a fingerprint that is equal for equal sets.
     pub fn fingerprint(&self) -> u64 {
         self.runs.iter().fold(0, |hash, run| {
-            let mut bytes = [0; 24];
-            for (to, word) in bytes.chunks_exact_mut(8).zip([run.actor.get(), run.first, run.last]) {
-                to.copy_from_slice(&word.to_le_bytes());
-            }
-            xxh3_64_with_seed(&bytes, hash)
+            xxh3_64_with_seed(
+                [run.actor.get(), run.first, run.last].map(u64::to_le_bytes).as_flattened(),
+                hash,
+            )
         })
     }
 

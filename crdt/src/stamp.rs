@@ -113,6 +113,11 @@ impl Minter {
         Stamp { time, actor: self.actor, seq: self.seq }
     }
 
+    /// Returns the sequence number of the latest stamp, or 0 if none was minted.
+    pub const fn minted(&self) -> u64 {
+        self.seq
+    }
+
     /// Returns the incarnation that this minter belongs to.
     pub const fn actor(&self) -> ActorId {
         self.actor

@@ -2,12 +2,18 @@
 
 /// Appends a number in one to ten bytes.
 #[inline]
-pub fn put(out: &mut impl bytes::BufMut, mut number: u64) {
+pub fn put(out: &mut Vec<u8>, number: u64) {
+    write(number, |byte| out.push(byte));
+}
+
+/// Passes the bytes that [`put`] would append to `byte`.
+#[inline]
+pub fn write(mut number: u64, mut byte: impl FnMut(u8)) {
     while number >= 0x80 {
-        out.put_u8(number as u8 | 0x80);
+        byte(number as u8 | 0x80);
         number >>= 7;
     }
-    out.put_u8(number as u8);
+    byte(number as u8);
 }
 
 /// Takes a number that [`put`] wrote from the front of `from`. Other bytes give an unspecified number.

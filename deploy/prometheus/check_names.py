@@ -25,7 +25,7 @@ EXCUSED = {
     f"rumour_{name}_ms metric names should not contain abbreviated units"
     for name in ("agreed", "forced", "snapshot_began", "certificate_expires", "source_oldest")
 }
-# Some metrics exist only with a certificate, snapshots or a source.
+# Some metrics exist only with a certificate, snapshots, a source or a lock group.
 SETTINGS = """
 key_file = "cluster.key"
 snapshots = "snapshots"
@@ -36,6 +36,11 @@ redis_cert_key_file = "door.key"
 [[namespaces]]
 name = "users"
 prefix = "user:"
+
+[[namespaces]]
+name = "locks"
+prefix = "lock:"
+strong = true
 
 [[sources]]
 namespace = "users"
@@ -74,7 +79,7 @@ def node(binary: str, name: str, *flags: str) -> Iterator[subprocess.Popen[bytes
 
 
 def write_at_once(ports: list[int]) -> None:
-    """Conflicts have no series before the first one."""
+    """Conflicts have no series before the first one, and neither has the lock group before its first request."""
     tls = ssl.create_default_context(cafile="door.pem")
     with ExitStack() as stack:
         plain = [stack.enter_context(socket.create_connection(("127.0.0.1", port), timeout=5)) for port in ports]
@@ -83,6 +88,7 @@ def write_at_once(ports: list[int]) -> None:
             for number, client in enumerate(clients):
                 client.sendall(f"SET key{key} {number}\r\n".encode())
         for client in clients:
+            client.sendall(b"GET lock:a\r\n")
             client.recv(1)
 
 
@@ -115,7 +121,7 @@ def scrape(binary: str) -> str:
                 continue
             if healthy and (blocked := re.search(r"(?m)(^.*\brumour_membership_blocked[ {].*\n)+", text)):
                 return blocked[0] + healthy
-            awaited = ["rumour_conflicts_total{", "rumour_clock_off_seconds{", "rumour_copies_missing 1"]
+            awaited = ["rumour_conflicts_total{", "rumour_clock_off_seconds{", "rumour_copies_missing 1", "rumour_lock_holders "]
             if not healthy and all(f"\n{series}" in text for series in awaited):
                 healthy = text
                 two.terminate()

@@ -69,6 +69,20 @@ groups:
           summary: 'Membership changes of {{ $labels.job }} have waited for {{ $labels.node }} for over 3 minutes ({{ $labels.reason }}).'
           runbook: docs/runbook.md#rumourmembershipblocked
 
+      - alert: RumourLocksUnavailable
+        expr: min by (job) (rumour_lock_leaderless_seconds) > 30
+        labels: {severity: critical}
+        annotations:
+          summary: 'The lock group of {{ $labels.job }} has had no leader for over 30 seconds.'
+          runbook: docs/runbook.md#rumourlocksunavailable
+
+      - alert: RumourLocksLost
+        expr: max by (job) (increase(rumour_lock_incomplete_recoveries_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: 'The lock group of {{ $labels.job }} has lost its locks, and strong keys may be older.'
+          runbook: docs/runbook.md#rumourlockslost
+
       # Fires immediately, because the missing nodes have only minutes to return.
       - alert: RumourSlotsSuspended
         expr: max by (job) (rumour_slots_suspended) > 0

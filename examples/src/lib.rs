@@ -12,3 +12,7 @@ mod caching {}
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/embedding.md")]
 mod embedding {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/locks.md")]
+mod locks {}

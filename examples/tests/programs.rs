@@ -29,6 +29,12 @@ fn two_regions() {
 }
 
 #[test]
+fn fencing() {
+    let output = output(env!("CARGO_BIN_EXE_fencing"));
+    assert!(output.contains("is refused") && output.contains("the balance is 150"), "{output}");
+}
+
+#[test]
 fn model_router() {
     let output = output_with(env!("CARGO_BIN_EXE_model_router"), &["--seconds", "0.5", "--clients", "4"]);
     for phase in ["all is well", "opal became dearer", "osaka died"] {

@@ -9,7 +9,8 @@ use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::base::env::Environment;
 use crate::base::traces::SpanSink;
-use crate::caching::namespace::{NamespaceSettings, Namespaces};
+use crate::caching::namespace::{LEASE_LIMIT, LEASE_LIMIT_MAX, NamespaceSettings, Namespaces};
+use crate::cluster::configuration::{Declared, LockSettings};
 use crate::cluster::placement::{Replicas, ZONE_BYTES_LIMIT};
 use crate::config::{Config, Credentials, Tuning, WHOLE_ENTRY_BYTES_MAX};
 use crate::error::NodeError;
@@ -59,6 +60,8 @@ pub struct NodeBuilder {
     replicas: Option<Replicas>,
     /// `Duration::MAX` means never.
     accept_loss_after: Option<Duration>,
+    lease_limit: Option<Duration>,
+    max_nodes: Option<NonZeroUsize>,
     weight: Option<NonZeroU16>,
     zone: String,
     tuning: Tuning,
@@ -137,6 +140,23 @@ impl NodeBuilder {
     /// differ, the longest applies. Default five minutes.
     pub fn accept_loss_after(mut self, time: Option<Duration>) -> Self {
         self.accept_loss_after = Some(time.unwrap_or(Duration::MAX));
+        self
+    }
+
+    /// Sets the longest lease of a [lock](crate::Cache::lock), from one second to one hour. A cluster that is new
+    /// or has lost most of its voters grants no lock for 1.03 times this long, because earlier leases may still
+    /// be running. Use the same value on all nodes. Default 60 s.
+    pub fn lease_limit(mut self, limit: Duration) -> Self {
+        self.lease_limit = Some(limit);
+        self
+    }
+
+    /// States how many nodes with this cluster key can run at the same time. A new cluster then grants
+    /// [locks](crate::Cache::lock) as soon as that many are members, and none while at most half of them are.
+    /// With too low a number, two clusters can grant the same lock. Use the same value on all nodes. Unset by
+    /// default.
+    pub fn max_nodes(mut self, nodes: NonZeroUsize) -> Self {
+        self.max_nodes = Some(nodes);
         self
     }
 
@@ -322,6 +342,17 @@ impl NodeBuilder {
             return Err(invalid("zone", &self.zone, &why));
         }
         let credentials = self.credentials.ok_or(NodeError::NoIdentity)?;
+        let lease_limit = self.lease_limit.unwrap_or(LEASE_LIMIT);
+        if !(Duration::from_secs(1)..=LEASE_LIMIT_MAX).contains(&lease_limit) {
+            return Err(NodeError::Config("lease_limit must be from 1s to 1h".into()));
+        }
+        let strong =
+            self.namespaces.iter().filter_map(|one| Some((one.prefix.clone(), one.strong_limit_ms()?)));
+        let locks = LockSettings {
+            declared: Declared { lease_limit_ms: lease_limit.as_millis() as u64, strong: strong.collect() },
+            max_nodes: self.max_nodes.map(NonZeroUsize::get),
+            is_key_new: matches!(&credentials, Credentials::ClusterKey(key) if key.claim_first_use()),
+        };
         let default =
             if self.max_memory.is_some() { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::NoEviction };
         let memory = MemoryLimit { bytes: self.max_memory, policy: self.eviction.unwrap_or(default) };
@@ -340,6 +371,7 @@ impl NodeBuilder {
             bootstrap_expect: self.bootstrap_expect,
             replicas: self.replicas.unwrap_or_default(),
             accept_loss_after,
+            locks,
             weight: self.weight.unwrap_or(NonZeroU16::MIN),
             zone: self.zone,
             tuning: self.tuning,

@@ -13,6 +13,7 @@ use crate::base::traces::SpanSink;
 #[cfg(feature = "redis")]
 pub use crate::caching::namespace::InvalidRule;
 pub use crate::caching::namespace::{DEFAULT_NAMESPACE, Namespace, NamespaceSettings};
+use crate::cluster::configuration::LockSettings;
 use crate::cluster::placement::Replicas;
 use crate::snapshot::SnapshotSettings;
 use crate::source::AttachedSource;
@@ -138,6 +139,7 @@ pub(crate) struct Config {
     pub(crate) bootstrap_expect: Option<NonZeroUsize>,
     pub(crate) replicas: Replicas,
     pub(crate) accept_loss_after: Option<Duration>,
+    pub(crate) locks: LockSettings,
     pub(crate) weight: NonZeroU16,
     pub(crate) zone: String,
     pub(crate) tuning: Tuning,

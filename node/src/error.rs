@@ -7,6 +7,7 @@ use rumour_transport::NodeId;
 
 use crate::base::consistency::{Consistency, Tally};
 use crate::cluster::membership::MemberState;
+pub use crate::consensus::LockError;
 use crate::snapshot::SnapshotError;
 use crate::source::SourceError;
 
@@ -32,6 +33,9 @@ pub enum NotReady {
          without seeds, or all nodes with --bootstrap-expect"
     )]
     NoCluster,
+    /// The group that keeps locks is about to make this node a voter.
+    #[error("this node is becoming a voter of the lock group: do not stop another node yet")]
+    NoVoter,
 }
 
 /// The reason why a request to forget a member failed. Nothing has changed.
@@ -314,6 +318,11 @@ pub enum CacheError {
     /// The node is leaving or has stopped. Use another node.
     #[error("this node is shutting down; use another one")]
     Closed,
+    /// The key belongs to a [strong](crate::NamespaceSettings::strong) namespace, which the cache does not hold.
+    #[error(
+        "the key belongs to a strong namespace: use `Cache::register`, or string commands on the Redis port"
+    )]
+    Strong,
 }
 
 fn clock_fault(off_ms: i64, limit_ms: u64, peers: usize) -> String {

@@ -32,6 +32,8 @@
 //!   writes from several nodes.
 //! - [`Consistency`] sets how many nodes take part in a read or a write, and [`CacheError`] lists the
 //!   possible failures.
+//! - [`Cache::lock`], [`Cache::elect`] and [`Cache::register`] provide locks, leader election and
+//!   compare-and-set. Unlike the cache, they need a majority of the nodes.
 //! - [`Node::events`] streams cluster events, and [`Node::status`] reports the node's state.
 //! - The modules contain the supporting types. The features `redis` and `admin` add a Redis port and an admin
 //!   port for operators.
@@ -46,6 +48,7 @@ pub mod cache;
 mod caching;
 mod cluster;
 pub mod config;
+mod consensus;
 mod deprecated;
 #[cfg(feature = "door")]
 pub mod door;
@@ -84,7 +87,7 @@ pub use consistency::Consistency;
 pub use deprecated::*;
 pub use engine::Levels;
 #[doc(inline)]
-pub use error::{CacheError, NodeError};
+pub use error::{CacheError, LockError, NodeError};
 #[doc(inline)]
 pub use events::{Event, Events};
 #[doc(inline)]
@@ -102,6 +105,16 @@ pub use status::Status;
 pub use store::disk;
 #[doc(inline)]
 pub use values::Ttl;
+
+pub mod locks {
+    //! Locks, elections and registers, which a majority of up to five nodes agrees on.
+    //!
+    //! Start with [`Cache::lock`](crate::Cache::lock).
+
+    pub use crate::cache::locks::{Guard, Leader, LockOwner, LockRequest};
+    pub use crate::cache::register::{Register, Versioned};
+    pub use crate::consensus::{ClaimInfo, LockError, LockInfo, LockList};
+}
 
 pub mod membership {
     //! Cluster members and membership changes.
@@ -147,6 +160,8 @@ pub mod internals {
         Access, Condition, Elements, Engine, PinGuard, SetExpiry, SetOptions, SlotRange, ValueCopy, Version,
         View, Writer, element_bytes,
     };
+    #[cfg(feature = "redis")]
+    pub use crate::redis::{LocalConnection, LocalServer};
     pub use crate::report::status::warnings::no_memory_limit;
     pub use crate::store::KeyUse;
 }

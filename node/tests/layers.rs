@@ -15,11 +15,12 @@ const LAYERS: &[&str] = &[
     "cluster::placement source",
     "cluster::agreement cluster::membership",
     "cluster::configuration snapshot",
+    "consensus",
     "caching cluster error store",
     "config report",
     "door replica",
     "peers",
-    "services::eviction services::invalidation services::replication",
+    "services::eviction services::invalidation services::locks services::replication",
     "services::loading services::reads services::sync",
     "services::tracking",
     "services",
@@ -38,7 +39,7 @@ const LAYERS: &[&str] = &[
     // These count as one module, because the builder creates the node.
     "builder+node",
     // The public modules of `lib.rs`, which contain only re-exports.
-    "internals membership placement values",
+    "internals locks membership placement values",
     "cli deprecated lib main",
 ];
 

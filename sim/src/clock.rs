@@ -1,6 +1,6 @@
 //! The wall clock of a simulated node: virtual time with injected errors.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -15,6 +15,8 @@ use crate::net::FixedTime;
 pub struct SimClock {
     started: Instant,
     error: Arc<Mutex<ClockError>>,
+    /// The rate of the node's steady clock, if it differs from that of virtual time.
+    steady_rate: Arc<OnceLock<f64>>,
 }
 
 /// The error of a clock as a function of the true time since the start of the run.
@@ -41,7 +43,7 @@ impl ClockError {
 impl SimClock {
     /// Creates an accurate clock. `started` is the start of the run, so that all clocks of a run agree.
     pub fn new(started: Instant) -> Self {
-        Self { started, error: Arc::default() }
+        Self { started, error: Arc::default(), steady_rate: Arc::default() }
     }
 
     /// Returns this clock's time in milliseconds since the Unix epoch.
@@ -68,6 +70,17 @@ impl SimClock {
         let mut error = self.error.lock();
         error.settle(self.elapsed_ms());
         error.drift_ppm = ppm;
+    }
+
+    /// Makes the node's steady clock run at `rate` times the true rate. Only the first call has an effect, and it
+    /// must precede the node's first start.
+    pub(crate) fn set_steady_rate(&self, rate: f64) {
+        self.steady_rate.get_or_init(|| rate);
+    }
+
+    /// Reads the steady clock, if it has its own rate.
+    pub(crate) fn steady_ms(&self) -> Option<u64> {
+        self.steady_rate.get().map(|rate| self.started.elapsed().mul_f64(*rate).as_millis() as u64)
     }
 
     /// Removes the clock's offset and drift.

@@ -7,11 +7,13 @@ use ring::hkdf;
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The secret shared by all nodes of a cluster. Anyone who holds it can join the cluster and read all data.
 ///
 /// Its text form is one line, `rumour-key-` and 64 hexadecimal digits, or 128 for a [successor](Self::successor). `Debug` never shows it.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct ClusterKey {
     bytes: [u8; ClusterKey::BYTES],
     /// The digest secret of the cluster's first key. It must survive key rotation, or all digests would
@@ -19,6 +21,16 @@ pub struct ClusterKey {
     inherited: Option<[u8; 32]>,
     /// Additional keys whose holders are accepted as peers.
     accepted: Vec<[u8; ClusterKey::BYTES]>,
+    /// Whether the key was generated in this process, and no node has used it or a clone of it.
+    is_new: Arc<AtomicBool>,
+}
+
+impl Eq for ClusterKey {}
+
+impl PartialEq for ClusterKey {
+    fn eq(&self, other: &Self) -> bool {
+        (self.bytes, self.inherited, &self.accepted) == (other.bytes, other.inherited, &other.accepted)
+    }
 }
 
 const PREFIX: &str = "rumour-key-";
@@ -36,7 +48,15 @@ impl ClusterKey {
     pub fn generate() -> Result<ClusterKey, KeyError> {
         let mut bytes = [0; Self::BYTES];
         SystemRandom::new().fill(&mut bytes).map_err(|_| KeyError::NoRandomness)?;
-        Ok(Self::from_bytes(bytes))
+        Ok(Self { is_new: Arc::new(true.into()), ..Self::from_bytes(bytes) })
+    }
+
+    /// Returns `true` at the first call for a [generated](Self::generate) key and all its clones. A cluster that
+    /// the caller then founds has no predecessor.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn claim_first_use(&self) -> bool {
+        self.is_new.swap(false, Ordering::Relaxed)
     }
 
     /// Generates a key that can replace this one in a running cluster; see [`accepting`](Self::accepting).
@@ -44,7 +64,7 @@ impl ClusterKey {
     /// # Errors
     /// [`KeyError::NoRandomness`] if the random number generator fails.
     pub fn successor(&self) -> Result<ClusterKey, KeyError> {
-        Ok(Self { inherited: Some(self.digest_secret()), ..Self::generate()? })
+        Ok(Self { inherited: Some(self.digest_secret()), is_new: Arc::default(), ..Self::generate()? })
     }
 
     /// Returns this key, extended to also accept peers that use `other`. The text form omits accepted keys.
@@ -73,7 +93,7 @@ impl ClusterKey {
     /// Creates a key from raw bytes, which must come from a secure random number generator.
     #[must_use]
     pub fn from_bytes(bytes: [u8; Self::BYTES]) -> ClusterKey {
-        ClusterKey { bytes, inherited: None, accepted: Vec::new() }
+        ClusterKey { bytes, inherited: None, accepted: Vec::new(), is_new: Arc::default() }
     }
 
     /// Derives a secret from the key and `purpose`. The result reveals nothing about the key.

@@ -227,12 +227,8 @@ impl Counter {
     pub fn fingerprint(&self, seed: u64) -> u64 {
         self.shares.iter().fold(seed, |hash, share| {
             let cleared = share.cleared.as_ref().map_or(0, |cleared| cleared.last);
-            let mut bytes = [0; 32];
             let words = [share.actor.get(), share.birth, share.last, cleared];
-            for (to, word) in bytes.chunks_exact_mut(8).zip(words) {
-                to.copy_from_slice(&word.to_le_bytes());
-            }
-            xxh3_64_with_seed(&bytes, hash)
+            xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), hash)
         })
     }
 }

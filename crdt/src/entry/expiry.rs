@@ -170,12 +170,8 @@ impl Rivals {
     /// Returns a fingerprint that ignores whether the expiries were applied.
     fn fingerprint(&self) -> u64 {
         self.stamps().fold(self.seen.fingerprint(), |hash, stamp| {
-            let mut bytes = [0; 24];
             let words = [stamp.time.bits(), stamp.actor.get(), stamp.seq];
-            for (to, word) in bytes.chunks_exact_mut(8).zip(words) {
-                to.copy_from_slice(&word.to_le_bytes());
-            }
-            xxh3_64_with_seed(&bytes, hash)
+            xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), hash)
         })
     }
 

@@ -105,11 +105,7 @@ const NEVER: u64 = u64::MAX;
 fn fingerprint_of(value: Stamp, expiry: Stamp) -> u64 {
     let words =
         [value.time.bits(), value.actor.get(), value.seq, expiry.time.bits(), expiry.actor.get(), expiry.seq];
-    let mut bytes = [0; 48];
-    for (to, word) in bytes.chunks_exact_mut(8).zip(words) {
-        to.copy_from_slice(&word.to_le_bytes());
-    }
-    xxh3_64(&bytes)
+    xxh3_64(words.map(u64::to_le_bytes).as_flattened())
 }
 
 impl Body {
@@ -157,6 +153,16 @@ impl Entry {
             }
             _ => None,
         }
+    }
+
+    /// Returns a clone that does not share the memory of its value with this entry.
+    #[must_use]
+    pub fn clone_value(&self) -> Self {
+        let mut clone = self.clone();
+        if let Body::Value(value) = &mut clone.body {
+            *value = Bytes::copy_from_slice(value);
+        }
+        clone
     }
 
     /// Returns the writes that this entry has seen, including contributions.

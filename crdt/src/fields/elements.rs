@@ -13,6 +13,9 @@ use super::{Field, FieldName, Payload};
 /// This size exactly fills a hash table.
 pub(super) const PART_LIMIT: usize = 448;
 
+/// A hash table grows by this many elements at a time. Doubling would waste a third of it.
+pub(super) const GROWTH: usize = 32;
+
 /// A map without a hasher. The caller supplies every hash.
 type Map<P> = IndexMap<FieldName, Field<P>, ()>;
 
@@ -39,6 +42,9 @@ impl<P: Payload> Part for Elements<P> {
 
 /// Inserts an element, which must not be present yet.
 fn insert<P>(map: &mut Map<P>, hash: u64, name: FieldName, field: Field<P>) {
+    if map.len() == map.capacity() {
+        map.reserve_exact(GROWTH);
+    }
     if let RawEntryMut::Vacant(place) = map.raw_entry_mut_v1().from_hash(hash, |_| false) {
         place.insert_hashed_nocheck(hash, name, field);
     }
@@ -126,7 +132,7 @@ impl<P: Payload> Elements<P> {
         let mut hashes: Vec<u64> = lower.keys().map(|name| xxh3_64(name)).collect();
         hashes.sort_unstable();
         let middle = hashes[hashes.len() / 2..].iter().copied().find(|hash| *hash > hashes[0])?;
-        let empty = || Map::with_capacity_and_hasher(PART_LIMIT, ());
+        let empty = || Map::with_capacity_and_hasher(PART_LIMIT / 2, ());
         let (all, mut upper) = (std::mem::replace(lower, empty()), empty());
         for (name, field) in all {
             let hash = xxh3_64(&name);

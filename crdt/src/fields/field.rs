@@ -92,13 +92,9 @@ impl<P> Field<P> {
         // The hashes are summed because concurrent puts are unordered.
         self.puts.iter().fold(counter.max(1), |sum, put| {
             let expiry = put.expiry.as_ref().map_or(Stamp::ZERO, |expiry| expiry.stamp);
-            let mut bytes = [0; 48];
             let Stamp { time, actor, seq } = put.stamp;
             let words = [time.bits(), actor.get(), seq, expiry.time.bits(), expiry.actor.get(), expiry.seq];
-            for (to, word) in bytes.chunks_exact_mut(8).zip(words) {
-                to.copy_from_slice(&word.to_le_bytes());
-            }
-            sum.wrapping_add(xxh3_64_with_seed(&bytes, key_hash))
+            sum.wrapping_add(xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), key_hash))
         })
     }
 }

@@ -1,6 +1,6 @@
 //! A sorted set with rank queries.
 //!
-//! Elements are stored in consecutive parts of up to about a thousand, so finding a rank among millions of
+//! Elements are stored in consecutive parts of up to 512, so finding a rank among millions of
 //! elements sums a few thousand lengths. It is implemented here because the available order-statistic tree
 //! crates were immature and lacked the required range operations.
 
@@ -10,7 +10,9 @@ use super::parts::{Part, Parts};
 
 /// Maximum part size. A larger part is split in two, and neighbours that together fit in half of this size
 /// are merged.
-const PART_LIMIT: usize = 1024;
+const PART_LIMIT: usize = 512;
+/// A part of at least this size grows by this many elements at a time. Doubling would waste a third of it.
+const GROWTH: usize = 32;
 
 /// A set of elements in ascending order.
 #[derive(Clone, Debug)]
@@ -49,8 +51,15 @@ impl<T: Ord + Clone> Sorted<T> {
             None => (part, within),
         };
         let rest = self.parts.change(at, |part| {
+            if part.len() == part.capacity() && part.len() >= GROWTH {
+                part.reserve_exact(GROWTH);
+            }
             part.insert(within, element);
-            (part.len() > PART_LIMIT).then(|| part.split_off(PART_LIMIT / 2))
+            (part.len() > PART_LIMIT).then(|| {
+                let rest = part.split_off(PART_LIMIT / 2);
+                part.shrink_to_fit();
+                rest
+            })
         });
         if let Some(rest) = rest {
             self.parts.insert_after(at, (), rest);

@@ -5,7 +5,7 @@
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::elements::{Elements, PART_LIMIT};
+use super::elements::{Elements, GROWTH, PART_LIMIT};
 use super::parts::{Part, Parts};
 use super::small::Small;
 use super::{Field, FieldName, Payload};
@@ -42,7 +42,7 @@ impl<P: Payload> Table<P> {
     pub(super) fn room(&self) -> usize {
         match &self.parts {
             Parts::One(elements) => elements.room(),
-            Parts::Several(_) => self.parts.count() * PART_LIMIT,
+            Parts::Several(_) => self.len + self.parts.count() * GROWTH / 2,
         }
     }
 

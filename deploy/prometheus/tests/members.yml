@@ -281,3 +281,20 @@ tests:
         eval_time: 19m
         exp_samples:
           - {labels: '{alertname="RumourReplicationLagging", job="rumour"}', value: 1}
+
+  - name: the lock group loses its leader, and then most of its voters
+    interval: 1m
+    input_series:
+      - *up
+      - *ready
+      - {series: 'rumour_lock_leaderless_seconds{job="rumour", instance="a"}', values: 0 3 0x3 20 80 140 0x52}
+      - {series: 'rumour_lock_incomplete_recoveries_total{job="rumour", instance="a"}', values: 0x8 1x51}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 5m
+        exp_samples: []
+      - expr: *fired
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RumourLocksUnavailable", job="rumour"}', value: 1}
+          - {labels: '{alertname="RumourLocksLost", job="rumour"}', value: 1}

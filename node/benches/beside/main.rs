@@ -109,7 +109,8 @@ impl Args {
         default(&mut self.values, if self.full { &[16, 100, 4096] } else { &[100] });
         default(&mut self.access, if self.full { Access::value_variants() } else { &[Access::Uniform] });
         default(&mut self.nodes, &[1, 3, 5]);
-        self.keys.get_or_insert(if self.quick { 30_000 } else { 300_000 });
+        // With fewer keys, the limit of a full Valkey is too small for its own buffers.
+        self.keys.get_or_insert(if self.quick { 60_000 } else { 300_000 });
         self.rounds.get_or_insert(if self.quick { 2 } else { 3 });
         self.seconds.get_or_insert(if self.quick { 0.2 } else { 1.0 });
         self.threads.get_or_insert((cores() / 4).max(1));

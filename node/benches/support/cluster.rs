@@ -61,6 +61,11 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Returns the cluster key, with which an embedded node can join.
+    pub(crate) fn key(&self) -> Result<rumour::ClusterKey> {
+        Ok(std::fs::read_to_string(self.dir.join("cluster.key"))?.trim().parse()?)
+    }
+
     /// Starts one more node.
     pub(crate) fn join(&mut self, args: &[&str]) -> Result<()> {
         self.started += 1;

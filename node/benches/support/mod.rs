@@ -145,7 +145,7 @@ impl Drop for Server {
 
 /// Returns currently free ports. No port is returned twice, because a server that was just started may not
 /// have bound its ports yet.
-fn free_tcp<const PORTS: usize>() -> Result<[SocketAddr; PORTS]> {
+pub(crate) fn free_tcp<const PORTS: usize>() -> Result<[SocketAddr; PORTS]> {
     static RETURNED: std::sync::Mutex<Vec<SocketAddr>> = std::sync::Mutex::new(Vec::new());
     let mut returned = RETURNED.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let mut addrs = [SocketAddr::from((Ipv4Addr::LOCALHOST, 0)); PORTS];

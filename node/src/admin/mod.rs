@@ -8,6 +8,7 @@ mod access;
 mod events;
 mod leave;
 mod listener;
+mod locks;
 mod maintenance;
 mod metrics;
 mod overview;
@@ -42,6 +43,7 @@ pub use access::AdminTokens;
 use access::{Access, Refusals, Right};
 pub use leave::{LeaveDesk, LeaveProgress};
 use listener::{CONNECTIONS_LIMIT, Listener};
+pub use locks::LockReport;
 use overview::History;
 pub use overview::{Health, MemberFigures, MemberOverview, Overview, Sample, Verdict};
 pub use redaction::without_data;
@@ -229,6 +231,7 @@ fn routes(engine: Engine, leaving: Option<LeaveDesk>, history: Arc<Mutex<History
         .merge(monitoring())
         .route("/api/v1/overview", get(overview))
         .route("/api/v1/maintenance", put(maintenance::maintain))
+        .route("/api/v1/locks", get(locks::list).delete(locks::reset))
         .route("/api/v1/status", get(status))
         .route("/api/v1/members", get(members))
         .route("/api/v1/members/{name}", delete(forget))
@@ -253,7 +256,11 @@ async fn healthz() -> &'static str {
 /// `?caught-up`, the node must also hold all data of the slots that it currently owns.
 async fn readyz(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Response {
     let is_strict = query.is_some_and(|query| query.split(['&', '=']).any(|word| word == "caught-up"));
-    match if is_strict { engine.check_caught_up() } else { engine.check_ready() } {
+    match if is_strict {
+        engine.check_caught_up().and_then(|()| engine.check_ready())
+    } else {
+        engine.check_ready()
+    } {
         Ok(()) => "ok\n".into_response(),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
     }

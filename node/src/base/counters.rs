@@ -1,6 +1,6 @@
 //! The node's internal counters, for status and metrics.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use crate::base::operations::Operations;
 
@@ -26,10 +26,12 @@ pub(crate) struct Lookups {
     wanted: AtomicU64,
     hits: AtomicU64,
     misses: AtomicU64,
+    /// Whether the client is another node, which counts the lookups for their namespaces itself.
+    is_peer: AtomicBool,
 }
 
 impl Lookups {
-    /// Records a lookup. Returns whether it was a hit, or `None` if this lookup is not counted.
+    /// Records a lookup. Returns whether it was a hit, or `None` if it does not count for its namespace.
     pub(crate) fn looked(&self, is_there: impl FnOnce() -> bool) -> Option<bool> {
         let wanted = self.wanted.load(Relaxed);
         if wanted == 0 {
@@ -39,12 +41,17 @@ impl Lookups {
         let is_there = is_there();
         let counter = if is_there { &self.hits } else { &self.misses };
         counter.store(counter.load(Relaxed) + 1, Relaxed);
-        Some(is_there)
+        (!self.is_peer.load(Relaxed)).then_some(is_there)
     }
 }
 
 #[cfg(feature = "redis")]
 impl Lookups {
+    /// Marks the client as another node.
+    pub(crate) fn set_peer(&self) {
+        self.is_peer.store(true, Relaxed);
+    }
+
     /// Counts only the next `keys` lookups.
     pub(crate) fn count_next(&self, keys: usize) {
         self.wanted.store(keys as u64, Relaxed);

@@ -199,6 +199,7 @@ async fn prepare_all(
 ) -> Result<Vec<PinGuard>, CacheError> {
     let mut kept = Vec::new();
     for (level, keys) in by_level(engine, Access::Read, keys) {
+        keys.iter().try_for_each(|key| engine.check_ordinary(key))?;
         let pins = engine.prepare(keys.iter().copied(), Access::Read, level).await?;
         keys.into_iter().try_for_each(|key| pins.check(key))?;
         kept.push(pins);

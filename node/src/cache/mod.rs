@@ -7,8 +7,10 @@ mod changes;
 mod counter;
 mod invalidation;
 mod loading;
+pub(crate) mod locks;
 mod map;
 mod namespace;
+pub(crate) mod register;
 mod set;
 mod sorted_set;
 mod typed;
@@ -457,6 +459,7 @@ async fn write<R>(
 
 /// Fetches the state that a read of `key` needs from other nodes, and pins it.
 async fn prepare(engine: &Engine, key: &[u8]) -> Result<PinGuard, CacheError> {
+    engine.check_ordinary(key)?;
     let kept = engine.prepare([key], Access::Read, engine.level(key, Access::Read)).await?;
     kept.check(key)?;
     Ok(kept)

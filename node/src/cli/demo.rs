@@ -76,6 +76,7 @@ async fn start_nodes(ports: &[Ports], servers: &mut Vec<Server>) -> Result<(), F
             .name(format!("node-{index}"))
             .cluster("demo")
             .cluster_key(key.clone())
+            .namespace(rumour::NamespaceSettings::new("locks", "lock:").strong())
             .listen(port.peers.to_string());
         if index > 0 {
             node = node.seed(ports[0].peers.to_string());

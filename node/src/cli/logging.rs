@@ -13,6 +13,9 @@ use super::{Failure, output};
 
 pub(super) const DEFAULT_FILTER: &str = "info";
 
+/// The Raft library logs an error for every message to a dead voter. The node reports what matters itself.
+const QUIET_LIBRARY: &str = "openraft=off";
+
 #[derive(Debug)]
 pub(super) struct Log(reload::Handle<EnvFilter, Registry>);
 
@@ -32,7 +35,9 @@ pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
 
 /// Parses a filter in the syntax of `RUST_LOG`.
 pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
-    EnvFilter::try_new(text).map_err(|error| Failure::usage(format!("--log or RUMOUR_LOG {text:?}: {error}")))
+    let filter = if text.contains("openraft") { text.to_owned() } else { format!("{QUIET_LIBRARY},{text}") };
+    EnvFilter::try_new(filter)
+        .map_err(|error| Failure::usage(format!("--log or RUMOUR_LOG {text:?}: {error}")))
 }
 
 /// Rejects a bare word that is not a level. It would be parsed as a module name, so a misspelt level would
@@ -49,7 +54,8 @@ pub(super) fn check(filter: &str) -> Result<(), String> {
 
 impl LogFilter for Log {
     fn get(&self) -> String {
-        self.0.with_current(ToString::to_string).unwrap_or_default()
+        let filter = self.0.with_current(ToString::to_string).unwrap_or_default();
+        Vec::from_iter(filter.split(',').filter(|part| *part != QUIET_LIBRARY)).join(",")
     }
 
     fn set(&self, filter: &str) -> Result<(), String> {

@@ -1,5 +1,6 @@
 //! Returns freed memory to the operating system. The C allocator keeps freed memory while any higher address
-//! is in use, which after a flush applies to nearly all of it.
+//! is in use, which after a flush applies to nearly all of it. It can return only whole pages, so scattered
+//! entries are first moved together.
 
 use std::time::Duration;
 
@@ -7,8 +8,15 @@ use rumour::internals::{Engine, resident_bytes};
 use tokio::time::sleep;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The minimum amount of memory worth returning.
-const TRIM_BYTES_MIN: u64 = 64 * 1024 * 1024;
+/// The time between checks while the resident memory exceeds `--max-memory`. It is short because writes to a
+/// full cache can fragment the heap quickly.
+const FULL_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The minimum amount of memory worth returning, unless a tenth of the used memory is more.
+const TRIM_BYTES_MIN: u64 = 8 * 1024 * 1024;
+/// The resident memory that a process needs besides its entries, even without fragmentation.
+const BASE_BYTES: u64 = 30 * 1024 * 1024;
+/// Compaction ends after this many rounds in a row have gained nothing.
+const FRUITLESS_ROUNDS_LIMIT: usize = 3;
 
 /// The resident memory of the process beyond what its entries use.
 #[derive(Debug, Default)]
@@ -26,7 +34,7 @@ impl Excess {
         // them. A flush may have been in progress at the last trim.
         let stays = used as f64 / self.used.max(1) as f64;
         let left = (self.left as f64 * stays.min(1.0)) as u64;
-        excess > left + left / 4 + TRIM_BYTES_MIN
+        excess > left.max(BASE_BYTES) + TRIM_BYTES_MIN.max(used / 10)
     }
 
     /// Records the current excess, which may have shrunk without a trim.
@@ -35,20 +43,58 @@ impl Excess {
     }
 }
 
+/// The progress of one compaction.
+#[derive(Debug, Default)]
+struct Progress {
+    /// The lowest resident memory and the lowest excess so far.
+    lowest: Option<(u64, u64)>,
+    fruitless_rounds: usize,
+}
+
+impl Progress {
+    /// Records the memory after a round, and returns whether another round is worthwhile. Either figure may show
+    /// the gain, because concurrent writes raise the excess if they shrink values, and the resident memory if
+    /// they add values.
+    fn is_worth_a_round(&mut self, resident: u64, used: u64) -> bool {
+        let excess = resident.saturating_sub(used);
+        let (least_resident, least_excess) = self.lowest.unwrap_or((u64::MAX, u64::MAX));
+        let gain = least_resident.saturating_sub(resident).max(least_excess.saturating_sub(excess));
+        self.fruitless_rounds = if gain > TRIM_BYTES_MIN / 8 { 0 } else { self.fruitless_rounds + 1 };
+        self.lowest = Some((least_resident.min(resident), least_excess.min(excess)));
+        excess >= BASE_BYTES + used / 20 && self.fruitless_rounds < FRUITLESS_ROUNDS_LIMIT
+    }
+}
+
 /// Trims the heap whenever enough memory has been freed, until the future is dropped.
 #[expect(clippy::disallowed_methods, reason = "a process of its own: no time is simulated here")]
 pub(super) async fn trim_loop(engine: Engine) {
     let mut known = Excess::default();
-    let used = || engine.memory().used_bytes;
-    let excess = || Some(resident_bytes()?.saturating_sub(used()));
-    while let Some(before) = excess() {
+    while let Some(before) = excess_of(&engine) {
+        let memory = engine.memory();
+        let is_full = memory.max_bytes > 0 && memory.used_bytes + before > memory.max_bytes;
         known.is(before);
-        if known.is_worth_it(before, used()) {
-            // A trim may block for tens of milliseconds.
-            let _ = tokio::task::spawn_blocking(trim).await;
-            known = Excess { left: excess().unwrap_or(before), used: used() };
+        if known.is_worth_it(before, memory.used_bytes) {
+            let moved = engine.clone();
+            let _ = tokio::task::spawn_blocking(move || reclaim(&moved)).await;
+            known = Excess { left: excess_of(&engine).unwrap_or(before), used: engine.memory().used_bytes };
         }
-        sleep(RECHECK_INTERVAL).await;
+        sleep(if is_full { FULL_RECHECK_INTERVAL } else { RECHECK_INTERVAL }).await;
+    }
+}
+
+fn excess_of(engine: &Engine) -> Option<u64> {
+    Some(resident_bytes()?.saturating_sub(engine.memory().used_bytes))
+}
+
+/// Trims the heap, and compacts the entries for as long as that is needed and helps.
+fn reclaim(engine: &Engine) {
+    let mut progress = Progress::default();
+    loop {
+        trim();
+        let (Some(resident), used) = (resident_bytes(), engine.memory().used_bytes) else { return };
+        if !progress.is_worth_a_round(resident, used) || engine.compact() == 0 {
+            return;
+        }
     }
 }
 
@@ -67,13 +113,23 @@ fn trim() {}
 mod tests {
     use super::*;
 
+    const MB: u64 = 1_000_000;
+
+    #[test]
+    fn compaction_continues_while_writes_shrink_the_values() {
+        let mut progress = Progress::default();
+        assert!(
+            (0..8).all(|round| progress.is_worth_a_round((200 - 5 * round) * MB, (120 - 10 * round) * MB))
+        );
+        assert_eq!([(); 3].map(|()| progress.is_worth_a_round(165 * MB, 50 * MB)), [true, true, false]);
+    }
+
     #[test]
     fn unreclaimable_memory_does_not_cause_repeated_trims() {
-        const MB: u64 = 1_000_000;
         let mut known = Excess::default();
-        assert!(!known.is_worth_it(50 * MB, 0) && known.is_worth_it(300 * MB, 0));
+        assert!(!known.is_worth_it(35 * MB, 0) && known.is_worth_it(300 * MB, 0));
         known = Excess { left: 200 * MB, used: 100 * MB };
-        assert!(!known.is_worth_it(300 * MB, 100 * MB) && known.is_worth_it(400 * MB, 100 * MB));
+        assert!(!known.is_worth_it(205 * MB, 100 * MB) && known.is_worth_it(220 * MB, 100 * MB));
         assert!(known.is_worth_it(200 * MB, 0), "what kept it in use is gone");
         known.is(20 * MB);
         assert!(known.is_worth_it(300 * MB, 100 * MB));

@@ -18,6 +18,7 @@ mod files;
 mod import;
 mod keygen;
 mod leave;
+mod locks;
 mod logging;
 mod maintenance;
 mod malloc_trim;
@@ -129,6 +130,7 @@ fn execute(command: Command, written: &Written) -> ExitCode {
         Command::Top(args) => top::top(&args),
         Command::Health { door, ready } => status::health(&door, ready),
         Command::Maintenance(args) => maintenance::maintenance(&args),
+        Command::Locks(args) => locks::locks(&args),
         Command::Debug(args) => debug::debug(&args),
         Command::Bench(args) => bench::bench(&args),
         Command::Completions { shell } => manual::completions(shell),

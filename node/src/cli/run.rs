@@ -161,6 +161,12 @@ fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
     if let Some(time) = args.accept_loss_after {
         node = node.accept_loss_after(Some(time));
     }
+    if let Some(limit) = args.lease_limit {
+        node = node.lease_limit(limit.into());
+    }
+    if let Some(nodes) = args.max_nodes {
+        node = node.max_nodes(nodes);
+    }
     if let Some(replicas) = args.replicas {
         node = node.replicas(replicas);
     }

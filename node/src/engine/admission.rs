@@ -101,7 +101,7 @@ impl Engine {
     /// Checks that the node is ready: it is serving, is a member of the cluster, and has caught up with the
     /// writes acknowledged before it became a member. A procedure that waits for readiness, such as a rolling
     /// restart, loses no data that another member holds. The node stays ready while it catches up with later
-    /// membership changes.
+    /// membership changes. If the lock group is about to make the node a voter, readiness waits for that too.
     ///
     /// While nodes that are down block membership changes, it is enough that the node has copied its slots
     /// from all other nodes. A node whose seeds all lead back to itself is also ready, after `join_patience`.
@@ -116,6 +116,7 @@ impl Engine {
             {
                 Ok(())
             }
+            Ok(()) if self.locks().awaits_promotion() => Err(NotReady::NoVoter),
             checked => checked,
         }
     }
@@ -160,6 +161,13 @@ impl Engine {
     #[must_use]
     pub fn memory(&self) -> MemoryStatus {
         self.inner.memory()
+    }
+
+    /// Moves some entries out of memory that is mostly free, so that the allocator can reuse or return that
+    /// memory. Returns the number of allocations that it moved. Blocks for about 50 ms per million keys.
+    #[must_use]
+    pub fn compact(&self) -> usize {
+        self.inner.store.compact()
     }
 
     /// Checks that the node accepts writes.

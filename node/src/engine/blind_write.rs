@@ -25,18 +25,29 @@ impl Engine {
     /// fail before anything is written.
     #[must_use]
     pub fn goes_unread(&self, key: &[u8]) -> bool {
+        self.try_begin_blind_write(key, &mut None)
+    }
+
+    /// Like [`goes_unread`](Self::goes_unread), for one key of a batch. `allowed` holds the slot of the last key
+    /// whose owners were checked.
+    pub(crate) fn try_begin_blind_write(&self, key: &[u8], allowed: &mut Option<u16>) -> bool {
         let Some(tracker) = &self.tracker else { return false };
         let level = self.level(key, Access::Write);
         let confirms = self.inner.confirms.load(Relaxed);
         if level != Consistency::Quorum || !confirms || !self.inner.store.serves(key) {
             return false;
         }
+        let slot = slot_of(key);
+        if allowed.is_some_and(|allowed| self.inner.cluster.lock().are_alike(allowed, slot)) {
+            return true;
+        }
         let connected =
             self.inner.fanout.linked(key).into_iter().map(|peer| (peer, ConfigProgress::default())).collect();
         let (steady_ms, cluster) = (self.inner.clock.steady_ms(), self.inner.cluster.lock());
-        let reaches = cluster.tally_write(level, slot_of(key), &connected, steady_ms).is_reached();
+        let reaches = cluster.tally_write(level, slot, &connected, steady_ms).is_reached();
         if reaches {
             tracker.set_blind_write(Some(cluster.progress()));
+            *allowed = Some(slot);
         }
         reaches
     }

@@ -171,7 +171,7 @@ impl Engine {
     /// Returns the incarnations that hold the writes made with this handle.
     #[cfg(test)]
     pub(crate) fn held_by(&self) -> std::collections::BTreeSet<u64> {
-        let held = self.tracker.iter().flat_map(|tracker| tracker.holders());
+        let held = self.tracker.iter().flat_map(|tracker| tracker.holders(&self.inner.cluster.lock()));
         held.flat_map(|(_, holders)| holders.into_keys()).collect()
     }
 

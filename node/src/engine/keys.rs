@@ -104,7 +104,6 @@ impl Engine {
     }
 
     /// Returns the settings of every namespace.
-    #[cfg(feature = "redis")]
     pub(crate) fn namespace_settings(&self) -> Vec<NamespaceSettings> {
         self.inner.namespaces.settings()
     }
@@ -352,10 +351,10 @@ impl Engine {
             && let Some(minted) =
                 self.inner.store.overwrite(key, Overwrite { value, expires_at_ms }, now_ms, mint)
         {
-            // The value itself is queued only if this node keeps every key. If it does not hold all slots,
-            // foreign copies are dropped once the owners have their whole state. If keys are evicted, a peer
-            // must not be sent an overwritten value, because it may no longer have the newer one.
-            if minted.is_all && self.inner.store.keeps_all() && self.tracker_for(key).is_none() {
+            // The value itself is queued only if this node keeps the key. A foreign copy is dropped once the
+            // owners have its whole state. If keys are evicted, a peer must not be sent an overwritten value,
+            // because it may no longer have the newer one.
+            if minted.is_all && self.inner.store.keeps(key) && self.tracker_for(key).is_none() {
                 self.inner.on_change(key, ChangeCause::Write { listener: self.listener });
                 let value = ValueRef { value, expires_at_ms, stamp: minted.stamp };
                 if !self.inner.fanout.enqueue_value(key, &value) {
@@ -495,6 +494,7 @@ impl Engine {
 
     pub(super) fn check_any_key(&self, key: &[u8]) -> Result<(), CacheError> {
         self.check_accepts_writes()?;
+        self.check_ordinary(key)?;
         if key.len() > KEY_BYTES_LIMIT {
             return Err(CacheError::KeyTooLarge { bytes: key.len(), limit: KEY_BYTES_LIMIT });
         }

@@ -16,6 +16,9 @@ mod invalidation;
 mod keys;
 mod load_turn;
 mod loading;
+mod locks;
+#[cfg(any(test, feature = "redis"))]
+mod offline;
 mod operator;
 #[cfg(feature = "redis")]
 mod query;
@@ -26,6 +29,8 @@ mod slots;
 mod snapshots;
 mod source_writes;
 mod spans;
+#[cfg(feature = "redis")]
+mod strong;
 #[cfg(test)]
 pub(crate) mod testing;
 mod value_copy;
@@ -49,7 +54,7 @@ pub(crate) use crate::replica::limits::{check_name, check_value};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
 pub use crate::services::reads::Access;
 #[cfg(feature = "redis")]
-pub(crate) use crate::services::reads::Query;
+pub(crate) use crate::services::reads::{Outcome, Query, QueryAnswer};
 pub use consistency_levels::Levels;
 pub(crate) use control::Control;
 #[cfg(feature = "redis")]
@@ -65,6 +70,8 @@ pub use remote_read::PinGuard;
 pub use slots::SlotRange;
 #[cfg(feature = "redis")]
 pub(crate) use source_writes::KeyChange;
+#[cfg(feature = "redis")]
+pub(crate) use strong::{StrongError, StrongRequest};
 pub use value_copy::ValueCopy;
 pub use writer::Writer;
 #[cfg(feature = "redis")]
@@ -75,6 +82,8 @@ struct Links {
     services: Services,
     /// The running node. A handle to the cache must not keep it alive.
     control: Option<Weak<dyn Control>>,
+    #[cfg(feature = "redis")]
+    strong: std::sync::OnceLock<Box<strong::StrongState>>,
 }
 
 /// A handle to the node's data. It is cheap to clone, and only its `async` methods wait for the network.
@@ -110,7 +119,14 @@ impl fmt::Debug for Engine {
 
 impl Engine {
     pub(crate) fn new(services: Services, control: Option<Weak<dyn Control>>) -> Self {
-        Self::with_links(services.peers.replica.clone(), Arc::new(Links { services, control }))
+        let replica = services.peers.replica.clone();
+        let links = Links {
+            services,
+            control,
+            #[cfg(feature = "redis")]
+            strong: std::sync::OnceLock::new(),
+        };
+        Self::with_links(replica, Arc::new(links))
     }
 
     fn with_links(inner: Arc<Replica>, links: Arc<Links>) -> Self {

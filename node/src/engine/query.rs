@@ -1,11 +1,10 @@
-//! Forwards read commands on large keys to their owners, instead of fetching the whole key.
+//! Forwards read commands to the owners of their keys, instead of fetching the keys.
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use super::{Access, Engine, PinGuard};
-use crate::services::reads::{Query, Wanted};
+use crate::base::traces::Tracer;
+use crate::services::reads::{Query, QueryAnswer, Wanted};
 
 impl Engine {
     /// Returns whether this node holds the complete state of a key, and can serve it.
@@ -13,30 +12,45 @@ impl Engine {
         self.inner.store.serves(key) && !self.lacks(key, Access::Read)
     }
 
-    /// [Recalls](Self::recall) the keys of `queries`, except for large keys that other nodes own. For those,
-    /// returns an owner's response to each query. If no owner responds to a query, its key is recalled too.
-    pub(crate) async fn query(&self, queries: &[&Query], resp3: bool) -> (PinGuard, Vec<Option<Bytes>>) {
-        let keys = queries.iter().map(|query| &query.key[..]);
+    /// Returns whether reads of small keys may be forwarded. Near copies, sources and traces all need the key
+    /// to be fetched.
+    pub(crate) fn may_forward(&self) -> bool {
+        self.inner.near.is_none()
+            && !self.has_sources()
+            && !self.inner.tracer.as_ref().is_some_and(Tracer::follows_any)
+    }
+
+    /// Returns an owner's answer to each query for a key that other nodes own, and [recalls](Self::recall) the
+    /// keys of the other queries. Unless `forwards` is set, owners answer only for large keys.
+    pub(crate) async fn query(
+        &self,
+        queries: &[&Query],
+        resp3: bool,
+        forwards: bool,
+    ) -> (PinGuard, Vec<Option<QueryAnswer>>) {
+        let reads = &self.services().reads;
+        let mut answers = match forwards && !queries.is_empty() {
+            true => reads.forward(queries, resp3).await,
+            false => vec![None; queries.len()],
+        };
+        let open = Vec::from_iter((0..queries.len()).filter(|at| answers[*at].is_none()));
+        let keys = open.iter().map(|at| &queries[*at].key[..]);
         let mut kept = self.bring(keys, Access::Read, Wanted::Small).await;
-        let mut answers = vec![None; queries.len()];
-        if kept.large.is_empty() {
-            return (kept, answers);
-        }
-        let is_asked = |at: &usize| kept.large.contains(&queries[*at].key);
-        let asked: Vec<usize> = (0..queries.len()).filter(is_asked).collect();
-        let answered =
-            self.services().reads.query(asked.iter().map(|at| queries[*at].clone()).collect(), resp3).await;
-        let mut unanswered = BTreeSet::new();
-        for (at, answer) in asked.into_iter().zip(answered) {
-            match &answer {
-                Some(_) => self.inner.counters.fetched.add(1),
-                None => _ = unanswered.insert(&queries[at].key),
+        let large = Vec::from_iter(open.into_iter().filter(|at| kept.large.contains(&queries[*at].key)));
+        if !large.is_empty() {
+            let replies = reads.query(large.iter().map(|at| queries[*at].clone()).collect(), resp3).await;
+            for (at, reply) in large.iter().zip(replies) {
+                // An owner has just reported the key as large, so it exists.
+                answers[*at] = reply.map(|reply| QueryAnswer { reply, is_hit: true });
             }
-            answers[at] = answer;
+            let unanswered = large.into_iter().filter(|at| answers[*at].is_none());
+            let unanswered = BTreeSet::from_iter(unanswered.map(|at| &queries[at].key[..]));
+            kept.join(self.recall(unanswered, Access::Read).await);
         }
-        if !unanswered.is_empty() {
-            kept.join(self.recall(unanswered.into_iter().map(|key| &key[..]), Access::Read).await);
-        }
+        self.inner
+            .counters
+            .fetched
+            .add(answers.iter().flatten().filter(|answer| answer.is_hit).count() as u64);
         (kept, answers)
     }
 }

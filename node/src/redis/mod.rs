@@ -27,5 +27,5 @@ mod session;
 pub use acl::{Users, UsersError, UsersFile};
 pub use config::{LogFilter, Password, RedisConfig};
 pub(crate) use execution::QueryExecutor;
-pub use server::{LimitsHandle, RedisDoor, RedisError, serve};
+pub use server::{LimitsHandle, LocalConnection, LocalServer, RedisDoor, RedisError, serve};
 pub use server_state::{RedisStats, Shutdown};

@@ -40,7 +40,8 @@ impl Replica {
     }
 
     pub(crate) fn tally_write(&self, level: Consistency, tracker: &AckTracker) -> Tally {
-        let (held, steady_ms, cluster) = (tracker.holders(), self.clock.steady_ms(), self.cluster.lock());
+        let (steady_ms, cluster) = (self.clock.steady_ms(), self.cluster.lock());
+        let held = tracker.holders(&cluster);
         let tallies =
             held.iter().map(|(slot, holders)| cluster.tally_write(level, *slot, holders, steady_ms));
         Tally::least(tallies)
@@ -65,6 +66,6 @@ impl Replica {
         // At the time of the write, this node's clock was ahead of everything that it held.
         let held = tracker.unread().is_some_and(|then| then.caught_up == cluster.progress().caught_up);
         let told = |(slot, holders)| cluster.tally_read(level, slot, &holders, held, steady_ms).is_reached();
-        !tracker.is_superseded() && tracker.holders().into_iter().all(told)
+        !tracker.is_superseded() && tracker.holders(&cluster).into_iter().all(told)
     }
 }

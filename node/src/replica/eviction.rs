@@ -97,12 +97,7 @@ impl Replica {
     /// Updates the store's list of owners, and their confirmations of this node's writes. `link` returns
     /// whether an incarnation is connected, and with which wire version.
     pub(crate) fn track_owners(&self, link: impl Fn(ActorId) -> OwnerView) {
-        // A node that has just started may know a member only from the configuration.
-        let members = self.cluster.lock().other_live_members();
-        let (actors, agreed) = {
-            let watermarks = self.watermarks.lock();
-            (watermarks.owners_with(members.into_iter().map(ActorId::new)), watermarks.agreed())
-        };
+        let (actors, is_any_alive, agreed) = self.other_owners();
         let (routes, places, progress, is_established, has_caught_up) = {
             let cluster = self.cluster.lock();
             let places: Places = actors.iter().map(|actor| (*actor, cluster.place_of(actor.get()))).collect();
@@ -120,17 +115,17 @@ impl Replica {
             filling.started = clock;
         }
         self.store.set_alone(owners.is_empty());
-        match owners.is_empty() {
-            true => filling.alone_until = agreed,
-            false if agreed > filling.alone_until => self.store.raise_floor(agreed),
-            false => {}
+        match is_any_alive {
+            false => filling.alone_until = agreed,
+            true if agreed > filling.alone_until => self.store.raise_floor(agreed),
+            true => {}
         }
-        if filling.is_active && !owners.is_empty() {
+        if filling.is_active && is_any_alive {
             self.store.peers().debts.note_filling(&filling.unfilled, later(clock, NEW_OWNER_GRACE));
         }
         match (is_established, filling.is_active) {
             // A founder has no peer to copy from.
-            (true, _) if owners.is_empty() => {
+            (true, _) if !is_any_alive => {
                 (filling.unfilled, filling.is_active) = (SlotSet::none(), false);
             }
             (true, _) => filling.is_active &= !has_caught_up || !(&filling.unfilled & &holds).is_empty(),
@@ -155,6 +150,24 @@ impl Replica {
             };
             confirmations.assign(slots_of, clock);
         }
+    }
+
+    /// Returns the incarnations that may be owed purges, whether any of them may be running, and the watermark.
+    fn other_owners(&self) -> (Vec<ActorId>, bool, Hlc) {
+        // A node that has just started may know a member only from the configuration.
+        let members = self.cluster.lock().other_members();
+        let alive = members.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
+        let watermarks = self.watermarks.lock();
+        let mut actors = watermarks.owners_with(alive);
+        let is_any_alive = !actors.is_empty();
+        // A dead member stands for its successor, which inherits the debts. The successor may already accept
+        // writes on the other side of a partition.
+        for member in members.into_iter().map(|(member, _)| ActorId::new(member)) {
+            if !actors.contains(&member) {
+                actors.push(member);
+            }
+        }
+        (actors, is_any_alive, watermarks.agreed())
     }
 
     pub(crate) fn is_filling(&self) -> bool {

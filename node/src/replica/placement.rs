@@ -61,13 +61,15 @@ impl Replica {
         };
         self.departing.lock().undrained = undrained;
         self.watermarks.lock().set_pairwise(routes.is_some());
-        self.fanout.route(&self.node, routes);
+        if self.fanout.route(&self.node, routes) {
+            self.note_undelivered();
+        }
         if new == *slot_state {
             return;
         }
         let gained = &new.holds & &!&slot_state.holds;
         if !gained.is_empty() {
-            gained.iter().for_each(|slot| self.store.forget_evictions(usize::from(slot)));
+            self.store.gain_slots(&gained, self.clock.send_time());
             self.filling.lock().gain(&gained);
             // This node has seen none of the other owners' data for these slots.
             self.watermarks.lock().reset_progress();
@@ -145,10 +147,49 @@ impl Replica {
         self.fanout.forget(peer);
     }
 
+    /// Records that a sync session with `peer` has succeeded. It has not delivered any foreign keys.
+    pub(crate) fn finish_repair(&self, peer: &NodeId) {
+        if !self.fanout.is_all_queued(peer) {
+            self.note_undelivered();
+        }
+        self.fanout.finish_repair(peer);
+    }
+
+    fn note_undelivered(&self) {
+        self.store.note_undelivered(self.clock.minted());
+    }
+
+    /// Handles the state of a foreign key that the node `incarnation` has returned and this node has merged.
+    pub(crate) fn note_fetched(&self, key: &[u8], incarnation: u64) {
+        // New routes and their effect on earlier contributions must be seen together.
+        let _applying = self.slot_state.lock();
+        if self.fanout.is_up_to_date(key, incarnation) {
+            self.store.continue_contributions(key, self.clock.due_ms());
+        }
+    }
+
+    /// Handles a peer that has restarted with no data. Sync fills it, so only foreign keys stay queued.
+    pub(crate) fn restart_queue(&self, peer: &NodeId) {
+        let queue = self.fanout.queue(peer);
+        queue.outbox.lock().clear(|key| self.store.is_foreign(key));
+        queue.wake.notify_one();
+    }
+
     /// Drops a foreign copy once its owners have all of it.
     pub(crate) fn release(&self, key: &[u8], version: Option<u64>) {
-        if self.store.is_foreign(key) {
-            self.store.release(key, version, |key| self.owes(key));
+        if self.store.is_foreign(key) && !self.store.release(key, version, |key| self.owes(key)) {
+            self.evict_if_kept_for_absent(key);
+        }
+    }
+
+    /// Evicts a foreign copy that only disconnected owners lack, once the cluster evicts. The copy would take
+    /// memory from the cache for the whole outage. It also receives no writes, so it would bring back old
+    /// data after the owners have evicted the key.
+    fn evict_if_kept_for_absent(&self, key: &[u8]) {
+        if self.store.has_evicted_keys() && self.fanout.waits_only_for_absent(key) {
+            self.fanout.give_up_on_absent(key);
+            let is_needed = |key: &[u8]| !self.fanout.waits_only_for_absent(key) || self.is_unqueued(key);
+            self.store.evict_foreign(key, is_needed);
         }
     }
 
@@ -171,11 +212,14 @@ impl Replica {
 
     /// Returns whether an owner may lack this node's state of a key.
     fn owes(&self, key: &[u8]) -> bool {
-        self.fanout.holds(key) || {
-            let departing = self.departing.lock();
-            departing.unsent.contains(key)
-                || departing.undrained.as_ref().is_some_and(|slots| slots.contains(slot_of(key)))
-        }
+        self.fanout.holds(key) || self.is_unqueued(key)
+    }
+
+    /// Returns whether this node has yet to queue a key for its owners.
+    fn is_unqueued(&self, key: &[u8]) -> bool {
+        let departing = self.departing.lock();
+        departing.unsent.contains(key)
+            || departing.undrained.as_ref().is_some_and(|slots| slots.contains(slot_of(key)))
     }
 
     /// Returns the number of foreign keys whose local changes are not queued for their owners.
@@ -208,12 +252,19 @@ impl Replica {
             return false;
         }
         for slot in shown.iter().flat_map(SlotSet::iter) {
-            self.store.release_slot(slot, |key| self.owes(key));
+            // The node may have gained the slot again, and must then keep its new horizon.
+            let slot_state = self.slot_state.lock();
+            if !slot_state.holds.contains(slot) {
+                self.store.release_slot(slot, |key| self.owes(key));
+            }
         }
         let (foreign_copies, next) = self.store.foreign_copies(from, FOREIGN_COPIES_PER_PASS);
         // Each copy is dropped once the owners have it.
-        for key in foreign_copies.iter().filter(|key| !self.fanout.holds(key) && !self.store.is_pinned(key)) {
-            had_room &= self.offer(key);
+        for key in foreign_copies.iter().filter(|key| !self.store.is_pinned(key)) {
+            match self.fanout.holds(key) {
+                true => self.evict_if_kept_for_absent(key),
+                false => had_room &= self.offer(key),
+            }
         }
         self.departing.lock().next = next.unwrap_or(0);
         // If a slow owner's queue is full, resending everything to the other owners does not speed it up.
@@ -253,37 +304,93 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use std::num::NonZeroU16;
+    use std::sync::Arc;
 
     use super::*;
     use crate::cluster::configuration::Standing;
     use crate::cluster::placement::{Configuration, Lineage, Owners, Replicas, RingEpoch, Share};
-    use crate::engine::testing::engine_at;
-    use crate::engine::{Engine, SetOptions};
+    use crate::engine::testing::{engine_at, engine_within};
+    use crate::engine::{Engine, PinGuard, SetOptions};
     use crate::services::replication::testing::carry;
 
-    /// A node accepts writes before it knows its cluster and has connected to all owners.
-    #[test]
-    fn write_before_joining_stays_until_every_owner_has_it() {
-        let [here, met] = [1, 2].map(|actor| engine_at(actor, 1_000_000));
-        here.fanout.queue(&met.node);
+    /// Nodes 2, 3 and 4 own all slots, two of them each.
+    fn configuration() -> Configuration {
         let share = |incarnation: u64| {
             let node = format!("n{incarnation}").parse().expect("a name");
             Share { node, incarnation, weight: NonZeroU16::MIN, zone: String::new() }
         };
         let lineage = Lineage { founded_ms: 1, founder: 2, alone: true };
         let two = Replicas::Count(NonZeroU16::new(2).expect("not zero"));
-        let known = Configuration::new(lineage, RingEpoch::FIRST, two, vec![share(2), share(3), share(4)]);
-        let known = known.expect("it is one");
-        let owners = Owners::of(&known);
+        Configuration::new(lineage, RingEpoch::FIRST, two, vec![share(2), share(3), share(4)]).expect("valid")
+    }
+
+    /// Returns a key that node 2 owns.
+    fn key_of_others() -> String {
+        let owners = Owners::of(&configuration());
         let is_theirs = |key: &String| owners.now(slot_of(key.as_bytes())).contains(&0);
-        let key = (0..).map(|number| format!("{number}")).find(is_theirs).expect("one of many");
-        let standing = met.cluster.lock().standing(&here.node, here.incarnation);
-        let standing = Standing { configuration: Some(known), ..standing };
+        (0..).map(|number| format!("{number}")).find(is_theirs).expect("one of many")
+    }
+
+    fn set(here: &Arc<Replica>, key: &str) {
         let set = Engine::offline(here.clone()).set(key.as_bytes(), "v".into(), SetOptions::default());
         set.expect("it serves");
+    }
 
-        here.cluster.lock().met(standing, 1_000_000);
+    fn learn_configuration(here: &Replica, from: &Replica) {
+        let standing = from.cluster.lock().standing(&here.node, here.incarnation);
+        here.cluster.lock().met(Standing { configuration: Some(configuration()), ..standing }, 1_000_000);
         here.apply_configuration(false);
+    }
+
+    #[test]
+    fn copy_for_an_absent_owner_is_evicted_only_if_this_node_and_the_cluster_evict() {
+        for (is_limited, has_evicted) in [(true, true), (true, false), (false, true)] {
+            let here =
+                if is_limited { engine_within(1, 1_000_000, 1 << 20) } else { engine_at(1, 1_000_000) };
+            let (owner, key) = (engine_at(2, 1_000_000), key_of_others());
+            learn_configuration(&here, &owner);
+            if has_evicted {
+                here.store.note_evictions();
+            }
+            set(&here, &key);
+            here.clear_foreign();
+            assert!(here.store.version(key.as_bytes()).is_some(), "no owner has the write yet");
+            carry(&here, &owner);
+            assert_eq!(here.store.version(key.as_bytes()).is_none(), is_limited && has_evicted);
+        }
+    }
+
+    #[test]
+    fn copy_that_is_acknowledged_while_in_use_is_released_afterwards() {
+        let (here, key) = (engine_at(1, 1_000_000), key_of_others());
+        let others = [2, 3, 4].map(|actor| engine_at(actor, 1_000_000));
+        learn_configuration(&here, &others[0]);
+        let pinned = PinGuard::new(&here, vec![key.clone().into()]);
+        set(&here, &key);
+        others.iter().for_each(|owner| _ = carry(&here, owner));
+        assert!(here.store.version(key.as_bytes()).is_some());
+        drop(pinned);
+        assert_eq!(here.store.version(key.as_bytes()), None);
+    }
+
+    #[test]
+    fn foreign_key_stays_queued_for_a_restarted_owner() {
+        let (here, owner, key) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), key_of_others());
+        learn_configuration(&here, &owner);
+        set(&here, &key);
+        here.restart_queue(&owner.node);
+        carry(&here, &owner);
+        assert!(owner.store.version(key.as_bytes()).is_some());
+    }
+
+    /// A node accepts writes before it knows its cluster and has connected to all owners.
+    #[test]
+    fn write_before_joining_stays_until_every_owner_has_it() {
+        let [here, met] = [1, 2].map(|actor| engine_at(actor, 1_000_000));
+        here.fanout.queue(&met.node);
+        let key = key_of_others();
+        set(&here, &key);
+        learn_configuration(&here, &met);
         assert!(here.store.is_foreign(key.as_bytes()));
         carry(&here, &met);
         assert!(here.store.version(key.as_bytes()).is_some(), "the other owner lacks it");
@@ -294,6 +401,18 @@ mod tests {
         assert!(holds("n3") || holds("n4"));
         let written = here.store.newest_at(here.store.position(key.as_bytes()));
         assert!(written.iter().all(|stamp| here.given(Hlc::MAX) < stamp.time), "an owner was not given it");
+    }
+
+    #[test]
+    fn slot_that_is_gained_again_before_its_release_keeps_its_horizon() {
+        let (here, slots) = (engine_within(1, 1_000_000, 1 << 20), SlotSet::from_iter([slot_of(b"key")]));
+        here.store.note_evictions();
+        here.departing.lock().shown = Some(slots.clone());
+        here.store.gain_slots(&slots, here.clock.send_time());
+        here.store.hold(&slots, &slots);
+        assert!(here.store.may_be_evicted(b"key"));
+        here.clear_foreign();
+        assert!(here.store.may_be_evicted(b"key"));
     }
 
     #[test]

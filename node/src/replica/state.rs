@@ -23,6 +23,7 @@ use crate::caching::subscriptions::Subscriptions;
 use crate::caching::tracked_keys::TrackedKeys;
 use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
+use crate::consensus::StrongPrefixes;
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
 use crate::replica::outbox::Fanout;
@@ -42,6 +43,7 @@ pub(crate) struct Replica {
     pub(crate) counters: Arc<Counters>,
     pub(crate) conflicts: ConflictLog,
     pub(crate) namespaces: Arc<Namespaces>,
+    pub(crate) strong: StrongPrefixes,
     pub(crate) phase: Phase,
     pub(crate) tracer: Option<Tracer>,
     pub(crate) status: StatusSource,

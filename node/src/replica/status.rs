@@ -106,6 +106,7 @@ impl StatusSource {
             namespaces: replica.namespaces.now().all_stats(),
             configuration: configuration(replica),
             membership,
+            locks: None,
             slots: replica.slots_status(),
             operations: counters.operations.status(),
             doors: BTreeMap::new(),

@@ -20,7 +20,10 @@ use crate::services::Services;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
 use crate::services::loading::LoadRequest;
-use crate::services::reads::{KeysRequest, QueryReply, QueryRequest, ReadRequest, Recall};
+use crate::services::locks::{GroupRequest, RaftRequest};
+use crate::services::reads::{
+    Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest, Recall,
+};
 use crate::services::sync::{Purge, Settlement, SyncRequest};
 use crate::snapshot::protocol;
 
@@ -36,7 +39,8 @@ impl Runtime {
         kind: u8,
         body: Bytes,
     ) -> Result<Bytes, RequestRefused> {
-        let Services { peers, invalidation, reads, loading, tracking, sync, eviction } = &self.services;
+        let Services { peers, invalidation, reads, loading, tracking, sync, eviction, locks } =
+            &self.services;
         let request = Incoming::new(peers, from, (kind, body), !self.awaits_snapshot())?;
         match request.kind {
             Probe::KIND => request.serve::<Probe>(peers).await,
@@ -64,7 +68,10 @@ impl Runtime {
             Confirm::KIND => request.serve::<Confirm>(eviction).await,
             Hints::KIND => request.serve::<Hints>(eviction).await,
             HotKeysRequest::KIND => request.serve::<HotKeysRequest>(eviction).await,
+            RaftRequest::KIND => request.serve::<RaftRequest>(locks).await,
+            GroupRequest::KIND => request.serve::<GroupRequest>(locks).await,
             QueryRequest::KIND => self.count_reply(request.serve::<QueryRequest>(self).await?),
+            Forward::KIND => self.count_reply(request.serve::<Forward>(self).await?),
             _ => Err(request.unknown()),
         }
     }
@@ -85,7 +92,7 @@ impl Runtime {
     }
 }
 
-/// A query is the only request that runs Redis commands, so it is answered above the services.
+/// The runtime answers queries itself, because they run Redis commands and no service may import those.
 impl Serve<QueryRequest> for Runtime {
     #[cfg(feature = "redis")]
     async fn serve(
@@ -104,6 +111,21 @@ impl Serve<QueryRequest> for Runtime {
 
     #[cfg(not(feature = "redis"))]
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: QueryRequest) -> Result<QueryReply, RequestRefused> {
+        Err(unavailable("this node was built without Redis commands"))
+    }
+}
+
+impl Serve<Forward> for Runtime {
+    #[cfg(feature = "redis")]
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, request: Forward) -> Result<ForwardReply, RequestRefused> {
+        let Forward { clock, flushed, resp3, commands } = request;
+        self.replica.follow(clock, flushed);
+        let (outcomes, replies) = self.answerer().answer_short(commands, resp3, QUERIES_LIMIT);
+        Ok(ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies })
+    }
+
+    #[cfg(not(feature = "redis"))]
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: Forward) -> Result<ForwardReply, RequestRefused> {
         Err(unavailable("this node was built without Redis commands"))
     }
 }

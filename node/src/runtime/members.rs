@@ -74,11 +74,9 @@ impl Runtime {
                 ViewEvent::Joined { node, replaces } => {
                     tracing::info!(peer = %node, restarted = replaces.is_some(), "member joined");
                     self.mark_owner_reachable(&node, replaces);
-                    let queue = self.replica.fanout.queue(&node);
+                    self.replica.fanout.queue(&node);
                     if replaces.is_some() {
-                        // The peer restarted with no data. Sync fills it, so the hints for its old
-                        // incarnation are obsolete.
-                        queue.outbox.lock().clear();
+                        self.replica.restart_queue(&node);
                         self.serving_peers.lock().remove(&node);
                     }
                     self.emit(Event::MemberJoined { node, restarted: replaces.is_some() });

@@ -29,6 +29,7 @@ use crate::cluster::configuration::{ClusterConfig, ClusterConfigSettings, Foundi
 use crate::cluster::membership::{GossipTransport, Joining, Reported, SendGossip, facts, gossip_config};
 use crate::cluster::placement::Share;
 use crate::config::Config;
+use crate::consensus::StrongPrefixes;
 use crate::error::NodeError;
 use crate::peers::{Jobs, Peers};
 use crate::replica::clock::NodeClock;
@@ -87,7 +88,7 @@ impl Runtime {
             joining: Mutex::new(Joining::new([], peers.started, config.tuning.join_patience)),
             me,
             replica,
-            services: Services::new(peers.clone(), sync_kicks, config.tuning.sync_rate),
+            services: Services::new(peers.clone(), sync_kicks, &config.tuning),
             peers,
             seeds_reached: Mutex::new(vec![false; seeds.len()]),
             seeds,
@@ -178,6 +179,7 @@ fn replica(
     let replica = Arc::new(Replica {
         conflicts,
         namespaces,
+        strong: StrongPrefixes::new(&config.locks.declared.strong),
         node: config.name.clone(),
         incarnation,
         store: Store::new(
@@ -247,6 +249,7 @@ fn cluster(config: &Config, incarnation: u64) -> ClusterConfig {
             rebalance_after,
             trial,
             accept_loss_after: config.accept_loss_after,
+            locks: config.locks.clone(),
         },
     )
 }

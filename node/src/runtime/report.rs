@@ -14,6 +14,7 @@ impl Runtime {
             certificate.as_ref().map(|expiry| CertificateStatus { expires_ms: expiry.expires_ms });
         drop(certificate);
         status.snapshots = self.snapshots.as_ref().map(super::snapshots::Snapshots::status);
+        status.locks = self.services.locks.status();
         status.sync.last_s = self.services.sync.last_success().map(|last| last.elapsed().as_secs_f64());
         let mut clocks = BTreeMap::new();
         for clock in self.replica.clock.offs() {

@@ -128,6 +128,7 @@ impl Runtime {
 
     async fn end(self: &Arc<Self>, for_good: bool, hurry: StopDeadline<'_>) -> Result<(), NodeError> {
         self.replica.phase.close();
+        self.services.locks.retire().await;
         self.replica.cluster.lock().close();
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
         let (stranded, (), (), unwritten) = join4(
@@ -137,6 +138,7 @@ impl Runtime {
             self.write_all_dirty(),
         )
         .await;
+        self.services.locks.stop().await;
         self.say_goodbye(for_good).await;
         self.peers.stop.cancel();
         self.transport.close().await;

@@ -112,7 +112,8 @@ impl Runtime {
                 let is_held = |(slot, holders)| {
                     self.replica.cluster.lock().tally_copies(Consistency::Quorum, slot, &holders).is_reached()
                 };
-                if tracker.holders().into_iter().all(is_held) {
+                let holders = tracker.holders(&self.replica.cluster.lock());
+                if holders.into_iter().all(is_held) {
                     return Some(());
                 }
                 let _ = timeout(RETRY, tracker.news()).await;

@@ -4,6 +4,7 @@
 pub(crate) mod eviction;
 pub(crate) mod invalidation;
 pub(crate) mod loading;
+pub(crate) mod locks;
 pub(crate) mod reads;
 pub(crate) mod replication;
 pub(crate) mod sync;
@@ -16,9 +17,11 @@ use rumour_transport::NodeId;
 use tokio::sync::mpsc;
 use tracking::TrackingService;
 
+use crate::config::Tuning;
 use crate::peers::Peers;
 use crate::services::invalidation::InvalidationService;
 use crate::services::loading::LoadingService;
+use crate::services::locks::LockService;
 use crate::services::reads::ReadService;
 use crate::services::sync::SyncService;
 
@@ -32,18 +35,20 @@ pub(crate) struct Services {
     pub(crate) tracking: Arc<TrackingService>,
     pub(crate) sync: Arc<SyncService>,
     pub(crate) eviction: Arc<EvictionService>,
+    pub(crate) locks: Arc<LockService>,
 }
 
 impl Services {
-    /// `sync_kicks` receives the peers with which a session is due, and `sync_rate` is in bytes a second.
-    pub(crate) fn new(peers: Arc<Peers>, sync_kicks: mpsc::Sender<NodeId>, sync_rate: usize) -> Self {
+    /// `sync_kicks` receives the peers with which a session is due.
+    pub(crate) fn new(peers: Arc<Peers>, sync_kicks: mpsc::Sender<NodeId>, tuning: &Tuning) -> Self {
         let invalidation = Arc::new(InvalidationService::new(&peers));
         let reads = Arc::new(ReadService::new(&peers, invalidation.clone()));
         Self {
             loading: Arc::new(LoadingService::new(&peers, invalidation.clone())),
             tracking: Arc::new(TrackingService::new(&peers, reads.clone())),
-            sync: Arc::new(SyncService::new(&peers, invalidation.clone(), sync_kicks, sync_rate)),
+            sync: Arc::new(SyncService::new(&peers, invalidation.clone(), sync_kicks, tuning.sync_rate)),
             eviction: Arc::new(EvictionService::new(&peers)),
+            locks: Arc::new(LockService::new(&peers, tuning.outbox_keys_limit)),
             peers,
             invalidation,
             reads,

@@ -61,6 +61,8 @@ pub(super) struct Memory {
     pub(super) floor: AtomicU64,
     /// The latest contribution by this node that it has evicted.
     pub(super) contributed_until: AtomicU64,
+    /// The latest contribution by this node that an owner may lack although it has acknowledged all writes.
+    pub(super) undelivered_until: AtomicU64,
     pub(super) evicted: AtomicU64,
     pub(super) discarded: AtomicU64,
     unlisted: AtomicU64,

@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqC
 use bytes::Bytes;
 use rumour_crdt::Entry;
 
+use super::horizon::Cause;
 use super::key_filter::EvictedWrite;
+use super::record::Record;
 use super::shard::Shard;
 use super::slots::Slot;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
@@ -121,6 +123,10 @@ impl Store {
     ) -> bool {
         let (slot, hash) = self.locate(key);
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if version.is_none() {
+            let record = || shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
+            self.pins.with(hash, |pin| pin.acknowledged = record().map(|held| held.version(shard.actors())));
+        }
         if self.held.contains(slot) || self.is_in_use(slot, hash, key, is_queued) {
             return false;
         }
@@ -138,6 +144,45 @@ impl Store {
             self.memory.note_recent();
         }
         self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Released, may_go) > 0
+    }
+
+    /// Evicts a foreign copy that only disconnected owners lack, if this node's policy allows it and the copy is not in
+    /// use. `is_needed` is called under the shard's lock and must not block.
+    pub(crate) fn evict_foreign(&self, key: &[u8], is_needed: impl Fn(&[u8]) -> bool) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        if !self.held.contains(slot) && !self.is_in_use(slot, hash, key, is_needed) {
+            let may_go =
+                |record: &Record, _: &_| record.key() == key && self.may_evict(key, || record.has_expiry());
+            self.remove_record_if(&mut shard, (slot, hash), Cause::Delivered, may_go);
+        }
+    }
+
+    /// Records that an owner may never receive this node's contributions up to the sequence number `seq` from
+    /// this node.
+    pub(crate) fn note_undelivered(&self, seq: u64) {
+        self.memory.undelivered_until.fetch_max(seq, SeqCst);
+    }
+
+    /// Lets the next contribution to a foreign copy continue this node's earlier ones. The copy must contain the
+    /// state of an owner that has every write that this node has released. Otherwise each write would add a
+    /// share or a run of dots to the key for good.
+    pub(crate) fn continue_contributions(&self, key: &[u8], now_ms: u64) {
+        let ((slot, hash), since) = (self.locate(key), self.memory.undelivered_until.load(SeqCst));
+        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let is_broken = |entry: &Entry, _: &_| {
+            let contents = entry.contents();
+            contents.is_some_and(|held| held.unbroken_since() > since && held.last_of(self.actor) > since)
+        };
+        let record = shard.slot(index).find(hash, key).filter(|_| !self.held.contains(slot));
+        if record.and_then(|record| record.with_writes(shard.actors(), is_broken)) == Some(true) {
+            shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |entry| {
+                entry
+                    .iter_mut()
+                    .filter_map(Entry::contents_mut)
+                    .for_each(|held| held.set_unbroken_since(since));
+            });
+        }
     }
 
     /// Drops all entries of a slot that the owners now have, except for the keys that are in use.

@@ -7,6 +7,7 @@ mod access;
 mod actors;
 mod apply;
 mod budget;
+mod compaction;
 mod confirmations;
 mod copies;
 mod debts;

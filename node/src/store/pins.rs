@@ -1,33 +1,43 @@
 //! Pins the keys that running requests use. They are not evicted, and entries that arrive for them are kept
 //! until a recall has evaluated them.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry as MapEntry;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
+use hashbrown::HashTable;
 use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Entry, Hlc};
 
 use super::Store;
 
+/// The capacity that the table keeps after a request with many keys.
+const KEPT_CAPACITY: usize = 2048;
+
+/// Maximum number of removed versions that a pin remembers. The pin of a hot key may never end.
+const REMOVED_LIMIT: usize = 8;
+
 /// The pinned keys of a store, by their hashes.
 #[derive(Default)]
 pub(super) struct Pins {
-    pins: Mutex<BTreeMap<u64, Pin>>,
+    pins: Mutex<HashTable<Pin>>,
     /// The number of pinned keys, which can be read without the lock.
     len: AtomicUsize,
 }
 
 #[derive(Default)]
 pub(super) struct Pin {
+    hash: u64,
     users: usize,
     /// The merge of all copies and deltas that have arrived and may be stale or incomplete. No client sees it.
     pub(super) unproven: Option<Entry>,
     /// The local time at which the owners were asked and none had the key. A write may then recreate the key
     /// from empty.
     pub(super) absent_since: Option<Hlc>,
+    /// The versions of the latest entries that were evicted or purged despite the pin, and have not arrived again.
+    pub(super) removed: Vec<u64>,
+    /// The version of the foreign copy when an owner acknowledged it, and the pin kept it from being released.
+    pub(super) acknowledged: Option<u64>,
 }
 
 /// Keeps keys pinned until it is dropped.
@@ -40,7 +50,10 @@ impl Pins {
     /// Calls `visit` if the key is pinned.
     #[inline]
     pub(super) fn with<R>(&self, hash: u64, visit: impl FnOnce(&mut Pin) -> R) -> Option<R> {
-        if self.len.load(Relaxed) == 0 { None } else { self.pins.lock().get_mut(&hash).map(visit) }
+        if self.len.load(Relaxed) == 0 {
+            return None;
+        }
+        self.pins.lock().find_mut(hash, |pin| pin.hash == hash).map(visit)
     }
 
     pub(super) fn contains(&self, hash: u64) -> bool {
@@ -49,26 +62,42 @@ impl Pins {
 
     fn add(&self, hashes: impl Iterator<Item = u64>) {
         let mut pins = self.pins.lock();
-        hashes.for_each(|hash| pins.entry(hash).or_default().users += 1);
+        for hash in hashes {
+            let pin = pins.entry(hash, |pin| pin.hash == hash, |pin| pin.hash);
+            pin.or_insert_with(|| Pin { hash, ..Pin::default() }).get_mut().users += 1;
+        }
         self.len.store(pins.len(), Relaxed);
     }
 
-    fn remove(&self, hashes: impl Iterator<Item = u64>) {
-        let mut pins = self.pins.lock();
-        for hash in hashes {
-            if let MapEntry::Occupied(mut pin) = pins.entry(hash) {
+    /// Returns the index and the acknowledged version of each hash whose last pin has ended.
+    fn remove(&self, hashes: impl Iterator<Item = u64>) -> Vec<(usize, u64)> {
+        let (mut pins, mut acknowledged) = (self.pins.lock(), Vec::new());
+        for (index, hash) in hashes.enumerate() {
+            if let Ok(mut pin) = pins.find_entry(hash, |pin| pin.hash == hash) {
                 pin.get_mut().users -= 1;
                 if pin.get().users == 0 {
-                    pin.remove();
+                    acknowledged.extend(pin.remove().0.acknowledged.map(|version| (index, version)));
                 }
             }
         }
+        if pins.is_empty() {
+            pins.shrink_to(KEPT_CAPACITY, |pin| pin.hash);
+        }
         self.len.store(pins.len(), Relaxed);
+        acknowledged
     }
 }
 
 impl Pin {
+    pub(super) fn note_removed(&mut self, version: u64) {
+        if self.removed.len() == REMOVED_LIMIT {
+            self.removed.remove(0);
+        }
+        self.removed.push(version);
+    }
+
     pub(super) fn keep(&mut self, incoming: Entry) {
+        self.removed.retain(|version| incoming.is_delta() || *version != incoming.version());
         match &mut self.unproven {
             // A delta of a later epoch would look complete if it were merged into a complete state.
             Some(kept) if kept.stamp() >= incoming.stamp() => drop(kept.merge(&incoming)),
@@ -101,8 +130,9 @@ impl Store {
         self.pins.add(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
     }
 
-    pub(crate) fn unpin<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) {
-        self.pins.remove(keys.into_iter().map(|key| self.digest_key.key_hash(key)));
+    /// Returns the index and the version of each key whose [release](Self::release) the pin has prevented.
+    pub(crate) fn unpin<'a>(&self, keys: impl IntoIterator<Item = &'a Bytes>) -> Vec<(usize, u64)> {
+        self.pins.remove(keys.into_iter().map(|key| self.digest_key.key_hash(key)))
     }
 
     /// Keeps a key from eviction until its next change, which must follow at once. Cheaper than a pin. Returns whether the key is held.

@@ -14,6 +14,7 @@ use super::record::Record;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
 use crate::base::lock_order::{Rank, Ranked, RankedGuard};
+use crate::cluster::slot_set::SlotSet;
 
 /// Confirmations from and debts to the other owners. May be locked while a shard is locked; take no further
 /// lock while holding it.
@@ -190,9 +191,26 @@ impl Store {
         }
     }
 
-    /// Clears a slot's horizon and disk index. Call this when the node loses or regains the slot: its earlier
-    /// evictions then imply nothing about the owners' copies.
-    pub(crate) fn forget_evictions(&self, slot: usize) {
+    /// Prepares for slots that this node is about to hold. `clock` is this node's clock.
+    pub(crate) fn gain_slots(&self, slots: &SlotSet, clock: Hlc) {
+        let mut oldest = Hlc::MAX;
+        for slot in slots.iter().map(usize::from) {
+            self.forget_evictions(slot);
+            let mut shard = self.shard(slot);
+            // This node may know of evicted writes to the slot, and only a horizon makes it check copies against them.
+            if self.has_evicted_keys() && self.is_eviction_enabled() {
+                shard.recent.raise_horizon(slot, clock);
+            }
+            let written = |record: &Record| record.look(shard.actors(), |held| held.newest().time);
+            oldest = shard.slot(slot % SLOTS_PER_SHARD).records().map(written).fold(oldest, Hlc::min);
+        }
+        if oldest < Hlc::MAX {
+            self.peers().confirmations.note_adopted(oldest, clock);
+        }
+    }
+
+    /// Clears the horizon and the disk index of a slot that this node does not hold.
+    pub(super) fn forget_evictions(&self, slot: usize) {
         let mut shard = self.lock(slot / SLOTS_PER_SHARD);
         shard.recent.clear_horizon(slot);
         if !shard.slot(slot % SLOTS_PER_SHARD).on_disk.all().is_empty() {

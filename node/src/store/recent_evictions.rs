@@ -127,7 +127,9 @@ impl RecentEvictions {
             excess = excess.saturating_sub(1);
             let waits = review.must_wait(eviction, is_overdue);
             if !waits {
-                self.settled.push_back(Eviction { at: clock, ..*eviction });
+                // The write may have arrived after the review read the clock. Only a copy that was read after
+                // the write contains it.
+                self.settled.push_back(Eviction { at: clock.max(eviction.write.time), ..*eviction });
             }
             waits
         });

@@ -25,13 +25,16 @@ impl TablePlace {
         (1 << (packed % (1 << Self::SIZE_BITS)), (packed >> Self::SIZE_BITS) as usize)
     }
 
-    /// Updates the location if the table was resized. A table moves only when it is resized.
+    /// Updates the location if the table was resized, which moves it.
     pub(super) fn follow(&self, records: &HashTable<Record>, digest_key: &DigestKey) {
-        let buckets = records.num_buckets();
-        if self.get().0 == buckets {
-            return;
+        if self.get().0 != records.num_buckets() {
+            self.set(records, digest_key);
         }
-        let mut control = 0;
+    }
+
+    /// Updates the location.
+    pub(super) fn set(&self, records: &HashTable<Record>, digest_key: &DigestKey) {
+        let (buckets, mut control) = (records.num_buckets(), 0);
         if let Some(record) = records.iter().next() {
             let is_it = |other: &Record| std::ptr::eq(other, record);
             if let Some(bucket) = records.find_bucket_index(digest_key.key_hash(record.key()), is_it) {

@@ -57,6 +57,9 @@ fn the_demo_shows_its_peers_replicates_and_ends_cleanly() {
     assert!(run(dir.path(), &["status", "--admin", &url]).status.success());
 
     let mut doors: Vec<Client> = [1, 11, 21].map(|offset| Client::connect(local(base + offset))).into();
+    // A quarantine would refuse the first lock for a minute.
+    assert_eq!(doors[2].say("SET lock:k one NX PX 30000"), Reply::ok());
+    assert_eq!(doors[1].say("SET lock:k two NX PX 30000"), Reply::Nil);
     assert_eq!(doors[0].say("SET k v EX 60"), Reply::ok());
     for door in &mut doors[1..] {
         wait_for("k is at the others", Duration::from_secs(1), || match door.say("GET k") {

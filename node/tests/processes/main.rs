@@ -21,6 +21,7 @@ mod healing;
 mod import;
 mod large;
 mod limits;
+mod locks;
 mod memory;
 mod names;
 mod operating;

@@ -146,3 +146,27 @@ fn pipelined_updates_succeed_while_a_node_starts_evicting() {
     }
     assert!(small.status()["memory"]["evicted"].as_u64() > Some(1_000));
 }
+
+/// The values that survive are spread over all pages, so none is free until they are moved.
+#[test]
+fn memory_between_surviving_values_is_returned() {
+    let dir = TempDir::new();
+    let node = Spec::new(&dir, "a", &keygen(&dir, "key")).serve();
+    let (mut client, empty_kib) = (node.client(), node.resident_kib());
+    let mut send_all = |request: &dyn Fn(usize) -> String| {
+        for batch in 0..160 {
+            client.send((batch * 500..(batch + 1) * 500).map(request).collect::<String>().as_bytes());
+            (0..500).for_each(|_| assert_eq!(client.reply(), Reply::ok()));
+        }
+    };
+    let set =
+        |key, value: &str| format!("*3\r\n$3\r\nSET\r\n$6\r\n{key:06}\r\n${}\r\n{value}\r\n", value.len());
+    let value = "x".repeat(1500);
+    send_all(&|key| set(key, &value));
+    send_all(&|key| set(key, if key % 4 == 0 { &value } else { "" }));
+    wait_for("the process has shrunk from 120 MB of values to 30 MB", PATIENCE, || {
+        let kib = node.resident_kib() - empty_kib;
+        if kib < 70_000 { Ok(()) } else { Err(format!("{kib} KiB")) }
+    });
+    assert_eq!(node.client().say("GET 000400"), Reply::bulk(&value));
+}

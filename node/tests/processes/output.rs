@@ -18,6 +18,8 @@ fn nodes_with_a_full_log_device_survive_a_peer_failure() {
         [&first, &specs[0], &specs[1]].map(|spec| spec.start_as(|command| _ = command.stderr(full())));
     for node in &nodes {
         node.wait_members(&["a healthy", "b healthy", "c healthy"], PATIENCE);
+        // Otherwise the write below may have no other owner, and the stop would report that.
+        node.wait_member(PATIENCE);
     }
     let [a, b, c] = &mut nodes;
     c.kill();

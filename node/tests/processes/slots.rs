@@ -202,6 +202,43 @@ fn scan_returns_all_keys_unless_limited_to_the_node() {
 }
 
 #[test]
+fn reads_through_any_node_are_answered_in_order_and_counted_once() {
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 3, |spec| spec.with("--replicas", "2"));
+    wait_settled(&nodes);
+    let (mut client, long) = (nodes[0].client(), "x".repeat(70_000));
+    let (mut pipeline, mut expected) = (String::new(), Vec::new());
+    for key in 0..30 {
+        // Each read follows its write at once, while the owners may still lack the write.
+        client.send(format!("HSET hash:{key} f {key}\r\nHGET hash:{key} f\r\n").as_bytes());
+        assert_eq!([client.reply(), client.reply()], [Reply::Number(1), Reply::bulk(&key.to_string())]);
+        client.call(&[b"SET", format!("long:{key}").as_bytes(), long.as_bytes()]);
+        pipeline += &format!("HGET hash:{key} f\r\nGET none:{key}\r\nGET long:{key}\r\nSCARD hash:{key}\r\n");
+        let wrong_type = client.say(&format!("SCARD hash:{key}"));
+        expected.extend([Reply::bulk(&key.to_string()), Reply::Nil, Reply::bulk(&long), wrong_type]);
+    }
+    let strays = || nodes[0].status()["slots"]["strays"].clone();
+    let has_none = || (strays() == 0).then_some(()).ok_or_else(String::new);
+    let wait_released = || wait_for("the owners have all writes", PATIENCE, has_none);
+    wait_released();
+    client.say("CONFIG RESETSTAT");
+    client.send(pipeline.as_bytes());
+    assert!(expected.iter().all(|expected| client.reply() == *expected));
+    let stats = String::from_utf8(client.say("INFO stats").bytes()).expect("text");
+    assert!(stats.contains("keyspace_hits:90\r") && stats.contains("keyspace_misses:30\r"), "{stats}");
+    let mut other = nodes[0].client();
+    other.say("SELECT 1");
+    (0..30).for_each(|key| assert_eq!(other.say(&format!("RUMOUR.SET {key} v TAGS 1 t")), Reply::ok()));
+    wait_released();
+    let tags = other.say("RUMOUR.TAGS 0 t");
+    assert!((1..30).all(|key| other.say(&format!("RUMOUR.TAGS {key} t")) == tags), "{tags:?}");
+    // The other owner answers for one that does not respond.
+    nodes[1].signal("STOP");
+    client.send(pipeline.as_bytes());
+    assert!(expected.iter().all(|expected| client.reply() == *expected));
+}
+
+#[test]
 fn key_without_a_reachable_owner_fails_instead_of_missing() {
     let dir = TempDir::new();
     let mut nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));

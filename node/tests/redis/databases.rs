@@ -67,7 +67,7 @@ fn databases_are_shared_across_nodes_and_isolated() {
     here.say("SET stays 1");
     assert_eq!(default.say("FLUSHDB"), line("+OK"));
     assert_eq!(default.say("EXISTS k01 other1").number(), Some(0));
-    assert_eq!(there.say("GET stays").text(), "1");
+    eventually("the write has reached its owner", || there.say("EXISTS stays").number() == Some(1));
     assert_eq!(default.say("FLUSHALL"), line("+OK"));
     eventually("all are empty", || in_database(&other, 3).say("EXISTS stays").number() == Some(0));
 }

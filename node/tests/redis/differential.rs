@@ -194,7 +194,8 @@ fn raw_bytes_are_answered_as_redis_does() {
 }
 
 /// Commands that were added after Redis 7.0.
-const NEWER: [&str; 9] = [
+const NEWER: [&str; 10] = [
+    "delex",
     "hexpire",
     "hexpireat",
     "hexpiretime",

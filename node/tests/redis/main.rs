@@ -24,6 +24,7 @@ mod modes;
 mod namespaces;
 mod sets;
 mod sorted_sets;
+mod strong;
 mod support;
 mod tracking;
 mod transactions;

@@ -7,6 +7,8 @@
 
 mod contributions;
 mod ledger;
+pub(crate) mod linearizable;
+pub(crate) mod locks;
 pub(crate) mod register;
 mod replica;
 mod state;

@@ -189,10 +189,10 @@ fn only_a_protected_copy_may_outlive_an_evicted_value() {
     assert_eq!(ledger.check_stored("other", EVICTED, &old, true), Ok(()));
     assert_breaks(ledger.check_stored("small", EVICTED, &old, true), RETURNS);
     assert_breaks(ledger.check_at_rest(EVICTED, &old, &[]), OUTLASTS);
-    ledger.protect("large", EVICTED, &old, Instant::now());
+    ledger.protect("large", EVICTED, &old, true, Instant::now());
     assert_eq!(ledger.check_stored("small", EVICTED, &old, true), Ok(()));
     assert_eq!(ledger.check_at_rest(EVICTED, &old, &[]), Ok(()));
-    ledger.protect("large", EVICTED, &new, Instant::now());
+    ledger.protect("large", EVICTED, &new, true, Instant::now());
     assert_breaks(ledger.check_at_rest(EVICTED, &old, &[]), OUTLASTS);
 }
 
@@ -218,7 +218,7 @@ fn an_evicted_set_returns_whole_or_starts_afresh() {
         assert_eq!(ledger.check_at_rest(EVICTED, whole, &[]), Ok(()));
     }
     // Not even a node that never evicts may serve a fragment.
-    ledger.protect("large", EVICTED, &fragment, Instant::now());
+    ledger.protect("large", EVICTED, &fragment, true, Instant::now());
     for partial in [&one, &fragment] {
         assert_breaks(ledger.check_stored("small", EVICTED, partial, true), RETURNS);
         assert_breaks(ledger.check_at_rest(EVICTED, partial, &[]), OUTLASTS);

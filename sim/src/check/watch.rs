@@ -173,16 +173,13 @@ impl Watch {
     /// Checks a state that the node has just stored against its evictions.
     fn stored(&self, key: &[u8], before: Option<&Entry>, after: &Entry) {
         self.report(require(!after.is_delta(), "a store holds no deltas", || super::show(key)));
-        if !self.is_owner(key) {
-            return;
-        }
-        let is_shown = after.kind(self.now_ms()).is_some();
+        let is_shown = self.is_owner(key) && after.kind(self.now_ms()).is_some();
         let mut ledger = self.ledger.lock();
         if is_shown {
             self.report(ledger.check_stored(&self.label, key, after, before.is_none()));
         }
         if (self.is_protected)(after) {
-            ledger.protect(&self.label, key, after, Instant::now());
+            ledger.protect(&self.label, key, after, self.is_owner(key), Instant::now());
         }
     }
 
@@ -195,6 +192,7 @@ impl Watch {
             || format!("{} was {}", super::show(key), State(entry)),
         ));
         let is_alone = self.engine.get().is_some_and(Engine::is_unconfigured);
+        self.ledger.lock().unprotect(&self.label, key, Instant::now());
         let eviction = Eviction {
             node: self.label.clone(),
             by_owner,
@@ -314,6 +312,9 @@ impl Observer for Watch {
             entry.version(),
             &format_args!("{why:?}"),
         );
+        if why == Removal::Released {
+            self.ledger.lock().release(&self.label, key, Instant::now());
+        }
         self.report(self.ledger.lock().remove(key, entry, why, self.clock.now_ms()));
         self.change("a removal", |replica, _| replica.remove(key, entry, why));
     }
@@ -325,6 +326,7 @@ impl Observer for Watch {
 
     fn progress(&self, node: &NodeId, what: std::fmt::Arguments<'_>) {
         self.world.trace().note(format_args!("{node} {what}"));
+        self.ledger.lock().adopt(&self.label, |key| self.is_owner(key));
     }
 
     fn timer(&self, node: &NodeId, name: &'static str) {

@@ -15,8 +15,9 @@ impl Cluster {
         self.with_running(|name, running| {
             let Some(known) = running.node.configuration() else { return };
             let mut configurations = self.shared.configurations.lock();
-            let other =
-                configurations.entry((known.lineage(), known.epoch())).or_insert_with(|| known.clone());
+            let other = configurations
+                .entry((known.lineage(), known.epoch(), known.revision()))
+                .or_insert_with(|| known.clone());
             if *other != known {
                 let detail = format!("{name} knows {known:?}, another node {other:?}");
                 self.world().violation("each epoch has one configuration", detail);
@@ -46,7 +47,7 @@ impl Cluster {
 
     /// Returns the epoch (number and generation) of the latest observed configuration.
     pub fn latest_epoch(&self) -> Option<RingEpoch> {
-        self.shared.configurations.lock().keys().map(|(_, epoch)| *epoch).max()
+        self.shared.configurations.lock().keys().map(|(_, epoch, _)| *epoch).max()
     }
 
     /// Waits until all running nodes share one configuration that lists exactly those nodes. The deadline

@@ -3,6 +3,7 @@
 use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -12,7 +13,10 @@ use rumour::placement::Replicas;
 use rumour::{EvictionPolicy, NamespaceSettings, Node, NodeError};
 use rumour_crdt::{Entry, Stamp};
 
-use super::{Cluster, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, TAGGED_PREFIX, node_name};
+use super::{
+    Cluster, LEASE_LIMIT, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, STRONG_PREFIX, TAGGED_PREFIX,
+    node_name,
+};
 use crate::check::{Replica, Watch};
 use crate::net::node_address;
 
@@ -93,6 +97,10 @@ impl Cluster {
         }
         if let Some(bytes) = shared.tagged.lock()[node] {
             builder = builder.namespace(NamespaceSettings::new("tagged", TAGGED_PREFIX).max_memory(bytes));
+        }
+        if shared.uses_locks.load(Ordering::Relaxed) {
+            let strong = NamespaceSettings::new("strong", STRONG_PREFIX).strong().lease_limit(LEASE_LIMIT);
+            builder = builder.lease_limit(LEASE_LIMIT).namespace(strong);
         }
         let memory = shared.memory.lock()[node];
         builder = builder.max_memory(memory.bytes.unwrap_or(0)).eviction(memory.policy);

@@ -40,6 +40,12 @@ pub(crate) const LOADED_PREFIX: &str = "loaded:";
 pub(crate) const TAGGED_PREFIX: &str = "{tag}-";
 /// Prefix of the keys whose changes invalidate the values that depend on them.
 pub(crate) const PARENT_PREFIX: &str = "parent:";
+/// Prefix of the strong keys, in a cluster that [uses locks](Cluster::use_locks).
+pub(crate) const STRONG_PREFIX: &str = "strong:";
+/// The longest lease. It is short, because a quarantine lasts as long.
+pub(crate) const LEASE_LIMIT: Duration = Duration::from_secs(6);
+/// The largest error of a steady clock's rate that locks allow for.
+pub(crate) const CLOCK_RATE_ERROR: f64 = 0.01;
 /// Number of seed nodes that each node is configured with.
 pub(crate) const SEEDS: usize = 3;
 /// The minimum that a node allows, because simulated time also costs real time.
@@ -73,6 +79,7 @@ struct Shared {
     past_conflicts: Mutex<u64>,
     clocks_were_wrong: AtomicBool,
     clients_rest: AtomicBool,
+    uses_locks: AtomicBool,
     /// The memory limit of each node. The default is unlimited.
     memory: Mutex<Vec<MemoryLimit>>,
     /// Each node's memory limit for the keys under `TAGGED_PREFIX`.
@@ -84,8 +91,8 @@ struct Shared {
     accept_loss_after: Mutex<Option<Duration>>,
     early_ms_max: Arc<OnceLock<u64>>,
     stores: OnceLock<AddStores>,
-    /// Every configuration observed on any node.
-    configurations: Mutex<BTreeMap<(Lineage, RingEpoch), Configuration>>,
+    /// Every configuration observed on any node, by lineage, epoch and revision.
+    configurations: Mutex<BTreeMap<(Lineage, RingEpoch, u64), Configuration>>,
 }
 
 type AddStores = Box<dyn Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync>;
@@ -105,6 +112,10 @@ struct Running {
 impl WallClock for SimClock {
     fn now_ms(&self) -> u64 {
         Self::now_ms(self)
+    }
+
+    fn steady_ms(&self) -> Option<u64> {
+        Self::steady_ms(self)
     }
 }
 
@@ -132,6 +143,7 @@ impl Cluster {
             past_conflicts: Mutex::new(0),
             clocks_were_wrong: AtomicBool::new(false),
             clients_rest: AtomicBool::new(false),
+            uses_locks: AtomicBool::new(false),
             memory: Mutex::new(vec![MemoryLimit::default(); nodes]),
             tagged: Mutex::new(vec![None; nodes]),
             over_limit: Mutex::default(),
@@ -203,6 +215,18 @@ impl Cluster {
     /// Assigns nodes to zones, starting with their next start.
     pub fn place_in_zones(&self, zones: &[Option<u8>]) {
         *self.shared.zones.lock() = zones.to_vec();
+    }
+
+    /// Declares a strong namespace, and gives each node's steady clock its own rate. Call it before any node starts.
+    pub(crate) fn use_locks(&self) {
+        self.shared.uses_locks.store(true, Ordering::Relaxed);
+        let mut rng = self.world().rng("clock rates");
+        for member in &*self.shared.members.lock() {
+            // Most clocks are as slow or as fast as they may be.
+            member
+                .clock
+                .set_steady_rate(1.0 + CLOCK_RATE_ERROR * rng.random_range(-3.0..3.0_f64).clamp(-1.0, 1.0));
+        }
     }
 
     /// Makes suspended slots wait for missing nodes indefinitely. Call it before any node starts.

@@ -360,3 +360,10 @@ pub(super) async fn end(cluster: &Cluster, healed: Healed) -> Figures {
         ..Figures::default()
     }
 }
+
+/// Reports a violation of `rule` unless it `holds`.
+pub(super) fn require(cluster: &Cluster, holds: bool, rule: &str, detail: impl FnOnce() -> String) {
+    if !holds {
+        cluster.world().violation(rule, detail());
+    }
+}

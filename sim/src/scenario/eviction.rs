@@ -103,6 +103,8 @@ pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: Work
     // Wait until every expiry has taken effect everywhere.
     pass(cluster, Duration::from_millis(settings.ttl_ms_max) + sync_interval * 2).await;
     cluster.forget_the_dead(FORGET_BOUND).await;
+    // Repairs may evict until the watermark has passed all writes, and the next routine session lists some slots.
+    pass(cluster, sync_interval * 2).await;
     cluster.converge(Duration::ZERO).await;
     cluster.check_idle(sync_interval * 4).await;
     cluster.check_outcome();

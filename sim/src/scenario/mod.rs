@@ -6,6 +6,7 @@ mod churn;
 mod clock_jump;
 mod collections;
 mod common;
+mod costs;
 mod crash;
 mod deletes;
 mod dependants;
@@ -25,6 +26,7 @@ mod last_copy;
 mod late;
 mod leave;
 mod loading;
+mod locks;
 mod lone_writer;
 mod maintenance;
 mod minority;
@@ -61,7 +63,7 @@ use crate::runner::{RunError, Settings, World, run};
 use crate::trace::Trace;
 pub use minority::SideTally;
 
-use crate::workload::QuorumTally;
+use crate::workload::{LockTally, QuorumTally};
 
 /// The name of the parameter in which a run reports how often it reached each possible situation, including
 /// zero counts.
@@ -151,6 +153,8 @@ pub struct Figures {
     pub overtaken: u64,
     /// The outcomes of quorum operations.
     pub quorum: QuorumTally,
+    /// The outcomes of operations on locks and strong keys.
+    pub locks: LockTally,
     /// The outcomes of operations on the two sides of a partition that leaves one side without quorums.
     pub sides: SideTally,
     /// Values that callers loaded.
@@ -199,6 +203,7 @@ pub fn all() -> &'static [Scenario] {
         full_cache::stale::STALE_OWNER,
         full_cache::stale::CRASHED_WRITER,
         full_cache::stale::STALE_SOURCE,
+        full_cache::stale::STOPPED_OWNER,
         full_cache::snapshot::SCENARIO,
         full_cache::absent::ORPHAN_DELTA,
         full_cache::absent::MISSED_START,
@@ -217,6 +222,7 @@ pub fn all() -> &'static [Scenario] {
         quorum::SCENARIO,
         quorum::SKEWED,
         quorum::AMNESIA,
+        costs::SCENARIO,
         minority::SCENARIO,
         placement::PLACEMENT,
         placement::REBALANCE,
@@ -224,6 +230,7 @@ pub fn all() -> &'static [Scenario] {
         former_owners::SCENARIO,
         formation::SCENARIO,
         overlapping::TWO_DOWN,
+        overlapping::DOWN_AND_RESTARTED,
         overlapping::DEAD_NEWCOMERS,
         overlapping::EXCUSED_ELSEWHERE,
         overlapping::FENCED,
@@ -245,6 +252,10 @@ pub fn all() -> &'static [Scenario] {
         expiry::SCENARIO,
         clock_jump::SCENARIO,
         network::SCENARIO,
+        locks::FAULTS,
+        locks::RESTARTS,
+        locks::FORGETFUL_VOTER,
+        locks::LOST_SESSION,
         swarm::SCENARIO,
     ]
 }

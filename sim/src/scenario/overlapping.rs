@@ -61,6 +61,15 @@ pub(super) const DRAINED: Scenario = Scenario {
     script: |world, _| play(world, 5, drained),
 };
 
+pub(super) const DOWN_AND_RESTARTED: Scenario = Scenario {
+    name: "down-and-restarted",
+    summary: "one of three nodes is down when another restarts: the restarted node fills itself from the third",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: WRITTEN,
+    script: |world, _| play(world, 3, down_and_restarted),
+};
+
 const WRITTEN: &[Evidence] =
     &[Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 }];
 const REBALANCE_AFTER: Duration = Duration::from_secs(15);
@@ -178,6 +187,17 @@ async fn dead_newcomers(cluster: &Cluster) -> Written {
     newcomers.into_iter().for_each(|node| cluster.crash(node));
     cluster.check_healing().await;
     check_survivors(cluster, &written).await;
+    written
+}
+
+async fn down_and_restarted(cluster: &Cluster) -> Written {
+    let written = write_owned(cluster, 1, &[], 100, 0).await;
+    pass(cluster, Duration::from_secs(1)).await;
+    [2, 0].into_iter().for_each(|node| cluster.crash(node));
+    start(cluster, 0).await;
+    cluster.check_healing().await;
+    check_survivors(cluster, &written).await;
+    start(cluster, 2).await;
     written
 }
 

@@ -2,6 +2,7 @@
 //! node must hold.
 
 mod collections;
+mod locks;
 mod pressure;
 mod quorum;
 
@@ -24,6 +25,8 @@ use tokio::time::sleep;
 use crate::check::Shown;
 use crate::cluster::{Cluster, TAGGED_PREFIX};
 pub use collections::CollectionSettings;
+pub(crate) use locks::LockClients;
+pub use locks::LockTally;
 pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};

@@ -24,12 +24,16 @@ const SLOW: &[&str] = &[
     "early-writer",
     "excused-elsewhere",
     "flapping",
+    "forgetful-voter",
     "former-owners",
     "invalidation",
     "large",
     "last-copy",
     "late-values",
     "leave",
+    "lock-restarts",
+    "locks",
+    "lost-session",
     "placement",
     "quorum",
     "rebalance-under-load",
@@ -110,6 +114,11 @@ fn fourth_quarter() {
 #[test]
 fn swarm() {
     assert_seed_passes("swarm", 1006);
+}
+
+#[test]
+fn locks() {
+    assert_seed_passes("lock-restarts", 11);
 }
 
 #[test]

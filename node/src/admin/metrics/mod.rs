@@ -1,6 +1,7 @@
 //! Renders the node's metrics in the Prometheus text format.
 
 mod health;
+mod locks;
 mod membership;
 mod operations;
 #[cfg(test)]
@@ -130,6 +131,7 @@ pub(super) fn render(
     let registry = all.sub_registry_with_prefix("rumour");
     health::register(registry, status, coverage);
     membership::register(registry, status);
+    status.locks.iter().for_each(|status| locks::register(registry, status));
     operations::register(registry, status);
     let mut counter = |name: &str, help: &str, value: u64| {
         let metric: Counter = Counter::default();

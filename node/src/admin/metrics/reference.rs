@@ -10,7 +10,7 @@ use crate::base::operations::Durations;
 use crate::caching::namespace::NamespaceStats;
 use crate::engine::Engine;
 use crate::engine::testing::engine_at;
-use crate::report::status::{Coverage, Status};
+use crate::report::status::{Coverage, LockStatus, LockTable, Status};
 use crate::snapshot::SnapshotStatus;
 use crate::source::SourceStatus;
 use crate::store::disk::DiskStatus;
@@ -39,6 +39,7 @@ fn complete(status: Status) -> Status {
         "conflicts_by_namespace": { "default": 1 },
         "disk": DiskStatus::default(),
         "doors": { "redis": { "addr": "", "connections": 1, "is_unprotected": false } },
+        "locks": LockStatus { table: Some(LockTable::default()), ..LockStatus::default() },
         "members": [{
             "node": "a", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_off_ms": 0,
             "clock_fault": false,

@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::cluster::membership::MemberState;
 use crate::engine::Engine;
-use crate::report::status::{Coverage, Status, Warning};
+use crate::report::status::{Coverage, LockStatus, Status, Warning};
 pub(super) use history::History;
 pub use history::{MemberFigures, Sample};
 pub use verdict::{Health, Verdict};
@@ -47,6 +47,9 @@ pub struct Overview {
     pub events: Vec<serde_json::Value>,
     /// Concurrent writes that lost, by namespace. Several nodes may count the same one.
     pub conflicts: BTreeMap<String, u64>,
+    /// This node's view of the lock group, if there is one.
+    #[serde(default)]
+    pub locks: Option<LockStatus>,
 }
 
 /// One member in an [`Overview`].
@@ -127,6 +130,7 @@ fn overview_of(status: Status, engine: &Engine, history: &Mutex<History>) -> Ove
             .take(EVENTS_LIMIT)
             .filter_map(|event| serde_json::to_value(event).ok())
             .collect(),
+        locks: status.locks,
         cluster: status.cluster,
         node: status.node,
         at_ms,

@@ -152,7 +152,9 @@ pub(super) fn judge(
             format!("{} unreachable, and {} slots have no other owner", are(&gone), slots.ownerless),
             bring_back,
         )
-    } else if matches!(not_ready, Some(NotReady::NoMember | NotReady::CatchingUp)) && gone.is_empty() {
+    } else if matches!(not_ready, Some(NotReady::NoMember | NotReady::CatchingUp | NotReady::NoVoter))
+        && gone.is_empty()
+    {
         (
             Health::Degraded,
             format!("{me} is joining"),

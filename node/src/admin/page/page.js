@@ -12,8 +12,12 @@
  * @typedef {{at_ms: number, ops_per_s: number, errors_per_s: number, hit_ratio: number | null, p50_s: number | null,
  *   p99_s: number | null, lag_s: number, memory_bytes: number}} Sample
  * @typedef {{event: string, at_ms: number} & Record<string, any>} Happening Its other fields depend on `event`.
+ * @typedef {{acquired: number, contended: number, waited_us: number, lost: number}} LockUsage
+ * @typedef {{voters: string[], unreachable: string[], leader: string | null, leaderless_ms: number,
+ *   quarantine_ms: number, table: {holders: number, waiters: number, keys: number} | null, usage: LockUsage}} Locks
  * @typedef {{cluster: string, node: string, at_ms: number, verdict: Verdict, warnings: Advice[], members: Member[],
- *   slots: Slots, samples: Sample[], events: Happening[], conflicts: Record<string, number>}} Overview
+ *   slots: Slots, samples: Sample[], events: Happening[], conflicts: Record<string, number>,
+ *   locks?: Locks | null}} Overview
  * @typedef {"good" | "warn" | "bad" | "busy" | "plain" | "unknown"} Tone A class of page.css and a shape of index.html.
  * @typedef {Node | string | null | false} Child
  */
@@ -537,6 +541,10 @@ const SENTENCES = {
     "bad",
     `${count(e.slots, "slot")} may have lost acknowledged writes with ${names(e.nodes) || "former owners"}.`,
   ],
+  locks_recovered: (e) =>
+    e.is_complete
+      ? ["good", "The lock group recovered, and lost nothing."]
+      : ["bad", "The lock group lost its locks, and strong keys may be older."],
   failover: (e) => ["warn", `Other nodes took over ${count(e.slots, "slot")} of ${e.node}.`],
   replication_caught_up: (e) => ["good", `${e.node} received the writes that it missed.`],
   eviction_began: (e, asked) => [
@@ -639,6 +647,43 @@ function showConflicts({ conflicts }) {
   );
 }
 
+/** @param {Overview} overview */
+function showLocks({ locks, node }) {
+  byId("lock-group").hidden = !locks?.voters.length;
+  if (!locks) return show("locks");
+  const { leader, table, usage } = locks;
+  /** @type {[string, string | false | null][]} */
+  const facts = [
+    ["Voters", names(locks.voters)],
+    ["Unreachable", locks.unreachable.length > 0 && names(locks.unreachable)],
+    ["Quarantine", locks.quarantine_ms > 0 && `${duration(locks.quarantine_ms / 1000)} left`],
+    ["Holders", table && WHOLE.format(table.holders)],
+    ["Waiters", table && WHOLE.format(table.waiters)],
+    ["Strong keys and registers", table && WHOLE.format(table.keys)],
+    [`Granted to ${node}`, WHOLE.format(usage.acquired)],
+    ["Found taken", WHOLE.format(usage.contended)],
+    ["Mean wait", usage.acquired > 0 && duration(usage.waited_us / usage.acquired / 1e6)],
+    ["Leases lost", WHOLE.format(usage.lost)],
+  ];
+  const rows = facts
+    .filter(([, value]) => value)
+    .map(([name, value]) =>
+      html(
+        "tr",
+        { "data-key": name },
+        html("th", { scope: "row" }, name),
+        html("td", { class: "number" }, value),
+      ),
+    );
+  const leaderless = locks.leaderless_ms > 0 && `no leader for ${age(locks.leaderless_ms)}`;
+  show("locks-note", leaderless || (leader && `${leader} leads`));
+  show(
+    "locks",
+    html("table", {}, html("tbody", {}, ...rows)),
+    html("p", {}, ...prose("To see holders and waiters, run `rumour locks`")),
+  );
+}
+
 // ---- The whole page
 
 function showSilence() {
@@ -660,7 +705,7 @@ function render() {
   show("updated", overview && `updated ${CLOCK.format(page.answeredAtMs)}`);
   if (!overview) {
     // Signing out leaves nothing of the cluster behind.
-    for (const id of ["where", "judgement", "warnings", "members", "events", "conflicts"]) show(id);
+    for (const id of ["where", "judgement", "warnings", "members", "events", "locks", "conflicts"]) show(id);
     document.title = `${failure ? "? No answer · " : locked ? "Sign in · " : ""}rumour`;
     return;
   }
@@ -677,6 +722,7 @@ function render() {
   showSlots(overview.slots);
   showCharts(overview);
   showEvents(overview);
+  showLocks(overview);
   showConflicts(overview);
 }
 

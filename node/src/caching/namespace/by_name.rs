@@ -74,6 +74,12 @@ static RULES: &[(&str, Set, Get)] = &[
         |it, text| Ok(it.max_memory(parse::<ByteSize>(text)?.as_u64())),
         |it| it.max_memory.map(|bytes| bytes.to_string()),
     ),
+    (
+        "strong",
+        |it, text| Ok(if parse(text)? { it.strong() } else { it }),
+        |it| it.strong.then(|| true.to_string()),
+    ),
+    ("lease_limit", |it, text| Ok(it.lease_limit(time(text)?)), |it| it.lease_limit.map(span)),
 ];
 
 impl NamespaceSettings {
@@ -153,6 +159,8 @@ mod tests {
             ("cascade", "true"),
             ("compress", "true"),
             ("max_memory", "4096"),
+            ("strong", "true"),
+            ("lease_limit", "30s"),
         ];
         let new = NamespaceSettings::new("users", "user:");
         let all = said.iter().try_fold(new.clone(), |it, (rule, value)| it.rule(rule, value));

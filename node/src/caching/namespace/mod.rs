@@ -6,6 +6,7 @@ mod counts;
 mod rules;
 mod settings;
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
@@ -20,6 +21,7 @@ use counts::NamespaceCounts;
 pub use counts::NamespaceStats;
 use rules::Rules;
 pub(crate) use rules::{KeyRules, LOAD_LIMIT};
+pub(crate) use settings::{LEASE_LIMIT, LEASE_LIMIT_MAX};
 pub use settings::{Namespace, NamespaceSettings};
 
 /// The name of the namespace that holds all keys that match no other namespace's prefix.
@@ -95,6 +97,9 @@ impl Namespaces {
             ));
         }
         Self::check(&changed)?;
+        if strong(&changed) != strong(&settings) {
+            return Err("adding, changing or removing a strong namespace requires a restart".to_owned());
+        }
         let rules = Rules::new(&changed, Some(&self.now()));
         self.changed.store(Some(Arc::new(rules)));
         self.is_changed.store(true, Release);
@@ -106,6 +111,10 @@ impl Namespaces {
     pub(crate) fn settings(&self) -> Vec<NamespaceSettings> {
         self.settings.lock().clone()
     }
+}
+
+fn strong(namespaces: &[NamespaceSettings]) -> BTreeMap<&str, &NamespaceSettings> {
+    namespaces.iter().filter(|one| one.strong).map(|one| (one.name.as_str(), one)).collect()
 }
 
 #[cfg(test)]

@@ -234,6 +234,7 @@ impl Rules {
                     one.name
                 ));
             }
+            one.check_strong(namespaces)?;
             let twice = names.insert(&one.name, one).or(prefixes.insert(&one.prefix, one));
             if let Some(other) = twice {
                 return Err(format!(

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::base::consistency::Consistency;
 use crate::caching::loads::Breaker;
 
+/// The default and the maximum of the longest lease, for locks and for strong namespaces.
+pub(crate) const LEASE_LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LEASE_LIMIT_MAX: Duration = Duration::from_secs(3600);
+
 /// A group of keys that share a prefix, and the rules that they follow. Pass it to
 /// [`NodeBuilder::namespace`](crate::NodeBuilder::namespace). [`NamespaceSettings`] has more rules.
 ///
@@ -76,6 +80,8 @@ pub struct NamespaceSettings {
     pub(crate) cascade: bool,
     pub(crate) compress: bool,
     pub(crate) max_memory: Option<u64>,
+    pub(crate) strong: bool,
+    pub(crate) lease_limit: Option<Duration>,
 }
 
 impl NamespaceSettings {
@@ -99,6 +105,8 @@ impl NamespaceSettings {
             cascade: false,
             compress: false,
             max_memory: None,
+            strong: false,
+            lease_limit: None,
         }
     }
 
@@ -200,6 +208,53 @@ impl NamespaceSettings {
     pub fn write(mut self, level: Consistency) -> Self {
         self.write = level;
         self
+    }
+
+    /// Makes the namespace *strong*: the lock group keeps its keys instead of the cache, and Redis commands on
+    /// them are linearizable through any node. The keys hold only strings, and a service reaches them as
+    /// [registers](crate::Cache::register). Only [`ttl`](Self::ttl) and [`lease_limit`](Self::lease_limit) apply
+    /// to such a namespace, and no other namespace may lie within it. Use the same settings on every node.
+    pub fn strong(mut self) -> Self {
+        self.strong = true;
+        self
+    }
+
+    /// Sets the longest expiry in a [strong](Self::strong) namespace, at most one hour. A cluster that is new or
+    /// has lost most of its voters refuses the namespace's writes for 1.03 times this long. Zero disables both,
+    /// for data that holds no locks. Default 60 s.
+    pub fn lease_limit(mut self, limit: Duration) -> Self {
+        self.lease_limit = Some(limit);
+        self
+    }
+
+    /// Returns the lease limit in milliseconds if the namespace is strong.
+    pub(crate) fn strong_limit_ms(&self) -> Option<u64> {
+        self.strong.then(|| self.lease_limit.unwrap_or(LEASE_LIMIT).as_millis() as u64)
+    }
+
+    /// Fails if the namespace has rules that do not fit its being strong or not.
+    pub(super) fn check_strong(&self, all: &[Self]) -> Result<(), String> {
+        let plain = Self {
+            strong: true,
+            ttl: self.ttl,
+            lease_limit: self.lease_limit,
+            ..Self::new(&self.name, &self.prefix)
+        };
+        let limit = self.lease_limit.unwrap_or(LEASE_LIMIT);
+        let problem = if !self.strong {
+            self.lease_limit.map(|_| "lease_limit applies only with strong = true".to_owned())
+        } else if *self != plain {
+            Some("a strong namespace takes only ttl and lease_limit, and has no source".to_owned())
+        } else if limit > LEASE_LIMIT_MAX || !limit.is_zero() && limit < Duration::from_secs(1) {
+            Some("lease_limit must be from 1s to 1h, or 0s for data that holds no locks".to_owned())
+        } else if !limit.is_zero() && self.ttl > Some(limit) {
+            Some("ttl must not exceed lease_limit".to_owned())
+        } else {
+            let inner =
+                all.iter().find(|other| other.name != self.name && other.prefix.starts_with(&self.prefix));
+            inner.map(|inner| format!("the namespace {:?} must not lie within a strong one", inner.name))
+        };
+        problem.map_or(Ok(()), |problem| Err(format!("namespace {:?}: {problem}", self.name)))
     }
 }
 

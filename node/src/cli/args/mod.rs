@@ -61,6 +61,8 @@ pub(crate) enum Command {
     ConfigHistory(QueryArgs),
     /// Remove a member that is permanently down from the cluster
     Forget(ForgetArgs),
+    /// Show the voters of the lock group, and the holders and waiters of locks
+    Locks(LocksArgs),
     /// Show recent cluster events
     Events(EventsArgs),
     /// Show concurrent writes that lost a conflict
@@ -118,6 +120,20 @@ pub(crate) struct DemoArgs {
     /// after for admin
     #[arg(long, default_value_t = 7400, value_parser = clap::value_parser!(u16).range(1024..))]
     pub(crate) base_port: u16,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LocksArgs {
+    /// Change the lock group instead of showing it
+    pub(crate) action: Option<LocksAction>,
+    #[command(flatten)]
+    pub(crate) ask: QueryArgs,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum LocksAction {
+    /// End the group before a downgrade. This deletes all locks, registers and strong keys
+    Reset,
 }
 
 #[derive(Debug, Args)]

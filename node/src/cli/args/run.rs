@@ -151,6 +151,14 @@ pub(crate) struct RunArgs {
     /// accepts the loss of writes: 2m or more, or never [default: 5m]
     #[arg(long, env = "RUMOUR_ACCEPT_LOSS_AFTER", value_name = "TIME", value_parser = time_or_never)]
     pub(crate) accept_loss_after: Option<Duration>,
+    /// The longest lease of a lock of the Rust API, from 1s to 1h; a new cluster grants none for that long
+    /// [default: 60s]
+    #[arg(long, env = "RUMOUR_LEASE_LIMIT", value_name = "TIME")]
+    pub(crate) lease_limit: Option<humantime::Duration>,
+    /// How many nodes with this cluster key can run at once; with that many members, a new cluster grants locks
+    /// of the Rust API at once, and with half or fewer it starts no lock group
+    #[arg(long, env = "RUMOUR_MAX_NODES", value_name = "N")]
+    pub(crate) max_nodes: Option<NonZeroUsize>,
     /// Maximum bytes per second for anti-entropy sync and for filling this node, such as 20mb [default:
     /// 256mb]
     #[arg(long, env = "RUMOUR_SYNC_RATE", value_name = "SIZE", value_parser = size)]

@@ -62,11 +62,11 @@ impl Acceptor {
     /// number and all earlier ones are decided.
     pub(crate) fn learn(&mut self, agreed: &Configuration) -> Learned {
         if let Some(known) = &self.agreed {
-            let contradicts = known.epoch() == agreed.epoch() && known != agreed;
+            let contradicts = known.position() == agreed.position() && known != agreed;
             if known.lineage() != agreed.lineage() || contradicts {
                 return Learned::Foreign;
             }
-            if known.epoch() >= agreed.epoch() {
+            if known.position() >= agreed.position() {
                 return Learned::Known;
             }
         }
@@ -92,7 +92,7 @@ impl Acceptor {
         if !makes_sense || self.learn(base) == Learned::Foreign {
             return Reply::NoSay;
         }
-        if let Some(agreed) = self.agreed.as_ref().filter(|agreed| agreed.epoch() > base.epoch()) {
+        if let Some(agreed) = self.agreed.as_ref().filter(|agreed| agreed.position() > base.position()) {
             return Reply::Agreed(agreed.clone());
         }
         let may_be_new = matches!(ask, Ask::Promise(_)) || next.recovers(base);

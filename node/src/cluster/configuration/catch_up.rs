@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::suspension::{Holder, Move};
 use super::{ClusterConfig, Notice, names_of};
 use crate::base::consistency::Consistency;
-use crate::cluster::placement::{Configuration, Lineage, Replicas, RingEpoch, Share};
+use crate::cluster::placement::{Configuration, GroupRecord, Lineage, Replicas, RingEpoch, Share};
 use crate::cluster::slot_set::SlotSet;
 
 /// A node's progress through its cluster's configurations. It accompanies every response that counts towards
@@ -51,6 +51,9 @@ pub(crate) struct OwnerProgress {
     /// then.
     pub(crate) caught_up_at: Hlc,
     pub(crate) has_moved_on: bool,
+    /// A member's clock when it reported knowing the latest configuration, or `Hlc::MAX` until then. It has sent
+    /// its earlier writes to the former owners.
+    pub(crate) informed_at: Hlc,
 }
 
 /// The result of trying to move on.
@@ -185,7 +188,10 @@ impl ClusterConfig {
         let (stands, placed) = (self.stands(incarnation), Some(owners.placed()));
         let told = self.progress.others.get(&incarnation).filter(|_| stands.caught_up >= placed);
         let was_member = owners.former_members().iter().any(|member| member.incarnation == incarnation);
+        let informed = self.progress.others.get(&incarnation).filter(|told| told.known >= placed);
+        let uninformed = if owners.configuration().names(incarnation) { Hlc::MAX } else { Hlc::ZERO };
         OwnerProgress {
+            informed_at: informed.map_or(uninformed, |told| told.since),
             was_complete: was_member && stands.caught_up >= owners.former_epoch(),
             caught_up_at: told.map_or(Hlc::MAX, |told| told.caught_up_at),
             has_moved_on: stands.moved_on >= placed,
@@ -215,10 +221,12 @@ impl ClusterConfig {
         members.iter().chain(former.into_iter().flat_map(|former| &former.members))
     }
 
-    /// Returns the current and former members, and the missing nodes of the suspension.
+    /// Returns the current and former members, the missing nodes of the suspension, and the voters of the
+    /// lock group.
     pub(super) fn known_nodes(&self) -> impl Iterator<Item = &Share> {
         self.current_and_former_members()
             .chain(self.suspension().into_iter().flat_map(|suspension| &suspension.missing))
+            .chain(self.group().into_iter().flat_map(GroupRecord::all_voters))
     }
 
     /// Checks whether this node has caught up, and returns `true` if it just did. `given` returns the time,
@@ -263,11 +271,11 @@ impl ClusterConfig {
         is_past_self || self.ended.contains(member.incarnation)
     }
 
-    /// Returns the incarnations of the other members, except those known to be dead.
-    pub(crate) fn other_live_members(&self) -> Vec<u64> {
+    /// Returns the incarnations of the other members, each with whether it is known to be dead.
+    pub(crate) fn other_members(&self) -> Vec<(u64, bool)> {
         let members = self.configuration().map(Configuration::members).unwrap_or_default();
-        let others = members.iter().filter(|member| member.node != self.me.node && !self.is_dead(member));
-        others.map(|member| member.incarnation).collect()
+        let others = members.iter().filter(|member| member.node != self.me.node);
+        others.map(|member| (member.incarnation, self.is_dead(member))).collect()
     }
 
     /// Returns the members that are known to be dead.
@@ -396,7 +404,7 @@ impl ClusterConfig {
     }
 
     /// Whether the members are ready for another change.
-    pub(super) fn is_settled(&self) -> bool {
+    pub(crate) fn is_settled(&self) -> bool {
         let Some(known) = self.configuration() else { return false };
         let has_caught_up =
             |member: &&Share| self.stands(member.incarnation).caught_up >= Some(known.placed());

@@ -36,11 +36,26 @@ pub(super) struct History {
     changes: VecDeque<ConfigurationChange>,
     latest: Option<Configuration>,
     names: BTreeSet<NodeId>,
+    is_latest_new: bool,
 }
 
 impl History {
     pub(super) fn changes(&self) -> impl Iterator<Item = &ConfigurationChange> {
         self.changes.iter()
+    }
+
+    pub(super) fn latest(&self) -> Option<&Configuration> {
+        self.latest.as_ref()
+    }
+
+    /// Returns the latest change, unless it has been taken before.
+    pub(super) fn take_latest(&mut self) -> Option<ConfigurationChange> {
+        std::mem::take(&mut self.is_latest_new).then(|| self.changes.back().cloned()).flatten()
+    }
+
+    /// Records a configuration that differs from the latest only in its lock group. It is not listed.
+    pub(super) fn amend(&mut self, configuration: Configuration) {
+        self.latest = Some(configuration);
     }
 
     /// Returns whether a node of this name is known to have been a member of the current cluster.
@@ -84,6 +99,6 @@ impl History {
         if self.changes.len() > CHANGES_LIMIT {
             self.changes.pop_front();
         }
-        self.latest = Some(configuration.clone());
+        (self.latest, self.is_latest_new) = (Some(configuration.clone()), true);
     }
 }

@@ -71,7 +71,9 @@ impl ClusterConfig {
 
     /// Answers a request for a lease.
     pub(crate) fn grants_lease(&self, request: LeaseRequest) -> bool {
-        self.lease_request() == Some(request) && self.is_member() && self.undecided().is_none()
+        // An amendment of the lock group's record keeps the epoch, and suspends no slot.
+        let is_current = self.undecided().is_none_or(|next| next.epoch() == request.epoch);
+        self.lease_request() == Some(request) && self.is_member() && is_current
     }
 
     /// Records a member's grant of a request sent at `asked_ms`. Returns whether the lease was extended.

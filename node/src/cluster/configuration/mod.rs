@@ -16,6 +16,7 @@ mod coverage;
 mod ended;
 mod filling;
 mod founding;
+mod group;
 mod history;
 mod lease;
 mod maintenance;
@@ -44,6 +45,8 @@ pub(crate) use catch_up::{ConfigProgress, MoveOn, OwnerProgress};
 pub use coverage::Coverage;
 use ended::{End, Ended};
 pub(crate) use founding::{Candidacy, Founding};
+use group::GroupState;
+pub(crate) use group::{Declared, FoundingObstacle, GroupView, LockSettings};
 pub use history::ConfigurationChange;
 use history::History;
 use lease::Lease;
@@ -80,6 +83,7 @@ pub(crate) struct ClusterConfigSettings {
     pub(crate) trial: Duration,
     /// How long suspended slots wait for missing nodes. `None` waits forever.
     pub(crate) accept_loss_after: Option<Duration>,
+    pub(crate) locks: LockSettings,
 }
 
 /// An event to report to operators.
@@ -144,6 +148,7 @@ pub(crate) struct ClusterConfig {
     filled: Option<SlotSet>,
     is_ready_early: bool,
     lease: Lease,
+    group: GroupState,
     /// When this node learned of the latest addition to the suspension.
     suspended_since_ms: Option<u64>,
     /// When the suspension's timeout started, as an instant and as wall clock time.
@@ -167,6 +172,7 @@ struct Peer {
     may_elect: bool,
     /// Whether the peer has asked to be removed.
     departs: bool,
+    declared: Declared,
 }
 
 struct Attempt {
@@ -199,6 +205,7 @@ impl ClusterConfig {
             filled: None,
             is_ready_early: false,
             lease: Lease::default(),
+            group: GroupState::default(),
             suspended_since_ms: None,
             loss_timer: None,
             drained: BTreeSet::new(),
@@ -235,6 +242,11 @@ impl ClusterConfig {
     /// Returns the configurations that this node has adopted, oldest first.
     pub(crate) fn history(&self) -> impl Iterator<Item = &ConfigurationChange> {
         self.history.changes()
+    }
+
+    /// Returns the latest change of the members or the suspension, unless it has been taken before.
+    pub(crate) fn take_change(&mut self) -> Option<ConfigurationChange> {
+        self.history.take_latest()
     }
 
     /// Removes and returns the pending notices.
@@ -315,9 +327,9 @@ impl ClusterConfig {
         if self.closed || self.ended.contains(from) {
             return (Reply::NoSay, Heard::Nothing);
         }
-        let before = self.configuration().map(Configuration::epoch);
+        let before = self.configuration().map(Configuration::position);
         let reply = self.acceptor.answer(from, request);
-        let heard = match self.configuration().map(Configuration::epoch) == before {
+        let heard = match self.configuration().map(Configuration::position) == before {
             true => Heard::Nothing,
             false => self.adopted(now_ms),
         };
@@ -365,6 +377,7 @@ impl ClusterConfig {
             return (Vec::new(), self.found_alone(now_ms));
         }
         self.record_absences(alive, now);
+        self.count_quiet_time(now);
         self.note_newcomers(now, now_ms);
         self.note_former_owners();
         self.note_blocker(now, now_ms);
@@ -379,7 +392,9 @@ impl ClusterConfig {
         if self.attempt.is_some() || self.paused_until.is_some_and(|until| now < until) {
             return (Vec::new(), Heard::Nothing);
         }
-        let Some(wish) = self.due_proposal(now, now_ms) else { return (Vec::new(), Heard::Nothing) };
+        let Some(wish) = self.due_proposal(now, now_ms).or_else(|| self.group_proposal()) else {
+            return (Vec::new(), Heard::Nothing);
+        };
         let Some(proposal) = Proposal::new(&mut self.acceptor, wish) else {
             return (Vec::new(), Heard::Nothing);
         };
@@ -430,6 +445,15 @@ impl ClusterConfig {
     /// Updates the state after a new configuration has become the latest.
     fn adopted(&mut self, now_ms: u64) -> Heard {
         (self.attempt, self.wished, self.paused_until, self.failures) = (None, None, None, 0);
+        let before = self.history.latest().cloned();
+        let Some(known) = self.acceptor.agreed().cloned() else { return Heard::News };
+        self.follow_group(before.as_ref().filter(|before| before.precedes(&known)));
+        if before.is_some_and(|before| (before.lineage(), before.epoch()) == (known.lineage(), known.epoch()))
+        {
+            // Only the record of the lock group has changed.
+            self.history.amend(known);
+            return Heard::News;
+        }
         self.report_unclaimed_loss();
         let Some(configuration) = self.acceptor.agreed() else { return Heard::News };
         self.history.note(configuration, now_ms);
@@ -440,7 +464,7 @@ impl ClusterConfig {
         self.is_ready_early &= before.is_some();
         // If this node skipped a configuration, other nodes may have held its slots under it, so `filled` is
         // reset.
-        let is_next = before.is_some_and(|before| before.precedes(configuration));
+        let is_next = before.is_some_and(|before| before.precedes_in_placement(configuration));
         let holds = self.slot_state().holds;
         self.filled = self.filled.take().filter(|_| is_next).map(|filled| &filled & &holds);
         // In a skipped configuration, a similar suspension may have ended and started again.

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::ended::End;
 use super::founding::Campaign;
 use super::lease::Lease;
-use super::{ClusterConfig, ConfigProgress, Heard, Peer};
-use crate::cluster::placement::{Configuration, RingEpoch, Share};
+use super::{ClusterConfig, ConfigProgress, Declared, Heard, Peer};
+use crate::cluster::placement::{Configuration, Quiet, RingEpoch, Share};
 
 /// The cluster state that two nodes exchange when they connect and whenever it changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,6 +49,9 @@ pub(crate) struct StandingExtension {
     announced: BTreeMap<u64, Option<Duration>>,
     /// Whether the sender has drained the suspended slots of its configuration.
     has_drained: bool,
+    declared: Declared,
+    /// The evidence that no lease is left, under the sender's configuration.
+    quiet: Quiet,
 }
 
 impl ClusterConfig {
@@ -56,7 +59,12 @@ impl ClusterConfig {
     pub(super) fn all_speak_version_3(&self) -> bool {
         let is_known =
             |member: &Share| self.announced.contains_key(&member.incarnation) || self.is_dead(member);
-        self.suspension().is_some() || self.current_and_former_members().all(is_known)
+        self.needs_version_3() || self.current_and_former_members().all(is_known)
+    }
+
+    /// Returns whether the configuration has parts that wire version 2 cannot carry.
+    pub(crate) fn needs_version_3(&self) -> bool {
+        self.suspension().is_some() || self.group().is_some()
     }
 
     /// Returns the standing to send to a peer's incarnation. The caller must set `clock`.
@@ -77,6 +85,8 @@ impl ClusterConfig {
             extension: StandingExtension {
                 announced,
                 has_drained: self.drained.contains(&self.me.incarnation),
+                declared: self.settings.locks.declared.clone(),
+                quiet: self.quiet(),
             },
         }
     }
@@ -116,10 +126,16 @@ impl ClusterConfig {
         let known = configuration.as_ref().map(|known| (known.lineage(), known.epoch()));
         self.reported(share.incarnation, ConfigProgress { known, caught_up, moved_on }, clock);
         let may_elect = configuration.is_none() && campaign.is_some();
+        if configuration.is_some() && configuration.as_ref() == self.configuration() {
+            self.merge_quiet(extension.quiet);
+        }
         if let Some(theirs) = configuration.filter(|_| extension.has_drained) {
             self.note_drained(share.incarnation, theirs.epoch());
         }
-        self.peers.insert(share.node.clone(), Peer { share, connected: true, may_elect, departs });
+        self.peers.insert(
+            share.node.clone(),
+            Peer { share, connected: true, may_elect, departs, declared: extension.declared },
+        );
         self.note_announced(extension.announced);
         heard
     }

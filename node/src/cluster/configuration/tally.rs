@@ -19,13 +19,40 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use super::catch_up::Stands;
 use super::suspension::intersect_every_quorum;
 use super::{ClusterConfig, ConfigProgress};
 use crate::base::consistency::{Consistency, Tally};
 use crate::cluster::placement::{Owners, RingEpoch, Share};
 
+/// The number of earlier items with which [`ClusterConfig::distinct`] compares each item.
+const COMPARED_LIMIT: usize = 16;
+
 impl ClusterConfig {
+    /// Returns whether the same responses give the same tally in two slots.
+    pub(crate) fn are_alike(&self, one: u16, other: u16) -> bool {
+        self.owners.as_ref().is_none_or(|owners| owners.are_alike(one, other))
+    }
+
+    /// Leaves out items that are equal to an earlier one in an [alike](Self::are_alike) slot, so that a batch
+    /// needs one tally for each set of owners and not one for each key. Some duplicates may remain.
+    pub(crate) fn distinct<T>(
+        &self,
+        items: impl Iterator<Item = (u16, T)>,
+        are_equal: impl Fn(&T, &T) -> bool,
+    ) -> Vec<(u16, T)> {
+        let mut distinct: Vec<(u16, T)> = Vec::new();
+        for (slot, item) in items {
+            let mut earlier = distinct.iter().take(COMPARED_LIMIT);
+            if !earlier.any(|(other, earlier)| self.are_alike(slot, *other) && are_equal(&item, earlier)) {
+                distinct.push((slot, item));
+            }
+        }
+        distinct
+    }
+
     /// Returns the tally of a write that this node made in `slot`. `by` holds the incarnations that
     /// acknowledged it, each with its progress at that time.
     pub(crate) fn tally_write(
@@ -165,7 +192,7 @@ impl ClusterConfig {
 /// The owners of one slot that have answered.
 struct Counted<'a> {
     owners: usize,
-    answered: Vec<(&'a Share, Stands)>,
+    answered: SmallVec<[(&'a Share, Stands); 3]>,
 }
 
 impl<'a> Counted<'a> {

@@ -92,6 +92,18 @@ impl Owners {
         if self.are_slots_alike() && !slots.is_empty() { SlotSet::all() } else { slots }
     }
 
+    /// Returns whether two slots have the same owners, former owners and suspension.
+    pub(crate) fn are_alike(&self, one: u16, other: u16) -> bool {
+        let have_same = |rows: &Rows| {
+            let (one, other) = (rows.of(one), rows.of(other));
+            one.len() == other.len() && one.iter().all(|owner| other.contains(owner))
+        };
+        self.are_slots_alike()
+            || have_same(&self.now)
+                && have_same(&self.before)
+                && self.configuration.is_suspended(one) == self.configuration.is_suspended(other)
+    }
+
     fn are_slots_alike(&self) -> bool {
         matches!((&self.now, &self.before), (Rows::Alike(_), Rows::Alike(_)))
             && self.configuration.suspension().is_none()

@@ -16,6 +16,7 @@
 
 mod configuration;
 mod fair;
+mod group;
 mod lookup;
 mod memo;
 mod rendezvous;
@@ -31,6 +32,9 @@ use crate::cluster::slot_set::SlotSet;
 pub(crate) use configuration::ZONE_BYTES_LIMIT;
 pub use configuration::{
     Configuration, Former, InvalidConfiguration, Lineage, MEMBERS_LIMIT, RingEpoch, Share,
+};
+pub(crate) use group::{
+    Doubt, GroupRecord, HeritageId, LogPosition, Origin, Quiet, VOTERS_LIMIT, incarnations,
 };
 pub(crate) use lookup::Owners;
 use rendezvous::{Field, Spread};

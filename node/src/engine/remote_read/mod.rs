@@ -180,7 +180,7 @@ pub struct PinGuard {
 }
 
 impl PinGuard {
-    pub(super) fn new(engine: &Arc<Replica>, keys: Vec<Bytes>) -> Self {
+    pub(crate) fn new(engine: &Arc<Replica>, keys: Vec<Bytes>) -> Self {
         engine.store.pin(&keys);
         let mut kept = Self::none();
         kept.keys = Some((Arc::clone(engine), keys));
@@ -227,7 +227,12 @@ impl fmt::Debug for PinGuard {
 impl Drop for PinGuard {
     fn drop(&mut self) {
         let Some((engine, keys)) = &self.keys else { return };
-        engine.store.unpin(keys);
+        // A copy that stayed would be sent again whole, when the owners may have evicted later changes to it.
+        for (index, acknowledged) in engine.store.unpin(keys) {
+            if engine.store.version(&keys[index]) == Some(acknowledged) {
+                engine.release(&keys[index], None);
+            }
+        }
         self.copies.iter().for_each(|(key, version)| engine.release(key, Some(*version)));
     }
 }

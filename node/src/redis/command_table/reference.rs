@@ -5,10 +5,11 @@ use std::fmt::Write as _;
 use super::COMMANDS;
 
 /// The files with handlers of `RUMOUR.*` commands. A handler's doc comment begins with the syntax.
-const HANDLERS: [&str; 3] = [
+const HANDLERS: [&str; 4] = [
     include_str!("../commands/connection/consistency.rs"),
     include_str!("../commands/loading/mod.rs"),
     include_str!("../commands/server/namespace.rs"),
+    include_str!("../commands/strings/fence.rs"),
 ];
 
 const HEAD: &str = "\

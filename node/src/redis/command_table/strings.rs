@@ -3,9 +3,10 @@
 use super::common::{ALL_SUCCEED, MULTI_SHARD};
 use super::cost;
 use crate::redis::command::category::STRING;
-use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
+use crate::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
-use crate::redis::commands::strings::{get, incr, range, set};
+use crate::redis::commands::generic::del;
+use crate::redis::commands::strings::{fence, get, incr, range, set};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("append", 3, WRITE | DENYOOM | FAST, STRING)
@@ -25,6 +26,15 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "1.0.0", cost::COUNTER, "Subtracts an integer from a counter.")
         .keys(Keys::ONE)
         .run(incr::decrby),
+    Command::new("delex", -2, WRITE | FAST, STRING)
+        .doc(
+            "string",
+            "8.4.0",
+            cost::VALUE,
+            "Deletes a key, optionally only if it has or lacks a given value.",
+        )
+        .keys(Keys::ONE)
+        .run(del::delex),
     Command::new("get", 2, READONLY | FAST, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Returns the value of a key.")
         .keys(Keys::ONE)
@@ -89,12 +99,21 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .blind_write(|_| true)
         .run(set::psetex),
+    Command::new("rumour.fence", 3, READONLY | FAST | NO_MULTI, STRING)
+        .doc(
+            "string",
+            "7.4.0",
+            cost::VALUE,
+            "Returns the fencing token of a strong key if it has the given value.",
+        )
+        .keys(Keys::ONE)
+        .run(fence::fence),
     Command::new("set", -3, WRITE | DENYOOM, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Writes a string, replacing a value of any type.")
         .keys(Keys::ONE)
         .blind_write(set::is_blind_set)
         .if_absent(set::sets_if_absent)
-        .reads_before(|_, args| args.from(3).filter(|option| option.eq_ignore_ascii_case(b"get")).count())
+        .reads_before(|_, args| usize::from(args.from(3).any(|option| option.eq_ignore_ascii_case(b"get"))))
         .run(set::set),
     Command::new("setex", 4, WRITE | DENYOOM, STRING)
         .doc("string", "2.0.0", cost::VALUE, "Writes a string that expires after a number of seconds.")

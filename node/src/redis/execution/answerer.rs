@@ -9,14 +9,18 @@ use tokio::time::Instant;
 use super::executor::Executor;
 use super::remote_read::single_key_read;
 use crate::base::worker;
-use crate::engine::Engine;
+use crate::engine::{Engine, Outcome};
 use crate::redis::command_table::COMMANDS;
-use crate::redis::protocol::{BufferShare, Parser, Protocol, Reply};
+use crate::redis::protocol::{Args, BufferShare, Parser, Protocol, Reply};
 use crate::redis::server_state::ServerState;
 
 /// The maximum total size of the replies to one message. The largest value fits. Beyond the limit, the other
 /// node fetches the keys instead.
 const REPLIES_BYTES_LIMIT: usize = 9 * 1024 * 1024;
+
+/// The maximum size of the reply to a short command, and of all replies to a pipeline of them.
+const SHORT_REPLY_BYTES_LIMIT: usize = 64 * 1024;
+const SHORT_REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 
 /// Executes commands for other nodes, on the engine of this node and without a connection.
 #[derive(Debug)]
@@ -34,21 +38,55 @@ impl QueryExecutor {
     /// Returns the reply to each command. A reply is `None` if the command is not a single-key read, if this
     /// node does not hold the whole key, or if the replies are too long.
     pub(crate) async fn answer(&self, commands: Vec<Bytes>, resp3: bool) -> Vec<Option<Bytes>> {
-        let addr = self.server.local_addr;
-        let client = self.server.clients.unlisted(addr, addr, Instant::now());
-        let mut executor = Executor::new(Arc::clone(&self.server), client);
-        executor.session.protocol = if resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        let mut executor = self.executor(resp3);
         let (mut replies, mut room) = (Vec::with_capacity(commands.len()), REPLIES_BYTES_LIMIT);
         for command in commands {
             if !replies.is_empty() {
                 // Yield between commands, so that other tasks can run.
                 worker::yield_between_steps().await;
             }
-            let reply = answer(&mut executor, &command, room);
+            let (mut parser, mut input) = (Parser::new(&self.server.buffer_budget), BytesMut::from(command));
+            let (args, mut output) = (parser.next(&mut input, true).ok().flatten(), BytesMut::new());
+            let outcome =
+                args.and_then(|args| execute(&mut executor, args, Patience::Long, (&mut output, room)));
+            let reply = outcome.map(|_| output.freeze());
             room -= reply.as_ref().map_or(0, Bytes::len);
             replies.push(reply);
         }
         replies
+    }
+
+    /// Like [`answer`](Self::answer), for a pipeline of short commands. Returns the outcome of each command,
+    /// and all replies. Stops at the first malformed command, or after `limit` commands.
+    pub(crate) fn answer_short(
+        &self,
+        commands: Bytes,
+        resp3: bool,
+        limit: usize,
+    ) -> (Vec<Option<Outcome>>, Bytes) {
+        let (mut executor, mut parser) = (self.executor(resp3), Parser::new(&self.server.buffer_budget));
+        let mut output = BytesMut::with_capacity(4 * commands.len().min(SHORT_REPLY_BYTES_LIMIT));
+        let (mut input, mut outcomes) = (BytesMut::from(commands), Vec::new());
+        executor.session.engine.freeze_time();
+        while outcomes.len() < limit {
+            if parser.look_ahead(&mut input, true) > 1 {
+                executor.session.engine.prefetch(parser.ahead(&input).filter_map(|args| args.get(1)));
+            }
+            let Ok(Some(args)) = parser.next(&mut input, true) else { break };
+            let has_room = output.len() + SHORT_REPLY_BYTES_LIMIT <= SHORT_REPLIES_BYTES_LIMIT;
+            let to = (&mut output, SHORT_REPLY_BYTES_LIMIT);
+            outcomes.push(has_room.then(|| execute(&mut executor, args, Patience::Short, to)).flatten());
+        }
+        (outcomes, output.freeze())
+    }
+
+    fn executor(&self, resp3: bool) -> Executor {
+        let addr = self.server.local_addr;
+        let client = self.server.clients.unlisted(addr, addr, Instant::now());
+        let mut executor = Executor::new(Arc::clone(&self.server), client);
+        executor.session.protocol = if resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        executor.stats.lookups().set_peer();
+        executor
     }
 
     /// Charges `message` to the buffer budget until it is sent. Returns `None` if messages to slow nodes have
@@ -71,26 +109,42 @@ impl AsRef<[u8]> for Counted {
     }
 }
 
-fn answer(executor: &mut Executor, command: &[u8], room: usize) -> Option<Bytes> {
-    let (mut parser, mut input) =
-        (Parser::new(&executor.session.server.buffer_budget), BytesMut::from(command));
-    let args = parser.next(&mut input, true).ok().flatten()?;
+/// Whether a command may take a millisecond or more.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Patience {
+    Short,
+    Long,
+}
+
+/// Executes a command and appends its reply of at most `room` bytes to `output`. Returns `None` and appends
+/// nothing if the other node must read the key in another way.
+fn execute(
+    executor: &mut Executor,
+    args: Args<'_>,
+    patience: Patience,
+    (output, room): (&mut BytesMut, usize),
+) -> Option<Outcome> {
     let (command, key) = single_key_read(args)?;
-    if !executor.session.engine.is_serving() || !executor.session.engine.has_full_state(key) {
-        return None;
-    }
-    let mut output = BytesMut::new();
-    let mut reply = Reply::new(&mut output, executor.session.protocol).within(room);
     let takes_long = executor.takes_long(command, args);
-    let result = executor.handle(command, takes_long, args, &mut reply);
-    if reply.overflowed() || executor.session.deferred.take().is_some() {
+    let engine = &executor.session.engine;
+    if !engine.is_serving() || !engine.has_full_state(key) || takes_long && patience == Patience::Short {
         return None;
     }
+    let start = output.len();
+    let mut reply = Reply::new(output, executor.session.protocol).within(room);
+    executor.stats.lookups().count_next(1);
+    let result = executor.handle(command, takes_long, args, &mut reply);
+    let (hits, _) = executor.stats.lookups().take();
+    let is_answered = executor.session.deferred.take().is_none() && !reply.overflowed();
     if let Err(error) = result {
         reply.restart();
         reply.error(&error.to_string());
     }
-    (output.len() <= room).then(|| output.freeze())
+    if !is_answered || output.len() - start > room {
+        output.truncate(start);
+        return None;
+    }
+    Some(Outcome { reply_bytes: (output.len() - start) as u32, is_hit: hits > 0 })
 }
 
 #[cfg(test)]
@@ -104,7 +158,8 @@ mod tests {
     fn query(request: &str) -> Option<Query> {
         let (mut parser, mut input) =
             (Parser::default(), BytesMut::from(format!("{request}\r\n").as_bytes()));
-        query_for_owner(parser.next(&mut input, true).expect("it is one").expect("it is whole"))
+        let args = parser.next(&mut input, true).expect("it is one").expect("it is whole");
+        query_for_owner(args, &mut BytesMut::new())
     }
 
     fn commands(requests: &[&str]) -> Vec<Bytes> {
@@ -156,6 +211,23 @@ mod tests {
         assert!(replies[3].as_ref().is_some_and(|reply| reply.starts_with("-WRONGTYPE")), "{replies:?}");
         assert_eq!(replies[4..], [None, None]);
         assert_eq!(answer(&answerer, asked, false)[1].as_deref(), Some(r"*1\r\n$1\r\na\r\n"));
+    }
+
+    #[test]
+    fn pipeline_of_short_commands_reports_hits_and_leaves_out_long_replies() {
+        let engine = Engine::offline(engine_at(1, 1_000_000));
+        put(&engine, b"a");
+        let long = vec![b'x'; SHORT_REPLY_BYTES_LIMIT + 1];
+        engine.set(b"long", long.into(), SetOptions::default()).expect("it serves");
+        let mut pipeline = commands(&["SISMEMBER set b", "GET long", "SCARD none"]).concat();
+        pipeline.extend_from_slice(b"DEL set\r\nSCARD set\r\n*1\r\n$x\r\nSCARD set\r\n");
+        let answerer = QueryExecutor::new(engine.clone());
+        let (outcomes, replies) = answerer.answer_short(pipeline.clone().into(), false, 10);
+        let hits = Vec::from_iter(outcomes.iter().map(|outcome| outcome.map(|outcome| outcome.is_hit)));
+        assert_eq!(hits, [Some(true), None, Some(false), None, Some(true)]);
+        assert_eq!(replies, ":0\r\n:0\r\n:1\r\n");
+        assert_eq!(answerer.answer_short(pipeline.into(), false, 2).0.len(), 2);
+        assert_eq!(engine.namespace(b"set").1.hits, 0, "the node that forwards counts the lookups");
     }
 
     #[test]

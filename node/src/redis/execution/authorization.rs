@@ -90,7 +90,8 @@ impl Asked<'_> {
             "copy" => (at == 0, at > 0),
             _ if self.command.stores_result || name == "rumour.set" => (at > 0, at == 0),
             "rename" | "renamenx" | "smove" if at > 0 => (false, true),
-            "set" => (has(3, b"get"), true),
+            "set" => (has(3, b"get") || has(3, b"ifeq") || has(3, b"ifne"), true),
+            "delex" => (self.args.len() > 2, true),
             "zadd" => (has(2, b"incr"), true),
             _ => (READ_WRITE_COMMANDS.contains(&name), true),
         };

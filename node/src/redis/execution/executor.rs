@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use tokio::time::Instant;
 
 use super::authorization::authorize;
 use super::connection_stats::ConnectionStats;
 use super::shown_request::for_display;
-use super::sources;
 use super::transaction::{Queued, Transaction, TransactionState};
 use super::unknown_command::{unknown_command, unknown_subcommand};
+use super::{sources, strong};
 use crate::base::worker;
+use crate::engine::QueryAnswer;
 use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
@@ -31,7 +32,7 @@ pub(crate) struct Executor {
     pub(crate) transaction: TransactionState,
     pub(crate) stats: ConnectionStats,
     /// An owner's reply to the current request. If set, the request is not executed locally.
-    pub(crate) answer: Option<Bytes>,
+    pub(crate) answer: Option<QueryAnswer>,
     finder: CommandFinder,
     /// The bytes of earlier replies that the client has not read yet.
     backlog: usize,
@@ -122,8 +123,11 @@ impl Executor {
         }
         self.check_mode(command)?;
         self.check_loading(command)?;
-        if command.has(flag::DENYOOM) {
-            self.session.engine.check_memory()?;
+        if command.has(flag::DENYOOM)
+            && let Err(error) = self.session.engine.check_memory()
+            && !strong::is_strong(&self.session.engine, command, args)
+        {
+            return Err(error.into());
         }
         Ok(Some(command))
     }
@@ -161,6 +165,7 @@ impl Executor {
         self.stats.reject(&self.session, COMMANDS.named(args), args);
         if args.at(0).eq_ignore_ascii_case(b"exec") {
             self.transaction.reset();
+            self.session.strong_watches.clear();
             return CommandError::ExecRefused(Box::new(error));
         }
         self.transaction.fail();
@@ -231,6 +236,9 @@ impl Executor {
         self.stats.begin(&self.session.engine, command, args);
         let result = match answer {
             Some(answer) => self.relay_reply(&answer, command.key_args(args).next(), reply),
+            None if strong::is_strong(&self.session.engine, command, args) => {
+                strong::defer(&mut self.session, &self.transaction, command, args, reply)
+            }
             None if self.session.engine.has_sources() => sources::defer(&self.session, command, args)
                 .and_then(|deferred| {
                     self.session.deferred = deferred;
@@ -308,16 +316,15 @@ impl Executor {
     /// Relays an owner's reply for `key` to the client.
     fn relay_reply(
         &self,
-        answer: &[u8],
+        QueryAnswer { reply: answer, is_hit }: &QueryAnswer,
         key: Option<&[u8]>,
         reply: &mut Reply<'_>,
     ) -> Result<(), CommandError> {
         key.into_iter().for_each(|key| self.session.engine.record_remote_read(key));
-        // Count a hit: an owner only answers in place of sending a key if the key exists and is large.
-        if self.stats.lookups().looked(|| true).is_some()
+        if self.stats.lookups().looked(|| *is_hit).is_some()
             && let Some(key) = key
         {
-            self.session.engine.count_lookup(key, true);
+            self.session.engine.count_lookup(key, *is_hit);
         }
         match answer.strip_prefix(b"-") {
             Some(error) => Err(CommandError::Answered(String::from_utf8_lossy(error).trim_end().to_owned())),
@@ -337,12 +344,22 @@ impl Executor {
     ) -> Result<(), CommandError> {
         match control {
             Control::Multi => self.transaction.multi()?,
+            Control::Exec if strong::is_strong_transaction(&self.session, &self.transaction) => {
+                return strong::exec(&mut self.session, &mut self.transaction);
+            }
             Control::Exec => return self.exec(reply),
-            Control::Discard => self.transaction.discard()?,
+            Control::Discard => {
+                self.transaction.discard()?;
+                self.session.strong_watches.clear();
+            }
             Control::Watch => self.transaction.watch(&self.session.engine, args.from(1))?,
-            Control::Unwatch => self.transaction.unwatch(),
+            Control::Unwatch => {
+                self.transaction.unwatch();
+                self.session.strong_watches.clear();
+            }
             Control::Reset => {
                 self.transaction.reset();
+                self.session.strong_watches.clear();
                 self.session.reset();
                 reply.switch_to(self.session.protocol);
                 reply.simple("RESET");

@@ -2,10 +2,8 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
-
 use super::transaction::TransactionState;
-use crate::engine::PinGuard;
+use crate::engine::{PinGuard, QueryAnswer};
 use crate::error::CacheError;
 use crate::redis::command::{Command, flag};
 use crate::redis::command_table::COMMANDS;
@@ -17,7 +15,7 @@ pub(crate) struct FetchedKeys {
     /// The number of following requests whose keys are already fetched or not needed.
     pub(crate) followers: usize,
     /// For each request, the owner's reply if the owner sent a reply instead of the key.
-    pub(crate) answers: VecDeque<Option<Bytes>>,
+    pub(crate) answers: VecDeque<Option<QueryAnswer>>,
     /// A guard that prevents eviction of the keys until the writes are confirmed, or the error from fetching
     /// them.
     pub(crate) pins: Option<Result<PinGuard, CacheError>>,
@@ -36,6 +34,7 @@ impl FetchedKeys {
 
     /// Fails if fetching the keys failed. Also fails if some owners did not respond and the reply might
     /// report one of their keys as missing.
+    #[inline]
     pub(crate) fn check(&self, args: Args<'_>, transaction: &TransactionState) -> Result<(), CacheError> {
         let pins = match &self.pins {
             Some(Ok(pins)) if pins.is_in_doubt() => pins,

@@ -14,6 +14,7 @@ mod pipeline;
 mod remote_read;
 mod shown_request;
 mod sources;
+mod strong;
 mod transaction;
 mod unknown_command;
 

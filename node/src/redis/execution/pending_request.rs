@@ -1,10 +1,12 @@
 //! Requests whose keys are not on this node. Decides which keys to fetch, and which following requests share
 //! the fetch.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 
 use super::fetched_keys::FetchedKeys;
 use super::remote_read::query_for_owner;
+use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Query};
@@ -12,6 +14,9 @@ use crate::redis::command::{Command, Keys, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
 use crate::redis::session::Session;
+
+/// The keys of a request. Most requests have one.
+type KeyList<'a> = SmallVec<[&'a [u8]; 4]>;
 
 /// A request that is executed once its keys have been fetched.
 #[derive(Debug)]
@@ -21,6 +26,8 @@ pub(crate) struct PendingRequest {
     /// For this request and each follower, the query that an owner can answer instead of sending the key, if
     /// any. The key of a query is not in `keys`.
     queries: Vec<Option<Query>>,
+    /// The spare room for further queries.
+    buffer: BytesMut,
     access: Access,
     /// The consistency level, which sets how many owners are asked.
     level: Consistency,
@@ -33,17 +40,18 @@ pub(crate) struct PendingRequest {
 impl PendingRequest {
     /// Returns the request with the keys to fetch because they were evicted here or belong to other owners.
     /// Returns `None` if it can be executed now.
-    pub(crate) fn of<'a>(
-        args: Args<'a>,
-        session: &Session,
-        transaction: &'a TransactionState,
-    ) -> Option<Self> {
+    #[inline]
+    pub(crate) fn of(args: Args<'_>, session: &Session, transaction: &TransactionState) -> Option<Self> {
         let engine = &session.engine;
-        let asks = engine.asks_others();
-        if !(engine.has_evicted_keys() || !engine.serves_all() || asks) || !session.authenticated {
-            return None;
-        }
-        let command = COMMANDS.named(args)?;
+        // This check is inlined, because it is all that most requests need.
+        let may_lack = engine.has_evicted_keys() || !engine.serves_all() || engine.asks_others();
+        if may_lack && session.authenticated { Self::if_lacking(args, session, transaction) } else { None }
+    }
+
+    #[inline(never)]
+    fn if_lacking<'a>(args: Args<'a>, session: &Session, transaction: &'a TransactionState) -> Option<Self> {
+        let engine = &session.engine;
+        let command = COMMANDS.named(args).filter(|command| !is_strong(engine, command, args))?;
         let level_of = |command: &Command, args: Args<'_>| {
             let access = command.access();
             command.key_args(args).map(|key| engine.level(key, access)).max().unwrap_or_default()
@@ -52,7 +60,7 @@ impl PendingRequest {
         let matters = |command: &Command, args: Args<'_>| {
             !command.is_blind_write(args) || level_of(command, args) > Consistency::One
         };
-        let (mut keys, mut depending, mut level) = (Vec::new(), Vec::new(), Consistency::One);
+        let (mut keys, mut depending, mut level) = (KeyList::new(), KeyList::new(), Consistency::One);
         let mut add = |command: &Command, args: Args<'a>| {
             if matters(command, args) {
                 keys.extend(command.key_args(args));
@@ -66,6 +74,7 @@ impl PendingRequest {
         match transaction.open() {
             // The keys of queued commands are fetched for `EXEC`.
             Some(_) if !command.never_queued => return None,
+            Some(_) if is_strong_transaction(session, transaction) => return None,
             Some(open) if command.name == "exec" => {
                 open.queued().for_each(|queued| add(queued.command, queued.args.args()));
                 // The check for changes to a watched key must use the read consistency level.
@@ -87,12 +96,13 @@ impl PendingRequest {
         if keys.is_empty() || level == Consistency::One && is_ready() {
             return None;
         }
-        let owned = |keys: Vec<&[u8]>| keys.into_iter().map(Bytes::copy_from_slice).collect();
+        let owned = |keys: KeyList<'_>| keys.into_iter().map(Bytes::copy_from_slice).collect();
         let (keys, depends) = (owned(keys), owned(depending));
         let mut pending = Self {
             args: args.to_owned(),
             keys,
             queries: Vec::new(),
+            buffer: BytesMut::new(),
             access,
             level,
             depends,
@@ -114,8 +124,11 @@ impl PendingRequest {
             let Some((command, _)) = batchable(args).filter(|(_, other)| *other == kind) else {
                 return;
             };
-            let keys: Vec<&[u8]> = command.key_args(args).collect();
-            if keys.iter().any(|key| engine.level(key, command.access()) != self.level) {
+            let keys: KeyList<'_> = command.key_args(args).collect();
+            if keys
+                .iter()
+                .any(|key| engine.level(key, command.access()) != self.level || engine.is_strong(key))
+            {
                 return;
             }
             let query = self.query_of(args, engine);
@@ -129,21 +142,24 @@ impl PendingRequest {
 
     /// Returns the query that an owner may answer instead of sending the key. Above level `One` there is
     /// none, because the owners' values must be merged here.
-    fn query_of(&self, args: Args<'_>, engine: &Engine) -> Option<Query> {
-        if self.level == Consistency::One && !engine.serves_all() { query_for_owner(args) } else { None }
+    fn query_of(&mut self, args: Args<'_>, engine: &Engine) -> Option<Query> {
+        let may_ask = self.level == Consistency::One && !engine.serves_all();
+        may_ask.then(|| query_for_owner(args, &mut self.buffer)).flatten()
     }
 
-    /// Fetches the keys.
-    pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol) {
+    /// Fetches the keys. `is_tracking` says whether the client tracks the keys that it reads.
+    pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol, is_tracking: bool) {
+        // An owner sends change notices only for the keys that were fetched from it.
+        let forwards = !is_tracking && engine.may_forward();
         let keys = self.keys.iter().map(|key| &key[..]);
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
         let (pins, (answered, answers)) = tokio::join!(
             engine.prepare(keys, self.access, self.level),
-            engine.query(&queries, protocol == Protocol::Resp3),
+            engine.query(&queries, protocol == Protocol::Resp3, forwards),
         );
         let mut answers = answers.into_iter();
         self.fetched.answers =
-            self.queries.iter().map(|query| query.as_ref().and(answers.next().flatten())).collect();
+            self.queries.iter().map(|query| query.as_ref().and_then(|_| answers.next()?)).collect();
         self.fetched.pins = Some(pins.map(|mut pins| {
             pins.join(answered);
             pins
@@ -181,17 +197,19 @@ pub(super) fn blind_writes<'a>(
     transaction: &TransactionState,
 ) -> usize {
     let engine = &session.engine;
-    if !engine.asks_others() || !session.authenticated || transaction.open().is_some() {
+    if !session.authenticated || transaction.open().is_some() {
         return 0;
     }
-    let mut level = None;
+    let (mut level, mut allowed) = (None, None);
     let goes_unread = |args: &Args<'_>| {
         let command = COMMANDS.find(args.at(0)).filter(|command| command.is_blind_write(*args));
         command.is_some_and(|command| {
             let mut keys = command.key_args(*args);
             keys.all(|key| {
                 let wanted = engine.level(key, Access::Write);
-                *level.get_or_insert(wanted) == wanted && engine.goes_unread(key)
+                *level.get_or_insert(wanted) == wanted
+                    && !engine.is_strong(key)
+                    && engine.try_begin_blind_write(key, &mut allowed)
             })
         })
     };

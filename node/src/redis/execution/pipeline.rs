@@ -123,10 +123,9 @@ impl Pipeline {
             }
             let Executor { session, transaction, .. } = &self.executor;
             let database = transaction.database(session.database);
-            if self.fetched.followers == 0 {
+            if self.fetched.followers == 0 && session.engine.asks_others() {
                 self.fetched.followers = match database {
                     0 => blind_writes(parser.ahead(input), session, transaction),
-                    _ if !session.engine.asks_others() => 0,
                     _ => {
                         let next = all_in_database(parser.ahead(input), database);
                         blind_writes(next.iter().map(OwnedArgs::args), session, transaction)
@@ -254,7 +253,9 @@ impl Pipeline {
             self.unconfirmed = Unconfirmed { start: output.len(), count: 0 };
         }
         self.unconfirmed.count += 1;
-        self.executor.answer = self.fetched.answers.pop_front().flatten();
+        if !self.fetched.answers.is_empty() || self.executor.answer.is_some() {
+            self.executor.answer = self.fetched.answers.pop_front().flatten();
+        }
         let start = output.len();
         let explained = |error| {
             let is_quorum = matches!(error, CacheError::NoQuorum { .. });
@@ -314,7 +315,7 @@ impl Pipeline {
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
-            pending.fetch(&session.engine, session.protocol).await;
+            pending.fetch(&session.engine, session.protocol, session.tracking.is_some()).await;
         }
     }
 

@@ -68,10 +68,16 @@ impl TransactionState {
     /// Ends the transaction and returns its commands. Returns `None` if a watched key has changed, in which
     /// case nothing is executed.
     pub(crate) fn exec(&mut self, engine: &Engine) -> Result<Option<Vec<Queued>>, CommandError> {
+        let has_changed = self.watched.changed(engine);
+        let commands = self.take_commands()?;
+        Ok((!has_changed?).then_some(commands))
+    }
+
+    /// Ends the transaction and returns its commands, without checking the watched keys.
+    pub(crate) fn take_commands(&mut self) -> Result<Vec<Queued>, CommandError> {
         let transaction = self.open.take().ok_or(CommandError::WithoutMulti { command: "EXEC" })?;
-        let watched = std::mem::take(&mut self.watched);
-        let commands = transaction.commands().ok_or(CommandError::ExecAborted)?;
-        Ok((!watched.changed(engine)?).then_some(commands))
+        self.unwatch();
+        transaction.commands().ok_or(CommandError::ExecAborted)
     }
 
     pub(crate) fn discard(&mut self) -> Result<(), CommandError> {

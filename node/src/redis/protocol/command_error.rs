@@ -1,6 +1,7 @@
 //! Command errors, worded as in Redis 7.
 
-use crate::error::CacheError;
+use crate::engine::StrongError;
+use crate::error::{CacheError, LockError};
 use crate::snapshot::SnapshotError;
 
 /// The reason that a command was refused. Nothing was changed, unless a variant says otherwise.
@@ -236,6 +237,35 @@ pub(crate) enum CommandError {
     /// one.
     #[error("{}", write_error(.0))]
     Write(#[from] CacheError),
+    #[error("ERR strong and ordinary keys cannot be used in one command or transaction")]
+    MixedKeys,
+    #[error(
+        "ERR '{command}' cannot be used with strong keys, which take only commands for strings and expiries"
+    )]
+    NotForStrongKeys { command: &'static str },
+    #[error("ERR the key is not in a strong namespace, so it has no fencing token")]
+    NotStrong,
+    #[error("{} {}", lock_code(.0), .0)]
+    Lock(#[from] LockError),
+}
+
+impl From<StrongError> for CommandError {
+    fn from(error: StrongError) -> Self {
+        match error {
+            StrongError::Group(error) => error.into(),
+            StrongError::Scratch(error) => error.into(),
+        }
+    }
+}
+
+fn lock_code(error: &LockError) -> &'static str {
+    match error {
+        LockError::NoQuorum | LockError::TooFewMembers { .. } => "NOQUORUM",
+        LockError::Unconfirmed => "UNCONFIRMED",
+        LockError::Contended | LockError::Quarantine { .. } => "TRYAGAIN",
+        LockError::Full => "OOM",
+        _ => "ERR",
+    }
 }
 
 /// Returns the text of an error without the code `ERR`.

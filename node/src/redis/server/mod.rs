@@ -3,6 +3,8 @@
 mod connection;
 mod encryption;
 mod listener;
+mod local;
 mod unsent;
 
 pub use listener::{LimitsHandle, RedisDoor, RedisError, serve};
+pub use local::{LocalConnection, LocalServer};

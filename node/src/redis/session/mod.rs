@@ -6,8 +6,10 @@ mod key_search;
 mod long_change;
 mod tracking;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use long_change::{FIRST_STEP_ELEMENTS, finish_long_change};
 use tokio::time::Instant;
 
@@ -52,6 +54,8 @@ pub(crate) struct Session {
     pub(crate) closing: bool,
     /// Whether the current command is being executed by `EXEC`.
     pub(crate) in_transaction: bool,
+    /// The watched strong keys, each with its version when it was first watched.
+    pub(crate) strong_watches: BTreeMap<Bytes, u64>,
     /// The selected database. Handlers receive keys that already carry its prefix.
     pub(crate) database: u8,
     /// The client-side caching state, if `CLIENT TRACKING` is on.
@@ -83,6 +87,7 @@ impl Session {
             protocol: Protocol::default(),
             closing: false,
             in_transaction: false,
+            strong_watches: BTreeMap::new(),
             database: 0,
             tracking: None,
             subscribed: false,

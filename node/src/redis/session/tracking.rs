@@ -109,6 +109,11 @@ impl Session {
         }
     }
 
+    /// Invalidates a strong key that the client reads, in every mode, because its changes are not reported.
+    pub(crate) fn invalidate_strong(&self, key: &[u8]) {
+        self.tracking.iter().for_each(|tracking| tracking.inbox.push(Bytes::copy_from_slice(key)));
+    }
+
     /// Notifies the client, once, that its redirect target has disconnected. This needs RESP3 push messages.
     fn write_broken_redirection(&mut self, reply: &mut Reply<'_>) {
         if self.protocol == Protocol::Resp3

@@ -20,6 +20,7 @@ use rumour_transport::{NodeId, PeerInfo};
 use tokio::time::Instant;
 
 use crate::base::env::WallClock;
+use crate::consensus::client::Moment;
 use crate::error::CacheError;
 pub(crate) use skew::Reading;
 use skew::{Judgement, Skew};
@@ -145,6 +146,11 @@ impl NodeClock {
         }
     }
 
+    /// Returns the sequence number of the latest stamp that this node has minted.
+    pub(crate) fn minted(&self) -> u64 {
+        self.minter.lock().minted()
+    }
+
     /// Returns the latest time that this node has minted, sent or observed.
     pub(crate) fn latest(&self) -> Hlc {
         self.minter.lock().clock().now()
@@ -187,6 +193,14 @@ impl NodeClock {
     /// Returns the steady time in milliseconds, which is the time base for readings of peers' clocks.
     pub(crate) fn steady_ms(&self) -> u64 {
         steady_ms(&*self.wall, self.began)
+    }
+
+    /// Reads the clocks by which the holder of a lock counts its lease.
+    pub(crate) fn moment(&self) -> Moment {
+        match self.wall.steady_ms() {
+            Some(steady_ms) => Moment { steady_ms, wall_ms: 0 },
+            None => Moment { steady_ms: elapsed_ms(self.began), wall_ms: self.wall_ms() },
+        }
     }
 
     /// Records a reading of a peer's clock. Returns whether it was usable.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::base::consistency::Consistency;
-use crate::cluster::configuration::ConfigProgress;
+use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
 
 /// Counts peer acknowledgements for a set of changes that a caller waits on.
 #[derive(Debug, Default)]
@@ -46,9 +47,23 @@ pub(crate) struct Replaced {
 #[derive(Debug, Default)]
 struct Changes {
     made: usize,
-    /// For each incarnation, the number of changes it has acknowledged and its configuration progress at the
-    /// last acknowledgement.
-    acknowledged: BTreeMap<u64, (usize, ConfigProgress)>,
+    acknowledged: SmallVec<[Acknowledged; 2]>,
+}
+
+#[derive(Debug)]
+struct Acknowledged {
+    incarnation: u64,
+    changes: usize,
+    /// The incarnation's configuration progress at its last acknowledgement.
+    progress: ConfigProgress,
+}
+
+impl Changes {
+    /// Returns the incarnations that have acknowledged all changes.
+    fn holders(&self) -> impl Iterator<Item = (u64, ConfigProgress)> {
+        let all = self.acknowledged.iter().filter(|by| by.changes >= self.made);
+        all.map(|by| (by.incarnation, by.progress))
+    }
 }
 
 impl AckTracker {
@@ -143,9 +158,11 @@ impl AckTracker {
     pub(crate) fn acknowledge(&self, slot: u16, incarnation: u64, progress: ConfigProgress, overtaken: bool) {
         let mut state = self.state.lock();
         state.overtaken |= overtaken;
-        let changes = state.changes.entry(slot).or_default();
-        let acknowledged = changes.acknowledged.entry(incarnation).or_default();
-        *acknowledged = (acknowledged.0 + 1, progress);
+        let acknowledged = &mut state.changes.entry(slot).or_default().acknowledged;
+        match acknowledged.iter_mut().find(|by| by.incarnation == incarnation) {
+            Some(by) => (by.changes, by.progress) = (by.changes + 1, progress),
+            None => acknowledged.push(Acknowledged { incarnation, changes: 1, progress }),
+        }
         drop(state);
         self.news.notify_one();
     }
@@ -155,22 +172,18 @@ impl AckTracker {
         !self.state.lock().changes.is_empty()
     }
 
-    /// Returns each changed slot with the incarnations that have acknowledged all its changes, and their
-    /// configuration progress at that time.
-    pub(crate) fn holders(&self) -> Vec<(u16, BTreeMap<u64, ConfigProgress>)> {
+    /// Returns the changed slots with the incarnations that have acknowledged all their changes, and their
+    /// configuration progress at that time. Slots that would have the same tally are listed once.
+    pub(crate) fn holders(&self, cluster: &ClusterConfig) -> Vec<(u16, BTreeMap<u64, ConfigProgress>)> {
         let state = self.state.lock();
-        let of = |(slot, changes): (&u16, &Changes)| {
-            let all = changes.acknowledged.iter().filter(|(_, (count, _))| *count >= changes.made);
-            (*slot, all.map(|(incarnation, (_, progress))| (*incarnation, *progress)).collect())
-        };
-        state.changes.iter().map(of).collect()
+        let changes = state.changes.iter().map(|(slot, changes)| (*slot, changes));
+        let distinct = cluster.distinct(changes, |one, other| one.holders().eq(other.holders()));
+        distinct.into_iter().map(|(slot, changes)| (slot, changes.holders().collect())).collect()
     }
 
     /// Returns whether `incarnation` has acknowledged all changes.
     pub(crate) fn is_held_by(&self, incarnation: u64) -> bool {
-        let held = |changes: &Changes| {
-            changes.acknowledged.get(&incarnation).is_some_and(|(count, _)| *count >= changes.made)
-        };
+        let held = |changes: &Changes| changes.holders().any(|(holder, _)| holder == incarnation);
         self.state.lock().changes.values().all(held)
     }
 

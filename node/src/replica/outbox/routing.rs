@@ -44,6 +44,15 @@ impl Routing {
         }
     }
 
+    pub(super) fn routes(&self) -> &Routes {
+        &self.routes
+    }
+
+    /// Returns whether this node is the only member.
+    pub(super) fn is_alone(&self) -> bool {
+        matches!(self.routes.owners.configuration().members(), [only] if only.node == self.me)
+    }
+
     /// Returns the queues of all peers that hold any slot. A queue may appear twice.
     pub(super) fn queues(&self) -> impl Iterator<Item = &Arc<PeerQueue>> {
         self.now.iter().chain(&self.former).flatten()

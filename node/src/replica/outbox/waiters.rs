@@ -1,18 +1,18 @@
 //! The trackers that wait for a peer to acknowledge the current state of keys.
 
-use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use hashbrown::HashMap;
-use hashbrown::hash_map::Entry;
+use hashbrown::HashTable;
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::ack_tracker::AckTracker;
 use super::change::Change;
 
 /// Waiters, indexed by the key whose acknowledgement they wait for.
 #[derive(Default)]
-pub(super) struct Waiters(HashMap<Bytes, Vec<Waiter>, BuildHasherDefault<DefaultHasher>>);
+pub(super) struct Waiters(HashTable<(Bytes, SmallVec<[Waiter; 1]>)>);
 
 struct Waiter {
     /// The first batch that can carry the awaited change, or `None` while the key is still queued.
@@ -28,12 +28,23 @@ impl Waiters {
         self.0.is_empty()
     }
 
+    /// Returns whether a caller still waits for the acknowledgement of `key`.
+    pub(super) fn is_awaited(&self, key: &[u8]) -> bool {
+        let found = self.0.find(xxh3_64(key), |(other, _)| other == key);
+        found.is_some_and(|(_, waiters)| waiters.iter().any(|waiter| waiter.tracker.strong_count() > 0))
+    }
+
     /// Adds a waiter for `key`, which is in flight in batch `from`, or still queued if `from` is `None`.
     pub(super) fn add(&mut self, key: &[u8], from: Option<u64>, slot: u16, tracker: &Arc<AckTracker>) {
-        let waiters = self.0.entry(Bytes::copy_from_slice(key)).or_default();
+        let waiters = self.of(key);
         // Drop abandoned waiters, because a peer may stay disconnected for a long time.
         waiters.retain(|waiter| waiter.tracker.strong_count() > 0);
         waiters.push(Waiter { from, slot, tracker: Arc::downgrade(tracker) });
+    }
+
+    fn of(&mut self, key: &[u8]) -> &mut SmallVec<[Waiter; 1]> {
+        let entry = self.0.entry(xxh3_64(key), |(other, _)| other == key, |(other, _)| xxh3_64(other));
+        &mut entry.or_insert_with(|| (Bytes::copy_from_slice(key), SmallVec::new())).into_mut().1
     }
 
     /// Records that `keys` are sent in `batch`.
@@ -56,33 +67,43 @@ impl Waiters {
             return;
         }
         for (key, _) in keys {
-            self.0.get_mut(key).into_iter().flatten().for_each(|waiter| set(&mut waiter.from));
+            if let Some((_, waiters)) = self.0.find_mut(xxh3_64(key), |(other, _)| other == key) {
+                waiters.iter_mut().for_each(|waiter| set(&mut waiter.from));
+            }
         }
     }
 
-    /// Removes the waiters for `key` whose change `batch` has delivered, and returns their slots and
-    /// trackers.
-    pub(super) fn take(&mut self, key: &Bytes, batch: u64) -> Vec<(u16, Weak<AckTracker>)> {
-        let Entry::Occupied(mut waiters) = self.0.entry(key.clone()) else { return Vec::new() };
-        let brought =
-            waiters.get_mut().extract_if(.., |waiter| waiter.from.is_some_and(|from| from <= batch));
-        let trackers = brought.map(|waiter| (waiter.slot, waiter.tracker)).collect();
-        if waiters.get().is_empty() {
-            waiters.remove();
+    /// Removes the waiters for `key` whose change `batch` has delivered, and passes their slots and trackers to
+    /// `delivered`.
+    pub(super) fn take(&mut self, key: &Bytes, batch: u64, mut delivered: impl FnMut(u16, Weak<AckTracker>)) {
+        let Ok(mut found) = self.0.find_entry(xxh3_64(key), |(other, _)| other == key) else { return };
+        let (_, waiters) = found.get_mut();
+        waiters.retain(|waiter| {
+            let is_delivered = waiter.from.is_some_and(|from| from <= batch);
+            if is_delivered {
+                delivered(waiter.slot, std::mem::take(&mut waiter.tracker));
+            }
+            !is_delivered
+        });
+        if waiters.is_empty() {
+            found.remove();
         }
-        trackers
     }
 
     /// Moves the waiters for the whole outbox to `last`, the last key in the queue.
     pub(super) fn await_last(&mut self, last: &Bytes) {
         let mut everything = Vec::new();
-        self.0.retain(|_, waiters| {
-            everything.extend(waiters.extract_if(.., |waiter| waiter.slot == AckTracker::EVERYTHING));
+        self.0.retain(|(_, waiters)| {
+            for waiter in std::mem::take(waiters) {
+                match waiter.slot {
+                    AckTracker::EVERYTHING => everything.push(Waiter { from: None, ..waiter }),
+                    _ => waiters.push(waiter),
+                }
+            }
             !waiters.is_empty()
         });
         if !everything.is_empty() {
-            everything.iter_mut().for_each(|waiter| waiter.from = None);
-            self.0.entry(last.clone()).or_default().extend(everything);
+            self.of(last).extend(everything);
         }
     }
 }

@@ -205,6 +205,14 @@ pub enum Event {
         /// The nodes that may have held the only copies.
         nodes: Vec<NodeId>,
     },
+    /// The group that keeps locks and strong keys could not commit, and has begun a new generation.
+    LocksRecovered {
+        /// The new generation.
+        generation: u64,
+        /// Whether nothing was lost. Otherwise all locks were discarded, strong keys and registers may be
+        /// older, and a quarantine follows.
+        is_complete: bool,
+    },
 }
 
 /// An event and when it happened.

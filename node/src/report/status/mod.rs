@@ -13,6 +13,7 @@ pub use crate::base::process::resident_bytes;
 pub use crate::caching::namespace::NamespaceStats;
 pub use crate::cluster::configuration::{BlockReason, Blocker, Coverage, MembershipStatus, SuspensionStatus};
 use crate::cluster::membership::MemberState;
+pub use crate::consensus::{LockStatus, LockTable, LockUsage};
 use crate::snapshot::SnapshotStatus;
 use crate::source::SourceStatus;
 use crate::store::disk::DiskStatus;
@@ -96,6 +97,9 @@ pub struct Status {
     /// Blocked membership changes, and the slots that refuse quorum operations.
     #[serde(default)]
     pub membership: MembershipStatus,
+    /// The group that keeps locks and strong keys; `None` until a request has needed it.
+    #[serde(default)]
+    pub locks: Option<LockStatus>,
     /// Problems on this node that need an operator's attention.
     #[serde(default)]
     pub warnings: Vec<Warning>,

@@ -2,14 +2,18 @@
 
 use std::sync::LazyLock;
 
+use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::Status;
 use crate::base::certificate::NOTICE_MS;
 use crate::base::process;
+use crate::consensus::{LockStatus, STATE_BYTES_LIMIT};
 
 /// A source counts as behind once a write has waited this long for it.
 const SOURCE_WAIT_MS: u64 = 60_000;
+/// The lock group counts as unavailable after this time, which is longer than an election.
+const LEADERLESS_MS: u64 = 5_000;
 /// The share of memory to recommend for entries. Buffers, queues and fragmentation need the rest.
 const MEMORY_PERCENT: u64 = 60;
 
@@ -99,8 +103,45 @@ impl Status {
                 action,
             ));
         }
+        warnings.extend(self.locks.iter().flat_map(lock_warnings));
         warnings
     }
+}
+
+fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
+    let mut warnings = Vec::new();
+    if locks.leaderless_ms > LEADERLESS_MS {
+        let action = match Vec::from_iter(locks.unreachable.iter().map(NodeId::as_str)).join(", ") {
+            nodes if nodes.is_empty() => {
+                "Check the network between the voters that `rumour locks` lists.".to_owned()
+            }
+            nodes => {
+                format!("Restart or reconnect {nodes}. Run `rumour forget NAME` for a node that is lost.")
+            }
+        };
+        warnings.push(Warning::new(
+            "locks and strong keys are unavailable, because their group has no leader",
+            action,
+        ));
+    }
+    if locks.quarantine_ms > 0 {
+        let action = "Wait until earlier leases have ended: `rumour locks` shows the time.";
+        warnings.push(Warning::new("locks are in quarantine", action));
+    }
+    if locks.table.is_some_and(|table| table.bytes > STATE_BYTES_LIMIT as u64 / 10 * 9) {
+        let action = "Delete strong keys and registers, or give them an expiry.";
+        warnings.push(Warning::new("locks and strong keys take over 90 % of their limit", action));
+    }
+    for (prefix, node) in &locks.disputed {
+        let cause = format!(
+            "the strong prefix {prefix:?} is declared differently than at {node}, so its keys are refused"
+        );
+        warnings.push(Warning::new(
+            cause,
+            "Give all nodes the same strong namespaces, and restart those that differ.",
+        ));
+    }
+    warnings
 }
 
 #[cfg(test)]

@@ -37,7 +37,8 @@ const FOREIGN: &str = "it belongs to a separately founded cluster: the first nod
     started without seeds; stop the nodes of one cluster and restart them with seeds in \
     the other";
 /// Why a peer of wire version 2 is disconnected.
-const TOO_OLD: &str = "slots are suspended, which version 0.2.0 does not understand: upgrade it, or wait until they are resumed";
+const TOO_OLD: &str = "slots are suspended or locks are in use, which version 0.2.0 does not understand: upgrade it, \
+    wait until the slots are resumed, or run `rumour locks reset`";
 
 impl Runtime {
     pub(super) async fn configuration_loop(self: Arc<Self>) {
@@ -46,7 +47,11 @@ impl Runtime {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut change_detector, mut queues) = (ChangeDetector::default(), LaggingPeers::default());
         for ticks in 0_u64.. {
-            tick.tick().await;
+            tokio::select! {
+            biased;
+            _ = tick.tick() => {}
+            () = self.services.locks.amended.notified() => {}
+            }
             let alive = {
                 let view = self.peers.view.lock();
                 let alive = view.peers().filter(|member| member.state != MemberState::Down);
@@ -88,9 +93,9 @@ impl Runtime {
         self.stands(peer, theirs)
     }
 
-    /// Disconnects a peer of wire version 2 while slots are suspended.
+    /// Disconnects a peer of wire version 2 while the configuration has parts that it cannot decode.
     pub(super) fn check_version_2(&self, peer: &Peer) -> Result<(), PeerError> {
-        if self.replica.cluster.lock().suspension().is_none() {
+        if !self.replica.cluster.lock().needs_version_3() {
             return Ok(());
         }
         tracing::warn!(peer = %peer.node(), "refused a node: {TOO_OLD}");
@@ -133,6 +138,7 @@ impl Runtime {
         self.replica.apply_configuration(false);
         self.replica.progress_changed.notify_waiters();
         self.handle_configuration(heard);
+        self.update_locks();
         self.renew_lease();
         Ok(heard)
     }
@@ -233,7 +239,8 @@ impl Runtime {
         }
         self.replica.apply_configuration(false);
         self.replica.progress_changed.notify_waiters();
-        let change = self.replica.cluster.lock().history().last().cloned();
+        self.update_locks();
+        let change = self.replica.cluster.lock().take_change();
         if let Some(change) = change {
             tracing::info!(
                 number = change.number,
@@ -250,6 +257,12 @@ impl Runtime {
         self.report_notices();
         self.catch_up();
         self.broadcast_standing();
+    }
+
+    fn update_locks(&self) {
+        if let Some(event) = self.services.locks.handle_configuration() {
+            self.emit(event);
+        }
     }
 
     pub(super) fn broadcast_standing(self: &Arc<Self>) {

@@ -131,7 +131,7 @@ impl ReadService {
         let mut late: BTreeSet<usize> = (0..holders.len()).collect();
         let ask = async |index: usize| {
             let (peer, keys) = &holders[index];
-            (index, self.fetch_batched(peer, keys.clone(), Wanted::Latest, deadline).await)
+            (index, self.fetch_batched(peer, keys, Wanted::Latest, deadline).await)
         };
         let mut asking: FuturesUnordered<_> = (0..holders.len()).map(ask).collect();
         let (parts, mut until) =

@@ -145,3 +145,41 @@ pub(crate) struct QueryReply {
     /// The RESP-encoded reply to each command. `None` means that the sender must fetch the key instead.
     pub(crate) replies: Vec<Option<Bytes>>,
 }
+
+/// Like a [`QueryRequest`], for many short commands. The owner leaves out those that take long or have long
+/// replies, so that they do not delay the rest.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Forward {
+    pub(crate) clock: Hlc,
+    /// The sender's flush watermark. Data written before it must not be returned.
+    pub(crate) flushed: Stamp,
+    /// Whether the clients speak RESP3.
+    pub(crate) resp3: bool,
+    /// The commands, as a Redis client sends them in a pipeline.
+    pub(crate) commands: Bytes,
+}
+
+impl Rpc for Forward {
+    const KIND: u8 = 34;
+    const SINCE: u16 = VERSION_3;
+    const NEEDS_DATA: bool = true;
+    type Reply = ForwardReply;
+}
+
+/// The response to a [`Forward`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ForwardReply {
+    pub(crate) clock: Hlc,
+    /// The outcome of each command. `None` means that the sender must read the key in another way.
+    pub(crate) outcomes: Vec<Option<Outcome>>,
+    /// The RESP-encoded replies, one after the other.
+    pub(crate) replies: Bytes,
+}
+
+/// The outcome of a forwarded command that the owner has executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outcome {
+    pub(crate) reply_bytes: u32,
+    /// Whether the key exists.
+    pub(crate) is_hit: bool,
+}

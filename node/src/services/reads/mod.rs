@@ -8,11 +8,13 @@
 //! - `quorum`: fetches the latest state that a quorum of the owners knows,
 //! - `batch`: batches requests to the same peer.
 //!
-//! `query` forwards whole commands on large keys to their owners, and `scan` iterates over the keys of all
-//! owners.
+//! `forward` and `query` send whole commands to the owners of their keys: the first in shared batches, and the
+//! second for large keys. `scan` iterates over the keys of all owners.
 
 mod batch;
 mod evicted;
+#[cfg(feature = "redis")]
+mod forward;
 mod large;
 mod messages;
 mod outcome;
@@ -47,13 +49,16 @@ use crate::replica::Replica;
 use crate::store::{Delivery, Doubt};
 
 pub(crate) use messages::{
-    KeyState, KeysReply, KeysRequest, QueryReply, QueryRequest, ReadReply, ReadRequest, Recall, RecallReply,
-    RequestedKey, Wanted,
+    Forward, ForwardReply, KeyState, KeysReply, KeysRequest, QueryReply, QueryRequest, ReadReply,
+    ReadRequest, Recall, RecallReply, RequestedKey, Wanted,
 };
 pub use outcome::Access;
 pub(crate) use outcome::{Listed, QuorumRead, Recalled};
 #[cfg(feature = "redis")]
-pub(crate) use query::Query;
+pub(crate) use {
+    messages::Outcome,
+    query::{Query, QueryAnswer},
+};
 
 /// Maximum number of keys in one request.
 pub(super) const KEYS_LIMIT: usize = 1024;
@@ -63,6 +68,10 @@ const REQUEST_BYTES_LIMIT: usize = 1024 * 1024;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a check or a request is repeated.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Round-trip times are rounded down to a multiple of this before peers are compared, because load alone makes
+/// them vary by this much.
+const DISTANCE_UNIT: Duration = Duration::from_millis(5);
 
 /// A peer's answer for the requested keys.
 pub(super) struct Given {
@@ -80,6 +89,8 @@ pub(super) struct KeyAnswer {
     version: Option<u64>,
     /// Whether the peer counts towards a quorum for the key; see [`KeyState::whole`].
     whole: bool,
+    /// Whether the peer may have a counter or collection, and this node now has all of it.
+    has_contents: bool,
     /// Whether this node has the peer's complete copy now.
     is_copy: bool,
     /// The peer's clock before it read the key.
@@ -101,7 +112,9 @@ pub(crate) struct ReadService {
     replica: Arc<Replica>,
     invalidation: Arc<InvalidationService>,
     recalls: Mutex<Recalls>,
-    batches: Mutex<Batches>,
+    batches: Mutex<Batches<Wanted>>,
+    #[cfg(feature = "redis")]
+    forwarded: Mutex<Batches<forward::Protocol>>,
     paces: RankedMutex<PeerLatencies>,
     large: Mutex<Large>,
     /// The owners that left a recall unanswered, and are skipped until they answer a probe.
@@ -112,12 +125,42 @@ impl ReadService {
     pub(super) fn new(peers: &Arc<Peers>, invalidation: Arc<InvalidationService>) -> Self {
         let (recalls, batches, paces, large, probes) = Default::default();
         let (peers, replica) = (peers.clone(), peers.replica.clone());
-        Self { peers, replica, invalidation, recalls, batches, paces, large, probes }
+        Self {
+            peers,
+            replica,
+            invalidation,
+            recalls,
+            batches,
+            #[cfg(feature = "redis")]
+            forwarded: Mutex::default(),
+            paces,
+            large,
+            probes,
+        }
     }
 
     /// Forgets the response times of a peer whose connection has closed.
     pub(crate) fn disconnected(&self, peer: &NodeId) {
         self.paces.lock().forget(peer);
+    }
+
+    /// Orders peers from the best to ask to the worst: the nearest first, and last those that were recently late
+    /// or may lack this node's writes. Among equals each node starts with its successor by name, which spreads
+    /// the load and still lets a node's reads share their batches.
+    fn sort_by_preference<T>(&self, peers: &mut [T], peer: impl Fn(&T) -> &Peer) {
+        let (now, me) = (Instant::now(), &self.peers.me.node);
+        peers.sort_by_cached_key(|one| {
+            let (node, distance) =
+                (peer(one).node(), peer(one).rtt().as_millis() / DISTANCE_UNIT.as_millis());
+            let is_late = self.paces.lock().is_penalized(node, now);
+            (is_late, self.may_lack_writes(node), distance, node < me)
+        });
+    }
+
+    /// Returns whether a peer may lack writes of which this node has evicted its foreign copies. Clients would
+    /// not read their own writes there.
+    fn may_lack_writes(&self, peer: &NodeId) -> bool {
+        self.replica.store.has_evicted_keys() && !self.replica.fanout.is_all_queued(peer)
     }
 
     /// Fetches a peer's state of these keys where it differs from this node's, and merges it.
@@ -160,7 +203,7 @@ impl ReadService {
                 return Err(PeerError::Protocol("the reply was sent too long ago"));
             }
             self.replica.follow(reply.clock, Stamp::ZERO);
-            let mut given = BTreeSet::new();
+            let (mut given, mut values) = (BTreeSet::new(), BTreeSet::new());
             for (key, entry) in reply.entries {
                 // A node of wire version 2 also sends deltas, which must not be mistaken for complete
                 // entries.
@@ -168,6 +211,7 @@ impl ReadService {
                     continue;
                 }
                 given.extend((!is_version_3 && !entry.is_delta()).then(|| key.clone()));
+                values.extend(entry.contents().is_none().then(|| key.clone()));
                 if self.replica.apply(&key, entry, Delivery::AsHeld).is_none() {
                     return Err(PeerError::ClockAhead);
                 }
@@ -182,7 +226,9 @@ impl ReadService {
             {
                 let is_copy = is_version_3 || whole || given.contains(&asked.key);
                 let doubts = evicted.remove(&(index as u32));
-                held.push(KeyAnswer { version, whole, is_copy, read: reply.clock, doubts });
+                let is_merged = is_version_3 && whole && version.is_some() && !large.contains(&asked.key);
+                let has_contents = is_merged && !values.contains(&asked.key);
+                held.push(KeyAnswer { version, whole, has_contents, is_copy, read: reply.clock, doubts });
             }
         }
         Ok(Given { progress: progress.unwrap_or_default(), held, large })

@@ -76,7 +76,7 @@ impl ReadService {
 
     /// Returns whether a foreign key was recently found to be large, and this node has no copy with writes
     /// that an owner may lack.
-    fn is_large(&self, key: &[u8]) -> bool {
+    pub(super) fn is_large(&self, key: &[u8]) -> bool {
         let store = &self.replica.store;
         self.large.lock().contains(store.position(key).hash, Instant::now()) && store.version(key).is_none()
     }
@@ -121,6 +121,8 @@ impl ReadService {
 
     pub(super) fn search(&self, keys: BTreeSet<Bytes>) -> Search {
         let connected = self.peers.connected();
+        let behind =
+            Vec::from_iter(connected.iter().map(Peer::node).filter(|node| self.may_lack_writes(node)));
         let mut by_slot: BTreeMap<u16, Sources> = BTreeMap::new();
         {
             let (mut rng, cluster) = (self.peers.rng.lock(), self.replica.cluster.lock());
@@ -132,6 +134,7 @@ impl ReadService {
                     let (mut owners, counting) = cluster.sources(slot);
                     owners.truncate(counting);
                     owners.retain(|owner| *owner != self.peers.me.node);
+                    owners.sort_by_key(|owner| behind.contains(&owner));
                     let others = everybody.iter().map(|peer| peer.node());
                     let others = others.filter(|node| !owners.contains(node)).cloned().collect();
                     let out_of_sight = cluster.has_unknown_holder(slot);
@@ -158,7 +161,7 @@ impl ReadService {
             return (source, keys, None);
         };
         let asked_at = Instant::now();
-        let given = self.fetch_batched(&peer, keys.clone(), wanted, deadline).await;
+        let given = self.fetch_batched(&peer, &keys, wanted, deadline).await;
         match given {
             Ok(given) => {
                 self.paces.lock().answered(&source, asked_at.elapsed());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rumour_crdt::Stamp;
-use rumour_transport::NodeId;
+use rumour_transport::{NodeId, Peer};
 use tokio::time::Instant;
 
 use super::{QueryRequest, ReadService};
@@ -24,6 +24,15 @@ pub(crate) struct Query {
     pub(crate) key: Bytes,
     /// The command as a Redis client sends it.
     pub(crate) command: Bytes,
+}
+
+/// An owner's answer to a [`Query`].
+#[derive(Debug, Clone)]
+pub(crate) struct QueryAnswer {
+    /// The RESP-encoded reply.
+    pub(crate) reply: Bytes,
+    /// Whether the key exists.
+    pub(crate) is_hit: bool,
 }
 
 impl ReadService {
@@ -66,6 +75,14 @@ impl ReadService {
         })
     }
 
+    /// Sends an owner the invalidations that it lacks, because it would return invalidated data otherwise.
+    pub(super) async fn prepare_for_queries(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
+        match self.invalidation.bring_up_to_date(owner, deadline).await {
+            true => Ok(()),
+            false => Err(PeerError::Protocol("the owner has not acknowledged all invalidations")),
+        }
+    }
+
     /// Sends commands to one owner for execution. Returns `None` for each command that the owner cannot
     /// answer.
     async fn send_queries(
@@ -76,10 +93,7 @@ impl ReadService {
         deadline: Instant,
     ) -> Result<Vec<Option<Bytes>>, PeerError> {
         let (peer, asked) = (self.peers.by_name(owner).ok_or(PeerError::Disconnected)?, commands.len());
-        // An owner that lacks an invalidation would return invalidated data.
-        if !self.invalidation.bring_up_to_date(&peer, deadline).await {
-            return Err(PeerError::Protocol("the owner has not acknowledged all invalidations"));
-        }
+        self.prepare_for_queries(&peer, deadline).await?;
         let (clock, flushed) = (self.replica.clock.send_time(), self.replica.store.flushed());
         let request = QueryRequest { clock, flushed, resp3, commands };
         let asked_at = Instant::now();

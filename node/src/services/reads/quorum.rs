@@ -25,6 +25,9 @@ const ASK_AGAIN_MAX: Duration = Duration::from_millis(400);
 /// already delivering the missing writes.
 const REPAIR_BYTES_LIMIT: usize = 64 * 1024;
 
+/// A node to query, with the keys that it holds.
+type Holder = (Peer, Vec<Bytes>);
+
 /// A peer's answer: its identity, the requested keys, its configuration progress and its version of each key.
 struct Answer {
     node: NodeId,
@@ -51,9 +54,9 @@ impl ReadService {
                 if tally.is_reached() {
                     let recalled =
                         self.check_copies_current(&keys, &answers, (asked, access), deadline).await;
-                    return Ok((self.repair(&keys, &answers), recalled));
+                    return Ok((self.repair(&answers), recalled));
                 }
-                self.repair(&keys, &answers);
+                self.repair(&answers);
                 if tally.answered >= best.answered {
                     best = tally;
                 }
@@ -105,8 +108,9 @@ impl ReadService {
         keys.iter().all(|key| cluster.may_answer(level, slot_of(key)))
     }
 
-    /// Asks all owners once. After enough owners have answered, waits at most `pause` for the rest, because
-    /// answers that did not count may count on a retry.
+    /// Asks as many owners as are needed, and the others once an answer is late or does not count. After
+    /// enough owners have answered, waits at most `pause` for the rest, because answers that did not count may
+    /// count on a retry.
     async fn ask_owners(
         self: &Arc<Self>,
         keys: &[Bytes],
@@ -119,49 +123,85 @@ impl ReadService {
         if tally.is_reached() {
             return (tally, answers);
         }
-        let asked = self.nodes_to_query(keys);
-        let mut asking: FuturesUnordered<_> =
-            asked.iter().map(|(peer, keys)| self.ask_owner(peer, keys, deadline)).collect();
+        let (needed, mut spare) = self.choose_owners(keys, level);
+        let late_after = needed.iter().map(|(peer, _)| self.paces.lock().late_after(peer.node())).max();
+        let late_at = Instant::now() + late_after.unwrap_or_default();
+        let mut awaited = Vec::from_iter(needed.iter().map(|(peer, _)| peer.node().clone()));
+        let ask = |(peer, keys)| self.ask_owner(peer, keys, deadline);
+        let mut asking: FuturesUnordered<_> = needed.into_iter().map(ask).collect();
         let mut until = deadline;
-        while let Ok(Some(answer)) = timeout_at(until, asking.next()).await {
-            let Some(answer) = answer else { continue };
-            answers.push(answer);
-            tally = self.tally(keys, level, &answers);
-            if tally.is_reached() {
-                break;
+        loop {
+            match timeout_at(if spare.is_empty() { until } else { late_at.min(until) }, asking.next()).await {
+                Ok(Some(Some(answer))) => {
+                    awaited.retain(|node| *node != answer.node);
+                    answers.push(answer);
+                    tally = self.tally(keys, level, &answers);
+                    if tally.is_reached() {
+                        return (tally, answers);
+                    }
+                }
+                Ok(Some(None)) if spare.is_empty() => {}
+                Ok(None) | Err(_) if spare.is_empty() => return (tally, answers),
+                Ok(_) | Err(_) => {
+                    awaited.iter().for_each(|node| self.paces.lock().missed(node, Instant::now()));
+                    asking.extend(spare.drain(..).map(ask));
+                }
             }
             // The `+ 1` is this node's own answer.
-            if answers.len() + 1 >= tally.needed {
+            if spare.is_empty() && !answers.is_empty() && answers.len() + 1 >= tally.needed {
                 until = until.min(Instant::now() + pause);
             }
         }
-        (tally, answers)
+    }
+
+    /// Splits the nodes to query into those whose answers are enough for `level` if they all count, and the rest.
+    fn choose_owners(&self, keys: &[Bytes], level: Consistency) -> (Vec<Holder>, Vec<Holder>) {
+        let mut holders = self.nodes_to_query(keys);
+        self.sort_by_preference(&mut holders, |(peer, _)| peer);
+        let mut tallies = self.tallies(keys, level, &[]);
+        holders.into_iter().partition(|(_, held)| {
+            let open = tallies.iter_mut().filter(|(key, tally)| !tally.is_reached() && held.contains(key));
+            open.map(|(_, tally)| tally.answered += 1).count() > 0
+        })
     }
 
     /// Returns the connected nodes that hold any of the keys, each with the keys that it holds. A node that
     /// has dropped a slot is left out: its answer would not count, and read repair would send it the keys
     /// again.
-    pub(super) fn nodes_to_query(&self, keys: &[Bytes]) -> Vec<(Peer, Vec<Bytes>)> {
-        let peers = self.peers.connected();
+    pub(super) fn nodes_to_query(&self, keys: &[Bytes]) -> Vec<Holder> {
+        let (peers, slots) = (self.peers.connected(), Vec::from_iter(keys.iter().map(|key| slot_of(key))));
         let cluster = self.replica.cluster.lock();
         let peers = peers.into_iter().filter(|peer| cluster.is_met(peer.node()));
         let asked = peers.map(|peer| {
             let place = cluster.place_of(peer.info().incarnation);
-            let owned = keys.iter().filter(|key| cluster.is_held_by(slot_of(key), place));
-            let owned = owned.cloned().collect();
-            (peer, owned)
+            let owned = keys.iter().zip(&slots).filter(|(_, slot)| cluster.is_held_by(**slot, place));
+            (peer, owned.map(|(key, _)| key.clone()).collect())
         });
-        asked.filter(|(_, keys): &(Peer, Vec<Bytes>)| !keys.is_empty()).collect()
+        asked.filter(|(_, keys): &Holder| !keys.is_empty()).collect()
     }
 
     /// Returns the tally of the key that is furthest from reaching `level`.
     fn tally(&self, keys: &[Bytes], level: Consistency, answers: &[Answer]) -> Tally {
+        Tally::least(self.tallies(keys, level, answers).into_iter().map(|(_, tally)| tally))
+    }
+
+    /// Returns one key of each set of owners, with its tally.
+    fn tallies<'a>(
+        &self,
+        keys: &'a [Bytes],
+        level: Consistency,
+        answers: &[Answer],
+    ) -> Vec<(&'a Bytes, Tally)> {
         let cluster = self.replica.cluster.lock();
-        let mut by_slot: BTreeMap<u16, Vec<&Bytes>> = BTreeMap::new();
-        keys.iter().for_each(|key| by_slot.entry(slot_of(key)).or_default().push(key));
-        Tally::least(
-            by_slot.into_iter().map(|(slot, keys)| self.tally_slot(&cluster, slot, &keys, level, answers)),
-        )
+        // Slots may have become alike only after their owners were asked.
+        let were_asked_alike = |one: &&Bytes, other: &&Bytes| {
+            let mut partial =
+                answers.iter().map(|answer| &answer.keys).filter(|asked| asked.len() < keys.len());
+            partial.all(|asked| asked.contains(one) == asked.contains(other))
+        };
+        let distinct =
+            cluster.distinct(keys.iter().map(|key| (slot_of(key), key)), were_asked_alike).into_iter();
+        distinct.map(|(slot, key)| (key, self.tally_slot(&cluster, slot, key, level, answers))).collect()
     }
 
     /// Returns the tally for one slot. An owner of wire version 2 that has evicted a key counts only if all
@@ -170,14 +210,14 @@ impl ReadService {
         &self,
         cluster: &ClusterConfig,
         slot: u16,
-        keys: &[&Bytes],
+        key: &Bytes,
         level: Consistency,
         answers: &[Answer],
     ) -> Tally {
         let progress = |of: &mut dyn Iterator<Item = &Answer>| -> BTreeMap<u64, ConfigProgress> {
             of.map(|answer| (answer.incarnation, answer.given.progress)).collect()
         };
-        let mut asked = answers.iter().filter(|answer| answer.keys.contains(keys[0]));
+        let mut asked = answers.iter().filter(|answer| answer.keys.contains(key));
         let all = progress(&mut asked.clone());
         let whole = progress(&mut asked.by_ref().filter(|answer| answer.given.is_whole()));
         let steady_ms = self.replica.clock.steady_ms();
@@ -189,10 +229,13 @@ impl ReadService {
         }
     }
 
-    async fn ask_owner(self: &Arc<Self>, peer: &Peer, keys: &[Bytes], deadline: Instant) -> Option<Answer> {
-        let (node, incarnation) = (peer.node().clone(), peer.info().incarnation);
-        match self.fetch_batched(peer, keys.to_vec(), Wanted::Latest, deadline).await {
-            Ok(given) => Some(Answer { node, incarnation, keys: keys.to_vec(), given }),
+    async fn ask_owner(self: &Arc<Self>, peer: Peer, keys: Vec<Bytes>, deadline: Instant) -> Option<Answer> {
+        let (node, incarnation, asked_at) = (peer.node().clone(), peer.info().incarnation, Instant::now());
+        match self.fetch_batched(&peer, &keys, Wanted::Latest, deadline).await {
+            Ok(given) => {
+                self.paces.lock().answered(&node, asked_at.elapsed());
+                Some(Answer { node, incarnation, keys, given })
+            }
             Err(error) => {
                 tracing::debug!(peer = %node, %error, "an owner did not answer");
                 None
@@ -202,27 +245,16 @@ impl ReadService {
 
     /// Queues the merged state for owners that answered with a different version. Returns the keys on which
     /// any owner differed.
-    fn repair(&self, keys: &[Bytes], answers: &[Answer]) -> BTreeSet<Bytes> {
-        let mut differing = BTreeSet::new();
-        for key in keys {
-            let merged = self.replica.store.version(key);
-            let differs = |answer: &&Answer| {
-                let index = answer.keys.iter().position(|asked| asked == key);
-                index.is_some_and(|index| {
-                    answer.given.held.get(index).map(|held| held.version) != Some(merged)
-                })
-            };
-            let mut behind = answers.iter().filter(differs).peekable();
-            if behind.peek().is_none() {
+    fn repair(&self, answers: &[Answer]) -> BTreeSet<Bytes> {
+        let (store, mut differing) = (&self.replica.store, BTreeSet::new());
+        let held = answers.iter().flat_map(|by| by.keys.iter().zip(&by.given.held).map(move |one| (by, one)));
+        for (answer, (key, held)) in held {
+            if store.version(key) == held.version {
                 continue;
             }
             differing.insert(key.clone());
-            let now_ms = self.replica.clock.due_ms();
-            let bytes = |entry: &Entry| entry.payload_bytes();
-            if self.replica.store.peek(key, now_ms, bytes).is_none_or(|bytes| bytes > REPAIR_BYTES_LIMIT) {
-                continue;
-            }
-            for answer in behind {
+            let bytes = store.peek(key, self.replica.clock.due_ms(), Entry::payload_bytes);
+            if bytes.is_some_and(|bytes| bytes <= REPAIR_BYTES_LIMIT) {
                 self.replica.counters.read_repairs.add(1);
                 self.replica.fanout.enqueue_for(&answer.node, key, None);
             }

@@ -16,7 +16,7 @@ use crate::cluster::membership::MemberState;
 use crate::peers::{Serve, unavailable};
 use crate::replica::Replica;
 use crate::replica::outbox::AckTracker;
-use crate::store::{Copies, Found};
+use crate::store::{Copies, Found, PREFETCH_LIMIT};
 
 /// No more entries are added to a reply once it holds this many bytes. A larger entry is sent by replication.
 const REPLY_BYTES_LIMIT: usize = 1024 * 1024;
@@ -68,12 +68,16 @@ fn give(
     };
     let (mut bytes, mut evicted) = (0, BTreeMap::new());
     let whole_bytes = replica.fanout.whole_entry_bytes().min(REPLY_BYTES_LIMIT);
-    for RequestedKey { key, held: theirs } in request.keys.iter().take(KEYS_LIMIT) {
+    for (index, RequestedKey { key, held: theirs }) in request.keys.iter().take(KEYS_LIMIT).enumerate() {
         if bytes >= REPLY_BYTES_LIMIT {
             break;
         }
-        let (at, now_ms) = (replica.store.position(key), replica.clock.due_ms());
-        let (mut version, mut whole) = (replica.store.version_at(at), replica.store.serves(key));
+        if index.is_multiple_of(PREFETCH_LIMIT) {
+            replica.store.prefetch(request.keys[index..].iter().map(|asked| &asked.key[..]));
+        }
+        let at = replica.store.position(key);
+        let (mut version, mut whole) =
+            (replica.store.version_at(at), replica.store.serves_slot(at.slot.into()));
         if theirs.is_some() && *theirs == version {
             reply.held.push(KeyState { version, whole });
             continue;
@@ -82,7 +86,7 @@ fn give(
         // Send large entries too if the peer holds part of the key, or if this node's copy may be incomplete.
         let only_small = request.wanted == Wanted::Small && theirs.is_none() && whole;
         let limit = if only_small { whole_bytes.min(SMALL_BYTES) } else { whole_bytes };
-        let found = replica.store.entries_at(at, limit, now_ms, &mut Copies::default());
+        let found = replica.store.entries_at(at, limit, replica.clock.due_ms(), &mut Copies::default());
         let is_too_large = matches!(&found, Found::TooLarge(held) if held.contains(key));
         match found {
             Found::Entries(held) => {

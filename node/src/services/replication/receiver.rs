@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use rumour_crdt::ActorId;
+use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::codec::CodecError;
 use rumour_transport::{FrameReceiver, FrameSender, NodeId, codec};
 
@@ -112,6 +112,8 @@ pub(super) fn apply(
     let mut entries = Vec::with_capacity(PREFETCH_LIMIT);
     let brought = Delivery::ByReplication(Sender { actor: from, read: batch.read });
     let has_entries = !batch.is_empty();
+    // The sender's oldest write that is new here. Repairs and access hints also send confirmed ones.
+    let (confirmed, mut oldest) = (replica.store.peers().confirmations.received_until(from), Hlc::MAX);
     let (needs_bases, mut wanted) = (sends_whole && replica.store.may_either_evict(from), Vec::new());
     while !batch.is_empty() {
         batch.take(PREFETCH_LIMIT, &mut entries)?;
@@ -125,6 +127,9 @@ pub(super) fn apply(
             if !whole && needs_bases && replica.store.lacks_base_of(&key, &entry) {
                 wanted.push(key);
                 continue;
+            }
+            if newest.actor == from && newest.time > confirmed {
+                oldest = oldest.min(newest.time);
             }
             // The sender's own write may have lost to this entry before it was sent. That counts as overtaken
             // even if the entry is already stored here.
@@ -166,7 +171,11 @@ pub(super) fn apply(
     }
     let clock = replica.clock.send_time();
     if has_entries {
-        replica.store.peers().confirmations.note_received(from, clock);
+        let confirmations = &mut replica.store.peers().confirmations;
+        confirmations.note_received(from, clock);
+        if oldest < Hlc::MAX {
+            confirmations.note_replicated(from, oldest, clock);
+        }
     }
     // Read the progress after merging, so that everything acknowledged under a configuration is already
     // stored when that configuration is reported.

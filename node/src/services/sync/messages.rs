@@ -131,7 +131,7 @@ pub(crate) struct Settlement {
     pub(crate) has_evicted: bool,
     /// Before a repair: the sender's highest horizon.
     pub(crate) horizon: Hlc,
-    /// The time up to which all owners except the receiver have every write that the sender has.
+    /// The time up to which all owners have every write.
     pub(crate) floor: Hlc,
     /// The confirmations of the sender's writes, and the last known confirmations of writers that the sender
     /// cannot reach.

@@ -177,6 +177,11 @@ impl SyncService {
                 self.pace.acquire(owed).await;
             }
             owed = 0;
+            // Without settlements, the session would count keys as delivered that were evicted before their turn.
+            if scope.is_none() && self.replica.store.has_evicted_keys() && Settlement::is_supported_by(link) {
+                self.request_sync(node);
+                return Err(PeerError::Protocol("eviction began during the session"));
+            }
             let step = self.next_step(&mut session).await.map_err(PeerError::Protocol)?;
             let must_wait = matches!(step, Step::Wait);
             match step {
@@ -261,7 +266,7 @@ impl SyncService {
     /// Records that a session that started at `began` has compared everything.
     fn note_repaired(&self, link: &Peer, report: Report, began: Hlc) {
         if !report.left_out {
-            self.replica.fanout.finish_repair(link.node());
+            self.replica.finish_repair(link.node());
         }
         if !report.left_out && report.handed == 0 {
             self.peers.trace_progress(format_args!("has repaired {}", link.node()));

@@ -32,7 +32,7 @@ impl SyncService {
     /// Settles with a peer: each side sends its debts. Returns the peer's highest horizon.
     pub(super) async fn settle_with(&self, peer: &Peer, stage: Stage) -> Result<Hlc, PeerError> {
         self.peers.track_owners();
-        let request = self.settlement(actor_of(peer), stage);
+        let request = self.settlement(stage);
         let (paid, reply) = tokio::join!(self.pay(peer, stage), request.send(peer, TIMEOUT));
         let reply = reply?;
         self.apply_settlement(actor_of(peer), &reply)?;
@@ -49,10 +49,10 @@ impl SyncService {
             self.inherit_horizon(actor_of(peer), request.horizon).await;
         }
         self.pay(peer, request.stage).await?;
-        Ok(self.settlement(actor_of(peer), request.stage))
+        Ok(self.settlement(request.stage))
     }
 
-    fn settlement(&self, peer: ActorId, stage: Stage) -> Settlement {
+    fn settlement(&self, stage: Stage) -> Settlement {
         let (store, capacity) = (&self.replica.store, self.replica.capacity());
         let has_evicted = store.has_evicted_keys();
         let horizon = if stage == Stage::Repair && has_evicted { store.highest_horizon() } else { Hlc::ZERO };
@@ -65,12 +65,7 @@ impl SyncService {
                 Vec::new()
             }
         };
-        let (clock, is_filling) = (self.replica.clock.send_time(), self.replica.is_filling());
-        let floor = if is_filling {
-            store.floor_time()
-        } else {
-            store.peers().confirmations.reported_floor(peer, clock)
-        };
+        let (clock, floor) = (self.replica.clock.send_time(), store.floor_time());
         Settlement { clock, stage, capacity, has_evicted, horizon, floor, reports }
     }
 

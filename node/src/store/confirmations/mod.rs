@@ -4,13 +4,16 @@
 //! *confirmed* for an owner if that time covers it: the owner has merged it, or has purged its older copies.
 //! This module does not depend on the store, the network or a clock.
 
+mod owner;
+
 use std::collections::BTreeMap;
 
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::OwnerProgress;
-use crate::cluster::slot_set::SlotSet;
+use owner::Owner;
+pub(crate) use owner::{OwnerSlots, OwnerView};
 
 /// Placeholder for the unknown writers of a state that another node has merged and forwarded.
 pub(super) const ANY_WRITER: ActorId = Stamp::ZERO.actor;
@@ -32,44 +35,6 @@ pub(crate) struct Capacity {
     pub(crate) is_full: bool,
 }
 
-/// Another owner, as the runtime sees it.
-#[derive(Debug, Clone)]
-pub(crate) struct OwnerView {
-    pub(crate) actor: ActorId,
-    pub(crate) is_connected: bool,
-    /// Whether it is connected with wire version 2, which has no confirmations or purges.
-    pub(crate) is_version_2: bool,
-}
-
-/// The slots of an owner, in a cluster where nodes do not hold all slots.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct OwnerSlots {
-    pub(crate) owned: SlotSet,
-    /// Its slots in the previous configuration.
-    pub(crate) former: SlotSet,
-}
-
-#[derive(Debug)]
-struct Owner {
-    is_connected: bool,
-    is_version_2: bool,
-    slots: Option<OwnerSlots>,
-    progress: OwnerProgress,
-    /// `None` until the first session.
-    capacity: Option<Capacity>,
-    /// The local times at which this node first knew the owner, and at which the owner last gained slots.
-    met: Hlc,
-    gained: Hlc,
-    /// The nodes that this owner copied from may have lacked writes after this time. `Hlc::MAX` once a repair
-    /// has delivered them.
-    copied_until: Hlc,
-    /// The local times at which a repair last became necessary, and at which the latest complete one began.
-    repair_wanted: Hlc,
-    repaired: Hlc,
-    /// Just before the oldest write that sync has brought here since the latest repair, and that the owner may lack.
-    before_relayed: Hlc,
-}
-
 /// One node's knowledge of what the other owners have.
 #[derive(Debug)]
 pub(crate) struct Confirmations {
@@ -82,6 +47,8 @@ pub(crate) struct Confirmations {
     /// The time at which this node last adopted a peer's floor. An earlier message may lack writes below the
     /// floor.
     floor_adopted: Hlc,
+    /// The local time at which the owners or their slots last changed.
+    assigned: Hlc,
     writers: BTreeMap<ActorId, Confirmed>,
     owners: BTreeMap<ActorId, Owner>,
     /// The local time at which each writer's latest batch was merged.
@@ -94,26 +61,10 @@ impl Confirmed {
     }
 }
 
-impl Owner {
-    /// Whether it owns a slot or still hands it over.
-    fn holds(&self, slot: u16) -> bool {
-        self.slots.as_ref().is_none_or(|slots| {
-            slots.owned.contains(slot) || !self.progress.has_moved_on && slots.former.contains(slot)
-        })
-    }
-
-    /// Whether it was still gaining a slot at this time. It may then hold stale copies that no confirmation accounts for: its own
-    /// from the time when it was no owner, and those of the owners that it copies from.
-    fn was_gaining(&self, slot: u16, time: Hlc) -> bool {
-        let was_owner = self.slots.as_ref().is_none_or(|slots| slots.former.contains(slot));
-        time < self.progress.caught_up_at && !(was_owner && self.progress.was_complete)
-    }
-}
-
 impl Confirmations {
     pub(super) fn new(me: ActorId) -> Self {
-        let (writers, owners, received) = Default::default();
-        Self { me, floor: Hlc::ZERO, updated: Hlc::ZERO, floor_adopted: Hlc::ZERO, writers, owners, received }
+        let (floor, updated, floor_adopted, assigned, writers, owners, received) = Default::default();
+        Self { me, floor, updated, floor_adopted, assigned, writers, owners, received }
     }
 
     /// Replaces the list of the other owners.
@@ -125,19 +76,7 @@ impl Confirmations {
         own.0.retain(|actor, _| self.owners.contains_key(actor));
         for view in owners {
             own.0.entry(view.actor).or_insert(inherited);
-            let owner = self.owners.entry(view.actor).or_insert_with(|| Owner {
-                is_connected: false,
-                is_version_2: false,
-                slots: None,
-                progress: OwnerProgress::default(),
-                capacity: None,
-                met: clock,
-                gained: clock,
-                copied_until: self.floor,
-                repair_wanted: clock,
-                repaired: Hlc::ZERO,
-                before_relayed: Hlc::MAX,
-            });
+            let owner = self.owners.entry(view.actor).or_insert_with(|| Owner::new(clock, self.floor));
             owner.is_connected = view.is_connected;
             owner.is_version_2 |= view.is_version_2;
         }
@@ -151,7 +90,7 @@ impl Confirmations {
 
     /// Sets the slots of each owner; `None` stands for all slots.
     pub(crate) fn assign(&mut self, slots_of: impl Fn(ActorId) -> Option<OwnerSlots>, clock: Hlc) {
-        let mut gainers = Vec::new();
+        self.assigned = clock;
         for (actor, owner) in &mut self.owners {
             let slots = slots_of(*actor);
             if let (Some(before), Some(now)) = (&owner.slots, &slots)
@@ -159,13 +98,9 @@ impl Confirmations {
                 && before != now
             {
                 (owner.gained, owner.repair_wanted) = (clock, clock);
-                gainers.push(*actor);
+                owner.copied_until = owner.copied_until.min(self.floor);
             }
             owner.slots = slots;
-        }
-        for actor in gainers {
-            let until = self.floor_for(actor, clock);
-            self.owners.entry(actor).and_modify(|owner| owner.copied_until = owner.copied_until.min(until));
         }
     }
 
@@ -203,6 +138,34 @@ impl Confirmations {
     /// Records that a batch from this writer was merged.
     pub(crate) fn note_received(&mut self, writer: ActorId, clock: Hlc) {
         self.received.insert(writer, clock);
+    }
+
+    /// Returns the time from which a writer sends its writes to the current owners. Its reports say nothing about
+    /// earlier writes to slots that have moved since.
+    fn informed_at(&self, writer: ActorId) -> Hlc {
+        let writers = self.owners.iter().filter(|(actor, _)| writer == ANY_WRITER || writer == **actor);
+        writers.map(|(_, owner)| owner.progress.informed_at).fold(self.assigned, Hlc::max)
+    }
+
+    /// Returns the time through which this node is known to have all writes of a writer.
+    pub(crate) fn received_until(&self, writer: ActorId) -> Hlc {
+        self.until(writer, self.me)
+    }
+
+    /// Handles a new write that its writer has replicated to this node. If it was routed by an earlier configuration,
+    /// new owners were not sent it, and may have copied its slot before it arrived.
+    pub(crate) fn note_replicated(&mut self, writer: ActorId, time: Hlc, clock: Hlc) {
+        if time <= self.informed_at(writer) {
+            let gainers = self.owners.values_mut().filter(|owner| owner.gained > self.floor);
+            gainers.for_each(|owner| owner.note_unrouted(time, clock));
+        }
+    }
+
+    /// Handles foreign copies in slots that this node has just gained. They are no longer offered to the other
+    /// owners, and no earlier repair has compared them. `oldest` is the time of their oldest write.
+    pub(crate) fn note_adopted(&mut self, oldest: Hlc, clock: Hlc) {
+        self.assigned = clock;
+        self.owners.values_mut().for_each(|owner| owner.note_unrouted(oldest, clock));
     }
 
     /// Records that all owners have every write up to `floor`.
@@ -282,33 +245,39 @@ impl Confirmations {
     }
 
     /// Returns the owners of a slot that may lack a write and can be purged. A new owner is included if any
-    /// owner lacks the write, because it may have copied the key from that owner.
+    /// owner lacks the write, because it may have copied the key from that owner. It is also included if the
+    /// writer did not know it, until a repair from this node has reached it.
     pub(super) fn lacking(&self, slot: u16, writer: ActorId, time: Hlc) -> impl Iterator<Item = ActorId> {
         let holders = self.owners.iter().filter(move |(_, owner)| !owner.is_version_2 && owner.holds(slot));
         let is_behind = move |actor: &ActorId| self.until(writer, *actor) < time;
         let is_any_behind = holders.clone().any(|(actor, _)| is_behind(actor));
+        let is_unrouted = time > self.floor && time <= self.informed_at(writer);
         holders
             .filter(move |(actor, owner)| {
                 is_any_behind && (is_behind(actor) || owner.was_gaining(slot, time))
+                    || is_unrouted && owner.may_have_missed(slot, time)
             })
             .map(|(actor, _)| *actor)
     }
 
     /// Whether an owner has merged a write, or copied it when it gained the slot.
     pub(super) fn has_received(&self, owner: ActorId, writer: ActorId, time: Hlc) -> bool {
-        let copied_until = self.owners.get(&owner).map_or(Hlc::MAX, |owner| owner.copied_until);
+        let copied_until = self.owners.get(&owner).map_or(Hlc::MAX, Owner::complete_until);
         time <= self.until(writer, owner) && (writer == owner || time <= copied_until.max(self.floor))
     }
 
     /// Whether an owner may have copied a stale value after a write of this time, so that confirming the write does not help.
     pub(super) fn may_have_copied(&self, owner: ActorId, time: Hlc) -> bool {
-        self.owners.get(&owner).is_some_and(|owner| time < owner.progress.caught_up_at)
+        let is_doubtful = |owner: &Owner| time < owner.progress.caught_up_at || owner.unrouted.is_some();
+        self.owners.get(&owner).is_some_and(is_doubtful)
     }
 
     /// The time through which every owner has all writes of a writer.
     pub(super) fn confirmed_by_all_until(&self, writer: ActorId) -> Hlc {
         let owners = self.owners.iter().filter(|(_, owner)| !owner.is_version_2);
-        owners.map(|(actor, _)| self.until(writer, *actor)).min().unwrap_or(Hlc::MAX)
+        let until =
+            |(actor, owner): (&ActorId, &Owner)| self.until(writer, *actor).min(owner.complete_until());
+        owners.map(until).min().unwrap_or(Hlc::MAX)
     }
 
     /// Returns whether a writer's report would add information about a connected owner, or about evictions
@@ -389,21 +358,6 @@ impl Confirmations {
         }
     }
 
-    /// Returns the time through which all owners except `newcomer` have everything that this node has merged.
-    pub(crate) fn floor_for(&self, newcomer: ActorId, clock: Hlc) -> Hlc {
-        let others = self.owners.keys().filter(|owner| **owner != newcomer);
-        others.map(|owner| self.has_all_until(*owner)).fold(clock, Hlc::min).max(self.floor)
-    }
-
-    /// Returns the floor to report to a node that is being filled. Unlike [`floor_for`](Self::floor_for), it
-    /// stops before the writes that this node itself is known to lack, because the newcomer may get them from
-    /// another owner and evict them.
-    pub(crate) fn reported_floor(&self, newcomer: ActorId, clock: Hlc) -> Hlc {
-        let writers =
-            self.owners.keys().filter(|owner| **owner != newcomer && self.writers.contains_key(owner));
-        writers.map(|writer| self.until(*writer, self.me)).fold(self.floor_for(newcomer, clock), Hlc::min)
-    }
-
     /// Requests a repair with every owner.
     pub(crate) fn request_repairs(&mut self, clock: Hlc) {
         self.owners.values_mut().for_each(|owner| owner.repair_wanted = clock);
@@ -414,8 +368,7 @@ impl Confirmations {
     pub(crate) fn note_relayed(&mut self, from: ActorId, slot: u16, write: Stamp, clock: Hlc) {
         for actor in Vec::from_iter(self.lacking(slot, write.writer(), write.time)) {
             if let Some(owner) = self.owners.get_mut(&actor).filter(|_| actor != from) {
-                let before = Hlc::from_bits(write.time.bits().saturating_sub(1));
-                (owner.repair_wanted, owner.before_relayed) = (clock, owner.before_relayed.min(before));
+                owner.note_relayed(write.time, clock);
             }
         }
     }
@@ -427,14 +380,7 @@ impl Confirmations {
     /// Records that a repair that began at this local time has delivered all entries and owed purges to an
     /// owner.
     pub(crate) fn note_repaired(&mut self, owner: ActorId, began: Hlc) {
-        let Some(owner) = self.owners.get_mut(&owner) else { return };
-        owner.repaired = owner.repaired.max(began);
-        if began > owner.gained {
-            owner.copied_until = Hlc::MAX;
-        }
-        if began > owner.repair_wanted {
-            owner.before_relayed = Hlc::MAX;
-        }
+        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.note_repaired(began));
     }
 }
 

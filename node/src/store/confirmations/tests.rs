@@ -17,6 +17,10 @@ fn confirmed(times: &[(ActorId, u64)]) -> Confirmed {
     Confirmed(times.iter().map(|(owner, time)| (*owner, at(*time))).collect())
 }
 
+fn lacking(confirmations: &Confirmations, time: u64) -> Vec<ActorId> {
+    confirmations.lacking(0, WRITER, at(time)).collect()
+}
+
 fn of_three() -> Confirmations {
     let mut confirmations = Confirmations::new(ME);
     confirmations.track(&connected(&[WRITER, OWNER]), at(1));
@@ -28,7 +32,6 @@ fn of_three() -> Confirmations {
 #[test]
 fn write_is_lacking_at_owners_that_its_writer_has_not_confirmed() {
     let mut confirmations = of_three();
-    let lacking = |of: &Confirmations, time| Vec::from_iter(of.lacking(0, WRITER, at(time)));
     assert_eq!((lacking(&confirmations, 50), lacking(&confirmations, 51)), (vec![], vec![OWNER]));
     confirmations.report(WRITER, &confirmed(&[(ME, 10), (OWNER, 10)]), at(101));
     assert_eq!(lacking(&confirmations, 50), [], "an older report takes nothing back");
@@ -43,14 +46,6 @@ fn new_owner_inherits_only_what_all_previous_owners_had() {
     assert_eq!((confirmations.until(WRITER, NEW), confirmations.until(ME, NEW)), (at(50), at(100)));
     confirmations.report(WRITER, &confirmed(&[(ME, 200), (OWNER, 200)]), at(200));
     assert_eq!(confirmations.until(WRITER, NEW), at(120), "the writer sends it nothing");
-}
-
-#[test]
-fn floor_for_a_newcomer_stops_before_writes_that_this_node_lacks() {
-    let mut confirmations = of_three();
-    confirmations.note_repaired(WRITER, at(95));
-    assert_eq!(confirmations.floor_for(OWNER, at(110)), at(100), "the writer has all that is here");
-    assert_eq!(confirmations.reported_floor(OWNER, at(110)), at(90));
 }
 
 #[test]
@@ -81,8 +76,44 @@ fn owner_that_is_gaining_a_slot_lacks_whatever_any_other_owner_lacks() {
     confirmations.track(&connected(&[WRITER, OWNER, NEW]), at(60));
     confirmations.report(WRITER, &confirmed(&[(OWNER, 50), (NEW, 90)]), at(100));
     confirmations.set_progress(NEW, OwnerProgress { caught_up_at: at(70), ..OwnerProgress::default() });
-    let lacking = |time| Vec::from_iter(confirmations.lacking(0, WRITER, at(time)));
-    assert_eq!([50, 65, 75].map(lacking), [vec![], vec![OWNER, NEW], vec![OWNER]]);
+    assert_eq!(
+        [50, 65, 75].map(|time| lacking(&confirmations, time)),
+        [vec![], vec![OWNER, NEW], vec![OWNER]]
+    );
+}
+
+/// An owner is added at 60 and catches up at 70. The writer learns of it at 80, and has since confirmed everything.
+fn with_late_writer() -> Confirmations {
+    let mut confirmations = of_three();
+    confirmations.raise_floor(at(20));
+    confirmations.track(&connected(&[WRITER, OWNER, NEW]), at(60));
+    confirmations.set_progress(NEW, OwnerProgress { caught_up_at: at(70), ..OwnerProgress::default() });
+    confirmations.set_progress(WRITER, OwnerProgress { informed_at: at(80), ..OwnerProgress::default() });
+    confirmations.report(WRITER, &confirmed(&[(OWNER, 90), (NEW, 90)]), at(100));
+    confirmations
+}
+
+/// It may have copied the key from an owner that received the write only later.
+#[test]
+fn new_owner_lacks_writes_that_were_not_sent_to_it_until_it_is_repaired() {
+    let mut confirmations = with_late_writer();
+    assert_eq!([20, 55, 85].map(|time| lacking(&confirmations, time)), [vec![], vec![NEW], vec![]]);
+    assert!(confirmations.confirmed_by_all_until(WRITER) < at(55));
+    confirmations.note_repaired(NEW, at(110));
+    assert_eq!(lacking(&confirmations, 55), []);
+}
+
+#[test]
+fn write_of_an_earlier_configuration_that_arrives_after_the_repair_needs_another() {
+    let mut confirmations = with_late_writer();
+    confirmations.note_repaired(NEW, at(110));
+    confirmations.note_replicated(WRITER, at(85), at(120));
+    assert!(!confirmations.needs_repair(NEW));
+    confirmations.note_replicated(WRITER, at(75), at(120));
+    confirmations.note_repaired(NEW, at(115));
+    assert_eq!((confirmations.needs_repair(NEW), lacking(&confirmations, 75)), (true, vec![NEW]));
+    confirmations.note_repaired(NEW, at(125));
+    assert_eq!((confirmations.needs_repair(NEW), lacking(&confirmations, 75)), (false, vec![]));
 }
 
 #[test]

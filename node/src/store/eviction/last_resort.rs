@@ -33,6 +33,7 @@ impl Store {
                 continue;
             }
             for (slot, records) in shard.occupied() {
+                let mut pinned_keys = 0;
                 let live = records.records().filter(|record| record.is_live());
                 for record in live.filter(|record| policy.evicts_any() || record.ends_at_ms().is_some()) {
                     let (key, hash) = (record.key(), self.digest_key.key_hash(record.key()));
@@ -43,14 +44,19 @@ impl Store {
                     }
                     if database_of(key) != JOURNAL {
                         pinned_bytes += weight(record) as usize;
+                        pinned_keys += 1;
                     }
+                }
+                // The table is freed with its last record.
+                if pinned_keys == records.records().count() {
+                    pinned_bytes += records.table_bytes();
                 }
             }
         }
         let has_excess_tombstones = policy.evicts_any() && dead_bytes > limit / DEAD_SHARE;
         Search::Exhausted(if bytes <= limit {
             Room::Free
-        } else if bytes - pinned_bytes <= limit || has_excess_tombstones {
+        } else if bytes <= limit + pinned_bytes || has_excess_tombstones {
             Room::Soon
         } else {
             Room::Full

@@ -104,8 +104,13 @@ impl Store {
     }
 
     /// Returns whether the store never drops an entry: it evicts nothing and holds every slot.
-    pub(crate) fn keeps_all(&self) -> bool {
+    fn keeps_all(&self) -> bool {
         !self.is_eviction_enabled() && self.held.is_all()
+    }
+
+    /// Returns whether the store never drops this key: it evicts nothing and holds the key's slot.
+    pub(crate) fn keeps(&self, key: &[u8]) -> bool {
+        !self.is_eviction_enabled() && !self.is_foreign(key)
     }
 
     pub(crate) fn is_eviction_enabled(&self) -> bool {

@@ -190,6 +190,16 @@ fn past_deletes_do_not_use_up_the_memory() {
 }
 
 #[test]
+fn tables_of_pinned_keys_do_not_make_the_store_refuse_writes() {
+    let (store, mut minter) =
+        (small_store(EvictionPolicy::AllKeysLfu, 100_000), Minter::new(ActorId::new(1)));
+    let pinned: Vec<Bytes> = (0..3_000).map(|n| format!("pinned{n}").into()).collect();
+    store.pin(&pinned);
+    pinned.iter().for_each(|key| write(&store, &mut minter, key, Some(b"v"), 1000));
+    assert!(store.admits_writes(), "{:?}", store.memory_use());
+}
+
+#[test]
 fn key_that_samples_miss_among_pinned_keys_is_evicted() {
     for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
         let (store, mut minter) = (small_store(policy, 1_000_000), Minter::new(ActorId::new(1)));

@@ -12,6 +12,7 @@ use super::access::USES;
 use super::disk_index::OnDisk;
 use super::doubt::{Copy, Doubt, Evidence, Verdict};
 use super::key_filter::EvictedWrite;
+use super::pins::Pin;
 use super::record::Record;
 use super::shard::Shard;
 use super::{EvictionPolicy, SLOTS_PER_SHARD, Store};
@@ -25,8 +26,16 @@ const CONCURRENT_START_MS: u64 = 1_000;
 pub(super) enum Cause {
     /// Its memory is needed. The flag says whether its latest change is still queued for a peer.
     Memory(bool),
+    /// It is a foreign copy that only disconnected owners lack.
+    Delivered,
     /// It may be stale.
     Stale,
+}
+
+impl Cause {
+    fn is_queued(self) -> bool {
+        matches!(self, Self::Memory(true) | Self::Delivered)
+    }
 }
 
 impl Store {
@@ -153,6 +162,13 @@ impl Store {
                 Some(record.stamp(shard.actors()).time)
             }
             None => {
+                // An owner sends no entry for the version that this node had when it asked. If that entry has
+                // been removed since, the owner must be asked again.
+                let is_missing =
+                    |pin: &mut Pin| copies.iter().any(|copy| pin.removed.contains(&copy.version));
+                if self.pins.with(hash, is_missing) == Some(true) {
+                    return Verdict::Stale;
+                }
                 doubts.extend(self.doubts(&shard, slot, hash));
                 let kept = |entry: &Entry| (entry.is_delta(), entry.stamp().time);
                 match self.pins.with(hash, |pin| pin.unproven.as_ref().map(kept)).flatten() {
@@ -227,7 +243,6 @@ impl Store {
     ) -> bool {
         let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         let Some(record) = open.take(hash, may_go) else { return false };
-        let is_queued = cause == Cause::Memory(true);
         let disk =
             self.disk().filter(|_| cause != Cause::Stale && record.is_live() && self.held.contains(slot));
         if let Some(disk) = disk {
@@ -240,23 +255,31 @@ impl Store {
         }
         open.record_ghost(hash, &record);
         drop(open);
-        self.note_lost(shard, (slot, hash), &record, is_queued);
-        self.pins.with(hash, |pin| pin.absent_since = None);
+        self.note_lost(shard, (slot, hash), &record, cause);
+        self.pins.with(hash, |pin| {
+            pin.absent_since = None;
+            pin.note_removed(record.version(shard.actors()));
+        });
         if record.is_live() {
             self.memory.hooks.get().into_iter().for_each(|hooks| (hooks.evicted)(record.key()));
             self.memory.evicted.fetch_add(1, Relaxed);
         }
         if let Some(observer) = &self.observer {
+            let is_queued = cause.is_queued();
             record.read(shard.actors(), |entry| observer.evicted(&self.node, record.key(), entry, is_queued));
         }
         true
     }
 
     /// Raises the horizon, and remembers the writes in a record until every owner has confirmed them.
-    pub(super) fn note_lost(&self, shard: &mut Shard, at: (usize, u64), record: &Record, is_queued: bool) {
-        let (stamp, floor) = (record.stamp(shard.actors()), self.floor_time());
+    fn note_lost(&self, shard: &mut Shard, at: (usize, u64), record: &Record, cause: Cause) {
+        let (stamp, floor, is_queued) = (record.stamp(shard.actors()), self.floor_time(), cause.is_queued());
+        let may_be_undelivered = cause != Cause::Delivered && !self.held.contains(at.0);
         let contributed = record.with_writes(shard.actors(), |entry, writes| {
             self.note_contributions(entry);
+            if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {
+                self.note_undelivered(contents.last_of(self.actor));
+            }
             (entry.version(), writes.of(entry).collect::<SmallVec<[_; 4]>>())
         });
         let (version, writes) = contributed

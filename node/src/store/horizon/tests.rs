@@ -4,6 +4,7 @@ use rumour_crdt::{ActorId, Contents, DigestKey, Kind, Minter, Stamp};
 use super::*;
 use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
+use crate::cluster::slot_set::SlotSet;
 use crate::store::tests::{get, write};
 use crate::store::{Applied, Confirmed, Delivery, MemoryLimit, OwnerView, Purged, Sender, SlotContents};
 
@@ -69,6 +70,31 @@ fn copy_that_was_read_before_the_confirmation_is_discarded() {
     }
 }
 
+#[test]
+fn copy_that_was_read_before_the_write_is_discarded_after_an_early_review() {
+    let store = after_eviction();
+    confirm(&store, 250, 150);
+    store.review_evictions(at(150), None);
+    assert_eq!(send(&store, value("old", 100), OTHER, 180), Applied::Discarded);
+}
+
+/// One owner reports the version that this node holds, and so sends no entry. Another sends an older entry.
+#[test]
+fn entry_that_is_removed_during_a_recall_is_requested_again() {
+    let (store, new, old) = (store_of(ME, EvictionPolicy::AllKeysLru), value("new", 200), value("old", 100));
+    let copy = |owner, entry: &Entry| Copy { owner, read: at(300), version: entry.version() };
+    let copies = vec![copy(WRITER, &new), copy(OTHER, &old)];
+    send(&store, new.clone(), WRITER, 200);
+    store.pin(&[Bytes::from_static(KEY)]);
+    store.drop_stale(KEY);
+    store.apply(KEY, old, 0, Delivery::AsHeld, |_| false);
+    let evidence = Evidence { copies, doubts: Vec::new(), answered: vec![WRITER, OTHER], until: at(300) };
+    assert_eq!(store.conclude(KEY, &evidence, 0), Verdict::Stale);
+    store.apply(KEY, new, 0, Delivery::AsHeld, |_| false);
+    assert_eq!(store.conclude(KEY, &evidence, 0), Verdict::Held);
+    assert_eq!(get(&store, KEY, 0), Some("new".into()));
+}
+
 /// The copy may be left over from when its node was not an owner and received no writes.
 #[test]
 fn copy_of_an_owner_that_had_not_caught_up_is_discarded() {
@@ -87,6 +113,24 @@ fn copy_that_was_read_before_a_peer_reported_its_floor_is_discarded() {
     send(&store, value("new", 200), WRITER, 200);
     store.drop_stale(KEY);
     assert_eq!(send(&store, value("old", 100), OTHER, 150), Applied::Discarded);
+}
+
+#[test]
+fn regained_slot_is_still_checked_against_evicted_writes() {
+    let store = after_eviction();
+    store.gain_slots(&SlotSet::all(), at(250));
+    assert_eq!(send(&store, value("old", 100), OTHER, 300), Applied::Discarded);
+}
+
+#[test]
+fn foreign_write_in_a_gained_slot_is_not_confirmed_by_earlier_repairs() {
+    let store = store_of(ME, EvictionPolicy::AllKeysLru);
+    send(&store, value("new", 200), WRITER, 200);
+    confirm(&store, 250, 300);
+    store.peers().confirmations.note_repaired(OTHER, at(300));
+    store.gain_slots(&SlotSet::all(), at(400));
+    store.drop_stale(KEY);
+    assert_eq!(send(&store, value("old", 100), OTHER, 500), Applied::Discarded);
 }
 
 #[test]

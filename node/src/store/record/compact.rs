@@ -44,6 +44,7 @@ const KEY: usize = 3;
 const PART_BYTES_LIMIT: usize = 64;
 
 /// An encoded record. Its actor numbers index the actor table of its shard.
+#[derive(Clone)]
 pub(in crate::store) struct Compact(Box<[u8]>);
 
 /// The decoded fields of a record.
@@ -83,7 +84,7 @@ impl Part {
         Self::write(|rest| {
             rest.put_u64_le(stamp.time.bits());
             rest.put_u16_le(actor);
-            varint::put(rest, stamp.seq);
+            varint::write(stamp.seq, |byte| rest.put_u8(byte));
             if let Some(at_ms) = expires_at_ms {
                 rest.put_uint_le(at_ms, EXPIRY_BYTES);
             }
@@ -123,12 +124,12 @@ impl Compact {
         let head = Part::write(|rest| {
             rest.put_u8(flags(kind, expiry.at_ms) | (further as u8) << EXTRA_DOTS_SHIFT);
             rest.put_u16_le(access);
-            varint::put(rest, key.len() as u64);
+            varint::write(key.len() as u64, |byte| rest.put_u8(byte));
         });
         let middle = Part::after_key(stamp, actor, expiry.at_ms, |rest| {
             for (actor, seq) in &dots[..further] {
                 rest.put_u16_le(*actor);
-                varint::put(rest, *seq);
+                varint::write(*seq, |byte| rest.put_u8(byte));
             }
         });
         Some(Self([head.as_slice(), key, middle.as_slice(), value].concat().into_boxed_slice()))
@@ -153,10 +154,16 @@ impl Compact {
         }
     }
 
-    /// Returns the view of a packed record. The methods for registers must not be used on such a record.
+    /// Returns whether this is a packed record. The methods for registers must not be used on such a record.
     #[inline]
-    pub(super) fn packed(&self) -> Option<Packed<'_>> {
-        (self.0[0] & KIND == PACKED).then(|| Packed::new(self.0[0], self.split().1))
+    pub(super) fn is_packed(&self) -> bool {
+        self.0[0] & KIND == PACKED
+    }
+
+    /// Returns the view of a [packed](Self::is_packed) record.
+    #[inline]
+    pub(super) fn packed(&self) -> Packed<'_> {
+        Packed::new(self.0[0], self.split().1)
     }
 
     /// Returns the current stamp if the value may be [overwritten](Self::overwrite) by this actor.

@@ -15,6 +15,9 @@ use super::tag_index::BYTES_PER_TAG;
 use compact::Compact;
 use packed::Packed;
 
+/// A value that is larger than this covers whole pages of memory, so moving it frees little.
+const REALLOCATED_BYTES_LIMIT: usize = 16 * 1024;
+
 /// A key with its state. Takes 16 bytes in the slot's table.
 pub(super) enum Record {
     /// A small entry in one allocation.
@@ -37,7 +40,7 @@ pub(super) struct Whole {
 /// The three forms of a record. Two of them share a variant of [`Record`], which would otherwise need a tag.
 enum Form<'a> {
     Register(&'a Compact),
-    Packed(Packed<'a>),
+    Packed(&'a Compact),
     Whole(&'a Whole),
 }
 
@@ -108,7 +111,8 @@ impl Record {
     #[inline]
     fn form(&self) -> Form<'_> {
         match self {
-            Self::Compact(compact) => compact.packed().map_or(Form::Register(compact), Form::Packed),
+            Self::Compact(compact) if compact.is_packed() => Form::Packed(compact),
+            Self::Compact(compact) => Form::Register(compact),
             Self::Whole(whole) => Form::Whole(whole),
         }
     }
@@ -129,7 +133,7 @@ impl Record {
         }
         let entry = self.to_entry(actors);
         let writes = match self.form() {
-            Form::Packed(packed) => packed.writes(entry.newest(), actors),
+            Form::Packed(compact) => compact.packed().writes(entry.newest(), actors),
             Form::Register(_) | Form::Whole(_) => LastWrites::default(),
         };
         (entry, writes)
@@ -144,7 +148,7 @@ impl Record {
     pub(super) fn copy(&self, actors: &Actors, copy: impl FnOnce(&[u8]) -> Bytes) -> Entry {
         match self.form() {
             Form::Register(compact) => compact.decode(actors, copy),
-            Form::Packed(packed) => packed.unpack(actors),
+            Form::Packed(compact) => compact.packed().unpack(actors),
             Form::Whole(whole) => whole.entry.clone(),
         }
     }
@@ -204,7 +208,7 @@ impl Record {
     pub(super) fn is_live(&self) -> bool {
         match self.form() {
             Form::Register(compact) => compact.is_live(),
-            Form::Packed(packed) => packed.entry.is_visible(),
+            Form::Packed(compact) => compact.packed().entry.is_visible(),
             Form::Whole(whole) => whole.entry.is_visible(),
         }
     }
@@ -218,7 +222,8 @@ impl Record {
     ) -> Option<R> {
         match self.form() {
             Form::Register(_) => None,
-            Form::Packed(packed) => {
+            Form::Packed(compact) => {
+                let packed = compact.packed();
                 let entry = packed.unpack(actors);
                 Some(read(&entry, &packed.writes(entry.newest(), actors)))
             }
@@ -237,7 +242,7 @@ impl Record {
     pub(super) fn has_expiry(&self) -> bool {
         match self.form() {
             Form::Register(compact) => compact.expires_at_ms().is_some(),
-            Form::Packed(packed) => packed.entry.expires_at_ms().is_some(),
+            Form::Packed(compact) => compact.packed().entry.expires_at_ms().is_some(),
             Form::Whole(whole) => whole.entry.expiry().at_ms.is_some(),
         }
     }
@@ -247,7 +252,10 @@ impl Record {
     pub(super) fn ends_at_ms(&self) -> Option<u64> {
         match self.form() {
             Form::Register(compact) => compact.expires_at_ms().filter(|_| !compact.is_expired()),
-            Form::Packed(Packed { entry, .. }) => entry.expires_at_ms().filter(|_| !entry.is_expired()),
+            Form::Packed(compact) => {
+                let entry = compact.packed().entry;
+                entry.expires_at_ms().filter(|_| !entry.is_expired())
+            }
             Form::Whole(whole) => {
                 whole.entry.expiry().at_ms.filter(|_| !matches!(whole.entry.body(), Body::Expired))
             }
@@ -322,7 +330,7 @@ impl Record {
     pub(super) fn stamp(&self, actors: &Actors) -> Stamp {
         match self.form() {
             Form::Register(compact) => compact.stamp(actors),
-            Form::Packed(packed) => packed.stamp(actors),
+            Form::Packed(compact) => compact.packed().stamp(actors),
             Form::Whole(whole) => whole.entry.stamp(),
         }
     }
@@ -351,10 +359,27 @@ impl Record {
         addr..addr + bytes
     }
 
+    /// Returns an equal record in new allocations. Large values and collections are shared with this record.
+    pub(super) fn reallocated(&self) -> Self {
+        match self {
+            Self::Compact(compact) => Self::Compact(compact.clone()),
+            Self::Whole(whole) => {
+                let is_small = whole.entry.heap_bytes() <= REALLOCATED_BYTES_LIMIT;
+                let entry = if is_small { whole.entry.clone_value() } else { whole.entry.clone() };
+                Self::Whole(Box::new(Whole {
+                    key: whole.key.clone(),
+                    entry,
+                    writes: whole.writes.clone(),
+                    ..**whole
+                }))
+            }
+        }
+    }
+
     /// Returns an estimate of the record's size in a message, where stamps take more room than when packed.
     pub(super) fn message_bytes(&self, actors: &Actors) -> usize {
         match self.form() {
-            Form::Packed(packed) => self.heap_bytes() + packed.unpack(actors).heap_bytes(),
+            Form::Packed(compact) => self.heap_bytes() + compact.packed().unpack(actors).heap_bytes(),
             Form::Register(_) | Form::Whole(_) => self.heap_bytes(),
         }
     }

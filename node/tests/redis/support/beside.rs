@@ -20,7 +20,11 @@ const UNORDERED: [&str; 6] = ["SMEMBERS", "SINTER", "SUNION", "SDIFF", "SPOP", "
 
 impl Beside {
     pub(crate) fn open() -> Self {
-        let (door, redis) = (Door::open(), RealRedis::start(&[]));
+        Self::of(Door::open())
+    }
+
+    pub(crate) fn of(door: Door) -> Self {
+        let redis = RealRedis::start(&[]);
         Self { ours: door.client(), real: redis.client(), door, redis }
     }
 

@@ -242,7 +242,7 @@ impl Drop for RealRedis {
 }
 
 /// Polls until `holds` returns true. Panics after ten seconds.
-pub(crate) fn eventually(what: &str, holds: impl Fn() -> bool) {
+pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     for _ in 0..1_000 {
         if holds() {
             return;

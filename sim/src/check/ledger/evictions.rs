@@ -11,7 +11,7 @@ use rumour_crdt::{Entry, Stamp};
 use tokio::time::Instant;
 
 use super::Ledger;
-use super::lives::includes;
+use super::lives::has_merged;
 use crate::check::state::State;
 use crate::check::{Checked, Face, require, show};
 
@@ -37,11 +37,13 @@ pub(crate) struct Eviction {
     pub(crate) at: Instant,
 }
 
-/// A state that an owner held and was not allowed to evict.
+/// A state that a node held and was not allowed to evict.
 #[derive(Debug)]
 struct ProtectedCopy {
+    /// Empty once the copy has been handed over.
     node: String,
     entry: Entry,
+    by_owner: bool,
     replaced_at: Option<Instant>,
 }
 
@@ -89,13 +91,43 @@ impl Ledger {
         }
     }
 
-    /// Records that an owner now holds a state which it may not evict.
-    pub(crate) fn protect(&mut self, node: &str, key: &[u8], entry: &Entry, now: Instant) {
+    /// Records that a node now holds a state which it may not evict. It may also be a foreign copy, which the
+    /// node keeps while an owner is absent, and which becomes an owner's copy if the slot moves there.
+    pub(crate) fn protect(&mut self, node: &str, key: &[u8], entry: &Entry, by_owner: bool, now: Instant) {
+        self.unprotect(node, key, now);
         let copies = self.evictions.protected.entry(Bytes::copy_from_slice(key)).or_default();
-        if let Some(previous) = copies.iter_mut().rfind(|copy| copy.node == node) {
-            previous.replaced_at = Some(now);
+        copies.push(ProtectedCopy {
+            node: node.to_owned(),
+            entry: entry.clone(),
+            by_owner,
+            replaced_at: None,
+        });
+    }
+
+    /// Records that a node's foreign copies in the slots that it now holds have become an owner's copies.
+    pub(crate) fn adopt(&mut self, node: &str, holds: impl Fn(&[u8]) -> bool) {
+        for (_, copies) in self.evictions.protected.iter_mut().filter(|(key, _)| holds(key)) {
+            let held = copies.iter_mut().filter(|copy| copy.node == node && copy.replaced_at.is_none());
+            held.for_each(|copy| copy.by_owner = true);
         }
-        copies.push(ProtectedCopy { node: node.to_owned(), entry: entry.clone(), replaced_at: None });
+    }
+
+    /// Records that a node has released its copy of a key. A former owner has handed its protected copy to the
+    /// new owners, where it lives on.
+    pub(crate) fn release(&mut self, node: &str, key: &[u8], now: Instant) {
+        let mut copies = self.evictions.protected.get_mut(key).into_iter().flatten();
+        match copies.rfind(|copy| copy.node == node) {
+            Some(copy) if copy.by_owner => copy.node.clear(),
+            _ => self.unprotect(node, key, now),
+        }
+    }
+
+    /// Records that a node no longer holds its protected copy of a key, if it had one.
+    pub(crate) fn unprotect(&mut self, node: &str, key: &[u8], now: Instant) {
+        let mut copies = self.evictions.protected.get_mut(key).into_iter().flatten();
+        if let Some(copy) = copies.rfind(|copy| copy.node == node) {
+            copy.replaced_at.get_or_insert(now);
+        }
     }
 
     /// Returns when any node last evicted anything.
@@ -133,12 +165,14 @@ impl Ledger {
     /// Only a state that arrives for an absent key must be complete. Deltas may reach a key that is held in any order.
     pub(crate) fn check_stored(&self, node: &str, key: &[u8], state: &Entry, was_absent: bool) -> Checked {
         let own = self.evictions.of(key).iter().filter(|eviction| eviction.by_owner && eviction.node == node);
-        for Eviction { entry, at, .. } in own.filter(|eviction| !eviction.is_alone) {
+        for Eviction { entry, .. } in own.filter(|eviction| !eviction.is_alone) {
             let is_partial =
                 || self.lacks_part_of(key, state, entry) && !self.is_fresh_start(key, state, entry);
             let is_behind = self.is_replaced_by(key, state, entry) || was_absent && is_partial();
+            // Other nodes may have recalled a protected copy at any time after the write was first evicted.
+            let first = || self.evictions.of(key).iter().find(|one| has_merged(&one.entry, entry));
             require(
-                !is_behind || self.is_from_protected_copy(key, state, entry, Some(*at)),
+                !is_behind || self.is_from_protected_copy(key, state, entry, first().map(|one| one.at)),
                 "an evicted key never returns outdated or incomplete",
                 || format!("{} is {} after {} was evicted", show(key), State(state), State(entry)),
             )?;
@@ -176,13 +210,13 @@ impl Ledger {
         since: Option<Instant>,
     ) -> bool {
         self.evictions.protected_since(key, since).any(|copy| {
-            copy.stamp() == state.stamp() && !includes(copy, missing) && self.has_beginning(key, copy)
+            copy.stamp() == state.stamp() && !has_merged(copy, missing) && self.has_beginning(key, copy)
         })
     }
 
     fn died_with_all_who_knew(&self, key: &[u8], write: &Entry, running: &[String]) -> bool {
         let remembers = |eviction: &Eviction| {
-            !eviction.is_alone && running.contains(&eviction.node) && includes(&eviction.entry, write)
+            !eviction.is_alone && running.contains(&eviction.node) && has_merged(&eviction.entry, write)
         };
         self.crashed_with(key) >= Some(Face::of(write).rank())
             && !self.evictions.of(key).iter().any(remembers)

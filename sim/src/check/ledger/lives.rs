@@ -71,7 +71,7 @@ impl Ledger {
 }
 
 /// Whether merging `other` into `state` would change nothing that a client can see.
-pub(super) fn includes(state: &Entry, other: &Entry) -> bool {
+fn includes(state: &Entry, other: &Entry) -> bool {
     if state.stamp() != other.stamp() {
         return state.stamp() > other.stamp();
     }
@@ -82,6 +82,19 @@ pub(super) fn includes(state: &Entry, other: &Entry) -> bool {
         *other.body() == Body::Expired || shown_of(&merged, 0) == shown_of(state, 0)
     };
     state.expiry().stamp >= other.expiry().stamp && has_same_elements()
+}
+
+/// Whether `state` has received or replaced `other`. Unlike [`includes`], this is false if the two merely
+/// happen to show the same elements.
+pub(super) fn has_merged(state: &Entry, other: &Entry) -> bool {
+    let has_latest_write = || match (state.contents(), other.contents()) {
+        (Some(state), Some(other)) => {
+            let writer = other.latest().actor;
+            state.last_of(writer) >= other.last_of(writer)
+        }
+        _ => true,
+    };
+    includes(state, other) && (state.stamp() != other.stamp() || has_latest_write())
 }
 
 /// Lists the writes that left a trace in a counter or a collection.

@@ -15,7 +15,7 @@ use rand::Rng;
 use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
-use super::common::{all_settled, skew_clocks, start};
+use super::common::{all_settled, require, skew_clocks, start};
 use super::{Evidence, Figures, Script};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::runner::World;
@@ -133,11 +133,4 @@ fn isolate(cluster: &Cluster, node: usize) {
 fn reconnect(cluster: &Cluster, node: usize) {
     cluster.join_sides();
     cluster.resume(node);
-}
-
-/// Reports a violation of `rule` unless it `holds`.
-fn require(cluster: &Cluster, holds: bool, rule: &str, detail: impl FnOnce() -> String) {
-    if !holds {
-        cluster.world().violation(rule, detail());
-    }
 }

@@ -1,5 +1,6 @@
 //! An owner misses a write, and the owners that received it evict it. Its old copy must not come back.
 
+use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rand::Rng;
@@ -41,6 +42,19 @@ pub(in crate::scenario) const STALE_SOURCE: Scenario = Scenario {
     evidence: EVICTED,
     script: |world, _| {
         play(cluster_of(&world, &[SMALL, SMALL, LARGE, LARGE], Tuning::default()), stale_source)
+    },
+};
+
+pub(in crate::scenario) const STOPPED_OWNER: Scenario = Scenario {
+    name: "stopped-owner",
+    summary: "an owner stops and restarts behind a partition, while the other owner evicts newer writes: the \
+              restarted owner's copies are purged",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: EVICTED,
+    script: |world, _| {
+        let world = world.with_replicas(NonZeroU16::MIN.saturating_add(1));
+        play(cluster_of(&world, &[SMALL, LARGE, LARGE], Tuning::default()), stopped_owner)
     },
 };
 
@@ -142,6 +156,30 @@ async fn stale_source(cluster: &Cluster) -> Result<(), Setback> {
         cluster.join_sides();
         start(cluster, STALE).await;
     }
+    cluster.join_sides();
+    cluster.converge(RECOVERY_BOUND).await;
+    expect_everywhere(cluster, &keys, NEW_OR_MISS, NO_OLD_VALUE).await;
+    Ok(())
+}
+
+async fn stopped_owner(cluster: &Cluster) -> Result<(), Setback> {
+    found(cluster, 3).await;
+    let (writer, witness, mut keys) = (cache_of(cluster, WRITER)?, cache_of(cluster, WITNESS)?, keys(60));
+    keys.retain(|key| key.is_string() && !witness.engine().holds(key.name.as_bytes()));
+    cluster.stop(STALE).await?;
+    sleep(SPREAD).await;
+    cluster.cut(Cut::BothWays, &[WRITER], &[WITNESS, STALE]);
+    start(cluster, STALE).await;
+    cluster.wait_until_serving(STALE).await;
+    for key in &keys {
+        key.write_old(&cache_of(cluster, STALE)?).await?;
+    }
+    sleep(SPREAD).await;
+    for key in &keys {
+        key.write_new(&writer).await?;
+    }
+    evict(cluster, WRITER, &[WRITER], &names(&keys)).await?;
+    sleep(SPREAD).await;
     cluster.join_sides();
     cluster.converge(RECOVERY_BOUND).await;
     expect_everywhere(cluster, &keys, NEW_OR_MISS, NO_OLD_VALUE).await;

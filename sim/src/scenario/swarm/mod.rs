@@ -21,7 +21,9 @@ use super::{Evidence, Figures, MET, Scenario, Script, eviction};
 use crate::cluster::{Cluster, Cut, SEEDS};
 use crate::net::LinkFaults;
 use crate::runner::World;
-use crate::workload::{Pressure, QUORUM_KEYS, QuorumClients, QuorumSettings, Workload};
+use crate::workload::{
+    LockClients, LockTally, Pressure, QUORUM_KEYS, QuorumClients, QuorumSettings, Workload,
+};
 use faults::{Fault, Faults};
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -70,6 +72,7 @@ struct Plan {
     /// Whether a majority of a slot's owners may be lost at once, and whether dead nodes and a partition outlast the faults.
     is_reckless: bool,
     accepts_loss: bool,
+    uses_locks: bool,
 }
 
 impl Plan {
@@ -108,6 +111,7 @@ impl Plan {
             calm_after: rng.random_ratio(1, 4).then(|| Duration::from_secs(rng.random_range(40..=100))),
             is_reckless: world.rng("reckless").random_ratio(1, 3),
             accepts_loss: world.rng("accepts loss").random_ratio(3, 4),
+            uses_locks: world.rng("uses locks").random_ratio(1, 3),
         }
     }
 
@@ -158,6 +162,9 @@ async fn script(world: World, nodes: usize) -> Figures {
     if !plan.accepts_loss {
         cluster.never_accept_loss();
     }
+    if plan.uses_locks {
+        cluster.use_locks();
+    }
     let zones: Vec<Option<u8>> = match rng.random_ratio(1, 3) {
         true => (0..plan.nodes).map(|_| Some(rng.random_range(0..3))).collect(),
         false => vec![None; plan.nodes],
@@ -191,6 +198,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     });
     let workload = Workload::start_skewed(&cluster, settings, plan.skew);
     let pressure = (plan.full > 0).then(|| Pressure::start(&cluster));
+    let lock_clients = plan.uses_locks.then(|| LockClients::start(&cluster, 3));
     let mut faults = Faults::new(&cluster, &plan, founders.into_iter().collect());
     let ambush =
         plan.ambush.then(|| tokio::spawn(lie_in_ambush(cluster.clone(), world.rng("ambush"), plan.fault)));
@@ -224,12 +232,22 @@ async fn script(world: World, nodes: usize) -> Figures {
     if !plan.accepts_loss && !faults.has_lost_memory {
         cluster.check_nothing_lost();
     }
+    let mut locks = LockTally::default();
+    if let Some(clients) = lock_clients {
+        on_good_links(&world, clients.check_progress()).await;
+        locks = clients.stop().await;
+    }
     if let Some(calm) = plan.calm_after {
         pass(&cluster, calm).await;
     }
     let quorum = clients.stop().await;
     if plan.full > 0 {
-        return Figures { quorum, faults: drawn, ..eviction::finish(&cluster, workload, settings).await };
+        return Figures {
+            quorum,
+            locks,
+            faults: drawn,
+            ..eviction::finish(&cluster, workload, settings).await
+        };
     }
     let healed =
         heal(&cluster, workload, settings, Duration::from_millis(2 * CLOCK_MS_MAX.unsigned_abs())).await;
@@ -237,7 +255,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         cluster.forget_the_dead(FORGET_BOUND).await;
         cluster.check_outcome();
     }
-    Figures { quorum, faults: drawn, ..end(&cluster, healed).await }
+    Figures { quorum, locks, faults: drawn, ..end(&cluster, healed).await }
 }
 
 /// Runs `check` on faultless links. The time for healing is bounded only there: on lossy links it depends on

@@ -24,6 +24,7 @@ fn settings() -> ClusterConfigSettings {
         rebalance_after: REBALANCE_AFTER,
         trial: Duration::ZERO,
         accept_loss_after: None,
+        locks: LockSettings::default(),
     }
 }
 

@@ -227,6 +227,7 @@ impl World {
             rebalance_after: REBALANCE_AFTER,
             trial: self.trial,
             accept_loss_after: None,
+            locks: LockSettings::default(),
         };
         self.nodes[node].cluster = Some(ClusterConfig::new(share, settings));
     }

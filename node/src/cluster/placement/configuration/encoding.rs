@@ -1,14 +1,14 @@
 //! The serialized form of a configuration.
 //!
-//! A configuration without a suspension is encoded as in wire version 2. With a suspension, the binary form
-//! has a tag that version 2 rejects, so no node can forward a configuration without its suspension.
+//! A configuration without a suspension or a lock group is encoded as in wire version 2. Otherwise the binary
+//! form has a tag that version 2 rejects, so no node can forward a configuration without those parts.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Configuration, Former, InvalidConfiguration, Lineage, RingEpoch, Share};
-use crate::cluster::placement::Replicas;
 use crate::cluster::placement::suspension::{MISSING_LIMIT, Suspended};
+use crate::cluster::placement::{GroupRecord, Replicas};
 
 #[derive(Serialize, Deserialize)]
 struct Binary {
@@ -24,7 +24,7 @@ struct Binary {
 enum History {
     First,
     Follows(Former),
-    Suspended(Option<Former>, Suspended),
+    Extended(Option<Former>, Option<Suspended>, Option<Box<GroupRecord>>),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -36,17 +36,20 @@ struct Readable {
     former: Option<Former>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     suspended: Option<Suspended>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    group: Option<Box<GroupRecord>>,
 }
 
 impl Serialize for Configuration {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self { lineage, epoch, replicas, members, former, suspended } = self.clone();
+        let Self { lineage, epoch, replicas, members, former, suspended, group } = self.clone();
         if serializer.is_human_readable() {
-            return Readable { lineage, epoch, replicas, members, former, suspended }.serialize(serializer);
+            return Readable { lineage, epoch, replicas, members, former, suspended, group }
+                .serialize(serializer);
         }
-        let history = match suspended {
-            Some(suspended) => History::Suspended(former, suspended),
-            None => former.map_or(History::First, History::Follows),
+        let history = match (suspended, group) {
+            (None, None) => former.map_or(History::First, History::Follows),
+            (suspended, group) => History::Extended(former, suspended, group),
         };
         Binary { lineage, epoch, replicas, members, history }.serialize(serializer)
     }
@@ -58,24 +61,27 @@ impl<'de> Deserialize<'de> for Configuration {
             true => Readable::deserialize(deserializer)?,
             false => Binary::deserialize(deserializer)?.into(),
         };
+        if unchecked.group.as_ref().is_some_and(|group| !group.is_valid()) {
+            return Err(D::Error::custom("the record of the lock group is invalid"));
+        }
         unchecked.validate().map_err(D::Error::custom)
     }
 }
 
 impl From<Binary> for Readable {
     fn from(Binary { lineage, epoch, replicas, members, history }: Binary) -> Self {
-        let (former, suspended) = match history {
-            History::First => (None, None),
-            History::Follows(former) => (Some(former), None),
-            History::Suspended(former, suspended) => (former, Some(suspended)),
+        let (former, suspended, group) = match history {
+            History::First => (None, None, None),
+            History::Follows(former) => (Some(former), None, None),
+            History::Extended(former, suspended, group) => (former, suspended, group),
         };
-        Self { lineage, epoch, replicas, members, former, suspended }
+        Self { lineage, epoch, replicas, members, former, suspended, group }
     }
 }
 
 impl Readable {
     fn validate(self) -> Result<Configuration, InvalidConfiguration> {
-        let Self { lineage, epoch, replicas, members, former, suspended } = self;
+        let Self { lineage, epoch, replicas, members, former, suspended, group } = self;
         let former = former.map(|former| Configuration::new(lineage, former.epoch, replicas, former.members));
         match &suspended {
             Some(Suspended { placed, .. }) if *placed > epoch => Err(InvalidConfiguration::Epoch(*placed)),
@@ -85,6 +91,7 @@ impl Readable {
             _ => Ok(Configuration {
                 former: former.transpose()?.map(Configuration::into_former),
                 suspended,
+                group,
                 ..Configuration::new(lineage, epoch, replicas, members)?
             }),
         }
@@ -98,22 +105,27 @@ mod tests {
     use rumour_transport::codec;
 
     use super::*;
-    use crate::cluster::placement::Suspension;
+    use crate::cluster::placement::{Quiet, Suspension};
     use crate::cluster::slot_set::SlotSet;
 
     type Version2 = (Lineage, RingEpoch, Replicas, Vec<Share>, Option<Former>);
 
     #[test]
-    fn version_2_decodes_every_configuration_but_a_suspended_one() {
+    fn version_2_decodes_only_configurations_without_a_suspension_or_a_group() {
         let member =
             Share { node: "a".parse().unwrap(), incarnation: 1, weight: NonZeroU16::MIN, zone: "z".into() };
         let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
         let first =
             Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, vec![member.clone()]).unwrap();
         let second = first.followed_by(vec![member.clone()]).unwrap();
+        let grouped = second.with_group(GroupRecord::founded(7, Quiet::default(), vec![member.clone()]));
+        let ended = grouped.ending_group();
+        assert!(second.precedes(&grouped) && grouped.precedes(&ended) && !second.precedes(&ended));
         let (slots, missing) = (SlotSet::from_iter([7]), vec![member]);
         let amended = second.amended(Suspension { slots, missing, accept_loss_after: None, is_lost: false });
-        for (configuration, is_understood) in [(first, true), (second, true), (amended, false)] {
+        for (configuration, is_understood) in
+            [(first, true), (second, true), (amended, false), (grouped, false), (ended, true)]
+        {
             let bytes = codec::encode(&configuration).unwrap();
             assert_eq!(codec::decode::<Version2>(&bytes).is_ok(), is_understood);
             assert_eq!(codec::decode::<Configuration>(&bytes).unwrap(), configuration);

@@ -9,8 +9,8 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::Replicas;
 use super::suspension::{Suspended, Suspension};
+use super::{GroupRecord, Replicas};
 
 /// The maximum number of members in a configuration.
 pub const MEMBERS_LIMIT: usize = 256;
@@ -96,6 +96,7 @@ pub struct Configuration {
     members: Vec<Share>,
     former: Option<Former>,
     suspended: Option<Suspended>,
+    group: Option<Box<GroupRecord>>,
 }
 
 /// The predecessor of a configuration. The previous owners are needed while slots move.
@@ -160,7 +161,7 @@ impl Configuration {
         if let Some(long) = members.iter().find(|member| !member.is_valid()) {
             return Err(InvalidConfiguration::ZoneTooLong(long.node.clone()));
         }
-        Ok(Self { lineage, epoch, replicas, members, former: None, suspended: None })
+        Ok(Self { lineage, epoch, replicas, members, former: None, suspended: None, group: None })
     }
 
     fn into_former(self) -> Former {
@@ -172,7 +173,53 @@ impl Configuration {
         let next = Self::new(self.lineage, epoch, self.replicas, members)?;
         let suspended =
             self.suspension().map(|suspension| Suspended { placed: epoch, suspension: suspension.clone() });
-        Ok(Self { former: Some(self.clone().into_former()), suspended, ..next })
+        let group = self.group_of_successor(epoch, &next.members);
+        Ok(Self { former: Some(self.clone().into_former()), suspended, group, ..next })
+    }
+
+    fn group_of_successor(&self, epoch: RingEpoch, members: &[Share]) -> Option<Box<GroupRecord>> {
+        let survivors = members.iter().filter(|member| self.names(member.incarnation)).count();
+        match &self.group {
+            Some(group) if epoch.generation > self.epoch.generation => {
+                Some(Box::new(group.doubted(survivors, self.members.len())))
+            }
+            group => group.clone(),
+        }
+    }
+
+    pub(crate) fn group(&self) -> Option<&GroupRecord> {
+        self.group.as_deref()
+    }
+
+    /// Returns the amendment that replaces the record of the lock group. It keeps the epoch, so that it
+    /// affects no slot, lease or drain.
+    pub(crate) fn with_group(&self, record: GroupRecord) -> Self {
+        Self { group: Some(Box::new(record)), ..self.clone() }
+    }
+
+    /// Returns the successor that has the same members and no lock group. It skips a number, so that a node
+    /// which missed the whole life of the group notices that it has missed something.
+    pub(crate) fn ending_group(&self) -> Self {
+        let epoch = self.epoch.next().next();
+        Self {
+            epoch,
+            former: Some(self.clone().into_former()),
+            suspended: self.suspended.clone().map(|suspended| Suspended { placed: epoch, ..suspended }),
+            group: None,
+            ..self.clone()
+        }
+    }
+
+    /// Returns how often the record of the lock group has been amended, or zero if there is no such group.
+    /// Amendments share their [epoch](Self::epoch).
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.group.as_ref().map_or(0, |group| group.revision)
+    }
+
+    /// Returns the position in the sequence of agreements.
+    pub(crate) fn position(&self) -> (RingEpoch, u64) {
+        (self.epoch, self.revision())
     }
 
     /// Returns the next configuration, with the same members and former members and the given suspension.
@@ -261,10 +308,10 @@ impl Configuration {
         self.replicas
     }
 
-    /// Returns whether this configuration has the same lineage as `other` and a later epoch.
+    /// Returns whether this configuration has the same lineage as `other`, and a later epoch or revision.
     #[must_use]
     pub fn is_later_than(&self, other: &Self) -> bool {
-        self.lineage == other.lineage && self.epoch > other.epoch
+        self.lineage == other.lineage && self.position() > other.position()
     }
 
     /// Returns the members, sorted by name.
@@ -300,11 +347,26 @@ impl Configuration {
 
     /// Returns whether `next` is a valid direct successor. It must have either the next number, with any
     /// members or only a wider suspension, or the next [generation](RingEpoch::generation), with members only
-    /// removed or replaced by incarnations of the same name.
+    /// removed or replaced by incarnations of the same name. A successor may instead change only the record of
+    /// the lock group.
     #[must_use]
     pub fn precedes(&self, next: &Self) -> bool {
+        match &next.group {
+            Some(record) if next.epoch == self.epoch => {
+                record.revision == self.revision() + 1 && *next == self.with_group((**record).clone())
+            }
+            None if self.group.is_some() => *next == self.ending_group(),
+            group => {
+                *group == self.group_of_successor(next.epoch, &next.members)
+                    && self.precedes_in_placement(next)
+            }
+        }
+    }
+
+    /// Like `precedes`, but ignores the record of the lock group.
+    pub(crate) fn precedes_in_placement(&self, next: &Self) -> bool {
         if let Some(suspension) = next.suspension().filter(|_| next.placed() != next.epoch) {
-            return *next == self.amended(suspension.clone())
+            return *next == Self { group: next.group.clone(), ..self.amended(suspension.clone()) }
                 && self.suspension().is_none_or(|before| suspension.covers(before));
         }
         let fits = match next.epoch {

@@ -1,5 +1,7 @@
-//! `DEL` and `UNLINK`.
+//! `DEL`, `UNLINK` and `DELEX`.
 
+use crate::redis::commands::arguments::string;
+use crate::redis::commands::strings::set_options::Comparison;
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::Session;
 
@@ -10,5 +12,24 @@ pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         deleted += usize::from(session.engine.delete(key)?);
     }
     reply.count(deleted);
+    Ok(())
+}
+
+/// Handles `DELEX key [IFEQ value | IFNE value]`.
+pub(crate) fn delex(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let comparison = match args.len() {
+        2 => return del(session, args, reply),
+        4 => Comparison::parse(args, 2).ok_or(CommandError::Syntax)?,
+        _ => return Err(CommandError::Arity { command: "delex" }),
+    };
+    let is_deleted = session.engine.write(args.at(1), |key| {
+        let current = string(key.view())?;
+        Ok::<_, CommandError>(current.is_some_and(|current| comparison.holds(Some(&current))) && key.delete())
+    })??;
+    reply.integer(i64::from(is_deleted));
     Ok(())
 }

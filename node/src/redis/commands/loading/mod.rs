@@ -9,6 +9,7 @@ use std::iter::once;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+use crate::base::database::database_of;
 use crate::base::database::{RESERVED, key_in};
 use crate::caching::loads::{Keep, Lifetime, Outcome};
 use crate::engine::{DatabaseTags, LoadTurn, SetExpiry, SetOptions, beginning, matching};
@@ -88,16 +89,18 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
 ///
 /// Example: `RUMOUR.TAGS page:/ada user:42 layout`
 pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    // An owner that answers for another node does not know the client's database.
+    let database = database_of(args.at(1));
     let own = session.engine.tags(args.at(1));
     if args.len() == 2 {
-        let own = DatabaseTags::decode(session.database, &own);
+        let own = DatabaseTags::decode(database, &own);
         reply.array(own.distinct().len());
         own.distinct().iter().for_each(|hash| reply.bulk(format!("{hash:016x}")));
         return Ok(());
     }
     reply.array(args.len() - 2);
     for name in args.from(2) {
-        let asked = DatabaseTags::named(session.database, once(name))?;
+        let asked = DatabaseTags::named(database, once(name))?;
         reply.integer(asked.all().any(|hash| own.contains(&hash)).into());
     }
     Ok(())

@@ -1,5 +1,6 @@
 //! Commands about strings and numbers.
 
+pub(crate) mod fence;
 pub(crate) mod get;
 pub(crate) mod incr;
 pub(crate) mod range;

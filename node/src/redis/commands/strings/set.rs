@@ -18,7 +18,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     let options = Options::parse(args, 3, Verb::Set)?;
     let expiry = options.expiry(engine.now_ms(), "set")?;
-    if !options.get {
+    if !options.get && options.comparison.is_none() {
         match engine.set(
             args.at(1),
             owned(args.at(2)),
@@ -31,25 +31,32 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     let write = |key: &mut Writer<'_>| {
         let previous: Option<Bytes> = string(key.view())?;
-        if options.condition.holds(key.kind().is_some()) {
+        let holds = options.condition.holds(key.kind().is_some())
+            && options.comparison.is_none_or(|comparison| comparison.holds(previous.as_deref()));
+        if holds {
             key.set(owned(args.at(2)), expiry);
         }
-        Ok::<_, CommandError>(previous)
+        Ok::<_, CommandError>((previous, holds))
     };
-    reply.bulk_or_null(engine.write(args.at(1), write)??);
+    match engine.write(args.at(1), write)?? {
+        (previous, _) if options.get => reply.bulk_or_null(previous),
+        (_, true) => reply.ok(),
+        (_, false) => reply.null(),
+    }
     Ok(())
 }
 
 /// Returns whether a `SET` is a blind write, which does not depend on the current value.
 pub(crate) fn is_blind_set(args: Args<'_>) -> bool {
-    const DEPENDING: [&[u8]; 4] = [b"nx", b"xx", b"get", b"keepttl"];
+    const DEPENDING: [&[u8]; 6] = [b"nx", b"xx", b"get", b"keepttl", b"ifeq", b"ifne"];
     !args.from(3).any(|option| DEPENDING.iter().any(|depending| option.eq_ignore_ascii_case(depending)))
 }
 
 /// Returns whether a `SET` writes only if the key is absent, and does not return the previous value.
 pub(crate) fn sets_if_absent(args: Args<'_>) -> bool {
-    let has = |name: &[u8]| args.from(3).any(|option| option.eq_ignore_ascii_case(name));
-    has(b"nx") && !has(b"get")
+    args.len() > 3
+        && Options::parse(args, 3, Verb::Set)
+            .is_ok_and(|options| options.condition == Condition::IfAbsent && !options.get)
 }
 
 pub(crate) fn setnx(

@@ -12,9 +12,32 @@ pub(crate) enum Verb {
     Get,
 }
 
+/// A condition on the current value of a string.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Comparison<'a> {
+    wants_equal: bool,
+    value: &'a [u8],
+}
+
+impl<'a> Comparison<'a> {
+    /// Parses `IFEQ value` or `IFNE value` at argument `at`.
+    pub(crate) fn parse(args: Args<'a>, at: usize) -> Option<Self> {
+        let (option, value) = (args.get(at)?, args.get(at + 1)?);
+        let wants_equal = option.eq_ignore_ascii_case(b"ifeq");
+        (wants_equal || option.eq_ignore_ascii_case(b"ifne")).then_some(Self { wants_equal, value })
+    }
+
+    /// A missing key equals no value.
+    pub(crate) fn holds(self, current: Option<&[u8]>) -> bool {
+        (current == Some(self.value)) == self.wants_equal
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Options<'a> {
     pub(crate) condition: Condition,
+    /// `IFEQ` or `IFNE`.
+    pub(crate) comparison: Option<Comparison<'a>>,
     keep_ttl: bool,
     expiry: Option<(TimeUnit, &'a [u8])>,
     /// `PERSIST`: remove the expiry.
@@ -36,6 +59,12 @@ impl<'a> Options<'a> {
                 options.condition = Condition::IfAbsent;
             } else if set && is("xx") && options.condition != Condition::IfAbsent {
                 options.condition = Condition::IfPresent;
+            } else if set
+                && options.comparison.is_none()
+                && let Some(comparison) = Comparison::parse(args, at - 1)
+            {
+                options.comparison = Some(comparison);
+                at += 1;
             } else if set && is("get") {
                 options.get = true;
             } else if set && is("keepttl") && options.expiry.is_none() {
@@ -58,6 +87,9 @@ impl<'a> Options<'a> {
                 options.expiry = Some((unit, value));
                 at += 1;
             }
+        }
+        if options.comparison.is_some() && options.condition != Condition::Always {
+            return Err(CommandError::Syntax);
         }
         Ok(options)
     }

@@ -1,24 +1,32 @@
 //! One outbox per peer, and the signal that wakes its link.
 
+mod backlog;
+
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rumour_crdt::{ActorId, Hlc, ValueRef};
-use rumour_transport::NodeId;
+use rumour_crdt::ValueRef;
+use rumour_transport::{NodeId, codec};
+use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ack_tracker::AckTracker;
 use super::change::Change;
-use super::resend_queue::{Behind, Outbox, Priority, Pushed};
+use super::resend_queue::{Behind, Outbox, Priority, Pushed, Written};
 use super::routing::Routing;
 use crate::base::counters::Counters;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::cluster::configuration::Routes;
-use crate::cluster::slot::{SLOTS, slot_of};
+use crate::cluster::slot::slot_of;
+
+thread_local! {
+    /// The encoding of the write that this thread is queueing.
+    static ENCODED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// Distributes each local write to the outbox of every other node that holds the key.
 pub(crate) struct Fanout {
@@ -88,8 +96,12 @@ impl Fanout {
     }
 
     /// Sets the routes for future writes. With `None`, writes go to every peer. `me` is this node.
-    pub(crate) fn route(&self, me: &NodeId, routes: Option<Routes>) {
+    /// Returns whether the owners may have changed.
+    pub(crate) fn route(&self, me: &NodeId, routes: Option<Routes>) -> bool {
         let mut queues = self.queues.write();
+        let owners = |routes: &Routes| Arc::as_ptr(&routes.owners);
+        let has_changed =
+            queues.routing.as_ref().map(Routing::routes).map(owners) != routes.as_ref().map(owners);
         // Owners that have never connected need a queue too, because this node drops a foreign copy as soon
         // as all peers with a queue have acknowledged it.
         let members = routes.iter().flat_map(|routes| routes.owners.configuration().members());
@@ -98,6 +110,7 @@ impl Fanout {
         }
         queues.routing = routes.map(|routes| Routing::new(me.clone(), routes));
         queues.connect();
+        has_changed
     }
 
     /// Queues a change for every peer that holds `key`. `tracker` is notified of their acknowledgements.
@@ -115,26 +128,56 @@ impl Fanout {
         if let Some(tracker) = tracker {
             tracker.add(slot_of(key));
         }
-        self.spread(key, |outbox, key| enqueue_awaited(outbox, key, change, priority, tracker))
+        let push = |outbox: &mut Outbox| enqueue_awaited(outbox, key, change, priority, tracker);
+        match change {
+            Change::Delta(delta) if delta.is_small() => {
+                self.spread_encoded(key, (Written::Delta(delta), &delta.entry), push)
+            }
+            _ => self.spread(key, push),
+        }
     }
 
     /// Like `enqueue`, for a value that replaces the key's whole content and whose acknowledgement is not
     /// awaited.
     pub(crate) fn enqueue_value(&self, key: &[u8], value: &ValueRef<'_>) -> bool {
-        self.spread(key, |outbox, key| outbox.enqueue_value(key, value))
+        let push = |outbox: &mut Outbox| outbox.enqueue(key, &Change::Whole, Priority::Normal);
+        self.spread_encoded(key, (Written::Value(value.stamp.time), value), push)
     }
 
-    fn spread(&self, key: &[u8], push: impl Fn(&mut Outbox, &[u8]) -> Pushed) -> bool {
+    /// Queues a change for every peer that holds `key`. An outbox that did not list the key yet may keep the
+    /// encoded `entry`, which is encoded at most once for all of them.
+    fn spread_encoded(
+        &self,
+        key: &[u8],
+        (written, entry): (Written<'_>, &impl Serialize),
+        push: impl Fn(&mut Outbox) -> Pushed,
+    ) -> bool {
+        ENCODED.with_borrow_mut(|encoded| {
+            let mut is_encoded = None;
+            encoded.clear();
+            self.spread(key, |outbox| {
+                let pushed = push(outbox);
+                if pushed == Pushed::Queued
+                    && *is_encoded.get_or_insert_with(|| codec::encode_onto(encoded, &(key, entry)).is_ok())
+                {
+                    outbox.encode_last(written, encoded);
+                }
+                pushed
+            })
+        })
+    }
+
+    fn spread(&self, key: &[u8], mut push: impl FnMut(&mut Outbox) -> Pushed) -> bool {
         let queues = self.queues.read();
         if queues.by_node.is_empty() {
-            return queues.routing.is_none();
+            return queues.routing.as_ref().is_none_or(Routing::is_alone);
         }
         let (mut queued, mut left_out) = (false, false);
         queues.of(key, |queue, is_owners| {
             let mut is_linked = false;
             let pushed = self.push(queue, |outbox| {
                 is_linked = outbox.linked().is_some();
-                push(outbox, key)
+                push(outbox)
             });
             let had_room = pushed != Pushed::Overflowed;
             queued |= is_owners && had_room;
@@ -153,11 +196,6 @@ impl Fanout {
             queue.wake.notify_one();
         }
         behind
-    }
-
-    /// Returns whether every write that `peer` lacks is in its queue.
-    pub(crate) fn is_all_queued(&self, peer: &NodeId) -> bool {
-        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().is_all_queued())
     }
 
     /// Queues a whole key for one peer that lacks it and cannot get it through sync. Returns whether the
@@ -207,33 +245,14 @@ impl Fanout {
         linked
     }
 
-    /// Returns whether `key` is queued or in flight for a connected peer that keeps up. Does not block: a
-    /// locked queue counts as holding the key.
-    pub(crate) fn is_in_transit(&self, key: &[u8], keys_limit: usize) -> bool {
-        self.any(key, |outbox| outbox.is_in_transit(key, keys_limit))
-    }
-
-    /// Returns, for each peer, the timestamp through which it has acknowledged all writes; see
-    /// [`Outbox::confirmed`].
-    pub(crate) fn confirmed(&self, queued: Hlc) -> Vec<(ActorId, Hlc)> {
-        let queues = self.queues.read();
-        let confirmed = queues.by_node.values().filter_map(|queue| queue.outbox.lock().confirmed(queued));
-        confirmed.map(|(incarnation, until)| (ActorId::new(incarnation), until)).collect()
-    }
-
-    /// Returns whether `key` is queued or in flight for any peer that holds it. Does not block: a locked
-    /// queue counts as holding the key.
-    pub(crate) fn holds(&self, key: &[u8]) -> bool {
-        self.any(key, |outbox| outbox.holds(key))
-    }
-
-    /// Returns whether `test` passes for the outbox of any peer that holds `key`. Outboxes of nodes that no
-    /// longer hold the key are ignored.
-    fn any(&self, key: &[u8], test: impl Fn(&Outbox) -> bool) -> bool {
-        let Some(queues) = self.queues.try_read() else { return true };
-        let mut found = false;
-        queues.of(key, |queue, _| found |= queue.outbox.try_lock().is_none_or(|outbox| test(&outbox)));
-        found
+    /// Records that the disconnected owners of `key` cannot get its changes from their queues.
+    pub(crate) fn give_up_on_absent(&self, key: &[u8]) {
+        self.queues.read().of(key, |queue, _| {
+            let mut outbox = queue.outbox.lock();
+            if outbox.linked().is_none() {
+                outbox.mark_writes_missed();
+            }
+        });
     }
 
     /// Makes every link send a batch header, which carries the flush watermark.
@@ -254,34 +273,6 @@ impl Fanout {
         }
     }
 
-    /// Samples the queues for [`lag`](Self::lag). Must be called regularly.
-    pub(crate) fn sample_lag(&self, now: Instant) {
-        self.queues.read().by_node.values().for_each(|queue| queue.outbox.lock().sample_lag(now));
-    }
-
-    /// Returns how long the oldest key that a connected peer lacks has waited.
-    pub(crate) fn lag(&self, now: Instant) -> Duration {
-        self.queues
-            .read()
-            .by_node
-            .values()
-            .filter_map(|queue| queue.outbox.lock().lag(now))
-            .max()
-            .unwrap_or_default()
-    }
-
-    /// Returns whether the queue of `peer` has overflowed since the last sync session with it. Only sync can
-    /// deliver the dropped keys.
-    pub(crate) fn overflowed(&self, peer: &NodeId) -> bool {
-        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().overflowed())
-    }
-
-    /// Returns whether the queue of `peer` has overflowed and then emptied, and no sync session has started
-    /// since the overflow.
-    pub(crate) fn has_drained(&self, peer: &NodeId) -> bool {
-        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().has_drained())
-    }
-
     /// Records the start of a sync session with `peer`, which repairs earlier overflows of its queue.
     pub(crate) fn begin_repair(&self, peer: &NodeId) {
         if let Some(queue) = self.queues.read().by_node.get(peer) {
@@ -294,74 +285,6 @@ impl Fanout {
         if let Some(queue) = self.queues.read().by_node.get(peer) {
             queue.outbox.lock().finish_repair();
         }
-    }
-
-    /// Returns the number of keys whose latest change no other node is known to have. This is a lower bound
-    /// if every node holds every key.
-    pub(crate) fn stranded(&self, connected: &[NodeId]) -> usize {
-        let queues = self.queues.read();
-        let Some(routing) = &queues.routing else {
-            let least = connected.iter().map(|peer| queues.lacking(peer)).min();
-            return least.unwrap_or_else(|| queues.max_missing_keys());
-        };
-        let waiting = queues.waiting();
-        // Ignore the queues of nodes that no longer hold the key.
-        let is_nowhere =
-            |key: &&Bytes| routing.of(slot_of(key)).all(|(queue, _)| queue.outbox.lock().is_queued(key));
-        let stranded = waiting.iter().filter(is_nowhere).count();
-        // The count misses keys that overflowed every queue.
-        let has_overflowed = |slot| {
-            let mut overflowed =
-                routing.of(slot).map(|(queue, _)| queue.outbox.lock().overflowed()).peekable();
-            overflowed.peek().is_some() && overflowed.all(|overflowed| overflowed)
-        };
-        stranded.max(usize::from((0..SLOTS as u16).any(has_overflowed)))
-    }
-
-    /// Returns the total number of keys queued for all peers.
-    pub(crate) fn queued(&self) -> usize {
-        self.queues.read().by_node.values().map(|queue| queue.outbox.lock().len()).sum()
-    }
-
-    /// Returns a lower bound on the number of keys lacked by the peer in `peers` that is furthest behind.
-    /// Considers all peers if `peers` is empty.
-    pub(crate) fn max_missing_keys(&self, peers: &[NodeId]) -> usize {
-        let queues = self.queues.read();
-        let most = peers.iter().map(|peer| queues.lacking(peer)).max();
-        most.unwrap_or_else(|| queues.max_missing_keys())
-    }
-
-    /// Returns the keys that match `which` and are queued for nodes that hold slots. Returns `None` if there
-    /// are more than `limit`, or if a queue has overflowed.
-    pub(crate) fn waiting_for_owners(
-        &self,
-        limit: usize,
-        which: impl Fn(&Bytes) -> bool,
-    ) -> Option<BTreeSet<Bytes>> {
-        // Release the lock before scanning, because writes need it and the queues may be long.
-        let queues: Vec<_> = {
-            let queues = self.queues.read();
-            queues.routing.iter().flat_map(Routing::queues).cloned().collect()
-        };
-        let mut waiting = BTreeSet::new();
-        for queue in queues {
-            let outbox = queue.outbox.lock();
-            if outbox.overflowed() {
-                return None;
-            }
-            for key in outbox.keys().filter(|key| which(key)) {
-                waiting.insert(key.clone());
-                if waiting.len() > limit {
-                    return None;
-                }
-            }
-        }
-        Some(waiting)
-    }
-
-    /// Returns the number of keys queued for `peer`.
-    pub(crate) fn queued_for(&self, peer: &NodeId) -> usize {
-        self.queues.read().by_node.get(peer).map_or(0, |queue| queue.outbox.lock().len())
     }
 }
 

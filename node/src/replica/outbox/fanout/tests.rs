@@ -57,7 +57,7 @@ fn room_in_the_queue_of_a_former_owner_is_not_enough() {
     let stamp = Stamp { time: Hlc::default(), actor: ActorId::new(2), seq: 1 };
     assert!(!fanout.enqueue_value(key.as_bytes(), &ValueRef { value: b"v", expires_at_ms: None, stamp }));
     assert!(a.outbox.lock().holds(key.as_bytes()), "the former owner gets it all the same");
-    b.outbox.lock().clear();
+    b.outbox.lock().clear(|_| false);
     assert!(fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None));
 }
 

@@ -49,6 +49,19 @@ fn key_is_not_in_transit_to_lagging_peer() {
 }
 
 #[test]
+fn key_that_a_client_awaits_is_in_transit_behind_any_backlog() {
+    let (mut outbox, tracker) = (Outbox::new(10_000), Arc::<AckTracker>::default());
+    outbox.connected(1);
+    for number in 0..1_000 {
+        outbox.enqueue(&Bytes::from(number.to_string()), &Change::Whole, Priority::Awaited);
+    }
+    outbox.await_ack(b"7", &tracker);
+    assert!(outbox.is_in_transit(b"7", 10) && !outbox.is_in_transit(b"8", 10));
+    drop(tracker);
+    assert!(!outbox.is_in_transit(b"7", 10), "the client has stopped waiting");
+}
+
+#[test]
 fn key_counts_as_queued_until_acknowledged() {
     let mut outbox = Outbox::new(1);
     outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
@@ -77,7 +90,7 @@ fn deltas_are_joined_when_queued_or_requeued() {
     };
     let members = |change: &Change| match change {
         Change::Delta(delta) => delta.entry.members().map(Fields::len),
-        Change::Whole | Change::WrittenValue(_) => None,
+        _ => None,
     };
     let mut outbox = Outbox::new(10);
     outbox.enqueue(&key("a"), &delta(1), Priority::Normal);
@@ -105,18 +118,21 @@ fn deltas_are_joined_when_queued_or_requeued() {
 #[test]
 fn value_stays_pre_encoded_until_rewrite_or_disconnect() {
     let mut outbox = Outbox::new(10);
-    let stamp = Stamp { time: Hlc::from_parts(7, 0), actor: ActorId::new(1), seq: 1 };
-    let value = ValueRef { value: b"v", expires_at_ms: None, stamp };
+    let enqueue_value = |outbox: &mut Outbox, key: &[u8]| {
+        if outbox.enqueue(key, &Change::Whole, Priority::Normal) == Pushed::Queued {
+            outbox.encode_last(Written::Value(Hlc::from_parts(7, 0)), b"encoded");
+        }
+    };
     let written = |(_, sent): (u64, Vec<(Bytes, Change)>)| {
         sent.iter().map(|(_, change)| matches!(change, Change::WrittenValue(_))).collect::<Vec<_>>()
     };
-    outbox.enqueue_value(b"before", &value);
+    enqueue_value(&mut outbox, b"before");
     let link = outbox.connected(1);
     for key in [b"once", b"more", b"more"] {
-        outbox.enqueue_value(key, &value);
+        enqueue_value(&mut outbox, key);
     }
     assert_eq!(written(outbox.next_batch(link, 10).expect("they wait")), [false, true, false]);
-    outbox.enqueue_value(b"late", &value);
+    enqueue_value(&mut outbox, b"late");
     outbox.disconnected(link);
     let link = outbox.connected(1);
     let again = outbox.next_batch(link, 10).expect("they wait again");

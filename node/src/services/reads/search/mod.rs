@@ -67,12 +67,14 @@ impl PeerLatencies {
         self.peers.entry(peer.clone()).or_insert(Pace { delay: DELAY_INITIAL, late_at: None })
     }
 
-    fn late_after(&self, peer: &NodeId) -> Duration {
+    /// Returns the time after which a peer's answer counts as late.
+    pub(crate) fn late_after(&self, peer: &NodeId) -> Duration {
         let delay = self.peers.get(peer).map_or(DELAY_INITIAL, |pace| pace.delay);
         (delay * LATE_FACTOR).max(LATE_MIN)
     }
 
-    fn is_penalized(&self, peer: &NodeId, now: Instant) -> bool {
+    /// Returns whether one of a peer's answers was recently late.
+    pub(crate) fn is_penalized(&self, peer: &NodeId, now: Instant) -> bool {
         let late_at = self.peers.get(peer).and_then(|pace| pace.late_at);
         late_at.is_some_and(|late_at| now.saturating_duration_since(late_at) < SKIP_DURATION)
     }
@@ -87,14 +89,15 @@ impl PeerLatencies {
         self.pace(peer).late_at = Some(now);
     }
 
-    fn asks(&mut self) {
+    /// Adds a request's share to the hedging budget.
+    pub(crate) fn asks(&mut self) {
         self.saved = (self.saved + 1).min(HEDGE_BURST * REQUESTS_PER_HEDGE);
     }
 
     /// Marks these peers as late, and takes one hedged request from the budget. Returns whether the budget
     /// allowed it.
-    fn try_hedge(&mut self, late: &[Asked], now: Instant) -> bool {
-        late.iter().for_each(|asked| self.missed(&asked.node, now));
+    pub(crate) fn try_hedge<'a>(&mut self, late: impl IntoIterator<Item = &'a NodeId>, now: Instant) -> bool {
+        late.into_iter().for_each(|peer| self.missed(peer, now));
         let may = self.saved >= REQUESTS_PER_HEDGE;
         if may {
             self.saved -= REQUESTS_PER_HEDGE;
@@ -199,7 +202,9 @@ impl Search {
                     return !is_over;
                 }
                 let decided = decided.entry(first.node.clone());
-                if !*decided.or_insert_with(|| paces.try_hedge(&sought.asked, now)) {
+                if !*decided
+                    .or_insert_with(|| paces.try_hedge(sought.asked.iter().map(|asked| &asked.node), now))
+                {
                     for asked in &mut sought.asked {
                         asked.late_at = now + paces.late_after(&asked.node);
                     }

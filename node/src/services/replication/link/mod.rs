@@ -35,7 +35,7 @@ const NEAR: Duration = Duration::from_millis(5);
 const BATCH_BYTES_LIMIT: usize = 256 * 1024;
 /// The size of the chunks in which the values of a batch share memory.
 const VALUES_CHUNK_BYTES: usize = 16 * 1024;
-/// The age above which a pre-encoded value is read from the store again before sending. It is far below the
+/// The age above which a pre-encoded change is checked against the store before sending. It is far below the
 /// maximum message age.
 const ENCODED_AGE_MAX: Duration = Duration::from_secs(1);
 /// The minimum delay before a refused write is retried. The delay is longer if the write's stamp is further
@@ -221,12 +221,19 @@ fn next_batch(replica: &Replica, queue: &PeerQueue, link: u64, limit: usize) -> 
     };
     // Read the clock before the entries, so that they do not appear newer than they are.
     let (began, now_ms) = (replica.clock.send_time(), replica.clock.due_ms());
-    let mut clock = began;
+    let (mut clock, collected) = (began, replica.watermarks.lock().collected());
+    let is_recent =
+        |at: Hlc| u128::from(began.millis().saturating_sub(at.millis())) <= ENCODED_AGE_MAX.as_millis();
+    let evicts = replica.store.has_evicted_keys();
     let (mut items, mut bytes, mut taken) = (Vec::new(), 0, 0);
     let mut copies = Copies::new(VALUES_CHUNK_BYTES);
     // The outbox is not locked while entries are read, so that writers do not wait.
     while !keys.is_empty() {
-        let looked_up = keys.iter().filter(|(_, change)| !matches!(change, Change::WrittenValue(_)));
+        let looked_up = keys.iter().filter(|(_, change)| match change {
+            Change::WrittenValue(_) => false,
+            Change::WrittenDelta(delta) => evicts || !delta.is_linked,
+            Change::Whole | Change::Delta(_) => true,
+        });
         replica.store.prefetch(looked_up.map(|(key, _)| &key[..]));
         // A short chunk means that the queue was drained, and any further keys are only just being written.
         let goes_on = keys.len() == PREFETCH_LIMIT;
@@ -235,17 +242,28 @@ fn next_batch(replica: &Replica, queue: &PeerQueue, link: u64, limit: usize) -> 
         while bytes < BATCH_BYTES_LIMIT
             && let Some((key, change)) = rest.next()
         {
-            if let Change::WrittenValue(written) = &change
-                && u128::from(began.millis().saturating_sub(written.at.millis()))
-                    <= ENCODED_AGE_MAX.as_millis()
-                && replica.store.holds_all()
-            {
-                clock = clock.min(written.at);
-                bytes += written.encoded.len();
-                items.push(Item::Encoded(written.encoded.clone()));
-                continue;
-            }
-            match to_send(replica, peer, &key, change, now_ms, &mut copies) {
+            // A change that is sent without a look at the store is as old as its write, and so is its batch.
+            let item = match change {
+                Change::WrittenValue(value) if is_recent(value.at) && !replica.store.is_foreign(&key) => {
+                    clock = clock.min(value.at);
+                    Some(Item::Encoded(value.encoded))
+                }
+                Change::WrittenDelta(delta)
+                    if delta.is_linked && !evicts && is_recent(delta.since) && delta.since > collected =>
+                {
+                    clock = clock.min(delta.since);
+                    Some(Item::Encoded(delta.encoded))
+                }
+                Change::WrittenDelta(delta)
+                    if (is_recent(delta.since) || !evicts)
+                        && delta.since > collected
+                        && replica.store.epoch(&key, now_ms).is_some_and(|epoch| delta.has_epoch(epoch)) =>
+                {
+                    Some(Item::Encoded(delta.encoded))
+                }
+                change => to_send(replica, peer, &key, change.decoded(), now_ms, &mut copies),
+            };
+            match item {
                 Some(item) => {
                     bytes += item.bytes();
                     items.push(item);
@@ -335,12 +353,12 @@ fn acknowledge(
     replica.follow(ack.clock, rumour_crdt::Stamp::ZERO);
     let acknowledged = queue.outbox.lock().acknowledge(link, ack.number);
     let Acknowledged { keys, trackers } = acknowledged.ok_or(ChannelError::OutOfOrder)?;
-    let gone_over: Vec<Bytes> = match replica.store.holds_all() {
+    let mut gone_over: Vec<Bytes> = match replica.store.holds_all() {
         true => Vec::new(),
         // Peers received only the pre-encoded value, so keep the local copy of those keys.
         false => {
             let all = keys.iter().filter(|(_, change)| !matches!(change, Change::WrittenValue(_)));
-            all.map(|(key, _)| key.clone()).filter(|key| replica.store.is_foreign(key)).collect()
+            all.map(|(key, _)| key).filter(|key| replica.store.is_foreign(key)).cloned().collect()
         }
     };
     replica.reported(incarnation, ack.progress, ack.clock);
@@ -355,8 +373,11 @@ fn acknowledge(
     if refused == 0 {
         // A foreign copy is kept only for the key's owners. Release it only if this peer is a current owner,
         // because a former owner may drop the key too.
-        let owns = |key: &Bytes| replica.cluster.lock().owns(incarnation, slot_of(key));
-        gone_over.iter().filter(|key| owns(key)).for_each(|key| replica.release(key, None));
+        if !gone_over.is_empty() {
+            let cluster = replica.cluster.lock();
+            gone_over.retain(|key| cluster.owns(incarnation, slot_of(key)));
+        }
+        gone_over.iter().for_each(|key| replica.release(key, None));
     }
     if !ack.complete {
         // Acknowledge no tracker of this batch, because it is not always known which change the peer lacks.
@@ -376,9 +397,9 @@ fn schedule_refused_retry(replica: &Replica, queue: &PeerQueue, keys: Vec<(Bytes
     let now_ms = replica.clock.now_ms();
     let newest = |key: &Bytes| replica.store.peek(key, replica.clock.due_ms(), Entry::newest);
     let is_refused = |(key, change): &(Bytes, Change)| {
-        let sent = match change {
-            Change::Whole | Change::WrittenValue(_) => None,
+        let sent = match change.clone().decoded() {
             Change::Delta(delta) => Some(delta.entry.newest()),
+            _ => None,
         };
         newest(key).into_iter().chain(sent).any(|stamp| refused.contains(&stamp.dot()))
     };

@@ -397,7 +397,7 @@ fn forced_out_delete_removes_an_oversized_entry() {
         carry(&a, &b);
         run_to(&a, &b, false);
         Engine::offline(a.clone()).delete(b"large").expect("serves");
-        a.fanout.queue(&b.node).outbox.lock().clear();
+        a.fanout.queue(&b.node).outbox.lock().clear(|_| false);
         assert_eq!(a.force_collect(0).map(|forced| forced.records), Some(1));
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);

@@ -4,18 +4,20 @@
 
 #![allow(clippy::disallowed_methods, reason = "real time: nothing is simulated here")]
 
+mod caches;
+
 use std::process::Command;
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
+use caches::{Cache, Elements, Key, Local, Type};
 use clap::{Parser, ValueEnum};
 use dashmap::DashMap;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use rand_distr::{Distribution, Zipf};
-use rumour::internals::{Engine, SetOptions};
 use rumour::{ClusterKey, Node};
 use serde_json::{Value, json};
 
@@ -26,6 +28,9 @@ struct Args {
     /// Number of keys.
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
+    /// Data types to measure. All but strings use a fifth of the keys, and only rumour and quick_cache.
+    #[arg(long, value_delimiter = ',', default_value = "string,counter,hash,set,sorted-set")]
+    types: Vec<Type>,
     /// Value size in bytes.
     #[arg(long, default_value_t = 100)]
     value_bytes: usize,
@@ -44,12 +49,15 @@ struct Args {
     /// Measures one cache, once.
     #[arg(long, hide = true)]
     only: Option<Kind>,
+    /// The data type for `--only`.
+    #[arg(long, hide = true, default_value = "string")]
+    only_type: Type,
     /// Passed by `cargo bench`. Without it, nothing is measured.
     #[arg(long, hide = true)]
     bench: bool,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Kind {
     Rumour,
     Moka,
@@ -62,54 +70,6 @@ const ZIPF_EXPONENT: f64 = 0.99;
 /// The name of each load, and its number of writes per ten operations.
 const LOADS: [(&str, usize); 3] = [("get", 0), ("50/50", 5), ("set", 10)];
 
-type Key = [u8; 16];
-
-/// A cache as a service uses it, with borrowed keys and freshly allocated values.
-trait Cache: Sync {
-    fn get(&self, key: &Key) -> Option<Bytes>;
-    fn set(&self, key: &Key, value: Bytes);
-}
-
-impl Cache for Engine {
-    fn get(&self, key: &Key) -> Option<Bytes> {
-        Self::get(self, key)
-    }
-
-    fn set(&self, key: &Key, value: Bytes) {
-        Self::set(self, key, value, SetOptions::default()).expect("a node alone takes writes");
-    }
-}
-
-impl Cache for moka::sync::Cache<Box<[u8]>, Bytes> {
-    fn get(&self, key: &Key) -> Option<Bytes> {
-        Self::get(self, key.as_slice())
-    }
-
-    fn set(&self, key: &Key, value: Bytes) {
-        self.insert(Box::from(key.as_slice()), value);
-    }
-}
-
-impl Cache for quick_cache::sync::Cache<Box<[u8]>, Bytes> {
-    fn get(&self, key: &Key) -> Option<Bytes> {
-        Self::get(self, key.as_slice())
-    }
-
-    fn set(&self, key: &Key, value: Bytes) {
-        self.insert(Box::from(key.as_slice()), value);
-    }
-}
-
-impl Cache for DashMap<Box<[u8]>, Bytes> {
-    fn get(&self, key: &Key) -> Option<Bytes> {
-        Self::get(self, key.as_slice()).map(|value| value.clone())
-    }
-
-    fn set(&self, key: &Key, value: Bytes) {
-        self.insert(Box::from(key.as_slice()), value);
-    }
-}
-
 fn main() -> Result<()> {
     let args = Args::parse();
     if let Some(only) = args.only {
@@ -120,21 +80,27 @@ fn main() -> Result<()> {
         println!("nothing measured: run it by bench/run embedded");
         return Ok(());
     }
-    let mut rounds = vec![Vec::new(); Kind::value_variants().len()];
+    let is_measured = |(data, kind): &(Type, Kind)| {
+        *data == Type::String || matches!(kind, Kind::Rumour | Kind::QuickCache)
+    };
+    let cases = args.types.iter().flat_map(|data| Kind::value_variants().iter().map(|kind| (*data, *kind)));
+    let cases: Vec<_> = cases.filter(is_measured).collect();
+    let mut rounds = vec![Vec::new(); cases.len()];
     for _ in 0..args.rounds {
-        for (kind, rounds) in Kind::value_variants().iter().zip(&mut rounds) {
-            rounds.push(in_a_process(*kind)?);
+        for (case, rounds) in cases.iter().zip(&mut rounds) {
+            rounds.push(in_a_process(*case)?);
         }
     }
     let medians: Vec<_> = rounds.iter().map(|rounds| medians(rounds)).collect();
-    report(&args, &medians);
+    report(&args, &cases, &medians);
     Ok(())
 }
 
 /// Measures one cache in a child process that gets this process's arguments.
-fn in_a_process(kind: Kind) -> Result<Vec<f64>> {
+fn in_a_process((data, kind): (Type, Kind)) -> Result<Vec<f64>> {
     let mut command = Command::new(std::env::current_exe()?);
-    let output = command.args(std::env::args_os().skip(1)).args(["--only", &name(kind)]).output()?;
+    command.args(std::env::args_os().skip(1)).args(["--only", &name(&kind), "--only-type", &name(&data)]);
+    let output = command.output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let measured: Value = serde_json::from_slice(&output.stdout)?;
     measured.as_array().context("no measures")?.iter().map(|one| one.as_f64().context("no number")).collect()
@@ -142,8 +108,9 @@ fn in_a_process(kind: Kind) -> Result<Vec<f64>> {
 
 /// Returns the bytes per key, followed by the nanoseconds per operation for each thread count and load.
 fn measure_one(args: &Args, kind: Kind) -> Result<Value> {
+    let (data, keys) = (args.only_type, args.keys / if args.only_type == Type::String { 1 } else { 5 });
     // The capacity exceeds the number of keys, so nothing is evicted.
-    let room = args.keys * 5 / 4;
+    let room = keys * 5 / 4;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     // Declared here so that the node outlives its cache handle.
     let node;
@@ -151,7 +118,13 @@ fn measure_one(args: &Args, kind: Kind) -> Result<Value> {
         Kind::Rumour => {
             let builder = Node::builder().name("bench").cluster_key(ClusterKey::from_bytes([7; 32]));
             node = runtime.block_on(builder.listen("127.0.0.1:0").start())?;
-            Box::new(node.engine())
+            match data {
+                Type::String => Box::new(node.engine()),
+                _ => Box::new(Elements(node.engine(), data)),
+            }
+        }
+        Kind::QuickCache if data != Type::String => {
+            Box::new(Local(quick_cache::sync::Cache::new(usize::try_from(room)?), data))
         }
         Kind::Moka => Box::new(moka::sync::Cache::<Box<[u8]>, Bytes>::new(room)),
         Kind::QuickCache => {
@@ -161,11 +134,11 @@ fn measure_one(args: &Args, kind: Kind) -> Result<Value> {
     };
     let value = vec![b'v'; args.value_bytes];
     let traces = (0..args.threads.iter().copied().max().unwrap_or(1))
-        .map(|thread| trace(args, thread as u64))
+        .map(|thread| trace(keys, args.operations, thread as u64))
         .collect::<Result<Vec<_>>>()?;
     let empty_bytes = resident_bytes()?;
-    (0..args.keys).for_each(|number| cache.set(&key(number), Bytes::copy_from_slice(&value)));
-    let mut measured = vec![(resident_bytes()? - empty_bytes) / args.keys as f64];
+    (0..keys).for_each(|number| cache.create(&key(number), &value));
+    let mut measured = vec![(resident_bytes()? - empty_bytes) / keys as f64];
     for threads in &args.threads {
         for (_, writes) in LOADS {
             measured.push(run(cache.as_ref(), &traces[..*threads], &value, writes));
@@ -181,9 +154,9 @@ fn run(cache: &dyn Cache, traces: &[Vec<u64>], value: &[u8], writes: usize) -> f
         for (at, number) in trace.iter().enumerate() {
             let key = key(*number);
             if at * 3 % 10 < writes {
-                cache.set(&key, Bytes::copy_from_slice(value));
+                cache.set(&key, value);
             } else {
-                assert!(cache.get(&key).is_some(), "a key is gone");
+                assert!(cache.get(&key), "a key is gone");
             }
         }
         started.elapsed().as_nanos() as f64 / trace.len() as f64
@@ -196,9 +169,9 @@ fn run(cache: &dyn Cache, traces: &[Vec<u64>], value: &[u8], writes: usize) -> f
 }
 
 /// Returns the key numbers that a thread requests, in order.
-fn trace(args: &Args, seed: u64) -> Result<Vec<u64>> {
-    let (mut rng, zipf) = (SmallRng::seed_from_u64(seed), Zipf::new(args.keys as f64, ZIPF_EXPONENT)?);
-    Ok((0..args.operations).map(|_| zipf.sample(&mut rng) as u64 - 1).collect())
+fn trace(keys: u64, operations: usize, seed: u64) -> Result<Vec<u64>> {
+    let (mut rng, zipf) = (SmallRng::seed_from_u64(seed), Zipf::new(keys as f64, ZIPF_EXPONENT)?);
+    Ok((0..operations).map(|_| zipf.sample(&mut rng) as u64 - 1).collect())
 }
 
 fn key(number: u64) -> Key {
@@ -224,19 +197,19 @@ fn medians(rounds: &[Vec<f64>]) -> Vec<f64> {
     (0..rounds[0].len()).map(median).collect()
 }
 
-fn name(kind: Kind) -> String {
-    kind.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+fn name(choice: &impl ValueEnum) -> String {
+    choice.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
-fn report(args: &Args, medians: &[Vec<f64>]) {
+fn report(args: &Args, cases: &[(Type, Kind)], medians: &[Vec<f64>]) {
     let loads: Vec<_> =
         args.threads.iter().flat_map(|threads| LOADS.map(|(load, _)| (load, *threads))).collect();
-    let caches = Kind::value_variants().iter().map(|kind| name(*kind)).zip(medians);
+    let caches = cases.iter().map(|(data, kind)| (name(data), name(kind))).zip(medians);
     if args.json {
-        let row = |(cache, measured): (String, &Vec<f64>)| {
+        let row = |((data, cache), measured): ((String, String), &Vec<f64>)| {
             let took = |((load, threads), ns): (&(&str, usize), &f64)| json!({"load": load, "threads": threads, "ns": ns});
             let loads: Vec<_> = loads.iter().zip(&measured[1..]).map(took).collect();
-            json!({"cache": cache, "bytes_a_key": measured[0], "loads": loads})
+            json!({"type": data, "cache": cache, "bytes_a_key": measured[0], "loads": loads})
         };
         println!(
             "{}",
@@ -249,10 +222,10 @@ fn report(args: &Args, medians: &[Vec<f64>]) {
         args.keys, args.value_bytes
     );
     let titles: Vec<_> = loads.iter().map(|(load, threads)| format!("{load}, {threads} T")).collect();
-    println!("| cache | {} | bytes/key |", titles.join(" | "));
-    println!("|{}", " --- |".repeat(titles.len() + 2));
-    for (cache, measured) in caches {
+    println!("| type | cache | {} | bytes/key |", titles.join(" | "));
+    println!("|{}", " --- |".repeat(titles.len() + 3));
+    for ((data, cache), measured) in caches {
         let took: Vec<_> = measured[1..].iter().map(|ns| format!("{ns:.0}")).collect();
-        println!("| {cache} | {} | {:.0} |", took.join(" | "), measured[0]);
+        println!("| {data} | {cache} | {} | {:.0} |", took.join(" | "), measured[0]);
     }
 }

@@ -1,0 +1,129 @@
+//! Engines without a network, for commands on strong keys and for tests.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use rand::SeedableRng;
+use rand::rngs::SmallRng;
+use rumour_crdt::{ActorId, DigestKey};
+use rumour_transport::{NodeId, PeerInfo};
+use tokio::sync::mpsc;
+
+use super::Engine;
+use crate::base::env::WallClock;
+use crate::base::lock_order::RankedMutex;
+use crate::caching::loads::{Loads, Sources};
+use crate::caching::namespace::{NamespaceSettings, Namespaces};
+use crate::caching::stale_values::StaleValues;
+use crate::cluster::configuration::{
+    ClusterConfig, ClusterConfigSettings, Founding, LockSettings, SlotState,
+};
+use crate::cluster::placement::{Replicas, Share};
+use crate::config::Tuning;
+use crate::consensus::StrongPrefixes;
+use crate::peers::Peers;
+use crate::replica::clock::NodeClock;
+use crate::replica::outbox::Fanout;
+use crate::replica::watermarks::Watermarks;
+use crate::replica::{Phase, Replica, StatusSource};
+use crate::report::conflicts::ConflictLog;
+use crate::services::Services;
+use crate::store::{MemoryLimit, Store};
+
+impl Engine {
+    /// Returns an engine whose services reach no peer.
+    pub(crate) fn offline(replica: Arc<Replica>) -> Self {
+        let (node, incarnation) = (replica.node.clone(), replica.incarnation);
+        let me = PeerInfo { node, incarnation, started_ms: 0, addr: ([127, 0, 0, 1], 0).into() };
+        let (tuning, rng) = (Tuning::default(), SmallRng::seed_from_u64(incarnation));
+        let peers = Peers::new((me, Weak::new()), replica, tuning.suspicion, rng, None);
+        Self::new(Services::new(Arc::new(peers), mpsc::channel(1).0, &tuning), None)
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct OfflineSettings<'a> {
+    pub(super) namespaces: &'a [NamespaceSettings],
+    pub(super) limit: MemoryLimit,
+    pub(super) whole_entry_bytes: usize,
+}
+
+impl Default for OfflineSettings<'_> {
+    fn default() -> Self {
+        Self {
+            namespaces: &[],
+            limit: MemoryLimit::default(),
+            whole_entry_bytes: Tuning::default().whole_entry_bytes,
+        }
+    }
+}
+
+/// Returns a replica that owns every key and has no peers.
+pub(super) fn offline_replica(
+    (name, actor): (NodeId, u64),
+    wall: Arc<dyn WallClock>,
+    OfflineSettings { namespaces, limit, whole_entry_bytes }: OfflineSettings<'_>,
+) -> Arc<Replica> {
+    let counters = Arc::default();
+    let namespaces = Arc::new(Namespaces::new(namespaces));
+    let conflicts = ConflictLog::new(namespaces.clone(), tokio::sync::broadcast::channel(1).0);
+    let me = Share {
+        node: name.clone(),
+        incarnation: actor,
+        weight: std::num::NonZeroU16::MIN,
+        zone: String::new(),
+    };
+    let rebalance_after = Tuning::default().rebalance_after;
+    let (founding, replicas, trial) = (Founding::Others, Replicas::All, std::time::Duration::ZERO);
+    let settings = ClusterConfigSettings {
+        founding,
+        replicas,
+        rebalance_after,
+        trial,
+        accept_loss_after: None,
+        locks: LockSettings::default(),
+    };
+    let cluster = ClusterConfig::new(me, settings);
+    let state = Replica {
+        conflicts,
+        namespaces,
+        strong: StrongPrefixes::default(),
+        node: name.clone(),
+        incarnation: actor,
+        store: Store::new(name.clone(), ActorId::new(actor), DigestKey::new(&[7; 32]), None, limit),
+        clock: NodeClock::new(wall, ActorId::new(actor), 500),
+        fanout: Fanout::new(10, whole_entry_bytes, Arc::clone(&counters)),
+        counters,
+        phase: Phase::default(),
+        tracer: None,
+        status: StatusSource::new("offline".into()),
+        event_log: crate::report::events::EventLog::default(),
+        invalidated: tokio::sync::Notify::new(),
+        unswept: RankedMutex::default(),
+        watermarks: Arc::new(RankedMutex::new(Watermarks::new(name, ActorId::new(actor)))),
+        granted: Loads::default(),
+        wanted: Loads::default(),
+        subscriptions: Mutex::default(),
+        shown: Arc::default(),
+        stale: StaleValues::new(limit.bytes),
+        near: None,
+        attached: Vec::new(),
+        sources: Sources::default(),
+        tracked: Arc::default(),
+        cluster: RankedMutex::new(cluster),
+        slot_state: RankedMutex::new(SlotState::everything()),
+        complete_since: AtomicU64::new(0),
+        departing: RankedMutex::default(),
+        filling: RankedMutex::default(),
+        progress_changed: tokio::sync::Notify::new(),
+        confirms: std::sync::atomic::AtomicBool::new(false),
+        consistency_patience: Tuning::default().consistency_patience,
+        handed: crate::replica::handed_keys::HandedKeys::default(),
+        awaited: Mutex::default(),
+    };
+    state.phase.serve();
+    let state = Arc::new(state);
+    state.install_store_callbacks();
+    state
+}

@@ -1,0 +1,64 @@
+//! Connections without a socket, through which the simulator drives the same pipeline as a client.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
+
+use crate::engine::Engine;
+use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::{Batch, Pipeline};
+use crate::redis::protocol::Parser;
+use crate::redis::server_state::ServerState;
+
+/// A Redis server whose clients are in the same process.
+#[derive(Debug, Clone)]
+pub struct LocalServer(Arc<ServerState>);
+
+/// A connection to a [`LocalServer`].
+#[derive(Debug)]
+pub struct LocalConnection {
+    pipeline: Pipeline,
+    parser: Parser,
+    input: BytesMut,
+}
+
+impl LocalServer {
+    /// Creates a server for the node of `engine`. It has no password.
+    #[must_use]
+    pub fn new(engine: Engine) -> Self {
+        let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        Self(Arc::new(ServerState::new(engine, nowhere, Arc::default(), COMMANDS.names())))
+    }
+
+    /// Opens a connection.
+    #[must_use]
+    pub fn connect(&self) -> LocalConnection {
+        let client = self.0.clients.unlisted(self.0.local_addr, self.0.local_addr, Instant::now());
+        let (pipeline, parser) = (Pipeline::new(self.0.clone(), client), Parser::new(&self.0.buffer_budget));
+        LocalConnection { pipeline, parser, input: BytesMut::new() }
+    }
+}
+
+impl LocalConnection {
+    /// Sends bytes of the Redis protocol, and returns the replies to all requests that they complete. Drop the
+    /// connection if this future is dropped.
+    pub async fn exchange(&mut self, requests: &[u8]) -> Bytes {
+        let Self { pipeline, parser, input } = self;
+        let mut output = BytesMut::new();
+        input.extend_from_slice(requests);
+        loop {
+            match pipeline.answer(parser, input, &mut output) {
+                Batch::Drained | Batch::Closing => break,
+                Batch::Full => {}
+                Batch::LacksKeys => pipeline.fetch().await,
+                Batch::Unconfirmed => pipeline.confirm(&mut output).await,
+                Batch::Deferred => pipeline.finish_deferred(&mut output).await,
+            }
+        }
+        pipeline.write_pushes(&mut output);
+        pipeline.flush_stats(output.len());
+        output.freeze()
+    }
+}

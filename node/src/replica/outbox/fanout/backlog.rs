@@ -1,0 +1,168 @@
+//! Queries about the keys that peers still lack.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::NodeId;
+use tokio::time::Instant;
+
+use super::{Fanout, Outbox, Routing};
+use crate::cluster::slot::{SLOTS, slot_of};
+
+impl Fanout {
+    /// Returns whether every write that `peer` lacks is in its queue.
+    pub(crate) fn is_all_queued(&self, peer: &NodeId) -> bool {
+        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().is_all_queued())
+    }
+
+    /// Returns whether `incarnation` is a connected owner of `key` that has acknowledged every write that is
+    /// not in its queue.
+    pub(crate) fn is_up_to_date(&self, key: &[u8], incarnation: u64) -> bool {
+        let mut is_up_to_date = false;
+        self.queues.read().of(key, |queue, is_owners| {
+            let outbox = queue.outbox.lock();
+            is_up_to_date |= is_owners && outbox.linked() == Some(incarnation) && outbox.is_all_queued();
+        });
+        is_up_to_date
+    }
+
+    /// Returns whether `key` is queued or in flight for a connected peer that keeps up. Does not block: a
+    /// locked queue counts as holding the key.
+    pub(crate) fn is_in_transit(&self, key: &[u8], keys_limit: usize) -> bool {
+        self.any(key, |outbox| outbox.is_in_transit(key, keys_limit))
+    }
+
+    /// Returns, for each peer, the timestamp through which it has acknowledged all writes; see
+    /// [`Outbox::confirmed`].
+    pub(crate) fn confirmed(&self, queued: Hlc) -> Vec<(ActorId, Hlc)> {
+        let queues = self.queues.read();
+        let confirmed = queues.by_node.values().filter_map(|queue| queue.outbox.lock().confirmed(queued));
+        confirmed.map(|(incarnation, until)| (ActorId::new(incarnation), until)).collect()
+    }
+
+    /// Returns whether `key` is queued or in flight for any peer that holds it. Does not block: a locked
+    /// queue counts as holding the key.
+    pub(crate) fn holds(&self, key: &[u8]) -> bool {
+        self.any(key, |outbox| outbox.holds(key))
+    }
+
+    /// Returns whether a connected owner has all changes of `key`, and only disconnected peers still wait for
+    /// them. Does not block, and returns `false` if it cannot take a lock.
+    pub(crate) fn waits_only_for_absent(&self, key: &[u8]) -> bool {
+        let Some(queues) = self.queues.try_read() else { return false };
+        let (mut is_delivered, mut is_awaited, mut is_hinted) = (false, false, false);
+        queues.of(key, |queue, is_owners| match queue.outbox.try_lock() {
+            Some(outbox) if outbox.linked().is_none() => is_hinted |= outbox.holds(key),
+            Some(outbox) if !outbox.holds(key) => is_delivered |= is_owners && !outbox.overflowed(),
+            _ => is_awaited = true,
+        });
+        is_delivered && is_hinted && !is_awaited
+    }
+
+    /// Returns whether `test` passes for the outbox of any peer that holds `key`. Outboxes of nodes that no
+    /// longer hold the key are ignored.
+    fn any(&self, key: &[u8], test: impl Fn(&Outbox) -> bool) -> bool {
+        let Some(queues) = self.queues.try_read() else { return true };
+        let mut found = false;
+        queues.of(key, |queue, _| found |= queue.outbox.try_lock().is_none_or(|outbox| test(&outbox)));
+        found
+    }
+
+    /// Samples the queues for [`lag`](Self::lag). Must be called regularly.
+    pub(crate) fn sample_lag(&self, now: Instant) {
+        self.queues.read().by_node.values().for_each(|queue| queue.outbox.lock().sample_lag(now));
+    }
+
+    /// Returns how long the oldest key that a connected peer lacks has waited.
+    pub(crate) fn lag(&self, now: Instant) -> Duration {
+        self.queues
+            .read()
+            .by_node
+            .values()
+            .filter_map(|queue| queue.outbox.lock().lag(now))
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Returns whether the queue of `peer` has overflowed since the last sync session with it. Only sync can
+    /// deliver the dropped keys.
+    pub(crate) fn overflowed(&self, peer: &NodeId) -> bool {
+        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().overflowed())
+    }
+
+    /// Returns whether the queue of `peer` has overflowed and then emptied, and no sync session has started
+    /// since the overflow.
+    pub(crate) fn has_drained(&self, peer: &NodeId) -> bool {
+        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().has_drained())
+    }
+
+    /// Returns the number of keys whose latest change no other node is known to have. This is a lower bound
+    /// if every node holds every key.
+    pub(crate) fn stranded(&self, connected: &[NodeId]) -> usize {
+        let queues = self.queues.read();
+        let Some(routing) = &queues.routing else {
+            let least = connected.iter().map(|peer| queues.lacking(peer)).min();
+            return least.unwrap_or_else(|| queues.max_missing_keys());
+        };
+        let waiting = queues.waiting();
+        // Ignore the queues of nodes that no longer hold the key.
+        let is_nowhere =
+            |key: &&Bytes| routing.of(slot_of(key)).all(|(queue, _)| queue.outbox.lock().is_queued(key));
+        let stranded = waiting.iter().filter(is_nowhere).count();
+        // The count misses keys that overflowed every queue.
+        let has_overflowed = |slot| {
+            let mut overflowed =
+                routing.of(slot).map(|(queue, _)| queue.outbox.lock().overflowed()).peekable();
+            overflowed.peek().is_some() && overflowed.all(|overflowed| overflowed)
+        };
+        stranded.max(usize::from((0..SLOTS as u16).any(has_overflowed)))
+    }
+
+    /// Returns the total number of keys queued for all peers.
+    pub(crate) fn queued(&self) -> usize {
+        self.queues.read().by_node.values().map(|queue| queue.outbox.lock().len()).sum()
+    }
+
+    /// Returns a lower bound on the number of keys lacked by the peer in `peers` that is furthest behind.
+    /// Considers all peers if `peers` is empty.
+    pub(crate) fn max_missing_keys(&self, peers: &[NodeId]) -> usize {
+        let queues = self.queues.read();
+        let most = peers.iter().map(|peer| queues.lacking(peer)).max();
+        most.unwrap_or_else(|| queues.max_missing_keys())
+    }
+
+    /// Returns the keys that match `which` and are queued for nodes that hold slots. Returns `None` if there
+    /// are more than `limit`, or if a queue has overflowed.
+    pub(crate) fn waiting_for_owners(
+        &self,
+        limit: usize,
+        which: impl Fn(&Bytes) -> bool,
+    ) -> Option<BTreeSet<Bytes>> {
+        // Release the lock before scanning, because writes need it and the queues may be long.
+        let queues: Vec<_> = {
+            let queues = self.queues.read();
+            queues.routing.iter().flat_map(Routing::queues).cloned().collect()
+        };
+        let mut waiting = BTreeSet::new();
+        for queue in queues {
+            let outbox = queue.outbox.lock();
+            if outbox.overflowed() {
+                return None;
+            }
+            for key in outbox.keys().filter(|key| which(key)) {
+                waiting.insert(key.clone());
+                if waiting.len() > limit {
+                    return None;
+                }
+            }
+        }
+        Some(waiting)
+    }
+
+    /// Returns the number of keys queued for `peer`.
+    pub(crate) fn queued_for(&self, peer: &NodeId) -> usize {
+        self.queues.read().by_node.get(peer).map_or(0, |queue| queue.outbox.lock().len())
+    }
+}

@@ -1,0 +1,143 @@
+//! Sends the Raft library's messages to the other voters.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::{SnapshotOf, VoteOf};
+use openraft::{EmptyNode, EntryPayload, RaftNetworkFactory, RaftNetworkV2};
+use rand::RngExt;
+use rumour_transport::Peer;
+
+use super::wire::{Append, Candidacy, Message, Meta, RaftRequest, Response, Vote, position};
+use super::{Progress, Types, time_for};
+use crate::consensus::Image;
+use crate::peers::{Peers, Rpc};
+
+/// How long the receiver may take to install a snapshot.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The way to one other node of the group.
+#[derive(Clone)]
+pub(super) struct Link {
+    peers: Arc<Peers>,
+    progress: Arc<Progress>,
+    group: u64,
+    to: u64,
+    peer: Option<Peer>,
+}
+
+impl Link {
+    /// Returns the link that the others are copied from.
+    pub(super) fn factory(peers: Arc<Peers>, progress: Arc<Progress>, group: u64) -> Self {
+        Self { peers, progress, group, to: 0, peer: None }
+    }
+
+    async fn send(&mut self, message: Message, timeout: Duration) -> Result<Response, Unreachable<Types>> {
+        self.peer = self.peer.take().filter(Peer::is_open).or_else(|| self.peers.by_incarnation(self.to));
+        let peer = self.peer.as_ref().ok_or_else(|| Unreachable::from_string("the peer is not connected"))?;
+        let request = RaftRequest { group: self.group, to: self.to, message };
+        request.send(peer, timeout).await.map_err(Unreachable::from_string)
+    }
+
+    async fn ask_for_vote(&mut self, message: Message) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        Ok(self.send(message, time_for(0)).await?.into_vote().ok_or_else(unexpected)?)
+    }
+
+    async fn send_snapshot(
+        &mut self,
+        vote: VoteOf<Types>,
+        snapshot: SnapshotOf<Types, Image>,
+    ) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
+        let (transfer, Image { parts, is_partial }) = (self.peers.rng.lock().random(), snapshot.snapshot);
+        let count = parts.len();
+        for (index, part) in parts.into_iter().enumerate() {
+            let timeout = time_for(part.len());
+            self.send(Message::SnapshotPart { transfer, index, part }, timeout).await?;
+        }
+        let (vote, meta) = (Vote::of(vote), Meta::of(&snapshot.meta));
+        match self
+            .send(Message::Snapshot { transfer, count, is_partial, vote, meta }, INSTALL_TIMEOUT)
+            .await?
+        {
+            Response::Vote(vote) => Ok(SnapshotResponse::new(vote.into_raft())),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+fn unexpected() -> Unreachable<Types> {
+    Unreachable::from_string("the response does not match the request")
+}
+
+impl RaftNetworkFactory<Types> for Link {
+    type Network = Self;
+
+    async fn new_client(&mut self, to: u64, _: &EmptyNode) -> Self {
+        Self { to, ..self.clone() }
+    }
+}
+
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = Image;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        _: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        // The library suggests its heartbeat interval, which is too short for large entries.
+        let bytes = request.entries.iter().map(|entry| match &entry.payload {
+            EntryPayload::Normal(command) => command.bytes(),
+            _ => 0,
+        });
+        let timeout = time_for(bytes.sum());
+        let message = Message::Append { append: Append::of(request), can_commit: self.progress.is_recent() };
+        Ok(self.send(message, timeout).await?.into_append().ok_or_else(unexpected)?)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(Message::Vote(Candidacy::of(&request))).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        self.ask_for_vote(Message::PreVote(Candidacy::of(&request))).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        _: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        let (vote, last) = (Vote::of(*request.from_leader()), request.last_log_id().copied().map(position));
+        self.send(Message::Transfer { vote, successor: *request.to_node_id(), last }, time_for(0)).await?;
+        Ok(Ok(()))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<Types>,
+        snapshot: SnapshotOf<Types, Image>,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, snapshot) => Ok(sent?),
+        }
+    }
+}

@@ -1,0 +1,124 @@
+//! The state of one other owner: its slots, and the repairs that it needs.
+
+use rumour_crdt::{ActorId, Hlc};
+
+use super::Capacity;
+use crate::cluster::configuration::OwnerProgress;
+use crate::cluster::slot_set::SlotSet;
+
+/// Another owner, as the runtime sees it.
+#[derive(Debug, Clone)]
+pub(crate) struct OwnerView {
+    pub(crate) actor: ActorId,
+    pub(crate) is_connected: bool,
+    /// Whether it is connected with wire version 2, which has no confirmations or purges.
+    pub(crate) is_version_2: bool,
+}
+
+/// The slots of an owner, in a cluster where nodes do not hold all slots.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct OwnerSlots {
+    pub(crate) owned: SlotSet,
+    /// Its slots in the previous configuration.
+    pub(crate) former: SlotSet,
+}
+
+#[derive(Debug)]
+pub(super) struct Owner {
+    pub(super) is_connected: bool,
+    pub(super) is_version_2: bool,
+    pub(super) slots: Option<OwnerSlots>,
+    pub(super) progress: OwnerProgress,
+    /// `None` until the first session.
+    pub(super) capacity: Option<Capacity>,
+    /// The local times at which this node first knew the owner, and at which the owner last gained slots.
+    pub(super) met: Hlc,
+    pub(super) gained: Hlc,
+    /// The nodes that this owner copied from may have lacked writes after this time. `Hlc::MAX` once a repair
+    /// has delivered them.
+    pub(super) copied_until: Hlc,
+    /// The writes held here that were never sent to this owner, and that no repair has delivered yet.
+    pub(super) unrouted: Option<Unrouted>,
+    /// The local times at which a repair last became necessary, and at which the latest complete one began.
+    pub(super) repair_wanted: Hlc,
+    pub(super) repaired: Hlc,
+    /// Just before the oldest write that sync has brought here since the latest repair, and that the owner may lack.
+    pub(super) before_relayed: Hlc,
+}
+
+/// Writes that were routed by an earlier configuration.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Unrouted {
+    /// The time of the oldest one.
+    oldest: Hlc,
+    /// The local time at which the latest one was noticed.
+    noticed: Hlc,
+}
+
+fn just_before(time: Hlc) -> Hlc {
+    Hlc::from_bits(time.bits().saturating_sub(1))
+}
+
+impl Owner {
+    pub(super) fn new(clock: Hlc, floor: Hlc) -> Self {
+        Self {
+            is_connected: false,
+            is_version_2: false,
+            slots: None,
+            progress: OwnerProgress::default(),
+            capacity: None,
+            met: clock,
+            gained: clock,
+            copied_until: floor,
+            unrouted: None,
+            repair_wanted: clock,
+            repaired: Hlc::ZERO,
+            before_relayed: Hlc::MAX,
+        }
+    }
+
+    /// Whether it owns a slot or still hands it over.
+    pub(super) fn holds(&self, slot: u16) -> bool {
+        self.slots.as_ref().is_none_or(|slots| {
+            slots.owned.contains(slot) || !self.progress.has_moved_on && slots.former.contains(slot)
+        })
+    }
+
+    /// Whether it was still gaining a slot at this time. It may then hold stale copies that no confirmation accounts for: its own
+    /// from the time when it was no owner, and those of the owners that it copies from.
+    pub(super) fn was_gaining(&self, slot: u16, time: Hlc) -> bool {
+        let was_owner = self.slots.as_ref().is_none_or(|slots| slots.former.contains(slot));
+        time < self.progress.caught_up_at && !(was_owner && self.progress.was_complete)
+    }
+
+    /// Whether it may lack a write that its writer did not send to it.
+    pub(super) fn may_have_missed(&self, slot: u16, time: Hlc) -> bool {
+        time > self.copied_until && self.was_gaining(slot, time)
+            || self.unrouted.is_some_and(|unrouted| time >= unrouted.oldest)
+    }
+
+    /// The time up to which it has missed no write through a move of slots.
+    pub(super) fn complete_until(&self) -> Hlc {
+        self.unrouted.map_or(Hlc::MAX, |unrouted| just_before(unrouted.oldest)).min(self.copied_until)
+    }
+
+    pub(super) fn note_unrouted(&mut self, time: Hlc, clock: Hlc) {
+        let oldest = self.unrouted.map_or(time, |unrouted| unrouted.oldest.min(time));
+        (self.unrouted, self.repair_wanted) = (Some(Unrouted { oldest, noticed: clock }), clock);
+    }
+
+    pub(super) fn note_relayed(&mut self, time: Hlc, clock: Hlc) {
+        (self.repair_wanted, self.before_relayed) = (clock, self.before_relayed.min(just_before(time)));
+    }
+
+    pub(super) fn note_repaired(&mut self, began: Hlc) {
+        self.repaired = self.repaired.max(began);
+        self.unrouted.take_if(|unrouted| began > unrouted.noticed);
+        if began > self.gained {
+            self.copied_until = Hlc::MAX;
+        }
+        if began > self.repair_wanted {
+            self.before_relayed = Hlc::MAX;
+        }
+    }
+}

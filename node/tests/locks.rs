@@ -1,0 +1,157 @@
+//! Tests the Rust API for locks, elections and registers on real nodes. The simulator covers failures.
+
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+use rumour::{Cache, CacheError, ClusterKey, LockError, NamespaceSettings, Node, NodeBuilder};
+use tokio::time::{sleep, timeout};
+
+const LONG: Duration = Duration::from_secs(30);
+
+fn builder(name: &str, key: &ClusterKey) -> NodeBuilder {
+    Node::builder().name(name).cluster_key(key.clone()).listen("127.0.0.1:0")
+}
+
+async fn alone() -> Node {
+    builder("a", &ClusterKey::generate().unwrap()).start().await.unwrap()
+}
+
+async fn await_waiters(cache: &Cache, count: u64) {
+    let is_reached = async || {
+        cache.engine().list_locks().await.unwrap().locks.iter().map(|lock| lock.waiting).sum::<u64>() == count
+    };
+    let reached = async {
+        while !is_reached().await {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(LONG, reached).await.unwrap();
+}
+
+#[tokio::test]
+async fn lock_passes_between_nodes_and_no_group_exists_before() {
+    let key = ClusterKey::generate().unwrap();
+    let a = builder("a", &key).start().await.unwrap();
+    let b = builder("b", &key).seed(a.addr().to_string()).start().await.unwrap();
+    a.cache().set("k", "v").await.unwrap();
+    assert_eq!((a.engine().list_locks().await.unwrap().total, a.status().locks), (0, None));
+    let first = b.cache().lock("k").wait(LONG).await.unwrap();
+    let tried = a.cache().lock("k").wait(Duration::ZERO).await;
+    assert_eq!(tried.unwrap_err(), LockError::Timeout { waited: Duration::ZERO });
+    let second = tokio::spawn(a.cache().lock("k").wait(LONG).into_future());
+    await_waiters(&a.cache(), 1).await;
+    // Stopping a node releases its locks, long before their leases end.
+    b.stop().await.unwrap();
+    timeout(LONG, first.lost()).await.unwrap();
+    assert!(timeout(LONG / 3, second).await.unwrap().unwrap().unwrap().fence() > first.fence());
+    assert_eq!(first.release().await, Err(LockError::Lost));
+}
+
+#[tokio::test]
+async fn only_voter_keeps_leading_while_it_is_idle() {
+    let node = alone().await;
+    let guard = node.cache().lock("k").await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(guard.release().await, Ok(()));
+}
+
+#[tokio::test]
+async fn readers_share_a_lock_and_queue_behind_a_writer() {
+    let node = alone().await;
+    let cache = node.cache();
+    let readers = [cache.read_lock("k").await.unwrap(), cache.read_lock("k").await.unwrap()];
+    let writer = tokio::spawn(cache.write_lock("k").wait(LONG).into_future());
+    await_waiters(&cache, 1).await;
+    assert!(cache.read_lock("k").wait(Duration::ZERO).await.is_err());
+    drop(readers);
+    assert!(writer.await.unwrap().unwrap().is_held());
+}
+
+#[tokio::test]
+async fn owner_reenters_but_neither_upgrades_nor_deadlocks() {
+    let node = alone().await;
+    let (one, two) = (node.cache().lock_owner(), node.cache().lock_owner());
+    let (outer, inner) = (one.lock("a").await.unwrap(), one.lock("a").await.unwrap());
+    assert_eq!(inner.fence(), outer.fence());
+    assert_eq!(one.lock_all(["a", "z"]).await.unwrap().fence_of("a"), Some(outer.fence()));
+    outer.release().await.unwrap();
+    let read = two.read_lock("b").await.unwrap();
+    assert_eq!(two.write_lock("b").await.unwrap_err(), LockError::Upgrade);
+    let waiting = tokio::spawn(one.lock("b").wait(LONG).into_future());
+    await_waiters(&node.cache(), 1).await;
+    assert_eq!(two.lock("a").await.unwrap_err(), LockError::Deadlock { cycle: vec!["a".into(), "b".into()] });
+    drop(read);
+    assert!(waiting.await.unwrap().is_ok() && inner.is_held());
+}
+
+#[tokio::test]
+async fn failed_or_dropped_request_leaves_nothing_locked() {
+    let node = alone().await;
+    let cache = node.cache();
+    let held = cache.lock("b").await.unwrap();
+    assert!(cache.lock_all(["b", "a"]).wait(Duration::from_millis(50)).await.is_err());
+    assert!(timeout(Duration::from_millis(50), cache.lock("b").wait(LONG)).await.is_err());
+    held.release().await.unwrap();
+    assert!(cache.lock_all(["b", "a", "b"]).wait(Duration::ZERO).await.is_ok());
+}
+
+#[tokio::test]
+async fn candidates_lead_in_turn() {
+    let node = alone().await;
+    let cache = node.cache();
+    assert_eq!(cache.leader("job").await.unwrap(), None);
+    let (_lock, first) = (cache.lock("job").await.unwrap(), cache.elect("job", "one").await.unwrap());
+    let second = tokio::spawn(cache.elect("job", "two").into_future());
+    assert_eq!(cache.leader("job").await.unwrap().unwrap().info, "one");
+    drop(first);
+    let (second, leader) = (second.await.unwrap().unwrap(), cache.leader("job").await.unwrap().unwrap());
+    assert_eq!((leader.info, leader.fence), ("two".into(), second.fence()));
+}
+
+#[tokio::test]
+async fn invalid_requests_are_refused() {
+    let strong = NamespaceSettings::new("strong", "s:").strong();
+    let node = builder("a", &ClusterKey::generate().unwrap()).namespace(strong).start().await.unwrap();
+    let cache = node.cache();
+    for lease in [Duration::ZERO, Duration::from_secs(61), Duration::MAX] {
+        assert!(matches!(cache.lock("k").lease(lease).await, Err(LockError::InvalidLease { .. })));
+    }
+    assert!(matches!(cache.lock(vec![0; 1025]).await, Err(LockError::TooLarge { .. })));
+    assert!(matches!(
+        cache.register("k").compare_and_set(0, vec![0; 2 << 20]).await,
+        Err(LockError::TooLarge { .. })
+    ));
+    assert_eq!(cache.get("s:k").await, Err(CacheError::Strong));
+    assert_eq!(cache.set("s:k", "v").await, Err(CacheError::Strong));
+    assert_eq!(cache.counter("s:k").add(1).await, Err(CacheError::Strong));
+    assert_eq!(node.status().locks, None, "no refused request founds a group");
+}
+
+#[tokio::test]
+async fn full_table_refuses_growth_until_a_register_is_deleted() {
+    let node = alone().await;
+    let (cache, value) = (node.cache(), bytes::Bytes::from(vec![0; (1 << 20) - 258]));
+    let mut versions = Vec::new();
+    for number in 10..74 {
+        versions.push(
+            cache.register(number.to_string()).compare_and_set(0, value.clone()).await.unwrap().unwrap(),
+        );
+    }
+    assert_eq!(cache.register("more").compare_and_set(0, "v").await, Err(LockError::Full));
+    assert_eq!(cache.lock("k").await.unwrap_err(), LockError::Full);
+    assert!(cache.register("10").compare_and_delete(versions[0]).await.unwrap().is_some());
+    assert!(cache.lock("k").await.is_ok());
+}
+
+#[tokio::test]
+async fn cluster_with_a_used_key_is_in_quarantine_unless_all_its_nodes_are_members() {
+    let key = ClusterKey::generate().unwrap();
+    builder("a", &key).start().await.unwrap().stop().await.unwrap();
+    let node = builder("a", &key).start().await.unwrap();
+    let refused = node.cache().lock("k").wait(Duration::ZERO).await;
+    assert!(matches!(refused, Err(LockError::Quarantine { remaining }) if remaining > LONG), "{refused:?}");
+    let node = builder("a", &key).max_nodes(NonZeroUsize::MIN).start().await.unwrap();
+    assert!(node.cache().lock("k").wait(Duration::ZERO).await.is_ok());
+}

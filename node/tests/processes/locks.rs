@@ -1,0 +1,73 @@
+//! Strong keys across processes, and `rumour locks`.
+
+use std::path::PathBuf;
+
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster_with, local, run, wait_for};
+
+fn settings(dir: &TempDir, prefix: &str) -> PathBuf {
+    let namespace =
+        format!("[[namespaces]]\nname = 'locks'\nprefix = '{prefix}:'\nstrong = true\nlease_limit = '0s'\n");
+    dir.write(&format!("{prefix}.toml"), &namespace)
+}
+
+fn command(dir: &TempDir, node: &Node, words: &[&str]) -> Result<String, String> {
+    let url = format!("http://{}", local(node.spec.admin()));
+    let output = run(dir.path(), &[words, &["--admin", &url]].concat());
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+}
+
+/// Sends a command until the group has a leader.
+fn say(node: &Node, words: &str) -> Reply {
+    wait_for(words, PATIENCE, || match node.client().say(words) {
+        Reply::Error(error) if error.starts_with("NOQUORUM") => Err(error),
+        reply => Ok(reply),
+    })
+}
+
+#[test]
+fn rolling_restart_keeps_a_lock_and_reset_discards_it() {
+    let dir = TempDir::new();
+    let config = settings(&dir, "lock").display().to_string();
+    let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--config", &config));
+    assert!(command(&dir, &nodes[0], &["locks"]).unwrap().starts_with("there is no lock group"));
+    assert_eq!(say(&nodes[0], "SET lock:a me NX PX 600000"), Reply::ok());
+    let fence = say(&nodes[1], "RUMOUR.FENCE lock:a me");
+    for at in 0..nodes.len() {
+        nodes[at].signal("TERM");
+        nodes[at].wait_end(PATIENCE);
+        nodes[at] = nodes[at].spec.clone().seed(nodes[(at + 1) % 3].spec.peer()).start();
+        wait_for("the node is ready", PATIENCE, || command(&dir, &nodes[at], &["health", "--ready"]));
+        assert_eq!(say(&nodes[at], "RUMOUR.FENCE lock:a me"), fence);
+    }
+    let shown = wait_for("the group is listed", PATIENCE, || command(&dir, &nodes[0], &["locks"]));
+    assert!(
+        shown.contains("(leader)") && shown.contains("after 0 incomplete") && shown.contains("keys 1"),
+        "{shown}"
+    );
+    wait_for("the group is reset", PATIENCE, || command(&dir, &nodes[0], &["locks", "reset"]));
+    assert_eq!(say(&nodes[0], "GET lock:a"), Reply::Nil);
+}
+
+#[test]
+fn keys_are_refused_while_members_disagree_about_their_prefix() {
+    let dir = TempDir::new();
+    let config = settings(&dir, "lock").display().to_string();
+    let first = cluster_with(&dir, 1, |spec| spec.with("--config", &config)).remove(0);
+    let mut plain = Spec::new(&dir, "plain", &dir.path().join("cluster.key")).seed(first.spec.peer()).serve();
+    plain.wait_member(PATIENCE);
+    for node in [&first, &plain] {
+        wait_for("the key is refused", PATIENCE, || match node.client().say("GET lock:a") {
+            Reply::Error(error) if error.contains("disagree about the strong prefix \"lock:\"") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        assert_eq!(node.client().say("SET other v"), Reply::ok());
+    }
+    plain.signal("TERM");
+    plain.wait_end(PATIENCE);
+    let agreeing = plain.spec.clone().with("--config", &config).serve();
+    wait_for("the key is accepted", PATIENCE, || match agreeing.client().say("SET lock:a v") {
+        reply if reply == Reply::ok() => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}

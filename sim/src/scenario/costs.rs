@@ -1,0 +1,108 @@
+//! What operations cost in a cluster in which each node owns only some keys.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{Cache, CacheError, Consistency, EvictionPolicy, MemoryLimit, Tuning};
+use tokio::time::{Instant, sleep};
+
+use super::common::{all_settled, require};
+use super::{Evidence, Figures, Scenario, Script};
+use crate::cluster::{Cluster, Writers};
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "costs",
+    summary: "a quorum read asks only a majority until an owner is late, and writes through a node that does \
+              not own a key do not make the key grow, also in a full cluster while an owner is down",
+    nodes_default: 4,
+    nodes_min: 4,
+    evidence: &[Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 }],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const ROUNDS: u64 = 20;
+/// The time in which the owners acknowledge a write, and the writer drops its copy.
+const SPREAD: Duration = Duration::from_millis(200);
+/// The longest time that a silent owner may delay a quorum read.
+const HEDGE_BOUND: Duration = Duration::from_millis(100);
+const LIMIT: MemoryLimit = MemoryLimit { bytes: Some(200_000), policy: EvictionPolicy::AllKeysLru };
+/// The time after which the links to a crashed node have failed.
+const DISCONNECTED: Duration = Duration::from_secs(20);
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let three = NonZeroU16::MIN.saturating_add(2);
+    let cluster = Cluster::new(world.with_replicas(three), nodes, Tuning::default(), Writers::Anyone);
+    (0..nodes).for_each(|node| cluster.limit_memory(node, LIMIT));
+    cluster.start_all().await;
+    all_settled(&cluster, &cluster.running()).await;
+    sleep(cluster.tuning().sync_interval).await;
+    if let Err(error) = steps(&cluster).await {
+        cluster.world().violation("a healthy cluster serves its clients", error.to_string());
+    }
+    cluster.heal();
+    cluster.end().await;
+    Figures { acked_writes: ROUNDS, ..Figures::default() }
+}
+
+async fn steps(cluster: &Cluster) -> Result<(), CacheError> {
+    let writer = cluster.world().rng("writer").random_range(0..cluster.len());
+    let cache = cluster.cache(writer).ok_or(CacheError::Closed)?;
+    let foreign = |kind: &str| {
+        let mut keys = (0..).map(|number| format!("+{kind}-{number}"));
+        keys.find(|key| !cache.engine().holds(key.as_bytes())).unwrap_or_default()
+    };
+    let (counter, set) = (foreign("string"), foreign("set"));
+    check_growth(cluster, &cache, &counter, &set).await?;
+
+    let requests = cluster.recall_requests();
+    let read = async || cache.with(Consistency::Quorum).get(&counter).await;
+    for _ in 0..ROUNDS {
+        read().await?;
+    }
+    let sent = cluster.recall_requests() - requests;
+    require(cluster, sent == 2 * ROUNDS, "a quorum read asks only a majority", || {
+        format!("{ROUNDS} reads sent {sent} requests")
+    });
+    for silent in (0..cluster.len()).filter(|node| *node != writer) {
+        cluster.stall(silent);
+        let began = Instant::now();
+        let (total, waited) = (read().await?, began.elapsed());
+        let is_right = total.is_some_and(|total| total == ROUNDS.to_string()) && waited < HEDGE_BOUND;
+        require(cluster, is_right, "one silent owner does not delay a quorum read", || format!("{waited:?}"));
+        cluster.resume(silent);
+        sleep(10 * SPREAD).await;
+    }
+
+    for number in 0..400 {
+        cache.set(format!("filler-{number}"), vec![0; 1_000]).await?;
+        sleep(SPREAD / 100).await;
+    }
+    cluster.crash((writer + 1) % cluster.len());
+    sleep(DISCONNECTED).await;
+    check_growth(cluster, &cache, &counter, &set).await
+}
+
+async fn check_growth(cluster: &Cluster, cache: &Cache, counter: &str, set: &str) -> Result<(), CacheError> {
+    let bytes = |key: &str| {
+        let read = |node| cluster.engine(node)?.read(key.as_bytes(), |view| Some(view?.heap_bytes()));
+        cluster.running().into_iter().filter_map(read).max()
+    };
+    let mut sizes = Vec::new();
+    for _ in 0..ROUNDS {
+        cache.counter(counter.to_owned()).add(1).await?;
+        cache.set_of(set.to_owned()).insert("member").await?;
+        cache.set_of(set.to_owned()).insert("other").await?;
+        cache.set_of(set.to_owned()).remove("member").await?;
+        sleep(SPREAD).await;
+        sizes.push((bytes(counter), bytes(set)));
+    }
+    require(
+        cluster,
+        sizes[1] == sizes[sizes.len() - 1],
+        "writes at a non-owner leave nothing behind",
+        || format!("the sizes were {sizes:?}"),
+    );
+    Ok(())
+}
