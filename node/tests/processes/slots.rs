@@ -26,6 +26,15 @@ pub(crate) fn wait_settled(nodes: &[Node]) {
     }
 }
 
+/// Waits until the owners have acknowledged all writes through `node`, which keeps a copy until then.
+#[track_caller]
+fn wait_handed_over(node: &Node) {
+    wait_for("the owners have all writes", PATIENCE, || {
+        let strays = &node.try_status()?["slots"]["strays"];
+        if *strays == 0 { Ok(()) } else { Err(format!("{strays} copies remain")) }
+    });
+}
+
 /// Returns the number of slots per owner and the total number of slots, as `node` reports them. Asserts that
 /// each slot has `replicas` owners.
 fn owned(node: &Node, replicas: usize) -> (BTreeMap<String, u64>, u64) {
@@ -217,10 +226,7 @@ fn reads_through_any_node_are_answered_in_order_and_counted_once() {
         let wrong_type = client.say(&format!("SCARD hash:{key}"));
         expected.extend([Reply::bulk(&key.to_string()), Reply::Nil, Reply::bulk(&long), wrong_type]);
     }
-    let strays = || nodes[0].status()["slots"]["strays"].clone();
-    let has_none = || (strays() == 0).then_some(()).ok_or_else(String::new);
-    let wait_released = || wait_for("the owners have all writes", PATIENCE, has_none);
-    wait_released();
+    wait_handed_over(&nodes[0]);
     client.say("CONFIG RESETSTAT");
     client.send(pipeline.as_bytes());
     assert!(expected.iter().all(|expected| client.reply() == *expected));
@@ -229,7 +235,7 @@ fn reads_through_any_node_are_answered_in_order_and_counted_once() {
     let mut other = nodes[0].client();
     other.say("SELECT 1");
     (0..30).for_each(|key| assert_eq!(other.say(&format!("RUMOUR.SET {key} v TAGS 1 t")), Reply::ok()));
-    wait_released();
+    wait_handed_over(&nodes[0]);
     let tags = other.say("RUMOUR.TAGS 0 t");
     assert!((1..30).all(|key| other.say(&format!("RUMOUR.TAGS {key} t")) == tags), "{tags:?}");
     // The other owner answers for one that does not respond.
@@ -246,6 +252,7 @@ fn key_without_a_reachable_owner_fails_instead_of_missing() {
     let mut client = nodes[0].client();
     let keys: Vec<String> = (0..40).map(|number| format!("key:{number}")).collect();
     keys.iter().for_each(|key| assert_eq!(client.say(&format!("SET {key} v")), Reply::ok()));
+    wait_handed_over(&nodes[0]);
     nodes[1].kill();
     let is_refused = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("TRYAGAIN"));
     let (shown, refused): (Vec<_>, Vec<_>) = keys.iter().partition(|key| {
