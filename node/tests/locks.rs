@@ -5,6 +5,7 @@
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rumour::{Cache, CacheError, ClusterKey, LockError, NamespaceSettings, Node, NodeBuilder};
 use tokio::time::{sleep, timeout};
 
@@ -95,6 +96,15 @@ async fn failed_or_dropped_request_leaves_nothing_locked() {
     assert!(timeout(Duration::from_millis(50), cache.lock("b").wait(LONG)).await.is_err());
     held.release().await.unwrap();
     assert!(cache.lock_all(["b", "a", "b"]).wait(Duration::ZERO).await.is_ok());
+}
+
+#[tokio::test]
+async fn change_that_is_dropped_before_it_is_sent_has_no_effect() {
+    let node = alone().await;
+    let register = node.cache().register("register");
+    let version = register.compare_and_set(0, "old").await.unwrap().unwrap();
+    assert!(register.compare_and_set(version, "dropped").now_or_never().is_none());
+    assert!(register.compare_and_set(version, "new").await.unwrap().is_some());
 }
 
 #[tokio::test]

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster_with, local, run, wait_for};
 
-fn settings(dir: &TempDir, prefix: &str) -> PathBuf {
+pub(crate) fn settings(dir: &TempDir, prefix: &str) -> PathBuf {
     let namespace =
         format!("[[namespaces]]\nname = 'locks'\nprefix = '{prefix}:'\nstrong = true\nlease_limit = '0s'\n");
     dir.write(&format!("{prefix}.toml"), &namespace)
 }
 
-fn command(dir: &TempDir, node: &Node, words: &[&str]) -> Result<String, String> {
+pub(crate) fn command(dir: &TempDir, node: &Node, words: &[&str]) -> Result<String, String> {
     let url = format!("http://{}", local(node.spec.admin()));
     let output = run(dir.path(), &[words, &["--admin", &url]].concat());
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -18,7 +18,7 @@ fn command(dir: &TempDir, node: &Node, words: &[&str]) -> Result<String, String>
 }
 
 /// Sends a command until the group has a leader.
-fn say(node: &Node, words: &str) -> Reply {
+pub(crate) fn say(node: &Node, words: &str) -> Reply {
     wait_for(words, PATIENCE, || match node.client().say(words) {
         Reply::Error(error) if error.starts_with("NOQUORUM") => Err(error),
         reply => Ok(reply),

@@ -55,6 +55,18 @@ pub(super) const LOST_SESSION: Scenario = Scenario {
     script: |world, _| -> Script { Box::pin(play(world, 7, lost_session)) },
 };
 
+pub(super) const IDLE: Scenario = Scenario {
+    name: "idle-locks",
+    summary: "a group of one to three voters is idle: it keeps its leader, and then serves without delay",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: &[],
+    script: |world, _| -> Script {
+        let nodes = world.rng("size").random_range(1..=3);
+        Box::pin(play(world, nodes, idle))
+    },
+};
+
 const FAILOVER_BOUND: Duration = Duration::from_secs(3);
 const READY_BOUND: Duration = Duration::from_secs(60);
 
@@ -199,17 +211,17 @@ async fn lock_at(cluster: &Cluster, node: usize) -> Option<Guard> {
         .ok()
 }
 
+fn set_latency(cluster: &Cluster, latency_ms: u64) {
+    cluster.world().network().set_faults(LinkFaults { latency_ms, jitter_ms: 0, ..LinkFaults::NONE });
+}
+
 /// Checks that a lock passes from one follower to another within two round trips.
 async fn check_handover(cluster: &Cluster) {
     const LATENCY_MS: u64 = 20;
     // Timers round each hop up.
     const BOUND: Duration = Duration::from_millis(4 * (LATENCY_MS + 2));
     drop(lock_at(cluster, 0).await);
-    cluster.world().network().set_faults(LinkFaults {
-        latency_ms: LATENCY_MS,
-        jitter_ms: 0,
-        ..LinkFaults::NONE
-    });
+    set_latency(cluster, LATENCY_MS);
     let caches = [1, 2].map(|step| cluster.cache((leader(cluster).unwrap_or(0) + step) % cluster.len()));
     let [Some(holder), Some(waiter)] = caches else { return };
     let (guard, waiting) = (holder.lock("handed").await, tokio::spawn(waiter.lock("handed").into_future()));
@@ -256,6 +268,14 @@ async fn restarts(world: World, nodes_max: usize) -> Figures {
     let (guard, began) = (lock_at(&cluster, survivor).await, Instant::now());
     cluster.crash(crashed);
     if let Some(cache) = cluster.cache(survivor) {
+        if rng.random() {
+            // A large batch has a long timeout, for which the requests behind it must not wait.
+            for name in ["large 1", "large 2"] {
+                let register = cache.register(name);
+                tokio::spawn(async move { register.compare_and_set(0, vec![0; 600_000]).await });
+            }
+            tokio::task::yield_now().await;
+        }
         let (granted, took) = (cache.lock("after the crash").await, began.elapsed());
         let is_soon = granted.is_ok() && took <= FAILOVER_BOUND;
         require(&cluster, is_soon, "service resumes soon after the leader crashes", || {
@@ -293,6 +313,29 @@ async fn play(world: World, nodes: usize, steps: impl AsyncFnOnce(&Cluster, usiz
     });
     cluster.end().await;
     Figures::default()
+}
+
+async fn idle(cluster: &Cluster, first_leader: usize) -> Option<()> {
+    const LATENCY_MS: u64 = 20;
+    const CHANGES: u32 = 20;
+    pass(cluster, Duration::from_secs(30)).await;
+    let is_same =
+        leader(cluster) == Some(first_leader) && statuses(cluster).all(|status| status.generation == 1);
+    require(cluster, is_same, "an idle group keeps its leader and its generation", || {
+        format!("{:?}", Vec::from_iter(statuses(cluster)))
+    });
+    set_latency(cluster, LATENCY_MS);
+    let (register, began) = (cluster.cache(first_leader)?.register("register"), Instant::now());
+    let mut version = 0;
+    for _ in 0..CHANGES {
+        version = register.compare_and_set(version, "value").await.ok()??;
+    }
+    // The first change may also have to open a session.
+    let (took, bound) = (began.elapsed(), (CHANGES + 2) * Duration::from_millis(2 * (LATENCY_MS + 2)));
+    require(cluster, took <= bound, "a change at the leader takes one round trip", || {
+        format!("{CHANGES} took {took:?}")
+    });
+    Some(())
 }
 
 async fn forgetful_voter(cluster: &Cluster, leader: usize) -> Option<()> {

@@ -256,6 +256,7 @@ pub fn all() -> &'static [Scenario] {
         locks::RESTARTS,
         locks::FORGETFUL_VOTER,
         locks::LOST_SESSION,
+        locks::IDLE,
         swarm::SCENARIO,
     ]
 }

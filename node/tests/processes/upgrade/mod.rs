@@ -4,6 +4,7 @@
 
 mod crash;
 mod full_cache;
+mod locks;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

@@ -3,16 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{Stream, StreamExt, stream};
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::RPCOption;
+use openraft::network::{RPCOption, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{SnapshotOf, VoteOf};
 use openraft::{EmptyNode, EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use rand::RngExt;
 use rumour_transport::Peer;
+use tokio::time::timeout;
 
 use super::wire::{Append, Candidacy, Message, Meta, RaftRequest, Response, Vote, position};
 use super::{Progress, Types, time_for};
@@ -21,6 +24,8 @@ use crate::peers::{Peers, Rpc};
 
 /// How long the receiver may take to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the news of a commit waits for the next entries, which carry it too.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
 
 /// The way to one other node of the group.
 #[derive(Clone)]
@@ -75,6 +80,25 @@ fn unexpected() -> Unreachable<Types> {
     Unreachable::from_string("the response does not match the request")
 }
 
+/// Omits a request without entries if another follows soon. The library sends one after each commit, and the
+/// next entries would wait for its round trip. Only the leader answers clients, so followers can apply late.
+fn without_bare_commits(
+    requests: impl Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
+) -> BoxStream<'static, AppendEntriesRequest<Types>> {
+    Box::pin(stream::unfold(requests.fuse(), |mut requests| async {
+        let mut request = requests.next().await?;
+        let replace = async {
+            while request.entries.is_empty() {
+                request = requests.next().await?;
+            }
+            Some(())
+        };
+        // A heartbeat is alone in its stream, so it is sent at once.
+        let _ = timeout(COMMIT_DELAY, replace).await;
+        Some((request, requests))
+    }))
+}
+
 impl RaftNetworkFactory<Types> for Link {
     type Network = Self;
 
@@ -99,6 +123,17 @@ impl RaftNetworkV2<Types> for Link {
         let timeout = time_for(bytes.sum());
         let message = Message::Append { append: Append::of(request), can_commit: self.progress.is_recent() };
         Ok(self.send(message, timeout).await?.into_append().ok_or_else(unexpected)?)
+    }
+
+    fn stream_append<'s, S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static>(
+        &'s mut self,
+        requests: S,
+        option: RPCOption,
+    ) -> BoxFuture<
+        's,
+        Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>,
+    > {
+        stream_append_sequential(self, without_bare_commits(requests), option)
     }
 
     async fn vote(

@@ -1,0 +1,40 @@
+//! The lock group starts only after the upgrade, and a reset allows the downgrade.
+
+use super::{start_released, start_released_cluster, wait_settled};
+use crate::locks::{command, say, settings};
+use crate::support::{Node, PATIENCE, Reply, TempDir, wait_for};
+
+fn stop(node: &mut Node) {
+    node.signal("TERM");
+    node.wait_end(3 * PATIENCE);
+}
+
+#[test]
+#[ignore = "needs the binary of the previous release"]
+fn release_only_lock_group_and_old_nodes_exclude_each_other() {
+    let dir = TempDir::new();
+    let config = settings(&dir, "lock").display().to_string();
+    let (specs, mut nodes) = start_released_cluster(&dir, ("--replicas", "3"));
+    for at in 0..nodes.len() {
+        stop(&mut nodes[at]);
+        nodes[at] = specs[at].clone().with("--config", &config).start();
+        wait_settled(&nodes);
+        if at == 1 {
+            let reply = nodes[0].client().say("SET lock:a me NX");
+            assert!(matches!(&reply, Reply::Error(text) if text.contains("c must be upgraded")), "{reply:?}");
+            assert_eq!(nodes[0].client().say("SET plain v"), Reply::ok());
+        }
+    }
+    assert_eq!(say(&nodes[0], "SET lock:a me NX"), Reply::ok());
+
+    stop(&mut nodes[2]);
+    nodes[2] = start_released(&specs[2]);
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    let members = nodes[0].status()["configuration"]["members"].clone();
+    assert_eq!(members.as_array().map(Vec::len), Some(2), "{members}");
+    assert_eq!(say(&nodes[0], "GET lock:a"), Reply::bulk("me"));
+
+    wait_for("the group is reset", PATIENCE, || command(&dir, &nodes[0], &["locks", "reset"]));
+    wait_settled(&nodes);
+    assert_eq!(nodes[2].client().say("GET plain"), Reply::bulk("v"));
+}
