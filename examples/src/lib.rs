@@ -16,3 +16,7 @@ mod embedding {}
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/locks.md")]
 mod locks {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/web-services.md")]
+mod web_services {}

@@ -9,7 +9,9 @@ use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::base::env::Environment;
 use crate::base::traces::SpanSink;
-use crate::caching::namespace::{LEASE_LIMIT, LEASE_LIMIT_MAX, NamespaceSettings, Namespaces};
+use crate::caching::namespace::{
+    DEFAULT_NAMESPACE, LEASE_LIMIT, LEASE_LIMIT_MAX, NamespaceSettings, Namespaces, enable_loading,
+};
 use crate::cluster::configuration::{Declared, LockSettings};
 use crate::cluster::placement::{Replicas, ZONE_BYTES_LIMIT};
 use crate::config::{Config, Credentials, Tuning, WHOLE_ENTRY_BYTES_MAX};
@@ -53,6 +55,8 @@ pub struct NodeBuilder {
     name: Option<String>,
     cluster: Option<String>,
     credentials: Option<Credentials>,
+    /// Whether the node generates its own cluster key if it has no credentials.
+    generates_key: bool,
     listen: Option<String>,
     advertise: Option<String>,
     seeds: Vec<String>,
@@ -69,6 +73,7 @@ pub struct NodeBuilder {
     near_bytes: u64,
     eviction: Option<EvictionPolicy>,
     namespaces: Vec<NamespaceSettings>,
+    loads_by_default: bool,
     sources: Vec<(String, Source)>,
     disk: Option<DiskSettings>,
     snapshots: Option<SnapshotSettings>,
@@ -77,6 +82,19 @@ pub struct NodeBuilder {
 }
 
 impl NodeBuilder {
+    /// Returns the settings of [`Node::local`], to which a test can add its own.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), rumour::NodeError> {
+    /// let node = rumour::NodeBuilder::local().max_memory(64 << 20).start().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn local() -> Self {
+        Self { generates_key: true, ..Self::default() }.name("local").listen("127.0.0.1:0").load_by_default()
+    }
+
     /// Sets the node's name, which must be unique in the cluster and stable across restarts. It has 1 to 63
     /// characters of `a-z`, `0-9`, `-` and `.`, with a letter in the last label. Required.
     pub fn name(mut self, name: impl Into<String>) -> Self {
@@ -184,6 +202,18 @@ impl NodeBuilder {
     /// Adds a namespace: rules for all keys that begin with a prefix, as a [`Namespace`](crate::Namespace) or as [`NamespaceSettings`].
     pub fn namespace(mut self, namespace: impl Into<NamespaceSettings>) -> Self {
         self.namespaces.push(namespace.into());
+        self
+    }
+
+    /// Enables [`get_with`](crate::Cache::get_with) for the keys outside all named namespaces. A load may take
+    /// 30 s, unless a namespace `default` sets [another limit](NamespaceSettings::load_within). Every delete of
+    /// such a key then writes a tombstone, even if the key did not exist. Use the same setting on every node.
+    ///
+    /// ```
+    /// let node = rumour::Node::builder().name("checkout-1").load_by_default();
+    /// ```
+    pub fn load_by_default(mut self) -> Self {
+        self.loads_by_default = true;
         self
     }
 
@@ -336,12 +366,21 @@ impl NodeBuilder {
             return Err(NodeError::Config(text.into()));
         }
         let sources = attach(self.sources, &mut self.namespaces).map_err(NodeError::Config)?;
+        if self.loads_by_default {
+            enable_loading(&mut self.namespaces, DEFAULT_NAMESPACE, "");
+        }
         Namespaces::check(&self.namespaces).map_err(NodeError::Config)?;
         if self.zone.len() > ZONE_BYTES_LIMIT {
             let why = format!("a zone name must be at most {ZONE_BYTES_LIMIT} bytes");
             return Err(invalid("zone", &self.zone, &why));
         }
-        let credentials = self.credentials.ok_or(NodeError::NoIdentity)?;
+        let credentials = match self.credentials {
+            Some(credentials) => credentials,
+            None if self.generates_key => Credentials::ClusterKey(
+                ClusterKey::generate().map_err(|error| NodeError::Config(error.to_string()))?,
+            ),
+            None => return Err(NodeError::NoIdentity),
+        };
         let lease_limit = self.lease_limit.unwrap_or(LEASE_LIMIT);
         if !(Duration::from_secs(1)..=LEASE_LIMIT_MAX).contains(&lease_limit) {
             return Err(NodeError::Config("lease_limit must be from 1s to 1h".into()));

@@ -1,5 +1,6 @@
 //! Error types. Each error documents its effect on the data.
 
+use std::fmt;
 use std::net::SocketAddr;
 
 use rumour_crdt::Kind;
@@ -91,9 +92,8 @@ pub enum MaintenanceError {
 /// The operation leaves the data unchanged, except after [`Unconfirmed`](Self::Unconfirmed): that write is
 /// stored on this node and may still reach the others.
 ///
-/// [`Joining`](Self::Joining), [`Unanswered`](Self::Unanswered), [`Evicted`](Self::Evicted),
-/// [`NoQuorum`](Self::NoQuorum) and [`Unconfirmed`](Self::Unconfirmed) may be transient, so the operation can
-/// be retried. New variants can be added at any time.
+/// [`is_retryable`](Self::is_retryable) tells transient failures from others. New variants can be added at any
+/// time.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -175,7 +175,7 @@ pub enum CacheError {
         /// The member's name.
         node: NodeId,
     },
-    /// The tags are invalid.
+    /// The tags or the dependencies are invalid.
     #[error("{problem}")]
     InvalidTags {
         /// A description of the problem.
@@ -237,9 +237,8 @@ pub enum CacheError {
          transactions, and not together with keys that have no such source"
     )]
     NotForSource,
-    /// A value cannot be serialized as JSON, the format in which a [`TypedCache`](crate::cache::TypedCache)
-    /// stores values.
-    #[error("the value cannot be written as JSON: {problem}")]
+    /// The codec of a [`TypedCache`](crate::cache::TypedCache) cannot encode the value.
+    #[error("the value cannot be encoded: {problem}")]
     Unencodable {
         /// A description of the problem.
         problem: String,
@@ -324,6 +323,72 @@ pub enum CacheError {
     )]
     Strong,
 }
+
+impl CacheError {
+    /// Returns whether the failure may be transient, so that the same call may succeed on this node in a moment.
+    ///
+    /// After [`Unconfirmed`](Self::Unconfirmed) the write may have taken effect, so a repeated increment can
+    /// count twice. [`LoadFailed`](Self::LoadFailed) is not retryable, because only the loader knows its cause.
+    ///
+    /// ```
+    /// use rumour::CacheError;
+    ///
+    /// assert!(CacheError::Joining.is_retryable() && !CacheError::NotAnInteger.is_retryable());
+    /// ```
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::SourceFailed(error) => error.is_transient(),
+            Self::Joining
+            | Self::Unanswered
+            | Self::Evicted
+            | Self::NoQuorum { .. }
+            | Self::Unconfirmed { .. }
+            | Self::SourceBehind { .. } => true,
+            _ => false,
+        }
+    }
+}
+
+/// The reason why [`Cache::try_get_with`](crate::Cache::try_get_with) failed. Nothing was cached.
+///
+/// ```
+/// use rumour::LoadError;
+///
+/// fn status_code(error: &LoadError<std::io::Error>) -> u16 {
+///     match error {
+///         LoadError::Loader(error) if error.kind() == std::io::ErrorKind::PermissionDenied => 403,
+///         LoadError::Loader(_) => 502,
+///         LoadError::Cache(_) => 503,
+///     }
+/// }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LoadError<E> {
+    /// This caller's loader ran and failed.
+    Loader(E),
+    /// The cache failed. This is [`CacheError::LoadFailed`] if the loader timed out, or if this caller waited
+    /// for another caller's loader, which may have run on another node.
+    Cache(CacheError),
+}
+
+impl<E> From<CacheError> for LoadError<E> {
+    fn from(error: CacheError) -> Self {
+        Self::Cache(error)
+    }
+}
+
+impl<E: fmt::Display> fmt::Display for LoadError<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Loader(error) => error.fmt(f),
+            Self::Cache(error) => error.fmt(f),
+        }
+    }
+}
+
+// The bound admits `anyhow::Error` and boxed errors, which do not implement `Error` themselves.
+impl<E: fmt::Display + fmt::Debug> std::error::Error for LoadError<E> {}
 
 fn clock_fault(off_ms: i64, limit_ms: u64, peers: usize) -> String {
     let by = off_ms.unsigned_abs();

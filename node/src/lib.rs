@@ -10,23 +10,21 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::time::Duration;
 //!
-//! let key = rumour::ClusterKey::generate()?;
-//! let node = rumour::Node::builder()
-//!     .name("checkout-1")
-//!     .cluster_key(key)
-//!     .listen("127.0.0.1:0")
-//!     .start()
-//!     .await?;
+//! let node = rumour::Node::local().await?;
 //! let cache = node.cache();
 //! cache.set("user:42", "ada").ttl(Duration::from_secs(300)).await?;
-//! assert_eq!(cache.get("user:42").await?.as_deref(), Some(&b"ada"[..]));
-//! node.leave().await?;
+//! let user = cache.get_with("user:43", async || Ok::<_, std::io::Error>("bob")).await?;
+//! assert_eq!(user, Some("bob".into()));
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! # Overview
-//! - [`NodeBuilder`] has the main settings, and [`Tuning`] the settings that rarely need changing.
+//! - [`Node::local`] starts a private node for development and tests. With the feature `settings`,
+//!   `Node::from_env` starts one from the server's environment variables and file. [`NodeBuilder`] has the main
+//!   settings, and [`Tuning`] the settings that rarely need changing.
+//! - [`Cache::get_with`] loads a missing value once for the whole cluster, and [`Cache::typed`] stores values of
+//!   any type with a [`codec`].
 //! - [`Cache`] reads and writes plain values, as well as counters ([`Counter`]), maps ([`Map`]), sets
 //!   ([`SetOf`]), sorted sets ([`SortedSet`]) and multi-value registers ([`Values`]), which merge concurrent
 //!   writes from several nodes.
@@ -35,8 +33,9 @@
 //! - [`Cache::lock`], [`Cache::elect`] and [`Cache::register`] provide locks, leader election and
 //!   compare-and-set. Unlike the cache, they need a majority of the nodes.
 //! - [`Node::events`] streams cluster events, and [`Node::status`] reports the node's state.
+//! - [`Cache::rate_limiter`] returns a rate limiter that all nodes share.
 //! - The modules contain the supporting types. The features `redis` and `admin` add a Redis port and an admin
-//!   port for operators.
+//!   port for operators, `tower` adds layers for HTTP services, and `sessions` a store for `tower-sessions`.
 //!
 //! A node needs a `tokio` runtime with timers and network enabled. `docs/internals/architecture.md` is the map of the code.
 
@@ -47,6 +46,7 @@ mod builder;
 pub mod cache;
 mod caching;
 mod cluster;
+pub mod codec;
 pub mod config;
 mod consensus;
 mod deprecated;
@@ -54,6 +54,8 @@ mod deprecated;
 pub mod door;
 mod engine;
 pub mod error;
+#[cfg(feature = "tower")]
+pub mod layers;
 mod node;
 mod peers;
 #[cfg(feature = "redis")]
@@ -62,6 +64,10 @@ mod replica;
 mod report;
 mod runtime;
 mod services;
+#[cfg(feature = "sessions")]
+pub mod sessions;
+#[cfg(feature = "settings")]
+pub mod settings;
 pub mod snapshot;
 pub mod source;
 mod store;
@@ -87,7 +93,7 @@ pub use consistency::Consistency;
 pub use deprecated::*;
 pub use engine::Levels;
 #[doc(inline)]
-pub use error::{CacheError, LockError, NodeError};
+pub use error::{CacheError, LoadError, LockError, NodeError};
 #[doc(inline)]
 pub use events::{Event, Events};
 #[doc(inline)]
@@ -135,6 +141,15 @@ pub mod placement {
         Table, UnknownReplicas,
     };
     pub use crate::cluster::slot::{SLOTS, slot_of};
+}
+
+pub mod rate_limit {
+    //! A rate limiter that all nodes share.
+    //!
+    //! Start with [`Cache::rate_limiter`](crate::Cache::rate_limiter).
+
+    pub use crate::cache::rate_limiter::RateLimiter;
+    pub use crate::caching::rate_limits::{Decision, InvalidQuota, Quota};
 }
 
 pub mod values {

@@ -26,7 +26,7 @@ use crate::snapshot::{RestoreOptions, Restored, SnapshotError, SnapshotInfo};
 /// [`stop`](Self::stop), which first send pending writes to the other nodes. Dropping it stops the node
 /// immediately, as a crash would, and its latest writes may be lost.
 pub struct Node {
-    runtime: Arc<Runtime>,
+    pub(crate) runtime: Arc<Runtime>,
 }
 
 impl Node {
@@ -47,6 +47,26 @@ impl Node {
     /// ```
     pub fn builder() -> NodeBuilder {
         NodeBuilder::default()
+    }
+
+    /// Starts a private node for development and tests. It listens only on loopback, has a new cluster key that
+    /// nobody else knows, and has [loading](NodeBuilder::load_by_default) enabled. Each call gives a separate
+    /// cache. [`NodeBuilder::local`] takes further settings.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = rumour::Node::local().await?;
+    /// let greeting = node.cache().get_with("greeting", async || Ok::<_, std::io::Error>("hello")).await?;
+    /// assert_eq!(greeting, Some("hello".into()));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`NodeError::Transport`] if no loopback port can be opened.
+    pub async fn local() -> Result<Self, NodeError> {
+        NodeBuilder::local().start().await
     }
 
     /// Starts a node. The future is boxed so that the node's tasks are compiled once in this crate, not in

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 const LAYERS: &[&str] = &[
     "base",
     "cluster::slot",
-    "cluster::slot_set store::invalidations caching::stale_values caching::tracked_keys",
+    "cluster::slot_set store::invalidations caching::rate_limits caching::stale_values caching::tracked_keys",
     "store::disk caching::loads caching::near_copies caching::subscriptions",
     "caching::namespace",
     "cluster::placement source",
@@ -19,8 +19,8 @@ const LAYERS: &[&str] = &[
     "caching cluster error store",
     "config report",
     "door replica",
-    "peers",
-    "services::eviction services::invalidation services::locks services::replication",
+    "codec peers",
+    "services::eviction services::invalidation services::locks services::rate_limits services::replication",
     "services::loading services::reads services::sync",
     "services::tracking",
     "services",
@@ -35,11 +35,12 @@ const LAYERS: &[&str] = &[
     "redis::execution",
     "redis::server",
     "admin cache redis",
-    "runtime",
+    "layers runtime sessions",
     // These count as one module, because the builder creates the node.
     "builder+node",
+    "settings",
     // The public modules of `lib.rs`, which contain only re-exports.
-    "internals locks membership placement values",
+    "internals locks membership placement rate_limit values",
     "cli deprecated lib main",
 ];
 

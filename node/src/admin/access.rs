@@ -32,13 +32,13 @@ impl AdminTokens {
         !self.0.load().is_empty()
     }
 
-    fn permission_of(&self, authorization: Option<&str>) -> Right {
+    fn permission_of(&self, authorization: Option<&str>, needs_token: bool) -> Right {
         let given = authorization
             .and_then(|text| text.split_once(' '))
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
         let (given, tokens) = (given.map(|(_, token)| SecretDigest::of(token.trim())), self.0.load());
         let right = tokens.iter().filter(|(token, _)| Some(*token) == given).map(|(_, right)| *right).max();
-        right.unwrap_or(if tokens.is_empty() { Right::Change } else { Right::None })
+        right.unwrap_or(if tokens.is_empty() && !needs_token { Right::Change } else { Right::None })
     }
 }
 
@@ -57,6 +57,8 @@ pub(super) struct Access {
     /// The allowed host names, in addition to IP addresses and `localhost`.
     pub(super) hosts: Vec<String>,
     pub(super) is_on_loopback: bool,
+    /// Whether an empty list of tokens refuses everyone, instead of no one.
+    pub(super) needs_token: bool,
     pub(super) refused: Arc<Refusals>,
     pub(super) has_warned: AtomicBool,
 }
@@ -98,7 +100,7 @@ impl Access {
             Err((code, why))
         };
         let changes = !matches!(*method, Method::GET | Method::HEAD);
-        let is_file = matches!(path, "/" | "/page.css" | "/page.js");
+        let is_file = matches!(path, "/" | "/index.html" | "/page.css" | "/page.js");
         let is_strict = !self.hosts.is_empty() || is_file || path == "/api/v1/overview";
         // With DNS rebinding, a web page can point its own host name at this port and then read the
         // responses.
@@ -139,7 +141,7 @@ impl Access {
             _ if is_file || ["/healthz", "/readyz", "/favicon.ico"].contains(&path) => Right::None,
             _ => Right::Read,
         };
-        match self.tokens.permission_of(text(header::AUTHORIZATION)) {
+        match self.tokens.permission_of(text(header::AUTHORIZATION), self.needs_token) {
             right if right >= needed => Ok(right),
             Right::None => refuse(
                 &self.refused.tokens,

@@ -3,6 +3,8 @@
 //! It can change the cluster's membership and restore snapshots. The only cached values that it exposes are
 //! those in conflict reports. Without [tokens](AdminDoor::asking_for) and [TLS](AdminDoor::encrypted), keep
 //! it on loopback or on a private network.
+//!
+//! A service can instead mount the routes in its own router, with [`AdminRoutes`].
 
 mod access;
 mod events;
@@ -11,6 +13,7 @@ mod listener;
 mod locks;
 mod maintenance;
 mod metrics;
+mod mounted;
 mod overview;
 mod page;
 mod redaction;
@@ -44,6 +47,7 @@ use access::{Access, Refusals, Right};
 pub use leave::{LeaveDesk, LeaveProgress};
 use listener::{CONNECTIONS_LIMIT, Listener};
 pub use locks::LockReport;
+pub use mounted::AdminRoutes;
 use overview::History;
 pub use overview::{Health, MemberFigures, MemberOverview, Overview, Sample, Verdict};
 pub use redaction::without_data;

@@ -148,7 +148,7 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
             if let Some(backlog) = self.engine.disk_backlog() {
                 backlog.await;
             }
-            let basis = self.engine.basis(self.tags?, [], None)?;
+            let basis = self.engine.basis(&[], self.tags?, [], None)?;
             let levels = self.engine.levels();
             let engine = self.engine.at(Levels { write: self.level.or(levels.write), ..levels });
             let ends_at_ms = self.ttl.map(|ttl| expiry_ms(&engine, ttl));

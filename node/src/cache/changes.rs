@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 
 use super::Cache;
-use crate::caching::tracked_keys::{Changed, Inbox, ListenerGuard};
+use crate::caching::tracked_keys::{Cause, Inbox, ListenerGuard, Notices, Reason};
+use crate::engine::Engine;
 
 /// A change reported by [`Changes`]. The receiver should drop its copies of the affected keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,11 +21,25 @@ pub enum Change {
     Everything,
 }
 
+/// A change with its cause and time, from [`Changes::next_notice`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Notice {
+    /// The keys that have changed.
+    pub change: Change,
+    /// Why they have changed.
+    pub cause: Cause,
+    /// When this node applied the change, or the owner that reported it. An expiry is applied when the value is
+    /// next read, or when the background pass reaches it.
+    pub at: SystemTime,
+}
+
 /// A stream of changes to the keys with a given prefix, from [`Cache::changes`].
 #[derive(Debug)]
 pub struct Changes {
     inbox: Arc<Inbox>,
-    waiting: VecDeque<Bytes>,
+    waiting: VecDeque<(Bytes, Reason)>,
+    engine: Engine,
     _listening: ListenerGuard,
 }
 
@@ -52,23 +68,47 @@ impl Cache {
     pub fn changes(&self, prefix: impl Into<Bytes>) -> Changes {
         let inbox = Arc::<Inbox>::default();
         let listening = self.engine.listen(Arc::clone(&inbox), false, Some(0), vec![prefix.into()]);
-        Changes { inbox, waiting: VecDeque::new(), _listening: listening }
+        Changes { inbox, waiting: VecDeque::new(), engine: self.engine.clone(), _listening: listening }
     }
 }
 
 impl Changes {
     /// Waits for the next change. Cancel-safe.
     pub async fn next(&mut self) -> Change {
-        loop {
-            if let Some(key) = self.waiting.pop_front() {
-                return Change::Key(key);
+        self.next_notice().await.change
+    }
+
+    /// Like [`next`](Self::next), with the cause and the time of the change.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = rumour::Node::local().await?;
+    /// use rumour::cache::{Cause, Notice};
+    ///
+    /// let cache = node.cache();
+    /// cache.set("page:/ada", "<h1>Ada</h1>").tags(["user:42"]).await?;
+    /// let mut changes = cache.changes("page:");
+    /// cache.invalidate_tag("user:42").await?;
+    /// let Notice { change, cause, at, .. } = changes.next_notice().await;
+    /// println!("{change:?} at {at:?}");
+    /// assert_eq!(cause, Cause::Invalidated);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn next_notice(&mut self) -> Notice {
+        let (change, Reason { cause, at_ms }) = loop {
+            if let Some((key, reason)) = self.waiting.pop_front() {
+                break (Change::Key(key), reason);
             }
             self.inbox.news().await;
-            match self.inbox.take() {
-                Some(Changed::Everything) => return Change::Everything,
-                Some(Changed::Keys(keys)) => self.waiting.extend(keys),
+            match self.inbox.take_notices() {
+                Some(Notices::Everything(reason)) => break (Change::Everything, reason),
+                Some(Notices::Keys(keys)) => self.waiting.extend(keys),
                 None => {}
             }
-        }
+        };
+        let at_ms = if at_ms == 0 { self.engine.now_ms() } else { at_ms };
+        Notice { change, cause, at: SystemTime::UNIX_EPOCH + Duration::from_millis(at_ms) }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::{Cache, basis};
 use crate::caching::loads::{Keep, Lifetime, Outcome};
 use crate::engine::{LoadTurn, tags_of};
-use crate::error::CacheError;
+use crate::error::{CacheError, LoadError};
 
 /// The result of a load: a value, or the absence of one. Convert either into it: `"v".into()`,
 /// `None::<String>.into()`.
@@ -95,7 +95,8 @@ impl Cache {
     /// node wait for that load and share its result, so a thousand readers of an expired value cause one
     /// load.
     ///
-    /// The key's [namespace](crate::NamespaceSettings::load_within) must allow loading. `None` means that
+    /// The key's [namespace](crate::NamespaceSettings::load_within) must allow loading, as the default namespace
+    /// does after [`Node::local`](crate::Node::local) and `Node::from_env`. `None` means that
     /// `load` found nothing. The namespace also sets whether a [stale
     /// value](crate::NamespaceSettings::stale_for) is served if `load` fails or is slow, and whether a value
     /// is [refreshed](crate::NamespaceSettings::refresh_from) before it expires. The reader that triggers a
@@ -142,10 +143,108 @@ impl Cache {
         L: Into<Loaded>,
         E: Display,
     {
-        let key = key.into();
-        let found = self.get(&key).await?;
-        self.engine.load_once(&key, found, |turn| run(turn, load)).await
+        let mut load = Some(load);
+        match (self.share_load(&key.into(), &mut load).await, load) {
+            (Err(error), Some(load)) if self.bypasses(&error) => load_directly(load).await,
+            (shared, _) => shared,
+        }
     }
+
+    /// Like [`get_with`](Self::get_with), but returns the error of this caller's loader as it is.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = rumour::Node::local().await?;
+    /// use std::io::ErrorKind;
+    /// use rumour::LoadError;
+    ///
+    /// let loaded = node.cache().try_get_with("motd", async || std::fs::read("no such file")).await;
+    /// assert!(matches!(loaded, Err(LoadError::Loader(error)) if error.kind() == ErrorKind::NotFound));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`LoadError::Loader`] if `load` ran and failed, and otherwise the errors of `get_with`.
+    pub async fn try_get_with<F, L, E>(
+        &self,
+        key: impl Into<Bytes>,
+        load: impl FnOnce() -> F,
+    ) -> Result<Option<Bytes>, LoadError<E>>
+    where
+        F: Future<Output = Result<L, E>>,
+        L: Into<Loaded>,
+        E: Display,
+    {
+        let mut own = None;
+        let loaded = self.get_with(key, || keeping_error(load(), &mut own)).await;
+        loaded.map_err(|error| own.map_or(LoadError::Cache(error), LoadError::Loader))
+    }
+
+    /// Returns a handle whose [`get_with`](Self::get_with) calls the loader directly, and stores nothing, while
+    /// the cache is unavailable: the node is joining or has stopped, or the key's owners do not answer. Its typed
+    /// caches do the same. Each caller then loads for itself, so the source must bear that load.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = rumour::Node::local().await?;
+    /// let cache = node.cache().load_when_unavailable();
+    /// node.stop().await?;
+    /// assert_eq!(cache.get_with("k", async || Ok::<_, String>("v")).await?, Some("v".into()));
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn load_when_unavailable(&self) -> Self {
+        Self { loads_when_unavailable: true, ..self.clone() }
+    }
+
+    /// Returns whether a caller loads for itself after this error.
+    pub(super) fn bypasses(&self, error: &CacheError) -> bool {
+        self.loads_when_unavailable && (error.is_retryable() || *error == CacheError::Closed)
+    }
+
+    /// Returns the cached value or the result of a shared load. Takes `load` only if this caller gets the turn.
+    pub(super) async fn share_load<F, L, E>(
+        &self,
+        key: &Bytes,
+        load: &mut Option<impl FnOnce() -> F>,
+    ) -> Result<Option<Bytes>, CacheError>
+    where
+        F: Future<Output = Result<L, E>>,
+        L: Into<Loaded>,
+        E: Display,
+    {
+        let found = self.get(key).await?;
+        let run = |turn| async move {
+            match load.take() {
+                Some(load) => run(turn, load).await,
+                None => Outcome::Lost,
+            }
+        };
+        self.engine.load_once(key, found, run).await
+    }
+}
+
+/// Runs a load for one caller, without caching its result.
+pub(super) async fn load_directly<F, L, E>(load: impl FnOnce() -> F) -> Result<Option<Bytes>, CacheError>
+where
+    F: Future<Output = Result<L, E>>,
+    L: Into<Loaded>,
+    E: Display,
+{
+    let loaded = load().await.map_err(|error| CacheError::LoadFailed { reason: error.to_string() })?;
+    Ok(loaded.into().value)
+}
+
+/// Moves the error of a load into `kept`, and leaves its message for the callers that wait.
+pub(super) async fn keeping_error<L, E: Display>(
+    load: impl Future<Output = Result<L, E>>,
+    kept: &mut Option<E>,
+) -> Result<L, String> {
+    load.await.map_err(|error| kept.insert(error).to_string())
 }
 
 /// Runs the load and publishes its outcome to all waiting callers.
@@ -160,7 +259,7 @@ where
         Ok(Ok(loaded)) => {
             let Loaded { value, lifetime, tags, parents, stale_ms } = loaded.into();
             let basis = match tags {
-                Ok(tags) => basis(turn.engine(), tags, &parents, Some(turn.began())).await,
+                Ok(tags) => basis(turn.engine(), turn.key(), tags, &parents, Some(turn.began())).await,
                 Err(error) => Err(error),
             };
             let stale_ms = stale_ms.filter(|_| value.is_some());

@@ -10,6 +10,7 @@ mod loading;
 pub(crate) mod locks;
 mod map;
 mod namespace;
+pub(crate) mod rate_limiter;
 pub(crate) mod register;
 mod set;
 mod sorted_set;
@@ -27,13 +28,14 @@ use tokio::time::Instant;
 
 use crate::base::consistency::Consistency;
 use crate::base::traces::TraceParent;
+pub use crate::caching::tracked_keys::Cause;
 use crate::engine::{
     Access, Condition, Engine, Levels, PinGuard, SetExpiry, SetOptions, Ttl, View, Writer, tags_of,
 };
 use crate::error::CacheError;
 use crate::store::invalidations::Basis;
 pub use batch::SetManyRequest;
-pub use changes::{Change, Changes};
+pub use changes::{Change, Changes, Notice};
 pub use counter::Counter;
 pub use invalidation::InvalidateRequest;
 pub use loading::Loaded;
@@ -76,6 +78,8 @@ pub use warm::{WarmRequest, Warmed};
 #[derive(Clone)]
 pub struct Cache {
     engine: Engine,
+    /// Whether `get_with` calls its loader directly while the cache is unavailable.
+    loads_when_unavailable: bool,
 }
 
 /// A write prepared by [`Cache::set`]. Add options, then await it. Nothing is written until it is awaited.
@@ -95,7 +99,7 @@ pub struct SetRequest<'a> {
 
 impl Cache {
     pub(crate) fn new(engine: Engine) -> Self {
-        Self { engine }
+        Self { engine, loads_when_unavailable: false }
     }
 
     /// Returns a handle to the same cache with a different consistency level, which overrides the level of
@@ -126,7 +130,7 @@ impl Cache {
     /// ```
     #[must_use]
     pub fn with(&self, levels: impl Into<Levels>) -> Self {
-        Self { engine: self.engine.at(levels.into()) }
+        Self { engine: self.engine.at(levels.into()), ..*self }
     }
 
     /// Returns a handle whose single-key reads and writes each create a child span of `parent`, plus further
@@ -141,7 +145,7 @@ impl Cache {
     /// ```
     #[must_use]
     pub fn traced(&self, parent: TraceParent) -> Self {
-        Self { engine: self.engine.clone().traced(Some(parent)) }
+        Self { engine: self.engine.clone().traced(Some(parent)), ..*self }
     }
 
     /// Returns the value of a key, or `None` if it has none. The value of a [`Counter`] is returned as
@@ -167,6 +171,14 @@ impl Cache {
                 .flatten());
         }
         Ok(value)
+    }
+
+    /// Returns the cached value of a key, without counting the lookup or asking the key's source.
+    pub(crate) async fn cached(&self, key: &[u8]) -> Result<Option<Bytes>, CacheError> {
+        let _span = self.engine.span(key, Access::Read);
+        self.engine.check_serving()?;
+        let _kept = prepare(&self.engine, key).await?;
+        Ok(self.engine.get(key))
     }
 
     /// Sets the value of a key: `cache.set("k", "v").ttl(Duration::from_secs(60)).await?`. Replaces the
@@ -294,6 +306,9 @@ impl SetRequest<'_> {
     /// Declares up to 16 keys that the value depends on. The value is invalidated when any of them changes,
     /// is deleted or expires. Their namespaces must [allow](crate::NamespaceSettings::cascade) this.
     ///
+    /// The value also depends on the keys that those values were made from. If that makes more than 16 keys in
+    /// all, it expires after 5 s instead of following the rest.
+    ///
     /// The dependency is on this node's versions of the keys when the request is awaited. If a key may change
     /// between your read and that moment, use [`get_with`](Cache::get_with), which detects this. Versions of
     /// plain values are always distinguished, but concurrent changes to a counter or collection on two nodes
@@ -317,7 +332,7 @@ impl SetRequest<'_> {
     /// ```
     ///
     /// Awaiting the request fails with [`CacheError::NotCascading`] if a namespace does not allow
-    /// dependencies, or with [`CacheError::InvalidTags`] if there are too many keys.
+    /// dependencies, or with [`CacheError::InvalidTags`] if there are too many keys, or if the value would depend on its own key.
     pub fn made_from<K: Into<Bytes>>(mut self, keys: impl IntoIterator<Item = K>) -> Self {
         self.parents = keys.into_iter().map(Into::into).collect();
         self
@@ -360,7 +375,7 @@ impl<'a> IntoFuture for SetRequest<'a> {
             let mut engine =
                 self.engine.at(Levels { write: self.level.or(levels.write), ..levels }).traced(None);
             let key = self.key.clone();
-            let basis = basis(self.engine, self.tags?, &self.parents, None).await?;
+            let basis = basis(self.engine, &key, self.tags?, &self.parents, None).await?;
             let is_tagged = !basis.tags.is_empty();
             let is_blind = options.condition == Condition::Always;
             if is_blind && !is_tagged && engine.goes_to_source(&key) {
@@ -387,10 +402,11 @@ impl<'a> IntoFuture for SetRequest<'a> {
     }
 }
 
-/// Returns the dependencies of a value with these tags and parent keys. For a loaded value, `loaded_since` is
+/// Returns the dependencies of the value of `key`, with these tags and parent keys. For a loaded value, `loaded_since` is
 /// when the load started.
 async fn basis(
     engine: &Engine,
+    key: &[u8],
     tags: Vec<u64>,
     parents: &[Bytes],
     loaded_since: Option<Instant>,
@@ -405,7 +421,7 @@ async fn basis(
         }
         _ => None,
     };
-    engine.basis(tags, keys(), loaded_since)
+    engine.basis(key, tags, keys(), loaded_since)
 }
 
 /// Calls `read` with the key's visible value, or returns `None` if the key does not exist.

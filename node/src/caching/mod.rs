@@ -5,6 +5,7 @@
 pub(crate) mod loads;
 pub(crate) mod namespace;
 pub(crate) mod near_copies;
+pub(crate) mod rate_limits;
 pub(crate) mod stale_values;
 pub(crate) mod subscriptions;
 pub(crate) mod tracked_keys;

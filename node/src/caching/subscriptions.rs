@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::caching::tracked_keys::{Inbox, ListenerGuard, TrackedKeys};
+use crate::caching::tracked_keys::{Inbox, ListenerGuard, Reason, TrackedKeys};
 
 /// The time after which a subscription without polls expires.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
@@ -73,7 +73,7 @@ impl Subscriptions {
         }
         let inbox = Arc::<Inbox>::default();
         let listening = tracked.listen_for_peer(Arc::clone(&inbox), prefixes.iter().cloned().collect());
-        inbox.push_everything();
+        inbox.push_everything(Reason::default());
         self.0.insert(
             peer,
             Subscription { listening, inbox: Arc::clone(&inbox), prefixes, number: poll.number, polled: now },
@@ -106,12 +106,14 @@ mod tests {
         };
         assert_eq!(poll(&mut all, 1, None, "a"), Some(Changed::Everything));
         all.track(7, [&b"read"[..]].into_iter());
-        ["read", "read", "other", "a1"].iter().for_each(|key| tracked.changed(key.as_bytes(), None));
+        ["read", "read", "other", "a1"]
+            .iter()
+            .for_each(|key| tracked.changed(key.as_bytes(), None, Reason::default));
         assert_eq!(poll(&mut all, 2, Some(1), "a"), Some(Changed::Keys(vec!["read".into(), "a1".into()])));
         assert_eq!(poll(&mut all, 3, Some(2), "a"), None);
         assert_eq!(poll(&mut all, 4, Some(2), "a"), Some(Changed::Everything), "a reply was lost");
         assert_eq!(poll(&mut all, 5, Some(4), "b"), None);
-        ["a", "b"].iter().for_each(|key| tracked.changed(key.as_bytes(), None));
+        ["a", "b"].iter().for_each(|key| tracked.changed(key.as_bytes(), None, Reason::default));
         assert_eq!(poll(&mut all, 6, Some(5), "b"), Some(Changed::Keys(vec!["b".into()])));
         all.drop_idle(now + IDLE_LIMIT);
         assert_eq!(poll(&mut all, 7, Some(6), "b"), Some(Changed::Everything));

@@ -1,12 +1,13 @@
 //! `rumour config`: checks or prints a node's settings, or prints their schema.
 
 use clap::Arg;
+use rumour::settings::text_file;
+use rumour::settings::written::{self, Merged, Source, Written};
 use serde_json::{Map, Value, json};
 
 use super::args::ConfigCommand;
 use super::output::{print_json, say};
-use super::settings::{self, Settings, Source, Written};
-use super::{Failure, logging, run, snapshot, text_file};
+use super::{Failure, logging, run, snapshot};
 
 pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
     match command {
@@ -17,7 +18,7 @@ pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), F
     }
 }
 
-fn check(Settings { mut args, .. }: Settings) -> Result<(), Failure> {
+fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
     // Skip the snapshot settings if the folder is missing: the node would create it, and a check must have no
     // side effects.
     if snapshot::missing_folder(&args)?.is_some() {
@@ -36,7 +37,7 @@ fn check(Settings { mut args, .. }: Settings) -> Result<(), Failure> {
 fn value(arg: &Arg, written: &Written) -> Option<(Value, Source)> {
     let (values, source) = written.0.get(arg.get_id().as_str())?;
     let mut texts = values.iter().map(|value| Value::from(value.to_string_lossy()));
-    Some((if settings::is_list(arg) { texts.collect() } else { texts.next()? }, *source))
+    Some((if written::is_list(arg) { texts.collect() } else { texts.next()? }, *source))
 }
 
 fn default(arg: &Arg) -> Option<String> {
@@ -45,11 +46,11 @@ fn default(arg: &Arg) -> Option<String> {
 
 /// Prints the settings as an equivalent configuration file. Sources are shown only by namespace, because a
 /// URL may contain a password.
-fn print(Settings { args, written }: &Settings) -> Result<(), Failure> {
+fn print(Merged { args, written }: &Merged) -> Result<(), Failure> {
     if written.0.values().all(|(_, source)| *source != Source::File) {
         say!("# No configuration file was read. Specify a node's file with --config FILE.")?;
     }
-    for arg in settings::keys(&settings::definitions()) {
+    for arg in written::keys(&written::definitions()) {
         match value(arg, written) {
             Some((value, source)) => say!(
                 "{:<60} # {}",
@@ -68,7 +69,7 @@ fn print(Settings { args, written }: &Settings) -> Result<(), Failure> {
         .try_for_each(|source| say!("\n# [[sources]] of {} is not shown", json!(source.namespace)))
 }
 
-fn as_json(Settings { args, written }: &Settings) -> Map<String, Value> {
+fn as_json(Merged { args, written }: &Merged) -> Map<String, Value> {
     let entry = |arg: &Arg| match value(arg, written) {
         Some((value, source)) => (arg.get_id().to_string(), json!({ "value": value, "from": source })),
         None => (arg.get_id().to_string(), json!({ "value": default(arg), "from": "default" })),
@@ -79,14 +80,14 @@ fn as_json(Settings { args, written }: &Settings) -> Map<String, Value> {
     });
     let sources = args.sources.iter().map(|source| json!({ "namespace": source.namespace }));
     let tables = [("namespaces".to_owned(), namespaces.collect()), ("sources".to_owned(), sources.collect())];
-    settings::keys(&settings::definitions()).map(entry).chain(tables).collect()
+    written::keys(&written::definitions()).map(entry).chain(tables).collect()
 }
 
 /// Returns a JSON Schema of the configuration file, for editors.
 fn schema() -> Value {
     let scalar = json!(["string", "number", "boolean"]);
     let property = |arg: &Arg| {
-        let kind = if settings::is_list(arg) { json!(["array", "string"]) } else { scalar.clone() };
+        let kind = if written::is_list(arg) { json!(["array", "string"]) } else { scalar.clone() };
         (
             arg.get_id().to_string(),
             json!({ "type": kind, "description": arg.get_help().map(ToString::to_string) }),
@@ -102,7 +103,7 @@ fn schema() -> Value {
         ("sources", "The table or bucket behind a namespace", &["namespace"]),
     ];
     let properties: Map<_, _> =
-        settings::keys(&settings::definitions()).map(property).chain(tables.map(table)).collect();
+        written::keys(&written::definitions()).map(property).chain(tables.map(table)).collect();
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "rumour.toml",

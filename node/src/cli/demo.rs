@@ -4,11 +4,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use rumour::redis::Shutdown;
+use rumour::settings::ports::{AdminSetup, ClientPorts, RedisSetup};
 use rumour::{ClusterKey, MemberState, Node};
 use tokio::time::{Instant, sleep};
 
 use super::args::DemoArgs;
-use super::doors::{AdminSetup, ClientPorts, RedisSetup};
 use super::output::say;
 use super::server::Server;
 use super::signals::shutdown_signal;
@@ -75,6 +75,7 @@ async fn start_nodes(ports: &[Ports], servers: &mut Vec<Server>) -> Result<(), F
         let mut node = Node::builder()
             .name(format!("node-{index}"))
             .cluster("demo")
+            .load_by_default()
             .cluster_key(key.clone())
             .namespace(rumour::NamespaceSettings::new("locks", "lock:").strong())
             .listen(port.peers.to_string());

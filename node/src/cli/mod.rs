@@ -6,13 +6,10 @@ mod bench;
 mod client;
 mod client_tls;
 mod config;
-mod config_file;
 mod configuration;
 mod conflicts;
-mod credentials;
 mod debug;
 mod demo;
-mod doors;
 mod events;
 mod files;
 mod import;
@@ -30,24 +27,21 @@ mod redis_client;
 mod reload;
 mod run;
 mod server;
-mod settings;
 mod signals;
 mod snapshot;
 mod sourced_keys;
-mod sources;
 mod status;
-mod text_file;
 mod top;
-mod watched_files;
 
 use std::process::ExitCode;
 
 use clap::builder::Resettable;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
+use rumour::settings::written::Written;
+use rumour::settings::{SettingsError, credentials, text_file};
 
 use args::{Cli, Command};
-use settings::Written;
 
 /// The reason why a command did not complete.
 enum Failure {
@@ -84,6 +78,15 @@ impl From<rumour::NodeError> for Failure {
         match error {
             rumour::NodeError::Config(_) | rumour::NodeError::NoIdentity => Self::usage(error),
             _ => Self::failed(error),
+        }
+    }
+}
+
+impl From<SettingsError> for Failure {
+    fn from(error: SettingsError) -> Self {
+        match error {
+            SettingsError::Usage(text) => Self::Usage(text),
+            SettingsError::Failed(text) => Self::Failed(text),
         }
     }
 }

@@ -1,21 +1,18 @@
 //! Reloading at run time: secret files are reloaded automatically, and settings on `SIGHUP`.
 
 use std::convert::Infallible;
-use std::time::Duration;
 
 use rumour::NamespaceSettings;
 use rumour::redis::LogFilter;
+use rumour::settings::watched_files::{CHECK_INTERVAL, WatchedFiles};
+use rumour::settings::written::{Merged, Written};
 use tokio::time::{MissedTickBehavior, interval};
 
+use super::files;
 use super::logging::{DEFAULT_FILTER, Log};
 use super::server::Server;
-use super::settings::{Settings, Written};
 use super::signals::Hangups;
-use super::watched_files::WatchedFiles;
-use super::{Failure, doors};
 
-/// The interval at which the files are polled.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The settings that can change without a restart, besides namespaces.
 const CHANGEABLE: [&str; 5] =
     ["log", "redis_max_clients", "redis_max_clients_per_address", "redis_rate", "redis_rate_per_address"];
@@ -23,7 +20,7 @@ const CHANGEABLE: [&str; 5] =
 pub(super) struct Reloader<'a> {
     /// The settings from flags and the environment.
     pub(super) given: &'a Written,
-    pub(super) at_start: &'a Settings,
+    pub(super) at_start: &'a Merged,
     pub(super) server: &'a Server,
     pub(super) log: &'a Log,
 }
@@ -36,7 +33,7 @@ impl Reloader<'_> {
         loop {
             tokio::select! {
                 _ = tick.tick() => {}
-                () = hangups.next() => match self.given.complete().map_err(Failure::into_text) {
+                () = hangups.next() => match self.given.complete() {
                     // The file may be half written. Applying it would remove all namespaces.
                     Ok(settings) if settings.args.name.is_none() => tracing::error!(
                         "the settings were not reloaded: the file does not set the node's name"
@@ -50,7 +47,7 @@ impl Reloader<'_> {
     }
 
     /// Applies reloaded settings. `namespaces` holds the file's previous namespaces, and is updated.
-    fn apply(&self, Settings { args, written }: &Settings, namespaces: &mut Vec<NamespaceSettings>) {
+    fn apply(&self, Merged { args, written }: &Merged, namespaces: &mut Vec<NamespaceSettings>) {
         let mut problems = Vec::new();
         problems.extend(
             self.log
@@ -58,7 +55,7 @@ impl Reloader<'_> {
                 .err()
                 .map(|why| format!("log: {why}")),
         );
-        self.server.redis_limits.iter().for_each(|limits| limits.set(doors::limits(args)));
+        self.server.redis_limits.iter().for_each(|limits| limits.set(files::client_limits(args)));
         let cache = self.server.node.cache();
         // Remove old namespaces first, because a new one may reuse a prefix.
         let stays = |former: &NamespaceSettings| {

@@ -2,22 +2,22 @@
 
 use std::fs::File;
 
-use rumour::disk::DiskSettings;
 use rumour::redis::{RedisDoor, Shutdown};
-use rumour::{Credentials, Node, NodeBuilder, NodeError, Tuning};
+use rumour::settings::credentials::CredentialFiles;
+use rumour::settings::node_builder::{builder, name, warn_about_settings};
+use rumour::settings::ports::{self, ClientPorts};
+use rumour::settings::watched_files::WatchedFiles;
+use rumour::settings::written::Written;
+use rumour::{Credentials, NodeBuilder, NodeError};
 
 use super::args::RunArgs;
-use super::credentials::CredentialFiles;
-use super::doors::{self, ClientPorts};
 use super::reload::Reloader;
 use super::server::Server;
-use super::settings::Written;
 use super::signals::{self, Hangups, shutdown_signal};
-use super::watched_files::WatchedFiles;
-use super::{Failure, logging, otlp, run_nodes, snapshot, text_file};
+use super::{Failure, files, logging, otlp, run_nodes};
 
-/// A memory limit below this probably lacks its unit.
-const MEMORY_MIN: u64 = 100_000;
+/// The addresses of the Redis port and the admin port.
+const DEFAULT_PORTS: [&str; 2] = ["127.0.0.1:6379", "127.0.0.1:7480"];
 
 /// A node that is ready to launch: all files are read, but no port is open yet.
 pub(super) struct Prepared {
@@ -29,8 +29,9 @@ pub(super) struct Prepared {
 
 pub(super) fn prepare(args: &RunArgs) -> Result<Prepared, Failure> {
     let mut watched = WatchedFiles::default();
-    let (doors, node, files) =
-        (ClientPorts::of(args, &mut watched)?, builder(args)?, CredentialFiles::of(args)?);
+    let mut doors = ClientPorts::of(args, &mut watched, DEFAULT_PORTS)?;
+    doors.redis.iter_mut().for_each(|redis| redis.limits = files::client_limits(args));
+    let (node, files) = (builder(args)?, CredentialFiles::of(args)?);
     let credentials = files.read()?;
     let node = match otlp::start(args, name(args)?)? {
         Some((exporter, share)) => node.traces(exporter, share),
@@ -66,6 +67,7 @@ pub(super) fn run(given: &Written) -> Result<(), Failure> {
                 .map_err(|failure| Failure::Failed(failure.into_text()))?;
         signals::notify_ready();
         warn_about_settings(args);
+        warn_about_open_files(args);
         args.replicas.into_iter().for_each(|replicas| server.compare_replicas(replicas));
         let (mut watched, node): (WatchedFiles<'_>, _) = (watched, &server.node);
         watched.watch(
@@ -139,110 +141,9 @@ async fn in_time(
     }
 }
 
-fn name(args: &RunArgs) -> Result<&str, Failure> {
-    let name = args.name.as_deref();
-    name.ok_or_else(|| Failure::usage("the node needs a name: give --name, for example --name cache-1"))
-}
-
-fn builder(args: &RunArgs) -> Result<NodeBuilder, Failure> {
-    let mut node = Node::builder().name(name(args)?);
-    if let Some(cluster) = &args.cluster {
-        node = node.cluster(cluster);
-    }
-    if let Some(listen) = &args.listen {
-        node = node.listen(listen);
-    }
-    if let Some(advertise) = &args.advertise {
-        node = node.advertise(advertise);
-    }
-    if let Some(nodes) = args.bootstrap_expect {
-        node = node.bootstrap_expect(nodes);
-    }
-    if let Some(time) = args.accept_loss_after {
-        node = node.accept_loss_after(Some(time));
-    }
-    if let Some(limit) = args.lease_limit {
-        node = node.lease_limit(limit.into());
-    }
-    if let Some(nodes) = args.max_nodes {
-        node = node.max_nodes(nodes);
-    }
-    if let Some(replicas) = args.replicas {
-        node = node.replicas(replicas);
-    }
-    if let Some(zone) = &args.zone {
-        node = node.zone(zone);
-    }
-    if let Some(weight) = args.weight {
-        node = node.weight(weight);
-    }
-    if let Some(limit) = args.max_memory {
-        node = node.max_memory(limit.as_u64());
-    }
-    if let Some(policy) = args.eviction {
-        node = node.eviction(policy);
-    }
-    node = node.near_memory(args.near_memory.map_or(0, |size| size.as_u64()));
-    match (&args.disk, args.max_disk, args.disk_write_rate.map(|rate| rate.as_u64())) {
-        (Some(folder), Some(size), rate) => {
-            node = node.disk(
-                rate.into_iter().fold(DiskSettings::new(folder, size.as_u64()), DiskSettings::write_rate),
-            );
-        }
-        (None, None, None) => {}
-        _ => {
-            return Err(Failure::usage(
-                "a disk tier needs its folder and its size: --disk FOLDER --max-disk 20gb",
-            ));
-        }
-    }
-    if let Some(settings) = snapshot::settings(args)? {
-        node = node.snapshots(settings);
-    }
-    let defaults = Tuning::default();
-    node = node.tuning(Tuning {
-        rebalance_after: args.rebalance_after.map_or(defaults.rebalance_after, Into::into),
-        sync_rate: args.sync_rate.map_or(defaults.sync_rate, |rate| rate.as_u64() as usize),
-        ..defaults
-    });
-    node = args.namespaces.iter().cloned().fold(node, NodeBuilder::namespace);
-    for source in &args.sources {
-        node = node.source(&source.namespace, source.open()?);
-    }
-    Ok(args.seeds.iter().fold(node, NodeBuilder::seed))
-}
-
-/// Logs warnings about valid but probably unintended settings: secrets readable by others, a missing or tiny
-/// memory limit, or a low open file limit.
-fn warn_about_settings(args: &RunArgs) {
-    let secrets = [
-        (&args.key_file, "the cluster key"),
-        (&args.cert_key_file, "the certificate's private key"),
-        (&args.snapshot_key_file, "the snapshot key"),
-        (&args.redis_password_file, "the Redis password"),
-        (&args.redis_users_file, "the users file"),
-        (&args.redis_cert_key_file, "the private key of the Redis certificate"),
-        (&args.admin_cert_key_file, "the private key of the admin certificate"),
-        (&args.admin_token_file, "the token file"),
-        (&args.admin_read_token_file, "the read-only token file"),
-    ];
-    for (path, what) in
-        secrets.into_iter().chain(args.sources.iter().map(|source| (&source.url_file, "the URL of a source")))
-    {
-        path.iter().for_each(|path| text_file::warn_if_open(path, what));
-    }
-    if args.max_memory.is_none_or(|limit| limit.as_u64() == 0) {
-        let warning = rumour::internals::no_memory_limit();
-        tracing::warn!("{}. {}", warning.cause, warning.action);
-    }
-    if let Some(limit) = args.max_memory.filter(|limit| limit.as_u64() < MEMORY_MIN) {
-        tracing::warn!(
-            max_memory = %limit,
-            "the memory limit is too small for almost any key: a unit may be missing, as in 512mb"
-        );
-    }
-    let max_clients = doors::limits(args).connections;
-    if max_clients < doors::wanted_clients(args) {
+fn warn_about_open_files(args: &RunArgs) {
+    let max_clients = files::client_limits(args).connections;
+    if max_clients < ports::limits(args).connections {
         tracing::warn!(
             max_clients,
             "the open file limit (`ulimit -Hn`) is low, which reduces the maximum number of Redis clients"

@@ -1,20 +1,17 @@
 //! A node together with its client ports. `run` starts one, and `demo` several.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rumour::admin::{AdminDoor, LeaveDesk};
-use rumour::internals::Engine;
+use rumour::admin::LeaveDesk;
 use rumour::placement::Replicas;
-use rumour::redis::{LimitsHandle, RedisDoor, RedisStats, Shutdown};
+use rumour::redis::{LimitsHandle, RedisDoor, Shutdown};
+use rumour::settings::bound_ports::BoundPorts;
+use rumour::settings::ports::ClientPorts;
 use rumour::{Node, NodeBuilder, NodeError};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::args::RedisKeys;
-use super::doors::{AdminSetup, ClientPorts, RedisSetup};
 use super::signals::shutdown_signal;
 use super::{Failure, malloc_trim, otlp, output};
 
@@ -32,30 +29,14 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Binds all ports and then launches the node, so that a port in use is reported before anything runs.
-    /// `empower` gives the Redis port control over the process, such as shutdown and the log filter.
+    /// Binds all ports and then launches the node. `empower` is passed to [`BoundPorts::bind`].
     pub(super) async fn launch(
         node: NodeBuilder,
         doors: ClientPorts,
         empower: impl FnOnce(RedisDoor) -> RedisDoor,
     ) -> Result<Self, Failure> {
-        let (mut redis, mut admin, mut metrics) = (None, None, None);
-        if let Some(RedisSetup { config, keys, users, tls, limits }) = doors.redis {
-            let door = empower(RedisDoor::bind(config).await.map_err(Failure::failed)?);
-            door.limits().set(limits);
-            let door = tls
-                .into_iter()
-                .fold(users.into_iter().fold(door, RedisDoor::for_users), RedisDoor::encrypted);
-            redis = Some(if keys == RedisKeys::Node { door.telling_own_keys() } else { door });
-        }
-        if let Some(AdminSetup { addr, tokens, hosts, tls }) = doors.admin {
-            let door = AdminDoor::bind(addr).await.map_err(Failure::failed)?.asking_for(tokens).named(hosts);
-            admin = Some(tls.into_iter().fold(door, AdminDoor::encrypted));
-        }
-        if let Some(addr) = doors.metrics {
-            metrics = Some(AdminDoor::bind(addr).await.map_err(Failure::failed)?.for_monitoring());
-        }
-        let redis_limits = redis.as_ref().map(RedisDoor::limits);
+        let ports = BoundPorts::bind(doors, empower).await?;
+        let redis_limits = ports.redis_limits();
         let node = node.launch().await?;
         node.engine().extend_status(|status| {
             status
@@ -63,19 +44,12 @@ impl Server {
                 .extend([("log_lines".to_owned(), output::lost()), ("spans".to_owned(), otlp::lost())]);
         });
         let leave = LeaveDesk::default();
-        let (mut doors, stop) = (JoinSet::new(), CancellationToken::new());
-        if let Some(door) = redis {
-            let stats = Arc::new(RedisStats::default());
-            count_refusals(&node.engine(), stats.clone());
-            doors.spawn(door.run(node.engine(), stop.clone(), stats));
-        }
+        let stop = CancellationToken::new();
+        let mut doors = ports.serve(&node.engine(), &stop, Some(&leave));
         let (engine, stopped) = (node.engine(), stop.clone());
         doors.spawn(async move {
             stopped.run_until_cancelled(malloc_trim::trim_loop(engine)).await;
         });
-        for door in admin.into_iter().chain(metrics) {
-            doors.spawn(door.leaving(leave.clone()).run(node.engine(), stop.clone()));
-        }
         Ok(Self { node, leave, redis_limits, doors, stop })
     }
 
@@ -148,22 +122,4 @@ async fn close(mut doors: JoinSet<()>, stop: &CancellationToken) {
         tracing::warn!("a port did not close in time");
     }
     otlp::flush().await;
-}
-
-/// Adds the Redis port's refusal counters to the node's status.
-fn count_refusals(engine: &Engine, stats: Arc<RedisStats>) {
-    engine.extend_status(move |status| {
-        let counts = [
-            ("redis_protocol_errors", &stats.protocol_errors),
-            ("redis_rejected_connections", &stats.rejected_connections),
-            ("redis_memory", &stats.refused_for_memory),
-            ("redis_wrong_passwords", &stats.wrong_passwords),
-            ("redis_denied", &stats.denied),
-            ("redis_handshakes", &stats.failed_handshakes),
-            ("redis_slowed", &stats.slowed),
-        ];
-        for (reason, count) in counts {
-            status.refused.insert(reason.to_owned(), count.load(Relaxed));
-        }
-    });
 }

@@ -4,7 +4,9 @@
 use std::env;
 use std::path::Path;
 
-use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo, SnapshotSettings};
+use rumour::settings::node_builder::snapshot_settings;
+use rumour::settings::written::{Source, Written};
+use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use ureq::http::Method;
@@ -12,9 +14,8 @@ use ureq::http::Method;
 use super::admin_client::AdminClient;
 use super::args::{ArchiveArgs, QueryArgs, RestoreArgs, RunArgs, SnapshotCommand};
 use super::output::{complain, print_json, say};
-use super::settings::{Source, Written};
 use super::status::describe_snapshot;
-use super::{Failure, run_nodes, text_file};
+use super::{Failure, run_nodes};
 
 pub(super) fn snapshot(command: SnapshotCommand, written: &Written) -> Result<(), Failure> {
     match command {
@@ -26,37 +27,6 @@ pub(super) fn snapshot(command: SnapshotCommand, written: &Written) -> Result<()
         SnapshotCommand::Check { number, archive } => check(number, &archive.ask, written),
         SnapshotCommand::Restore(args) => restore(args),
     }
-}
-
-/// Builds the snapshot settings from a node's flags. Returns `None` if no location is set.
-pub(super) fn settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, Failure> {
-    let Some(location) = &args.snapshots else {
-        let is_meant = args.snapshot_every.is_some()
-            || args.snapshot_keep.is_some()
-            || args.snapshot_keep_for.is_some()
-            || args.snapshot_key_file.is_some();
-        return if is_meant { Err(nowhere()) } else { Ok(None) };
-    };
-    let mut settings = SnapshotSettings::new(location).map_err(Failure::failed)?;
-    if let Some(every) = args.snapshot_every {
-        settings = settings.every(every.into());
-    }
-    if let Some(keep) = args.snapshot_keep {
-        settings = settings.keep(keep);
-    }
-    if let Some(age) = args.snapshot_keep_for {
-        settings = settings.keep_for(age.into());
-    }
-    if let Some(path) = &args.snapshot_key_file {
-        settings = settings.encrypted(text_file::read_key(path, "the snapshot key")?);
-    }
-    Ok(Some(settings.at_stop(args.snapshot_at_stop.unwrap_or(true))))
-}
-
-fn nowhere() -> Failure {
-    Failure::usage(
-        "no snapshot location: pass --snapshots FOLDER, --snapshots s3://bucket/prefix, or --config FILE",
-    )
 }
 
 /// Returns the configured snapshot folder if it does not exist.
@@ -94,7 +64,7 @@ fn open(written: &Written) -> Result<Option<Archive>, Failure> {
     if let Some(folder) = missing_folder(&args)? {
         return Err(Failure::failed(format!("there is no folder {folder:?}")));
     }
-    Ok(settings(&args)?.map(Archive::new))
+    Ok(snapshot_settings(&args)?.map(Archive::new))
 }
 
 fn list(ask: &QueryArgs, written: &Written) -> Result<(), Failure> {

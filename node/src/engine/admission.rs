@@ -39,6 +39,7 @@ impl Engine {
     #[must_use]
     pub fn status(&self) -> Status {
         self.inner.status.read(&self.inner, |status| {
+            status.rate_limits = self.services().rate_limits.status();
             if let Some(control) = self.control() {
                 control.fill_status(status);
             }

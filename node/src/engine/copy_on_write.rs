@@ -52,7 +52,7 @@ impl Engine {
     #[cold]
     pub(super) fn look_at(&self, key: &[u8], entry: &Entry, look: &mut dyn FnMut(Option<View<'_>>)) {
         let view = View::of(Held::Entry(entry), self.now_ms());
-        self.inner.show(key, || entry.newest());
+        self.inner.show(key, || (entry.newest(), entry.tags()));
         self.looked(key, || view.is_some());
         look(view);
     }

@@ -6,6 +6,7 @@ use super::{Engine, KEY_BYTES_LIMIT, SetOptions, check_value};
 use crate::base::consistency::Consistency;
 use crate::base::database::{RESERVED, database_prefix};
 use crate::base::{glob, worker};
+use crate::caching::namespace::KeyRules;
 use crate::engine::{Condition, SetExpiry};
 use crate::error::CacheError;
 use crate::store::invalidations::{Basis, Full, Invalidation, Scope, hash_of};
@@ -137,7 +138,10 @@ impl Engine {
         let own_end = match options.expiry {
             SetExpiry::At(at_ms) => Some(at_ms),
             SetExpiry::Clear | SetExpiry::Keep => {
-                self.inner.namespaces.now().key_rules(key).ends_at_ms(self.now_ms())
+                let rules = self.inner.namespaces.now().key_rules(key);
+                // The expiry of a derived value does not slide.
+                let slides = rules.slides && basis.tags.parents().is_empty();
+                KeyRules { slides, ..rules }.fixed_end_ms(self.now_ms())
             }
         };
         let expiry = basis.end(own_end).map_or(SetExpiry::Clear, SetExpiry::At);
@@ -176,7 +180,7 @@ mod tests {
 
     fn put(engine: &Engine, key: &str, value: &'static str, tag: &str) {
         let tags = tags_of([tag]).expect("it is one");
-        let basis = engine.basis(tags, [], None).expect("there are few");
+        let basis = engine.basis(b"", tags, [], None).expect("there are few");
         let set = engine.set_with_dependencies(key.as_bytes(), value.into(), SetOptions::default(), &basis);
         assert_eq!(set, Ok(true));
     }

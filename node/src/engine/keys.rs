@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rumour_crdt::{UNCOMPRESSED_BYTES, ValueRef};
+use rumour_crdt::{Entry, Tags, UNCOMPRESSED_BYTES, ValueRef};
 
 use super::{
     Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Ttl, Version, View, Writer,
@@ -33,10 +33,14 @@ impl Engine {
         self.inner.namespaces.now().count(key, if is_there { Counted::Hit } else { Counted::Miss });
     }
 
-    /// Counts a value that its reader could not decode. Returns the total for the key's namespace.
-    pub(crate) fn count_undecodable(&self, key: &[u8]) -> u64 {
-        self.inner.namespaces.now().count(key, Counted::Undecodable);
-        self.inner.namespaces.now().stats(key).undecodable
+    /// Counts an event for the namespace of `key`.
+    pub(crate) fn count(&self, key: &[u8], what: Counted) {
+        self.inner.namespaces.now().count(key, what);
+    }
+
+    /// Counts a value that a typed cache has encoded, with its sizes before and after compression.
+    pub(crate) fn count_encoded(&self, key: &[u8], encoded_bytes: usize, stored_bytes: usize) {
+        self.inner.namespaces.now().count_encoded(key, encoded_bytes, stored_bytes);
     }
 
     /// Returns the name and statistics of the namespace of `key`.
@@ -56,6 +60,15 @@ impl Engine {
         })?;
         self.inner.apply_namespace_limits();
         Ok(())
+    }
+
+    /// Enables loading for the keys with this prefix, if necessary in a new namespace called `name`.
+    #[cfg(feature = "tower")]
+    pub(crate) fn enable_loading(&self, name: &str, prefix: &str) -> Result<(), CacheError> {
+        if self.load_within(prefix.as_bytes()).is_ok() {
+            return Ok(());
+        }
+        self.change_namespaces(|all| crate::caching::namespace::enable_loading(all, name, prefix))
     }
 
     /// Removes a namespace, so that its keys follow the same rules as other keys. Returns whether it existed.
@@ -109,11 +122,42 @@ impl Engine {
     }
 
     /// Reads a key atomically. `read` is called with the key's visible value, or `None`, while the shard is
-    /// locked.
+    /// locked. The read counts as a use for a namespace that expires idle keys.
     pub fn read<R>(&self, key: &[u8], read: impl FnOnce(Option<View<'_>>) -> R) -> R {
+        let seen = self.inspect(key, read);
+        if self.inner.namespaces.now().has_sliding_expiries() {
+            self.renew_expiry(key);
+        }
+        seen
+    }
+
+    /// Like [`read`](Self::read), for facts about a key whose value is not used.
+    pub(crate) fn inspect<R>(&self, key: &[u8], read: impl FnOnce(Option<View<'_>>) -> R) -> R {
         let (mut read, mut seen) = (Some(read), None);
         self.look(key, &mut |view| seen = read.take().map(|read| read(view)));
         seen.unwrap_or_else(|| unreachable!("a key is read only once"))
+    }
+
+    /// Extends the sliding expiry of a key that was read, if it is due for that.
+    #[cold]
+    fn renew_expiry(&self, key: &[u8]) {
+        let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
+        let is_due = |entry: &Entry| rules.is_due_for_renewal(entry, now_ms);
+        // The check is last, because it counts a refusal.
+        if rules.slides
+            && self.inner.store.peek(key, now_ms, is_due) == Some(true)
+            && self.check_accepts_writes().is_ok()
+        {
+            // A reader does not wait for the other owners to acknowledge this.
+            Self::with_links(self.inner.clone(), self.links.clone()).modify_unchecked(
+                key,
+                &mut |key, lacks| {
+                    if !lacks {
+                        key.renew_expiry();
+                    }
+                },
+            );
+        }
     }
 
     /// The non-generic body of [`read`](Self::read), so that it is compiled only once.
@@ -128,14 +172,14 @@ impl Engine {
             key,
             || self.now_ms(),
             |held, now_ms| {
-                self.inner.show(key, || held.newest());
+                self.inner.show(key, || (held.newest(), held.tags()));
                 let view = View::of(held, now_ms);
                 self.looked(key, || view.is_some());
                 look(view);
             },
         );
         if seen.is_none() {
-            self.inner.show(key, || self.inner.store.floor(key));
+            self.inner.show(key, || (self.inner.store.floor(key), Tags::none()));
             self.looked(key, || false);
             look(None);
         }
@@ -203,6 +247,11 @@ impl Engine {
         modify: &mut dyn FnMut(&mut Writer<'_>, bool),
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
+        self.modify_unchecked(key, modify);
+        Ok(())
+    }
+
+    fn modify_unchecked(&self, key: &[u8], modify: &mut dyn FnMut(&mut Writer<'_>, bool)) {
         let now_ms = self.now_ms();
         let rules = self.inner.namespaces.now().key_rules(key);
         let (changing, has_peers) = (self.inner.store.changing(key), self.inner.fanout.has_peers());
@@ -219,7 +268,6 @@ impl Engine {
         self.changed(key, change);
         drop(changing);
         self.inner.store.keep_within_limit();
-        Ok(())
     }
 
     /// Records a local write, and queues it for the other owners.
@@ -275,7 +323,7 @@ impl Engine {
     /// Returns whether this node sees a value under the key.
     #[must_use]
     pub fn exists(&self, key: &[u8]) -> bool {
-        self.read(key, |view| view.is_some())
+        self.inspect(key, |view| view.is_some())
     }
 
     /// Like `exists`, but does not count as a lookup or an access.
@@ -341,13 +389,12 @@ impl Engine {
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
         let now_ms = self.now_ms();
-        let expires_at_ms =
-            expires_at_ms.or_else(|| self.inner.namespaces.now().key_rules(key).ends_at_ms(now_ms));
+        let rules = self.inner.namespaces.now().key_rules(key);
+        let expires_at_ms = expires_at_ms.or_else(|| rules.fixed_end_ms(now_ms));
         let changing = self.inner.store.changing(key);
         let mint = |above| self.inner.clock.mint_at(now_ms, Some(above));
-        let compresses =
-            value.len() > UNCOMPRESSED_BYTES && self.inner.namespaces.now().key_rules(key).compresses;
-        if !compresses
+        let is_plain = !(rules.slides || rules.compresses && value.len() > UNCOMPRESSED_BYTES);
+        if is_plain
             && let Some(minted) =
                 self.inner.store.overwrite(key, Overwrite { value, expires_at_ms }, now_ms, mint)
         {
@@ -390,7 +437,7 @@ impl Engine {
     /// Returns when a key expires.
     #[must_use]
     pub fn expiry(&self, key: &[u8]) -> Ttl {
-        self.read(key, |view| view.map_or(Ttl::Missing, |view| view.ttl()))
+        self.inspect(key, |view| view.map_or(Ttl::Missing, |view| view.ttl()))
     }
 
     /// Sets the expiry time of a key, in milliseconds since the Unix epoch. `None` removes the expiry.

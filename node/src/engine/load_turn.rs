@@ -203,7 +203,6 @@ impl LoadTurn {
         &self.engine
     }
 
-    #[cfg(feature = "redis")]
     pub(crate) fn key(&self) -> &Bytes {
         &self.key
     }

@@ -48,6 +48,7 @@ use crate::caching::tracked_keys::{Inbox, ListenerGuard};
 use crate::replica::Replica;
 use crate::replica::outbox::AckTracker;
 use crate::services::Services;
+use crate::services::rate_limits::RateLimitService;
 
 pub use crate::replica::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 pub(crate) use crate::replica::limits::{check_name, check_value};
@@ -147,6 +148,10 @@ impl Engine {
 
     fn services(&self) -> &Services {
         &self.links.services
+    }
+
+    pub(crate) fn rate_limits(&self) -> &Arc<RateLimitService> {
+        &self.services().rate_limits
     }
 
     /// Returns the running node, or `None` once it has been dropped.

@@ -191,7 +191,7 @@ impl Engine {
     pub(crate) fn put_at(&self, key: &[u8], value: Option<Bytes>, ends_at_ms: Option<u64>, stamp: Stamp) {
         let (store, now_ms) = (&self.inner.store, self.now_ms());
         let rules = self.inner.namespaces.now().key_rules(key);
-        let ends_at_ms = ends_at_ms.or_else(|| rules.ends_at_ms(now_ms));
+        let ends_at_ms = ends_at_ms.or_else(|| rules.ends_at_ms(now_ms, stamp));
         let changing = store.changing(key);
         store.modify(key, now_ms, |present, _| {
             if present.as_ref().is_none_or(|entry| entry.newest() < stamp) && store.floor(key) < stamp {

@@ -134,9 +134,12 @@ impl Engine {
         let copy = self.read(key, |view| view.map(ValueCopy::of))?;
         // A missing expiry is deliberate only if the source namespace would have set one. Otherwise the
         // target's default applies.
-        let has_default_ttl = self.inner.namespaces.now().key_rules(key).ttl_ms.is_some();
-        let is_persistent = copy.is_persistent && has_default_ttl;
-        Some(ValueCopy { is_persistent, database: Some(database_of(key)), ..copy })
+        let rules = self.inner.namespaces.now().key_rules(key);
+        let is_persistent = copy.is_persistent && rules.ttl_ms.is_some();
+        // A sliding expiry belongs to the namespace, not to the value.
+        let slides = || self.inner.store.peek(key, self.now_ms(), |entry| rules.is_sliding(entry.expiry()));
+        let expiry = if rules.slides && slides() == Some(true) { SetExpiry::Clear } else { copy.expiry };
+        Some(ValueCopy { is_persistent, expiry, database: Some(database_of(key)), ..copy })
     }
 
     /// Replaces a key, whatever its type, with a copy of another key's value. Only one value of a multi-value

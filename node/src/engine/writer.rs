@@ -70,7 +70,9 @@ impl<'a> Writer<'a> {
     /// Returns the change to send to peers, or `None` if nothing changed.
     pub(crate) fn finish(mut self) -> Option<Change> {
         if self.needs_end && self.kind().is_some() {
-            self.expire_at(self.rules.ends_at_ms(self.now_ms));
+            self.set_expiry(None);
+        } else if self.rules.slides && (self.whole || self.delta.is_some()) {
+            self.renew_expiry();
         }
         let entry = self.state.as_ref()?;
         match self.delta {
@@ -117,15 +119,15 @@ impl<'a> Writer<'a> {
 
     /// Replaces the whole key with a value, whatever it held.
     pub fn set(&mut self, value: Bytes, expiry: SetExpiry) {
-        let expires_at_ms = match expiry {
-            SetExpiry::At(at_ms) => Some(at_ms),
-            SetExpiry::Keep if self.kind().is_some() => {
-                self.state.as_ref().and_then(|entry| entry.expiry().at_ms)
+        let stamp = self.mint();
+        let expires_at_ms = match (expiry, self.state.as_ref().map(Entry::expiry)) {
+            (SetExpiry::At(at_ms), _) => Some(at_ms),
+            (SetExpiry::Keep, Some(kept)) if self.kind().is_some() && !self.rules.is_sliding(kept) => {
+                kept.at_ms
             }
-            SetExpiry::Clear | SetExpiry::Keep => self.rules.ends_at_ms(self.now_ms),
+            (SetExpiry::Clear | SetExpiry::Keep, _) => self.rules.ends_at_ms(self.now_ms, stamp),
         };
         self.needs_end = false;
-        let stamp = self.mint();
         self.replace_by(self.rules.stored(Entry::value(value, expires_at_ms, stamp, self.state.as_ref())));
     }
 
@@ -199,13 +201,11 @@ impl<'a> Writer<'a> {
     /// Sets the key's expiry time, in milliseconds since the Unix epoch. `None` removes the expiry, and a
     /// time in the past deletes the key. Returns whether anything changed.
     pub fn expire_at(&mut self, at_ms: Option<u64>) -> bool {
-        let Some(kind) = self.kind() else { return false };
+        let Some(entry) = self.state.as_ref().filter(|_| self.kind().is_some()) else { return false };
         self.needs_end = false;
         if at_ms.is_some_and(|at_ms| at_ms <= self.now_ms) {
             return self.delete();
         }
-        let stamp = self.mint();
-        let Some(entry) = self.state else { return false };
         if at_ms.is_none() && entry.expiry().at_ms.is_none() {
             return false;
         }
@@ -214,6 +214,22 @@ impl<'a> Writer<'a> {
         if is_later && !entry.tags().parents().is_empty() {
             return false;
         }
+        self.set_expiry(Some(at_ms))
+    }
+
+    /// Extends a sliding expiry if it is due for that.
+    pub(super) fn renew_expiry(&mut self) {
+        if self.state.as_ref().is_some_and(|entry| self.rules.is_due_for_renewal(entry, self.now_ms)) {
+            self.set_expiry(None);
+        }
+    }
+
+    /// Writes the `chosen` expiry, or else the default of the namespace. Returns whether anything changed.
+    fn set_expiry(&mut self, chosen: Option<Option<u64>>) -> bool {
+        let Some(kind) = self.kind() else { return false };
+        let stamp = self.mint();
+        let Some(entry) = self.state else { return false };
+        let at_ms = chosen.unwrap_or_else(|| self.rules.ends_at_ms(self.now_ms, stamp));
         let contributed = entry.contents().is_some();
         let changed = entry.set_expiry_by(self.rules.expiry, at_ms, stamp);
         if changed && contributed {

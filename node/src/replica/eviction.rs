@@ -80,9 +80,9 @@ impl Replica {
             }),
         });
         self.apply_namespace_limits();
-        self.store.set_value_ended_hook(move |key, before| {
+        self.store.set_value_ended_hook(move |key, cause, before| {
             if let Some(replica) = ended.upgrade() {
-                replica.on_change(key, ChangeCause::Ended { before });
+                replica.on_change(key, ChangeCause::Ended { cause, before });
             }
         });
     }

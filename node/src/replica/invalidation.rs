@@ -1,6 +1,6 @@
 //! Applies invalidations by tag, prefix, pattern or dependency.
 
-use rumour_crdt::{Entry, Stamp};
+use rumour_crdt::{Entry, Stamp, Tags};
 use tokio::time::Instant;
 
 use super::Replica;
@@ -62,11 +62,19 @@ impl Replica {
         invalidations.pending().map(|number| (number, unswept.take()))
     }
 
-    /// Records that a caller read `key`, present or absent, as of the write `newest`.
+    /// Records that a caller read `key`, present or absent. `version` returns its latest write and its tags.
     #[inline]
-    pub(crate) fn show(&self, key: &[u8], newest: impl FnOnce() -> Stamp) {
+    pub(crate) fn show<'a>(&self, key: &[u8], version: impl FnOnce() -> (Stamp, &'a Tags)) {
         if self.shown.is_watched() && self.namespaces.now().cascades_key(key) {
-            self.shown.show(tag_of_key(key), newest(), Instant::now());
+            self.record_read(tag_of_key(key), version());
+        }
+    }
+
+    #[cold]
+    fn record_read(&self, tag: u64, (newest, tags): (Stamp, &Tags)) {
+        self.shown.show(tag, newest, Instant::now());
+        if !tags.parents().is_empty() {
+            self.shown.show_parents(tag, tags.parents(), Instant::now());
         }
     }
 

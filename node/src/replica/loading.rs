@@ -229,7 +229,7 @@ impl Replica {
         let now_ms = self.clock.now_ms();
         let ends_at_ms = match keep_ms {
             Some(ms) => Some(now_ms.saturating_add(ms)),
-            None => self.namespaces.now().key_rules(key).ends_at_ms(now_ms),
+            None => self.namespaces.now().key_rules(key).ends_at_ms(now_ms, stamp),
         };
         let (ends_at_ms, tags) = (basis.end(ends_at_ms), basis.tags);
         let changing = self.store.changing(key);

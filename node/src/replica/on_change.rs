@@ -4,6 +4,7 @@ use rumour_crdt::{Entry, Stamp};
 
 use super::{LATEST, Replica};
 use crate::caching::namespace::Counted;
+use crate::caching::tracked_keys::{Cause, Reason};
 use crate::source::journal;
 
 /// Why a key has changed.
@@ -18,7 +19,7 @@ pub(crate) enum ChangeCause<'a> {
     Load { stamp: Stamp },
     /// The value expired or was invalidated. `before` is the entry with its latest write, if it may still
     /// serve as a stale value. The key's shard is locked.
-    Ended { before: Option<(&'a Entry, Stamp)> },
+    Ended { cause: Cause, before: Option<(&'a Entry, Stamp)> },
     /// The value was evicted or purged. The key's shard is locked.
     Evicted,
 }
@@ -46,15 +47,15 @@ impl Replica {
                 self.publish(key, Some(stamp));
             }
             ChangeCause::Ended { .. } if journal::subject_of(key).is_some() => {}
-            ChangeCause::Ended { before } => {
-                self.tracked.changed(key, None);
+            ChangeCause::Ended { cause, before } => {
+                self.tracked.changed(key, None, || self.reason(cause));
                 if let Some((entry, newest)) = before {
                     self.keep_stale(key, entry, newest);
                 }
             }
             ChangeCause::Evicted => {
                 self.namespaces.now().count(key, Counted::Eviction);
-                self.tracked.changed(key, None);
+                self.tracked.changed(key, None, || self.reason(Cause::Evicted));
             }
         }
     }
@@ -62,7 +63,20 @@ impl Replica {
     /// Like [`on_change`](Self::on_change), for a flush by this node or a peer.
     pub(crate) fn on_flush(&self) {
         self.invalidate_all_loads();
-        self.tracked.all_changed();
+        self.tracked.all_changed(self.reason(Cause::Flushed));
+    }
+
+    /// Returns the reason for a change that this node applies now.
+    pub(crate) fn reason(&self, cause: Cause) -> Reason {
+        Reason { cause, at_ms: self.clock.now_ms() }
+    }
+
+    /// Returns the reason for a write that has just been applied. The key's shard must not be locked.
+    #[cold]
+    fn reason_for_write(&self, key: &[u8]) -> Reason {
+        let now_ms = self.clock.due_ms();
+        let is_deleted = self.store.peek(key, now_ms, |entry| entry.kind(now_ms).is_none());
+        self.reason(if is_deleted == Some(true) { Cause::Deleted } else { Cause::Written })
     }
 
     /// Notifies all running loads that their keys may have changed.
@@ -73,7 +87,7 @@ impl Replica {
 
     #[inline]
     fn on_write(&self, key: &[u8], listener: Option<u64>) {
-        self.tracked.changed(key, listener);
+        self.tracked.changed(key, listener, || self.reason_for_write(key));
         let rules = self.namespaces.now().count_write(key);
         if rules.loads {
             // The key may have been evicted since the write.
@@ -89,7 +103,7 @@ impl Replica {
     fn publish(&self, key: &[u8], newest: Option<Stamp>) {
         // A write to the source may have reached the journal meanwhile.
         self.on_journal_change(key);
-        self.tracked.changed(key, None);
+        self.tracked.changed(key, None, || self.reason_for_write(key));
         if let Some(newest) = newest.filter(|_| self.namespaces.now().cascades_key(key)) {
             self.cascade(key, newest);
         }

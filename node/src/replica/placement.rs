@@ -10,6 +10,7 @@ use rumour_crdt::{Entry, Hlc, Merged};
 use rumour_transport::NodeId;
 
 use super::Replica;
+use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::outbox::{Change, Priority};
@@ -82,7 +83,7 @@ impl Replica {
         let given_up = &slot_state.holds & &!&new.holds;
         self.store.hold(&new.holds, &new.serves);
         // This node receives no more changes for the slots that it has given up.
-        self.tracked.all_changed();
+        self.tracked.all_changed(self.reason(Cause::Unknown));
         self.stale.retain(|key| self.store.serves(key));
         if !moved_on && !given_up.is_empty() {
             // No owner was offered these keys. If this node has only just learned its configuration, they are

@@ -107,6 +107,7 @@ impl StatusSource {
             configuration: configuration(replica),
             membership,
             locks: None,
+            rate_limits: None,
             slots: replica.slots_status(),
             operations: counters.operations.status(),
             doors: BTreeMap::new(),

@@ -16,10 +16,7 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     pub(crate) fn tags(&self) -> &'a Tags {
-        match self.held {
-            Held::Register(_) => Tags::none(),
-            Held::Entry(entry) => entry.tags(),
-        }
+        self.held.tags()
     }
 
     /// Returns `None` if the key has no visible value at `now_ms`.

@@ -21,10 +21,12 @@ use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
 use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
+use crate::services::rate_limits::Counts;
 use crate::services::reads::{
     Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest, Recall,
 };
 use crate::services::sync::{Purge, Settlement, SyncRequest};
+use crate::services::tracking::PollWithReasons;
 use crate::snapshot::protocol;
 
 /// Maximum number of commands in one request.
@@ -39,7 +41,7 @@ impl Runtime {
         kind: u8,
         body: Bytes,
     ) -> Result<Bytes, RequestRefused> {
-        let Services { peers, invalidation, reads, loading, tracking, sync, eviction, locks } =
+        let Services { peers, invalidation, reads, loading, tracking, sync, eviction, locks, rate_limits } =
             &self.services;
         let request = Incoming::new(peers, from, (kind, body), !self.awaits_snapshot())?;
         match request.kind {
@@ -62,6 +64,8 @@ impl Runtime {
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,
             Poll::KIND => request.serve::<Poll>(tracking).await,
+            PollWithReasons::KIND => request.serve::<PollWithReasons>(tracking).await,
+            Counts::KIND => request.serve::<Counts>(rate_limits).await,
             SyncRequest::KIND => request.serve::<SyncRequest>(sync).await,
             Settlement::KIND => request.serve::<Settlement>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,

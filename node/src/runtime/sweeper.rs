@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::base::worker;
 use crate::caching::stale_values::SWEEP_BATCH;
+use crate::caching::tracked_keys::Cause;
 use crate::replica::Replica;
 use crate::store::invalidations::{KeyFilter, Scope, SweepPace, SweepWork, Throttle};
 
@@ -129,7 +130,10 @@ impl Sweeper {
         self.announced = number;
         for scope in scopes {
             worker::occupy(|| {
-                self.replica.tracked.may_have_changed(scope.literal_prefix(), |key| scope.covers(key));
+                let reason = self.replica.reason(Cause::Invalidated);
+                self.replica
+                    .tracked
+                    .may_have_changed(scope.literal_prefix(), reason, |key| scope.covers(key));
             });
             tokio::task::consume_budget().await;
         }
@@ -164,7 +168,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn tags_are_reclaimed_at_once_while_a_pass_for_a_prefix_waits() {
         let (state, engine) = busy_node().await;
-        let basis = engine.basis(tags_of(["t"]).unwrap(), [], None).unwrap();
+        let basis = engine.basis(b"", tags_of(["t"]).unwrap(), [], None).unwrap();
         for number in 0..1_000 {
             engine
                 .set_with_dependencies(

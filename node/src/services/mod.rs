@@ -5,6 +5,7 @@ pub(crate) mod eviction;
 pub(crate) mod invalidation;
 pub(crate) mod loading;
 pub(crate) mod locks;
+pub(crate) mod rate_limits;
 pub(crate) mod reads;
 pub(crate) mod replication;
 pub(crate) mod sync;
@@ -22,6 +23,7 @@ use crate::peers::Peers;
 use crate::services::invalidation::InvalidationService;
 use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
+use crate::services::rate_limits::RateLimitService;
 use crate::services::reads::ReadService;
 use crate::services::sync::SyncService;
 
@@ -36,6 +38,7 @@ pub(crate) struct Services {
     pub(crate) sync: Arc<SyncService>,
     pub(crate) eviction: Arc<EvictionService>,
     pub(crate) locks: Arc<LockService>,
+    pub(crate) rate_limits: Arc<RateLimitService>,
 }
 
 impl Services {
@@ -49,6 +52,7 @@ impl Services {
             sync: Arc::new(SyncService::new(&peers, invalidation.clone(), sync_kicks, tuning.sync_rate)),
             eviction: Arc::new(EvictionService::new(&peers)),
             locks: Arc::new(LockService::new(&peers, tuning.outbox_keys_limit)),
+            rate_limits: Arc::new(RateLimitService::new(&peers)),
             peers,
             invalidation,
             reads,

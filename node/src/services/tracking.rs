@@ -8,13 +8,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::reads::ReadService;
 use crate::caching::near_copies::SILENCE_LIMIT;
 use crate::caching::subscriptions::{Poll, widened};
-use crate::caching::tracked_keys::Changed;
-use crate::peers::{PeerError, Peers, Rpc, Serve};
+use crate::caching::tracked_keys::{Changed, Notices, Reason};
+use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_3};
 use crate::replica::Replica;
 
 /// Time after which a poll is answered even if nothing has changed.
@@ -33,6 +34,16 @@ impl Rpc for Poll {
     const KIND: u8 = 15;
     const SINCE: u16 = 2;
     type Reply = Changed;
+}
+
+/// A poll whose reply has the cause and the time of each change.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PollWithReasons(Poll);
+
+impl Rpc for PollWithReasons {
+    const KIND: u8 = 37;
+    const SINCE: u16 = VERSION_3;
+    type Reply = Notices;
 }
 
 /// Polls the owners of keys that this node's clients track, and answers the polls of peers.
@@ -91,7 +102,10 @@ impl TrackingService {
             let follows = before.as_ref().map(|before| before.number);
             let poll = Poll { number, follows, prefixes: widened(&prefixes) };
             let asked = Instant::now();
-            self.receive_changes(poll.send(peer, SILENCE_LIMIT).await?);
+            self.receive_changes(match PollWithReasons::is_supported_by(peer) {
+                true => PollWithReasons(poll.clone()).send(peer, SILENCE_LIMIT).await?,
+                false => poll.send(peer, SILENCE_LIMIT).await?.into(),
+            });
             self.record_poll_reply(peer, Some(asked));
             if let Some(before) = before.filter(|before| before.prefixes != poll.prefixes) {
                 self.replica.tracked.invalidate_uncovered(&before.prefixes);
@@ -109,23 +123,33 @@ impl TrackingService {
     /// read from it.
     pub(crate) fn handle_missed_notices(&self) {
         if self.wanted_notices().is_some() {
-            self.receive_changes(Changed::Everything);
+            self.receive_changes(Notices::Everything(Reason::default()));
         }
     }
 
-    fn receive_changes(&self, mut changed: Changed) {
-        if let Changed::Keys(keys) = &mut changed {
+    fn receive_changes(&self, mut changed: Notices) {
+        if let Notices::Keys(keys) = &mut changed {
             // Changes of this node's own keys are reported when they arrive by replication.
-            keys.retain(|key| !self.replica.store.serves(key));
+            keys.retain(|(key, _)| !self.replica.store.serves(key));
         }
         self.reads.mark_recalls_stale(&changed);
         self.replica.tracked.hear(&changed);
     }
 }
 
-/// Answers a poll once something has changed.
 impl Serve<Poll> for TrackingService {
     async fn serve(self: &Arc<Self>, from: &PeerInfo, poll: Poll) -> Result<Changed, RequestRefused> {
+        Ok(self.serve(from, PollWithReasons(poll)).await?.into())
+    }
+}
+
+/// Answers a poll once something has changed.
+impl Serve<PollWithReasons> for TrackingService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        PollWithReasons(poll): PollWithReasons,
+    ) -> Result<Notices, RequestRefused> {
         let inbox = self.replica.subscriptions.lock().poll(
             &self.replica.tracked,
             from.incarnation,
@@ -134,11 +158,12 @@ impl Serve<Poll> for TrackingService {
         );
         // If the time runs out, the reply says that nothing has changed.
         let _ = timeout(HEARTBEAT, inbox.news()).await;
-        Ok(match inbox.take() {
-            Some(Changed::Keys(keys)) if keys.iter().map(Bytes::len).sum::<usize>() > REPLY_BYTES_LIMIT => {
-                Changed::Everything
-            }
-            changed => changed.unwrap_or(Changed::Keys(Vec::new())),
+        let is_long = |keys: &[(Bytes, Reason)]| {
+            keys.iter().map(|(key, _)| key.len()).sum::<usize>() > REPLY_BYTES_LIMIT
+        };
+        Ok(match inbox.take_notices() {
+            Some(Notices::Keys(keys)) if is_long(&keys) => Notices::Everything(Reason::default()),
+            changed => changed.unwrap_or(Notices::Keys(Vec::new())),
         })
     }
 }

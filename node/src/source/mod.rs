@@ -2,12 +2,13 @@
 //! be forwarded to it.
 //!
 //! Implement [`BackingStore`], or use `SqlTable` (feature `sql`) or `Objects` (feature `objects`), and
-//! configure it on every node as a [`Source`].
+//! configure it on every node as a [`Source`]. [`MemoryStore`] stands in for them in tests.
 
 mod attached;
 mod backing_store;
 mod dirty_keys;
 pub(crate) mod journal;
+mod memory;
 #[cfg(feature = "objects")]
 mod objects;
 mod settings;
@@ -20,6 +21,7 @@ pub use attached::SourceStatus;
 pub(crate) use attached::{AttachedSource, BATCH_LIMIT, SourceWrite};
 pub use backing_store::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, WriteStamp};
 pub(crate) use dirty_keys::Due;
+pub use memory::MemoryStore;
 #[cfg(feature = "objects")]
 pub use objects::Objects;
 pub use settings::Source;

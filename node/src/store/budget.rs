@@ -9,6 +9,7 @@ use super::memory::MemoryLimit;
 use super::newcomers::NewcomerCounts;
 use super::slots::Counts;
 use super::{MemoryStatus, SHARDS, Store};
+use crate::caching::tracked_keys::Cause;
 use crate::store::disk::DiskTier;
 
 /// A node that uses more than this share of its limit, in percent, does not ask repairs for the keys that it lacks.
@@ -31,7 +32,7 @@ pub(crate) struct Hooks {
 type KeyHook<R> = Box<dyn Fn(&[u8]) -> R + Send + Sync>;
 /// Callback for a key whose value has expired or was invalidated. If the old entry may be served as a stale
 /// value, it is passed with the key's latest known stamp.
-type ValueEndedHook = Box<dyn Fn(&[u8], Option<(&Entry, Stamp)>) + Send + Sync>;
+type ValueEndedHook = Box<dyn Fn(&[u8], Cause, Option<(&Entry, Stamp)>) + Send + Sync>;
 
 /// The memory limit and the current usage.
 #[derive(Default)]

@@ -3,6 +3,7 @@
 use super::ExpiryStatus;
 use super::shard::Place;
 use super::{SHARDS, Store};
+use crate::caching::tracked_keys::Cause;
 
 /// The position of the expiry scan.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,7 +37,7 @@ impl Store {
             looks,
             (now_ms, agreed_ms),
             |key, entry| self.expire(key, entry, now_ms),
-            |key| self.notify_ended(key, None),
+            |key| self.notify_ended(key, Cause::Expired, None),
         );
         *cursor = match next {
             Some(place) => ExpiryCursor { place, ..*cursor },

@@ -8,6 +8,7 @@ use super::actors::Actors;
 use super::record::Record;
 use super::shard::Shard;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::SLOTS;
 use crate::store::invalidations::{Hidden, Invalidations, KeyFilter, SweepWork};
 
@@ -56,13 +57,19 @@ impl Store {
         let may_stand_in =
             is_held && hidden.is_some() && !self.invalidations.hides_hard(key, entry.stamp(), entry.tags());
         let before = may_stand_in.then(|| entry.clone());
+        let cause = match hidden {
+            Some(Hidden::ByTag) if self.invalidations.has_changed_parent(entry.tags()) => {
+                Cause::DependencyChanged
+            }
+            _ => Cause::Invalidated,
+        };
         match hidden {
             None => return false,
             // Ignore the merge result, because losing the value is intended.
             Some(Hidden::ByKey(stamp)) => _ = entry.merge(&Entry::tombstone(stamp, None)),
             Some(Hidden::ByTag) => *entry = entry.invalidated(),
         }
-        self.notify_ended(key, before.as_ref().map(|before| (before, entry.newest())));
+        self.notify_ended(key, cause, before.as_ref().map(|before| (before, entry.newest())));
         if let Some(observer) = &self.observer {
             observer.invalidated(&self.node, key, held, entry);
         }

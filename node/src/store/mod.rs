@@ -62,6 +62,7 @@ use crate::base::database::database_of;
 use crate::base::env::Observer;
 use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
 use crate::base::worker;
+use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::{SLOTS, slot_of};
 use crate::store::invalidations::Invalidations;
 pub use access::KeyUse;
@@ -390,20 +391,20 @@ impl Store {
         slot.expire_if_due(hash, key, now_ms, |key, entry| self.expire(key, entry, now_ms));
         // The change that follows may remove expired fields before the background pass has seen them.
         if slot.report_expired_fields(hash, key, now_ms) {
-            self.notify_ended(key, None);
+            self.notify_ended(key, Cause::Expired, None);
         }
     }
 
     /// Reports that a value, or a part of it, has gone without a write. See [`set_value_ended_hook`](Self::set_value_ended_hook).
-    fn notify_ended(&self, key: &[u8], stale: Option<(&Entry, Stamp)>) {
+    fn notify_ended(&self, key: &[u8], cause: Cause, stale: Option<(&Entry, Stamp)>) {
         if let Some(tell) = self.memory.tell_ending.get() {
-            tell(key, stale);
+            tell(key, cause, stale);
         }
     }
 
     /// Applies the due expiry of an entry. Returns whether the entry expired.
     fn expire(&self, key: &[u8], entry: &mut Entry, now_ms: u64) -> bool {
-        self.notify_ended(key, Some((entry, entry.newest())));
+        self.notify_ended(key, Cause::Expired, Some((entry, entry.newest())));
         let has_expired = entry.expire(now_ms);
         if let Some(observer) = self.observer.as_ref().filter(|_| has_expired) {
             observer.expired(&self.node, key, entry);
@@ -411,12 +412,12 @@ impl Store {
         has_expired
     }
 
-    /// Sets the callback for values that expire or are invalidated. It receives the key and, if the old entry
+    /// Sets the callback for values that expire or are invalidated. It receives the key, the cause and, if the old entry
     /// may be served as a stale value, that entry with the key's latest known stamp. It is called under a
     /// shard's lock, so it must not block or call the store.
     pub(crate) fn set_value_ended_hook(
         &self,
-        ending: impl Fn(&[u8], Option<(&Entry, Stamp)>) + Send + Sync + 'static,
+        ending: impl Fn(&[u8], Cause, Option<(&Entry, Stamp)>) + Send + Sync + 'static,
     ) {
         // Set once, when the node is built.
         let _ = self.memory.tell_ending.set(Box::new(ending));

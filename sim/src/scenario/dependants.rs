@@ -84,6 +84,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     // value.
     cluster.converge(SPREAD_BOUND).await;
     client.check_all().await;
+    client.change_root_of_chain(&mut rng).await;
     let invalidated = cluster.ledger().lock().invalidated() as u64;
     cluster.end().await;
     Figures { loads: client.made.load(Relaxed), invalidated, ..Figures::default() }
@@ -189,6 +190,26 @@ impl Client {
             let _ = cache.get_with(made(which), || self.make(&cache, which)).await;
         }
         self.cluster.join_sides();
+    }
+
+    /// Derives a chain of values at random nodes, and changes its root. No quorum read may see any of them.
+    async fn change_root_of_chain(&self, rng: &mut SmallRng) -> Option<()> {
+        let mut cache =
+            || Some(self.cluster.cache(*self.cluster.running().choose(rng)?)?.with(Consistency::Quorum));
+        let (link, value) = (|depth| format!("{PARENT_PREFIX}link {depth}"), Bytes::from("linked"));
+        for depth in 0..4 {
+            self.cluster.ledger().lock().issue(link(depth).as_bytes(), &value);
+            let parent = (depth > 0).then(|| link(depth - 1));
+            cache()?.set(link(depth), value.clone()).made_from(parent).await.ok()?;
+        }
+        let before = cache()?.get(link(3)).await.ok()?;
+        cache()?.delete(link(0)).await.ok()?;
+        let after = cache()?.get(link(3)).await.ok()?;
+        if before.is_none() || after.is_some() {
+            let rule = "a value lasts exactly as long as its indirect dependencies";
+            self.cluster.world().violation(rule, format!("{before:?}, then {after:?}"));
+        }
+        Some(())
     }
 
     /// Waits until every visible value is derived from the current values of its parents.

@@ -19,6 +19,7 @@ mod former_owners;
 mod founder;
 mod full_cache;
 mod history;
+mod idle_expiry;
 mod invalidation;
 mod join;
 mod large;
@@ -40,6 +41,7 @@ mod overtaken_copy;
 mod partition;
 mod placement;
 mod quorum;
+mod rate_limits;
 mod restless;
 mod rewind;
 mod silent;
@@ -250,6 +252,8 @@ pub fn all() -> &'static [Scenario] {
         churn::ASYMMETRIC,
         amnesia::SCENARIO,
         expiry::SCENARIO,
+        idle_expiry::SCENARIO,
+        rate_limits::SCENARIO,
         clock_jump::SCENARIO,
         network::SCENARIO,
         locks::FAULTS,

@@ -4,6 +4,7 @@ mod health;
 mod locks;
 mod membership;
 mod operations;
+mod rate_limits;
 #[cfg(test)]
 mod reference;
 
@@ -132,6 +133,7 @@ pub(super) fn render(
     health::register(registry, status, coverage);
     membership::register(registry, status);
     status.locks.iter().for_each(|status| locks::register(registry, status));
+    status.rate_limits.iter().for_each(|status| rate_limits::register(registry, status));
     operations::register(registry, status);
     let mut counter = |name: &str, help: &str, value: u64| {
         let metric: Counter = Counter::default();
@@ -305,7 +307,7 @@ pub(super) fn render(
     registry.register("conflicts", "Conflicts in which a concurrent write was lost, by namespace", conflicts);
 
     type Read = fn(&NamespaceStats) -> u64;
-    let by_namespace: [(&str, &str, Read); 8] = [
+    let by_namespace: [(&str, &str, Read); 14] = [
         ("lookups", "Key lookups by clients of this node, by namespace", |stats| stats.lookups),
         ("lookup_hits", "Lookups that found the key, by namespace", |stats| stats.hits),
         ("writes", "Key changes made on this node, by namespace", |stats| stats.writes),
@@ -314,6 +316,20 @@ pub(super) fn render(
         ("loads", "Loads that this node ran for callers, by namespace", |stats| stats.loads),
         ("load_errors", "Loads that failed, by namespace", |stats| stats.load_errors),
         ("stale_values", "Reads that returned a stale value, by namespace", |stats| stats.stale),
+        ("encoded", "Values that typed caches encoded, by namespace", |stats| stats.encoded),
+        ("encoded_bytes", "Size of the encoded values before compression, by namespace", |stats| {
+            stats.encoded_bytes
+        }),
+        ("encoded_stored_bytes", "Size of the encoded values after compression, by namespace", |stats| {
+            stats.stored_bytes
+        }),
+        ("unencodable", "Values that typed caches could not encode, by namespace", |stats| stats.unencodable),
+        ("migrated", "Values that typed caches read from an older schema, by namespace", |stats| {
+            stats.migrated
+        }),
+        ("too_new", "Values of a newer schema that typed caches skipped, by namespace", |stats| {
+            stats.too_new
+        }),
     ];
     for (name, help, read) in by_namespace {
         let counts = Family::<InNamespace, Counter>::default();

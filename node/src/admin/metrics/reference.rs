@@ -40,6 +40,7 @@ fn complete(status: Status) -> Status {
         "disk": DiskStatus::default(),
         "doors": { "redis": { "addr": "", "connections": 1, "is_unprotected": false } },
         "locks": LockStatus { table: Some(LockTable::default()), ..LockStatus::default() },
+        "rate_limits": crate::report::status::RateLimitStatus::default(),
         "members": [{
             "node": "a", "addr": "", "state": "healthy", "incarnation": "", "queued": 0, "clock_off_ms": 0,
             "clock_fault": false,

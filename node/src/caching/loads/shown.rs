@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rumour_crdt::Stamp;
+use rumour_crdt::{Parent, Stamp};
 use tokio::time::Instant;
 
 /// The maximum number of recorded keys. `STATES_LIMIT` is the maximum number of versions per key.
@@ -27,6 +27,8 @@ pub(crate) struct ObservedKeys {
 struct Table {
     /// For each key's tag, the versions that were read: the latest write of each, and when it was last read.
     shown: BTreeMap<u64, Vec<(Stamp, Instant)>>,
+    /// For each derived key's tag, the keys that the version that was last read depends on.
+    parents: BTreeMap<u64, (Vec<Parent>, Instant)>,
     /// Reads up to this time may be missing from the table.
     forgotten: Option<Instant>,
 }
@@ -64,7 +66,7 @@ impl ObservedKeys {
     pub(crate) fn show(&self, tag: u64, newest: Stamp, now: Instant) {
         let mut table = self.table.lock();
         if table.shown.len() >= KEYS_LIMIT && !table.shown.contains_key(&tag) {
-            *table = Table { shown: BTreeMap::new(), forgotten: Some(now) };
+            *table = Table { forgotten: Some(now), ..Table::default() };
         }
         let states = table.shown.entry(tag).or_default();
         let is_full = states.len() >= STATES_LIMIT;
@@ -77,6 +79,19 @@ impl ObservedKeys {
         } else {
             states.push((newest, now));
         }
+    }
+
+    /// Records the dependencies of the version that was just [read](Self::show). They are needed even if the
+    /// value is evicted or invalidated before the load ends.
+    pub(crate) fn show_parents(&self, tag: u64, parents: &[Parent], now: Instant) {
+        self.table.lock().parents.insert(tag, (parents.to_vec(), now));
+    }
+
+    /// Returns the dependencies of the key with this tag, if it was read at or after `since`.
+    pub(crate) fn parents(&self, tag: u64, since: Instant) -> Vec<Parent> {
+        let table = self.table.lock();
+        let known = table.parents.get(&tag).filter(|(_, last)| *last >= since);
+        known.map(|(parents, _)| parents.clone()).unwrap_or_default()
     }
 
     /// Returns the stamp of the oldest version of the key with this tag that was read at or after `since`, or
@@ -93,8 +108,11 @@ impl ObservedKeys {
     /// Drops the reads that are older than the maximum duration of a load.
     pub(crate) fn tidy(&self, now: Instant, load_limit: Duration) {
         if self.is_watched() {
-            self.table.lock().shown.retain(|_, states| {
-                states.retain(|(_, last)| now.saturating_duration_since(*last) <= load_limit);
+            let (mut table, is_recent) =
+                (self.table.lock(), |last: &Instant| now.saturating_duration_since(*last) <= load_limit);
+            table.parents.retain(|_, (_, last)| is_recent(last));
+            table.shown.retain(|_, states| {
+                states.retain(|(_, last)| is_recent(last));
                 !states.is_empty()
             });
         }

@@ -23,6 +23,7 @@ type Get = fn(&NamespaceSettings) -> Option<String>;
 /// Each rule's name, setter and getter. The getter returns `None` if the rule is not set.
 static RULES: &[(&str, Set, Get)] = &[
     ("ttl", |it, text| Ok(it.ttl(time(text)?)), |it| it.ttl.map(span)),
+    ("expire_after_idle", |it, text| Ok(it.expire_after_idle(time(text)?)), |it| it.idle.map(span)),
     ("expiry", |it, text| Ok(it.expiry(parse(text)?)), |it| Some(it.expiry.to_string())),
     ("read", |it, text| Ok(it.read(parse(text)?)), |it| Some(it.read.to_string())),
     ("write", |it, text| Ok(it.write(parse(text)?)), |it| Some(it.write.to_string())),
@@ -146,6 +147,7 @@ mod tests {
     fn rules_round_trip_and_invalid_ones_are_refused() {
         let said = [
             ("ttl", "5m"),
+            ("expire_after_idle", "30m"),
             ("expiry", "longest"),
             ("read", "one"),
             ("write", "quorum"),

@@ -20,9 +20,15 @@ pub(crate) enum Counted {
     Load,
     LoadError,
     Stale,
+    Encoded,
+    EncodedBytes,
+    StoredBytes,
+    Unencodable,
+    Migrated,
+    TooNew,
 }
 
-const KINDS: usize = Counted::Stale as usize + 1;
+const KINDS: usize = Counted::TooNew as usize + 1;
 
 /// The counts of one namespace.
 #[derive(Debug, Default)]
@@ -31,6 +37,7 @@ pub(crate) struct NamespaceCounts([CachePadded<[AtomicU64; KINDS]>; STRIPES]);
 /// The statistics of one namespace on one node since the node started. Returned by
 /// [`Cache::namespace`](crate::Cache::namespace).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 #[non_exhaustive]
 pub struct NamespaceStats {
     /// The number of key lookups on this node, including misses.
@@ -52,12 +59,51 @@ pub struct NamespaceStats {
     /// The number of reads that returned a [stale value](crate::NamespaceSettings::stale_for) because a load
     /// was running or had failed.
     pub stale: u64,
+    /// The number of values that a typed cache has encoded.
+    pub encoded: u64,
+    /// The size of those values before compression.
+    pub encoded_bytes: u64,
+    /// The size of those values after compression.
+    pub stored_bytes: u64,
+    /// The number of values that a typed cache could not encode.
+    pub unencodable: u64,
+    /// The number of values that a typed cache has read from an older schema version.
+    pub migrated: u64,
+    /// The number of values that a typed cache has skipped because their schema version is newer. They count as
+    /// misses.
+    pub too_new: u64,
 }
 
 impl NamespaceStats {
+    /// Returns how many times smaller compression has made the values of typed caches, or 1 if there were none.
+    ///
+    /// ```
+    /// assert_eq!(rumour::status::NamespaceStats::default().compression_ratio(), 1.0);
+    /// ```
+    #[must_use]
+    pub fn compression_ratio(&self) -> f64 {
+        if self.stored_bytes == 0 { 1.0 } else { self.encoded_bytes as f64 / self.stored_bytes as f64 }
+    }
+
     /// Adds the counts of `other`.
     pub(super) fn add(&mut self, other: Self) {
-        let Self { lookups, hits, misses, writes, evictions, undecodable, loads, load_errors, stale } = other;
+        let Self {
+            lookups,
+            hits,
+            misses,
+            writes,
+            evictions,
+            undecodable,
+            loads,
+            load_errors,
+            stale,
+            encoded,
+            encoded_bytes,
+            stored_bytes,
+            unencodable,
+            migrated,
+            too_new,
+        } = other;
         self.lookups += lookups;
         self.hits += hits;
         self.misses += misses;
@@ -67,17 +113,28 @@ impl NamespaceStats {
         self.loads += loads;
         self.load_errors += load_errors;
         self.stale += stale;
+        self.encoded += encoded;
+        self.encoded_bytes += encoded_bytes;
+        self.stored_bytes += stored_bytes;
+        self.unencodable += unencodable;
+        self.migrated += migrated;
+        self.too_new += too_new;
     }
 }
 
 impl NamespaceCounts {
     #[inline]
     pub(super) fn count(&self, what: Counted) {
+        self.add(what, 1);
+    }
+
+    #[inline]
+    pub(super) fn add(&self, what: Counted, amount: u64) {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         thread_local! {
             static STRIPE: usize = NEXT.fetch_add(1, Relaxed) % STRIPES;
         }
-        self.0[STRIPE.with(|stripe| *stripe)][what as usize].fetch_add(1, Relaxed);
+        self.0[STRIPE.with(|stripe| *stripe)][what as usize].fetch_add(amount, Relaxed);
     }
 
     pub(super) fn read(&self) -> NamespaceStats {
@@ -93,6 +150,12 @@ impl NamespaceCounts {
             loads: sum(Counted::Load),
             load_errors: sum(Counted::LoadError),
             stale: sum(Counted::Stale),
+            encoded: sum(Counted::Encoded),
+            encoded_bytes: sum(Counted::EncodedBytes),
+            stored_bytes: sum(Counted::StoredBytes),
+            unencodable: sum(Counted::Unencodable),
+            migrated: sum(Counted::Migrated),
+            too_new: sum(Counted::TooNew),
         }
     }
 }

@@ -21,7 +21,7 @@ use counts::NamespaceCounts;
 pub use counts::NamespaceStats;
 use rules::Rules;
 pub(crate) use rules::{KeyRules, LOAD_LIMIT};
-pub(crate) use settings::{LEASE_LIMIT, LEASE_LIMIT_MAX};
+pub(crate) use settings::{LEASE_LIMIT, LEASE_LIMIT_MAX, enable_loading};
 pub use settings::{Namespace, NamespaceSettings};
 
 /// The name of the namespace that holds all keys that match no other namespace's prefix.

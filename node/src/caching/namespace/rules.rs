@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashTable;
-use rumour_crdt::{Entry, ExpiryPolicy};
+use rumour_crdt::{Entry, Expiry, ExpiryPolicy, Stamp};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Counted, DEFAULT_NAMESPACE, NamespaceCounts, NamespaceSettings, NamespaceStats};
@@ -44,6 +44,8 @@ pub(crate) struct Rules {
     /// Whether any namespace loads keys. `cascades` says whether any namespace cascades changes.
     loads: bool,
     cascades: bool,
+    /// Whether any namespace expires keys after idleness.
+    slides: bool,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,8 @@ pub(crate) struct KeyRules {
     pub(crate) expiry: ExpiryPolicy,
     /// The default time-to-live, in milliseconds.
     pub(crate) ttl_ms: Option<u64>,
+    /// Whether a use of the key renews the default time-to-live, which is then nine eighths of the idle time.
+    pub(crate) slides: bool,
     /// Whether a load of the key may be running while it is changed.
     pub(crate) loads: bool,
     /// Whether a change of the key invalidates the values derived from it.
@@ -101,15 +105,39 @@ impl KeyRules {
         if self.compresses { value.compressed() } else { value }
     }
 
-    /// Returns the default expiry time of a key that is written at `now_ms` (Unix milliseconds).
-    pub(crate) fn ends_at_ms(self, now_ms: u64) -> Option<u64> {
-        self.ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms))
+    /// Returns the default expiry time of a key that is written at `now_ms` (Unix milliseconds), unless it slides.
+    pub(crate) fn fixed_end_ms(self, now_ms: u64) -> Option<u64> {
+        self.ttl_ms.filter(|_| !self.slides).map(|ttl_ms| now_ms.saturating_add(ttl_ms))
+    }
+
+    /// Returns the default expiry time for the write with this stamp.
+    pub(crate) fn ends_at_ms(self, now_ms: u64, stamp: Stamp) -> Option<u64> {
+        let from_ms = if self.slides { stamp.time.millis() } else { now_ms };
+        self.ttl_ms.map(|ttl_ms| from_ms.saturating_add(ttl_ms))
+    }
+
+    /// Returns whether an expiry is the sliding default, and not one that a client has chosen.
+    ///
+    /// Entries have no flag for this, because 0.2.0 would refuse it. Instead, a sliding expiry lies exactly
+    /// `ttl_ms` after its own stamp, and `ttl_ms` is not a round number.
+    pub(crate) fn is_sliding(self, expiry: Expiry) -> bool {
+        self.slides && expiry.at_ms == self.ends_at_ms(0, expiry.stamp)
+    }
+
+    /// Returns whether an entry's expiry slides, and less than the idle time is left of it. A derived value is never
+    /// renewed, because it could outlive a parent.
+    pub(crate) fn is_due_for_renewal(self, entry: &Entry, now_ms: u64) -> bool {
+        self.is_sliding(entry.expiry())
+            && now_ms > entry.expiry().stamp.time.millis() + self.ttl_ms.unwrap_or(0) / 9
+            && entry.is_visible()
+            && entry.tags().parents().is_empty()
     }
 }
 
 impl Rule {
     fn new(place: usize, settings: &NamespaceSettings, counts: Arc<NamespaceCounts>) -> Self {
         let ttl_ms = settings.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let ttl_ms = ttl_ms.or(settings.idle.map(|idle| (idle.as_millis() * 9 / 8 + 1) as u64));
         Self {
             prefix: settings.prefix.clone().into_bytes(),
             parent: None,
@@ -119,6 +147,7 @@ impl Rule {
             keys: KeyRules {
                 expiry: settings.expiry,
                 ttl_ms,
+                slides: settings.idle.is_some(),
                 loads: settings.load_within.is_some(),
                 cascades: settings.cascade,
                 compresses: settings.compress,
@@ -169,7 +198,8 @@ impl Rules {
         let asks = all().any(|rule| rule.read.max(rule.write) > Consistency::One);
         let [loads, cascades] = [|keys: KeyRules| keys.loads, |keys: KeyRules| keys.cascades]
             .map(|does| all().any(|rule| does(rule.keys)));
-        Self { rules, starts, start_bytes, default, asks, loads, cascades }
+        let slides = all().any(|rule| rule.keys.slides);
+        Self { rules, starts, start_bytes, default, asks, loads, cascades, slides }
     }
 
     /// Returns whether any namespace has a memory limit.
@@ -234,6 +264,7 @@ impl Rules {
                     one.name
                 ));
             }
+            one.check_idle()?;
             one.check_strong(namespaces)?;
             let twice = names.insert(&one.name, one).or(prefixes.insert(&one.prefix, one));
             if let Some(other) = twice {
@@ -266,6 +297,12 @@ impl Rules {
     #[inline]
     pub(crate) fn cascades_key(&self, key: &[u8]) -> bool {
         self.cascades && self.rule(key).keys.cascades
+    }
+
+    /// Returns whether any namespace expires keys after idleness.
+    #[inline]
+    pub(crate) fn has_sliding_expiries(&self) -> bool {
+        self.slides
     }
 
     /// Counts a local write of a key, and returns the rules for changes of that key.
@@ -301,6 +338,14 @@ impl Rules {
     #[inline]
     pub(crate) fn count(&self, key: &[u8], what: Counted) {
         self.rule(key).counts.count(what);
+    }
+
+    /// Counts a value that a typed cache has encoded, with its sizes before and after compression.
+    pub(crate) fn count_encoded(&self, key: &[u8], encoded_bytes: usize, stored_bytes: usize) {
+        let counts = &self.rule(key).counts;
+        counts.count(Counted::Encoded);
+        counts.add(Counted::EncodedBytes, encoded_bytes as u64);
+        counts.add(Counted::StoredBytes, stored_bytes as u64);
     }
 
     /// Returns the statistics of the key's namespace.
@@ -376,9 +421,9 @@ mod tests {
             assert_eq!(&*namespaces.of(key.as_bytes()), name);
         }
         let rules = namespaces.key_rules(b"user:session:1");
-        assert_eq!((rules.expiry, rules.ends_at_ms(500)), (ExpiryPolicy::Longest, Some(2_500)));
+        assert_eq!((rules.expiry, rules.fixed_end_ms(500)), (ExpiryPolicy::Longest, Some(2_500)));
         let rules = namespaces.key_rules(b"user:1");
-        assert_eq!((rules.expiry, rules.ends_at_ms(500)), (ExpiryPolicy::LastWriter, None));
+        assert_eq!((rules.expiry, rules.fixed_end_ms(500)), (ExpiryPolicy::LastWriter, None));
         assert!(namespaces.ask());
         assert_eq!(namespaces.consistency(b"user:session:1"), (Consistency::One, Consistency::Quorum));
         assert_eq!(namespaces.consistency(b"user:1"), (Consistency::One, Consistency::One));

@@ -11,6 +11,9 @@ use crate::caching::loads::Breaker;
 /// The default and the maximum of the longest lease, for locks and for strong namespaces.
 pub(crate) const LEASE_LIMIT: Duration = Duration::from_secs(60);
 pub(crate) const LEASE_LIMIT_MAX: Duration = Duration::from_secs(3600);
+const IDLE_LIMIT: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
+/// The time limit of a load where loading is enabled without one.
+const LOAD_WITHIN: Duration = Duration::from_secs(30);
 
 /// A group of keys that share a prefix, and the rules that they follow. Pass it to
 /// [`NodeBuilder::namespace`](crate::NodeBuilder::namespace). [`NamespaceSettings`] has more rules.
@@ -71,6 +74,7 @@ pub struct NamespaceSettings {
     pub(crate) read: Consistency,
     pub(crate) write: Consistency,
     pub(crate) ttl: Option<Duration>,
+    pub(crate) idle: Option<Duration>,
     pub(crate) load_within: Option<Duration>,
     pub(crate) stale_for: Option<Duration>,
     pub(crate) stale_wait: Duration,
@@ -96,6 +100,7 @@ impl NamespaceSettings {
             read: Consistency::default(),
             write: Consistency::default(),
             ttl: None,
+            idle: None,
             load_within: None,
             stale_for: None,
             stale_wait: Duration::ZERO,
@@ -115,6 +120,24 @@ impl NamespaceSettings {
     /// [persistent](crate::Cache::persist) afterwards.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
+        self
+    }
+
+    /// Makes keys that are written without an expiry expire once no node has read or changed them for this long,
+    /// or up to an eighth longer. It must be at least 100 ms, and excludes [`ttl`](Self::ttl),
+    /// [`refresh_from`](Self::refresh_from) and
+    /// [`expiry`](Self::expiry). Use the same setting on every node.
+    ///
+    /// A use extends the expiry by a replicated write, at most once in an eighth of the time. Asking whether the
+    /// key exists or when it expires is no use.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// let carts = rumour::NamespaceSettings::new("carts", "cart:").expire_after_idle(Duration::from_secs(1800));
+    /// ```
+    pub fn expire_after_idle(mut self, time: Duration) -> Self {
+        self.idle = Some(time);
         self
     }
 
@@ -232,6 +255,22 @@ impl NamespaceSettings {
         self.strong.then(|| self.lease_limit.unwrap_or(LEASE_LIMIT).as_millis() as u64)
     }
 
+    /// Fails if the idle time is invalid, or contradicts another rule.
+    pub(super) fn check_idle(&self) -> Result<(), String> {
+        let problem = match self.idle {
+            Some(idle) if !(Duration::from_millis(100)..=IDLE_LIMIT).contains(&idle) => {
+                "must be from 100ms to 10 years"
+            }
+            Some(_) if self.ttl.is_some() => "excludes ttl: a key has only one expiry",
+            Some(_) if self.refresh_from.is_some() => {
+                "excludes refresh_from: a value that is used never nears its expiry"
+            }
+            Some(_) if self.expiry != ExpiryPolicy::LastWriter => "needs the expiry policy last-writer",
+            _ => return Ok(()),
+        };
+        Err(format!("namespace {:?}: expire_after_idle {problem}", self.name))
+    }
+
     /// Fails if the namespace has rules that do not fit its being strong or not.
     pub(super) fn check_strong(&self, all: &[Self]) -> Result<(), String> {
         let plain = Self {
@@ -255,6 +294,14 @@ impl NamespaceSettings {
             inner.map(|inner| format!("the namespace {:?} must not lie within a strong one", inner.name))
         };
         problem.map_or(Ok(()), |problem| Err(format!("namespace {:?}: {problem}", self.name)))
+    }
+}
+
+/// Enables loading for the namespace with this prefix. If there is none, it is added under `name`.
+pub(crate) fn enable_loading(all: &mut Vec<NamespaceSettings>, name: &str, prefix: &str) {
+    match all.iter_mut().find(|one| one.prefix == prefix) {
+        Some(present) => _ = present.load_within.get_or_insert(LOAD_WITHIN),
+        None => all.push(NamespaceSettings::new(name, prefix).load_within(LOAD_WITHIN)),
     }
 }
 

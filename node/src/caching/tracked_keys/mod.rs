@@ -3,6 +3,8 @@
 //! Pure state. If a listener cannot be notified precisely, it must drop everything, so it never misses a
 //! change.
 
+mod notices;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -10,11 +12,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::base::database::{database_of, name_of};
+pub use notices::Cause;
+pub(crate) use notices::{Changed, Notices, Reason};
 
 /// The number of shards of the tracked keys, each with its own lock.
 const PARTS: usize = 64;
@@ -28,35 +31,33 @@ const PENDING_LIMIT: usize = 10_000;
 /// The number of key buckets for which the latest peer notice is recorded.
 const NOTICE_BUCKETS: usize = 1024;
 
-/// The cached keys that a listener must drop.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Changed {
-    Keys(Vec<Bytes>),
-    Everything,
-}
-
 /// The pending notifications of one listener.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
-    pending: Mutex<Option<Changed>>,
+    pending: Mutex<Option<Notices>>,
     has_any: AtomicBool,
     arrived: Notify,
 }
 
 impl Inbox {
+    #[cfg(feature = "redis")]
     pub(crate) fn push(&self, key: Bytes) {
+        self.push_with(key, Reason::default());
+    }
+
+    fn push_with(&self, key: Bytes, reason: Reason) {
         let mut pending = self.pending.lock();
         match &mut *pending {
-            Some(Changed::Everything) => return,
-            Some(Changed::Keys(keys)) if keys.len() < PENDING_LIMIT => keys.push(key),
-            Some(Changed::Keys(_)) => *pending = Some(Changed::Everything),
-            None => *pending = Some(Changed::Keys(vec![key])),
+            Some(Notices::Everything(_)) => return,
+            Some(Notices::Keys(keys)) if keys.len() < PENDING_LIMIT => keys.push((key, reason)),
+            Some(Notices::Keys(_)) => *pending = Some(Notices::Everything(Reason::default())),
+            None => *pending = Some(Notices::Keys(vec![(key, reason)])),
         }
         self.arrive();
     }
 
-    pub(crate) fn push_everything(&self) {
-        *self.pending.lock() = Some(Changed::Everything);
+    pub(crate) fn push_everything(&self, reason: Reason) {
+        *self.pending.lock() = Some(Notices::Everything(reason));
         self.arrive();
     }
 
@@ -68,6 +69,11 @@ impl Inbox {
 
     /// Removes and returns the pending notifications.
     pub(crate) fn take(&self) -> Option<Changed> {
+        self.take_notices().map(Changed::from)
+    }
+
+    /// Like `take`, with the reasons.
+    pub(crate) fn take_notices(&self) -> Option<Notices> {
         if !self.has_any.load(SeqCst) {
             return None;
         }
@@ -194,7 +200,7 @@ impl ListenerGuard {
         let forgotten = part.insert(key, self.id);
         drop(part);
         for (key, ids) in forgotten {
-            self.keys.tell(&key, &ids, |id, _| ids.contains(&id));
+            self.keys.tell(&key, Reason::default(), &ids, |id, _| ids.contains(&id));
         }
     }
 
@@ -294,20 +300,20 @@ impl TrackedKeys {
     }
 
     /// Notifies listeners that `key` changed. `by` is the writer's listener ID, if it has one. May be called
-    /// under a shard's lock.
+    /// under a shard's lock. `reason` is called only if there are listeners.
     #[inline]
-    pub(crate) fn changed(&self, key: &[u8], by: Option<u64>) {
+    pub(crate) fn changed(&self, key: &[u8], by: Option<u64>, reason: impl FnOnce() -> Reason) {
         if self.has_any.load(SeqCst) {
             let ids = self.part(key).lock().remove(key);
-            self.tell(key, &ids, |id, listener| !(listener.skips_own && by == Some(id)));
+            self.tell(key, reason(), &ids, |id, listener| !(listener.skips_own && by == Some(id)));
         }
     }
 
     /// Notifies all listeners that any key may have changed.
-    pub(crate) fn all_changed(&self) {
+    pub(crate) fn all_changed(&self, reason: Reason) {
         if self.has_any.load(SeqCst) {
             self.parts.iter().for_each(|part| part.lock().clear());
-            self.listeners.read().all.values().for_each(|listener| listener.inbox.push_everything());
+            self.listeners.read().all.values().for_each(|listener| listener.inbox.push_everything(reason));
         }
     }
 
@@ -315,7 +321,7 @@ impl TrackedKeys {
     /// accepts.
     ///
     /// Tracked keys are reported individually. Listeners with an overlapping prefix must drop everything.
-    pub(crate) fn may_have_changed(&self, prefix: &[u8], is_covered: impl Fn(&[u8]) -> bool) {
+    pub(crate) fn may_have_changed(&self, prefix: &[u8], reason: Reason, is_covered: impl Fn(&[u8]) -> bool) {
         if !self.has_any.load(SeqCst) {
             return;
         }
@@ -331,7 +337,7 @@ impl TrackedKeys {
                     .cloned()
                     .collect()
             };
-            covered.iter().for_each(|key| self.changed(key, None));
+            covered.iter().for_each(|key| self.changed(key, None, || reason));
         }
         let name = name_of(prefix);
         let overlaps = |other: &Bytes| other.starts_with(name) || name.starts_with(other);
@@ -340,27 +346,27 @@ impl TrackedKeys {
         broad
             .filter(|listener| listener.database.is_none_or(|database| database == database_of(prefix)))
             .filter(|listener| listener.prefixes.iter().any(overlaps))
-            .for_each(|listener| listener.inbox.push_everything());
+            .for_each(|listener| listener.inbox.push_everything(reason));
     }
 
     /// Handles a change notice from a peer.
-    pub(crate) fn hear(&self, changed: &Changed) {
+    pub(crate) fn hear(&self, changed: &Notices) {
         // Record the notice before notifying listeners, because readers track a key before they check for
         // notices.
         let number = self.notices.fetch_add(1, SeqCst) + 1;
         match changed {
-            Changed::Keys(keys) => {
-                for key in keys {
+            Notices::Keys(keys) => {
+                for (key, reason) in keys {
                     self.noticed(key).fetch_max(number, SeqCst);
                     let ids = self.part(key).lock().remove(key);
-                    self.tell(key, &ids, |id, listener| !listener.is_peer || ids.contains(&id));
+                    self.tell(key, *reason, &ids, |id, listener| !listener.is_peer || ids.contains(&id));
                 }
             }
-            Changed::Everything => {
+            Notices::Everything(reason) => {
                 self.noticed.iter().for_each(|noticed| _ = noticed.fetch_max(number, SeqCst));
                 let listeners = self.listeners.read();
                 let clients = listeners.all.values().filter(|listener| !listener.is_peer);
-                clients.for_each(|listener| listener.inbox.push_everything());
+                clients.for_each(|listener| listener.inbox.push_everything(*reason));
             }
         }
     }
@@ -374,7 +380,7 @@ impl TrackedKeys {
             .all
             .values()
             .filter(|listener| !listener.is_peer && !listener.prefixes.iter().all(is_told));
-        missed.for_each(|listener| listener.inbox.push_everything());
+        missed.for_each(|listener| listener.inbox.push_everything(Reason::default()));
     }
 
     /// Returns the number of notices received from peers.
@@ -391,7 +397,7 @@ impl TrackedKeys {
         &self.noticed[xxh3_64(key) as usize % NOTICE_BUCKETS]
     }
 
-    fn tell(&self, key: &[u8], ids: &[u64], hears: impl Fn(u64, &Listener) -> bool) {
+    fn tell(&self, key: &[u8], reason: Reason, ids: &[u64], hears: impl Fn(u64, &Listener) -> bool) {
         let listeners = self.listeners.read();
         let is_meant = |listener: &Listener| {
             listener.database.is_none_or(|database| database == database_of(key))
@@ -403,7 +409,9 @@ impl TrackedKeys {
             .filter(|id| ids.binary_search(id).is_err() && listeners.all.get(id).is_some_and(is_meant));
         for id in ids.iter().chain(unread) {
             let listener = listeners.all.get(id).filter(|listener| hears(*id, listener));
-            listener.into_iter().for_each(|listener| listener.inbox.push(Bytes::copy_from_slice(key)));
+            listener
+                .into_iter()
+                .for_each(|listener| listener.inbox.push_with(Bytes::copy_from_slice(key), reason));
         }
     }
 

@@ -22,18 +22,18 @@ fn tracked_keys_notify_once_and_prefixes_notify_always() {
     reader.track(b"a");
     reader.track(b"a");
     for key in ["a", "a", "user:1", "user"] {
-        all.changed(key.as_bytes(), None);
+        all.changed(key.as_bytes(), None, Reason::default);
     }
-    all.changed(b"b", Some(broad.id));
-    all.changed(b"b", Some(reader.id));
-    all.changed(b"\xffdb\xff\x01b", None);
+    all.changed(b"b", Some(broad.id), Reason::default);
+    all.changed(b"b", Some(reader.id), Reason::default);
+    all.changed(b"\xffdb\xff\x01b", None, Reason::default);
     assert_eq!((read.take(), heard.take()), (keys(&["a"]), keys(&["user:1", "b"])));
     assert_eq!((read.take(), heard.take()), (None, None));
     reader.track(b"a");
     drop(reader);
-    all.changed(b"a", None);
+    all.changed(b"a", None, Reason::default);
     assert_eq!(read.take(), None);
-    all.all_changed();
+    all.all_changed(Reason::default());
     assert_eq!(heard.take(), Some(Changed::Everything));
     drop(broad);
     assert!(!all.has_any.load(SeqCst));
@@ -43,7 +43,7 @@ fn tracked_keys_notify_once_and_prefixes_notify_always() {
 fn overflowing_inbox_invalidates_everything() {
     let all = Arc::new(TrackedKeys::default());
     let (_tracker, inbox) = listen(&all, false, &[""]);
-    (0..=PENDING_LIMIT).for_each(|n| all.changed(&n.to_le_bytes(), None));
+    (0..=PENDING_LIMIT).for_each(|n| all.changed(&n.to_le_bytes(), None, Reason::default));
     assert_eq!(inbox.take(), Some(Changed::Everything));
 }
 
@@ -64,7 +64,7 @@ fn peer_invalidations_reach_clients_but_not_other_peers() {
     let (_client, inbox) = listen(&all, false, &["a"]);
     assert_eq!(all.wanted(), Some(["a".into()].into()));
     for changed in [Changed::Keys(vec!["a".into()]), Changed::Everything] {
-        all.hear(&changed);
+        all.hear(&changed.clone().into());
         assert_eq!((inbox.take(), for_peer.take()), (Some(changed), None));
     }
 }
@@ -74,10 +74,10 @@ fn peer_invalidations_reach_clients_but_not_other_peers() {
 fn invalidation_that_overtakes_a_fetch_is_not_missed() {
     let all = TrackedKeys::default();
     let before = all.notices();
-    all.hear(&Changed::Keys(vec!["a".into()]));
+    all.hear(&Changed::Keys(vec!["a".into()]).into());
     assert!(all.has_notice_after(b"a", before) && !all.has_notice_after(b"b", before));
     assert!(!all.has_notice_after(b"a", all.notices()));
-    all.hear(&Changed::Everything);
+    all.hear(&Changed::Everything.into());
     assert!(all.has_notice_after(b"b", before));
 }
 

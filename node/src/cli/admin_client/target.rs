@@ -3,12 +3,13 @@
 
 use std::path::PathBuf;
 
+use rumour::settings::written::{Source, Written};
+
 use super::AdminArgs;
 use super::address::{Address, is_loopback};
 use crate::cli::Failure;
 use crate::cli::args::RunArgs;
 use crate::cli::output::complain;
-use crate::cli::settings::{Source, Written};
 
 const DEFAULT_PORT: u16 = 7480;
 

@@ -2,17 +2,15 @@
 
 #[cfg(test)]
 mod reference;
-mod run;
 mod snapshot;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use bytesize::ByteSize;
 use clap::{Args, Parser, Subcommand};
 use rumour::NodeId;
+pub(crate) use rumour::settings::args::RunArgs;
 
-pub(crate) use self::run::{RedisKeys, RunArgs};
 pub(crate) use self::snapshot::{ArchiveArgs, RestoreArgs, SnapshotCommand};
 pub(crate) use super::admin_client::AdminArgs;
 use super::bench::BenchArgs;
@@ -191,11 +189,6 @@ pub(crate) struct ConflictsArgs {
     /// Print each conflict as it happens, with both values, until interrupted
     #[arg(long)]
     pub(crate) follow: bool,
-}
-
-pub(super) fn size(text: &str) -> Result<ByteSize, String> {
-    text.parse()
-        .map_err(|_| "expected a number of bytes, or a size with a unit such as 512mb or 2gib".to_owned())
 }
 
 fn time_or_off(text: &str) -> Result<Duration, String> {

@@ -17,9 +17,9 @@ use bytesize::ByteSize;
 use clap::ValueEnum;
 use serde::Serialize;
 
+use super::Failure;
 use super::output::{print_json, say};
 use super::redis_client::{Connection, RedisAccess, host_and_port};
-use super::{Failure, args};
 use load::Pace;
 use report::Report;
 
@@ -38,7 +38,7 @@ pub(crate) struct BenchArgs {
     #[arg(long, value_name = "EXPONENT")]
     zipf: Option<f64>,
     /// Size of each value
-    #[arg(long, default_value = "100", value_name = "SIZE", value_parser = args::size)]
+    #[arg(long, default_value = "100", value_name = "SIZE", value_parser = rumour::settings::args::size)]
     value_size: ByteSize,
     /// Prefix of all keys; they are overwritten, and expire after an hour. Keys with a source are refused
     #[arg(long, default_value = "rumour-bench:")]

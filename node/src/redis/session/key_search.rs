@@ -121,7 +121,8 @@ async fn list(
     }
     worker::yield_between_steps().await;
     let (next, keys) = engine.scan_database(database, cursor, count);
-    let typed = |key: Bytes| engine.read(&key, |view| view.map(|view| view.kind())).map(|kind| (key, kind));
+    let typed =
+        |key: Bytes| engine.inspect(&key, |view| view.map(|view| view.kind())).map(|kind| (key, kind));
     Ok((next, keys.into_iter().filter_map(typed).collect()))
 }
 

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::base::operations::{BUCKET_BOUNDS_US, Durations, Fault, OperationGroup, OperationsStatus};
 pub use crate::base::process::resident_bytes;
 pub use crate::caching::namespace::NamespaceStats;
+pub use crate::caching::rate_limits::RateLimitStatus;
 pub use crate::cluster::configuration::{BlockReason, Blocker, Coverage, MembershipStatus, SuspensionStatus};
 use crate::cluster::membership::MemberState;
 pub use crate::consensus::{LockStatus, LockTable, LockUsage};
@@ -100,6 +101,9 @@ pub struct Status {
     /// The group that keeps locks and strong keys; `None` until a request has needed it.
     #[serde(default)]
     pub locks: Option<LockStatus>,
+    /// The counts of rate limiters; `None` until any node has used one.
+    #[serde(default)]
+    pub rate_limits: Option<RateLimitStatus>,
     /// Problems on this node that need an operator's attention.
     #[serde(default)]
     pub warnings: Vec<Warning>,

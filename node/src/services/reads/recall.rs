@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::evicted::RecallState;
 use super::{Access, RECHECK_INTERVAL, ReadService, Recalled, Wanted};
-use crate::caching::tracked_keys::Changed;
+use crate::caching::tracked_keys::Notices;
 
 /// How long a recall may take, over all peers.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -62,10 +62,10 @@ impl Drop for Asking<'_> {
 
 impl ReadService {
     /// Keeps later reads of changed keys from sharing a recall that began before the change.
-    pub(crate) fn mark_recalls_stale(&self, changed: &Changed) {
+    pub(crate) fn mark_recalls_stale(&self, changed: &Notices) {
         let mut recalls = self.recalls.lock();
-        let Changed::Keys(keys) = changed else { return recalls.clear() };
-        for key in keys {
+        let Notices::Keys(keys) = changed else { return recalls.clear() };
+        for (key, _) in keys {
             for need in [
                 (Wanted::Latest, Access::Read),
                 (Wanted::Latest, Access::Write),

@@ -218,7 +218,7 @@ fn key_that_samples_miss_among_pinned_keys_is_evicted() {
 fn listeners_are_notified_when_a_peer_reports_a_value_as_gone() {
     let (store, mut minter) = (store(), Minter::new(ActorId::new(1)));
     let (sender, ended) = std::sync::mpsc::channel();
-    store.set_value_ended_hook(move |key, _| sender.send(key.to_vec()).unwrap());
+    store.set_value_ended_hook(move |key, _, _| sender.send(key.to_vec()).unwrap());
     let entry = value(&mut minter, None);
     store.apply(b"k", entry.clone(), 1000, Delivery::AsHeld, |_| false);
     assert!(store.remove_reported_dead(b"k", entry.version()));

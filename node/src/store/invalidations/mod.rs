@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rumour_crdt::{Hlc, Stamp, Tags};
+use rumour_crdt::{Hlc, Parent, Stamp, Tags};
 
 use crate::base::database::RESERVED;
 use by_key::Noted;
@@ -120,6 +120,14 @@ impl Invalidations {
             return None;
         }
         self.table.read().hides_by_tag(stamp, tags, |noted| noted.stamp).then_some(Hidden::ByTag)
+    }
+
+    /// Returns whether a key that a value was derived from has changed since.
+    pub(crate) fn has_changed_parent(&self, tags: &Tags) -> bool {
+        let has_changed = |parent: &Parent| {
+            self.table.read().get(&Scope::Tag(parent.tag)).is_some_and(|noted| parent.seen < noted.stamp)
+        };
+        tags.parents().iter().any(has_changed)
     }
 
     /// Returns whether a hard invalidation hides a value, so that it may not even be served stale.

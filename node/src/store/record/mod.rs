@@ -59,7 +59,14 @@ pub(crate) struct Register<'a> {
     pub(crate) expires_at_ms: Option<u64>,
 }
 
-impl Held<'_> {
+impl<'a> Held<'a> {
+    pub(crate) fn tags(&self) -> &'a Tags {
+        match self {
+            Self::Register(_) => Tags::none(),
+            Self::Entry(entry) => entry.tags(),
+        }
+    }
+
     /// Returns the stamp of the latest write.
     pub(crate) fn newest(&self) -> Stamp {
         match self {

@@ -15,6 +15,7 @@ use super::shard::Shard;
 use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
+use crate::caching::tracked_keys;
 use crate::cluster::slot::slot_of;
 
 /// If they cannot be evicted, tombstones and expired entries may use `1 / TOMBSTONES_SHARE` of the memory
@@ -156,7 +157,7 @@ impl Store {
         let gone = |name: &[u8], entry: &Entry| name == key && entry.version() == version;
         let is_removed = self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Gone, gone) > 0;
         if is_removed {
-            self.notify_ended(key, None);
+            self.notify_ended(key, tracked_keys::Cause::Deleted, None);
         }
         is_removed
     }

@@ -21,7 +21,10 @@ fn release_only_lock_group_and_old_nodes_exclude_each_other() {
         wait_settled(&nodes);
         if at == 1 {
             let reply = nodes[0].client().say("SET lock:a me NX");
-            assert!(matches!(&reply, Reply::Error(text) if text.contains("c must be upgraded")), "{reply:?}");
+            assert!(
+                matches!(&reply, Reply::Error(text) if text.contains("this node and c disagree")),
+                "{reply:?}"
+            );
             assert_eq!(nodes[0].client().say("SET plain v"), Reply::ok());
         }
     }

@@ -10,7 +10,7 @@ pub(crate) fn encoding(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    reply.bulk_or_null(session.engine.read(args.at(2), |view| view.map(encoding_of)));
+    reply.bulk_or_null(session.engine.inspect(args.at(2), |view| view.map(encoding_of)));
     Ok(())
 }
 

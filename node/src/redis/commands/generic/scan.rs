@@ -33,7 +33,7 @@ pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     };
     keys.retain(|key| glob::fits(options.pattern, name_of(key)));
     if let Some(kind) = kind {
-        keys.retain(|key| engine.read(key, |view| view.map(|view| view.kind())) == kind);
+        keys.retain(|key| engine.inspect(key, |view| view.map(|view| view.kind())) == kind);
     }
     write_page(next, &keys, reply);
     Ok(())

@@ -65,7 +65,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let parents = args.until(clauses.parents.end).from(clauses.parents.start);
     let token = clauses.token.map(|at| args.at(at));
     let loaded_since = token.and_then(|token| session.server.load_turns.began(token, key));
-    let basis = session.engine.basis(tags, parents, loaded_since)?.stale_for(clauses.stale_ms);
+    let basis = session.engine.basis(key, tags, parents, loaded_since)?.stale_for(clauses.stale_ms);
     let Some(token) = token else {
         let options = SetOptions { expiry, ..SetOptions::default() };
         session.engine.set_with_dependencies(key, value, options, &basis)?;

@@ -1,6 +1,6 @@
 //! Removes copy-and-paste artifacts from TOML, outside strings and comments.
 
-use rumour::text;
+use crate::base::text;
 
 /// Returns the text with normalized line endings and spaces, preserving line numbers. An error has the line
 /// number and the problem.

@@ -7,212 +7,212 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
-use rumour::EvictionPolicy;
-use rumour::internals::memory_limit_bytes;
-use rumour::membership::RedisAddr;
-use rumour::placement::Replicas;
 
-use super::size;
+use super::sources::SourceTable;
+use crate::base::process::memory_limit_bytes;
+use crate::cluster::membership::RedisAddr;
+use crate::cluster::placement::Replicas;
+use crate::config::{EvictionPolicy, NamespaceSettings};
 
 /// Flags override the environment, which overrides the configuration file, which overrides the defaults.
 #[derive(Debug, Default, Args)]
-pub(crate) struct RunArgs {
+pub struct RunArgs {
     /// Configuration file; its keys are named like these flags, with underscores [default: ./rumour.toml if there is one]
     #[arg(long, env = "RUMOUR_CONFIG", value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
+    pub config: Option<PathBuf>,
     /// This node's stable name: lower-case letters, digits, '-' and '.'
     #[arg(long, env = "RUMOUR_NAME")]
-    pub(crate) name: Option<String>,
+    pub name: Option<String>,
     /// The cluster's name [default: rumour]
     #[arg(long, env = "RUMOUR_CLUSTER")]
-    pub(crate) cluster: Option<String>,
+    pub cluster: Option<String>,
     /// UDP address for peers [default: 0.0.0.0:7400]
     #[arg(long, env = "RUMOUR_LISTEN", value_name = "ADDR")]
-    pub(crate) listen: Option<String>,
+    pub listen: Option<String>,
     /// Address at which peers reach this node, if it differs from the listen address
     #[arg(long, env = "RUMOUR_ADVERTISE", value_name = "ADDR")]
-    pub(crate) advertise: Option<String>,
+    pub advertise: Option<String>,
     /// Address of a peer to contact at startup; may be repeated
     #[arg(long = "seed", env = "RUMOUR_SEEDS", value_name = "ADDR", value_delimiter = ',')]
-    pub(crate) seeds: Vec<String>,
+    pub seeds: Vec<String>,
     /// For nodes that all start with the same seeds: form the cluster once this many are up; must be more
     /// than half of them
     #[arg(long, env = "RUMOUR_BOOTSTRAP_EXPECT", value_name = "NODES")]
-    pub(crate) bootstrap_expect: Option<NonZeroUsize>,
+    pub bootstrap_expect: Option<NonZeroUsize>,
     #[arg(long, env = "RUMOUR_REPLICAS", value_name = "N|all", help = replicas_help())]
-    pub(crate) replicas: Option<Replicas>,
+    pub replicas: Option<Replicas>,
     /// This node's failure domain, such as a rack or a data centre; the owners of a key are placed in
     /// different zones if there are enough zones
     #[arg(long, env = "RUMOUR_ZONE")]
-    pub(crate) zone: Option<String>,
+    pub zone: Option<String>,
     /// This node's relative share of the data: a node of weight 2 owns twice as much as a node of weight 1
     /// [default: 1]
     #[arg(long, env = "RUMOUR_WEIGHT", value_name = "N", value_parser = weight)]
-    pub(crate) weight: Option<NonZeroU16>,
+    pub weight: Option<NonZeroU16>,
     /// TCP address for Redis clients, or "off" [default: 127.0.0.1:6379]
     #[arg(long, env = "RUMOUR_REDIS", value_name = "ADDR")]
-    pub(crate) redis: Option<String>,
+    pub redis: Option<String>,
     /// Address at which Redis clients reach this node, if it differs from --redis; cluster-aware clients
     /// learn it from any node
     #[arg(long, env = "RUMOUR_REDIS_ADVERTISE", value_name = "ADDR")]
-    pub(crate) redis_advertise: Option<RedisAddr>,
+    pub redis_advertise: Option<RedisAddr>,
     /// File with the password that Redis clients must send [default: none]
     #[arg(long, env = "RUMOUR_REDIS_PASSWORD_FILE", value_name = "FILE")]
-    pub(crate) redis_password_file: Option<PathBuf>,
+    pub redis_password_file: Option<PathBuf>,
     /// File with users and their permissions, in the ACL syntax of Redis, instead of one password
     #[arg(long, env = "RUMOUR_REDIS_USERS_FILE", value_name = "FILE")]
-    pub(crate) redis_users_file: Option<PathBuf>,
+    pub redis_users_file: Option<PathBuf>,
     /// TLS certificate (PEM) for the Redis port [default: no TLS]
     #[arg(long, env = "RUMOUR_REDIS_CERT_FILE", value_name = "FILE")]
-    pub(crate) redis_cert_file: Option<PathBuf>,
+    pub redis_cert_file: Option<PathBuf>,
     /// Private key (PEM) for --redis-cert-file
     #[arg(long, env = "RUMOUR_REDIS_CERT_KEY_FILE", value_name = "FILE")]
-    pub(crate) redis_cert_key_file: Option<PathBuf>,
+    pub redis_cert_key_file: Option<PathBuf>,
     /// Require Redis clients to present a certificate from one of these CAs (PEM) [default: not required]
     #[arg(long, env = "RUMOUR_REDIS_CA_FILE", value_name = "FILE")]
-    pub(crate) redis_ca_file: Option<PathBuf>,
+    pub redis_ca_file: Option<PathBuf>,
     /// Maximum number of Redis connections [default: 10000]
     #[arg(long, env = "RUMOUR_REDIS_MAX_CLIENTS", value_name = "N")]
-    pub(crate) redis_max_clients: Option<NonZeroUsize>,
+    pub redis_max_clients: Option<NonZeroUsize>,
     /// Maximum number of Redis connections per client address [default: nine tenths of all]
     #[arg(long, env = "RUMOUR_REDIS_MAX_CLIENTS_PER_ADDRESS", value_name = "N")]
-    pub(crate) redis_max_clients_per_address: Option<NonZeroUsize>,
+    pub redis_max_clients_per_address: Option<NonZeroUsize>,
     /// Requests per second above which Redis clients are throttled [default: no limit]
     #[arg(long, env = "RUMOUR_REDIS_RATE", value_name = "N")]
-    pub(crate) redis_rate: Option<NonZeroU32>,
+    pub redis_rate: Option<NonZeroU32>,
     /// Requests per second above which one client address is throttled [default: no limit]
     #[arg(long, env = "RUMOUR_REDIS_RATE_PER_ADDRESS", value_name = "N")]
-    pub(crate) redis_rate_per_address: Option<NonZeroU32>,
+    pub redis_rate_per_address: Option<NonZeroU32>,
     /// Scope of SCAN, KEYS and RANDOMKEY: the whole cluster, or only this node for clients that query each
     /// node separately [default: cluster]
     #[arg(long, env = "RUMOUR_REDIS_KEYS", value_name = "cluster|node")]
-    pub(crate) redis_keys: Option<RedisKeys>,
+    pub redis_keys: Option<RedisKeys>,
     /// TCP address of the admin port, or "off" [default: 127.0.0.1:7480]
     #[arg(long, env = "RUMOUR_ADMIN", value_name = "ADDR")]
-    pub(crate) admin: Option<String>,
+    pub admin: Option<String>,
     /// File with full-access admin tokens, one per line [default: not required]
     #[arg(long, env = "RUMOUR_ADMIN_TOKEN_FILE", value_name = "FILE")]
-    pub(crate) admin_token_file: Option<PathBuf>,
+    pub admin_token_file: Option<PathBuf>,
     /// File with read-only admin tokens, one per line; they cannot see cached values
     #[arg(long, env = "RUMOUR_ADMIN_READ_TOKEN_FILE", value_name = "FILE")]
-    pub(crate) admin_read_token_file: Option<PathBuf>,
+    pub admin_read_token_file: Option<PathBuf>,
     /// Host names that the admin port accepts, in addition to IP addresses and localhost
     #[arg(long, env = "RUMOUR_ADMIN_HOSTS", value_name = "NAME", value_delimiter = ',')]
-    pub(crate) admin_hosts: Vec<String>,
+    pub admin_hosts: Vec<String>,
     /// HTTPS certificate (PEM) for the admin port [default: no TLS]
     #[arg(long, env = "RUMOUR_ADMIN_CERT_FILE", value_name = "FILE")]
-    pub(crate) admin_cert_file: Option<PathBuf>,
+    pub admin_cert_file: Option<PathBuf>,
     /// Private key (PEM) for --admin-cert-file
     #[arg(long, env = "RUMOUR_ADMIN_CERT_KEY_FILE", value_name = "FILE")]
-    pub(crate) admin_cert_key_file: Option<PathBuf>,
+    pub admin_cert_key_file: Option<PathBuf>,
     /// Require admin clients to present a certificate from one of these CAs (PEM) [default: not required]
     #[arg(long, env = "RUMOUR_ADMIN_CA_FILE", value_name = "FILE")]
-    pub(crate) admin_ca_file: Option<PathBuf>,
+    pub admin_ca_file: Option<PathBuf>,
     /// TCP address that serves only /healthz, /readyz and /metrics, without authentication [default: off]
     #[arg(long, env = "RUMOUR_METRICS", value_name = "ADDR")]
-    pub(crate) metrics: Option<String>,
+    pub metrics: Option<String>,
     /// File with the cluster key from `rumour keygen`; keys on further lines are also accepted from peers
     #[arg(long, env = "RUMOUR_KEY_FILE", value_name = "FILE")]
-    pub(crate) key_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
     /// This node's certificate (PEM) from your own CA, instead of a cluster key
     #[arg(long, env = "RUMOUR_CERT_FILE", value_name = "FILE")]
-    pub(crate) cert_file: Option<PathBuf>,
+    pub cert_file: Option<PathBuf>,
     /// Private key (PEM) for --cert-file
     #[arg(long, env = "RUMOUR_CERT_KEY_FILE", value_name = "FILE")]
-    pub(crate) cert_key_file: Option<PathBuf>,
+    pub cert_key_file: Option<PathBuf>,
     /// CA certificates (PEM) for verifying peers
     #[arg(long, env = "RUMOUR_CA_FILE", value_name = "FILE")]
-    pub(crate) ca_file: Option<PathBuf>,
+    pub ca_file: Option<PathBuf>,
     /// Memory limit for entries, such as 512mb (decimal), 2gib (binary) or 60% of the cgroup or machine;
     /// connections and queues use additional memory [default: no limit]
     #[arg(long, env = "RUMOUR_MAX_MEMORY", value_name = "SIZE", value_parser = size_or_share)]
-    pub(crate) max_memory: Option<ByteSize>,
+    pub max_memory: Option<ByteSize>,
     /// Eviction policy at the memory limit: noeviction, allkeys-lru, allkeys-lfu or volatile-ttl [default:
     /// allkeys-lfu]
     #[arg(long, env = "RUMOUR_EVICTION", value_name = "POLICY")]
-    pub(crate) eviction: Option<EvictionPolicy>,
+    pub eviction: Option<EvictionPolicy>,
     /// Memory, in addition to --max-memory, for copies of frequently read keys that other nodes own [default:
     /// none]
     #[arg(long, env = "RUMOUR_NEAR_MEMORY", value_name = "SIZE", value_parser = size)]
-    pub(crate) near_memory: Option<ByteSize>,
+    pub near_memory: Option<ByteSize>,
     /// Folder for entries evicted from memory; the node discards its data there at each start [default: none]
     #[arg(long, env = "RUMOUR_DISK", value_name = "FOLDER")]
-    pub(crate) disk: Option<PathBuf>,
+    pub disk: Option<PathBuf>,
     /// Size limit for --disk, such as 20gb
     #[arg(long, env = "RUMOUR_MAX_DISK", value_name = "SIZE", value_parser = size)]
-    pub(crate) max_disk: Option<ByteSize>,
+    pub max_disk: Option<ByteSize>,
     /// Maximum bytes per second written to --disk, averaged over a minute [default: 100mb]
     #[arg(long, env = "RUMOUR_DISK_WRITE_RATE", value_name = "SIZE", value_parser = size)]
-    pub(crate) disk_write_rate: Option<ByteSize>,
+    pub disk_write_rate: Option<ByteSize>,
     /// How long a node must be down before other nodes take over its slots, such as 90s or 5m [default: 30s]
     #[arg(long, env = "RUMOUR_REBALANCE_AFTER", value_name = "TIME")]
-    pub(crate) rebalance_after: Option<humantime::Duration>,
+    pub rebalance_after: Option<humantime::Duration>,
     /// How long slots that lost a majority of their owners refuse quorum operations before the cluster
     /// accepts the loss of writes: 2m or more, or never [default: 5m]
     #[arg(long, env = "RUMOUR_ACCEPT_LOSS_AFTER", value_name = "TIME", value_parser = time_or_never)]
-    pub(crate) accept_loss_after: Option<Duration>,
+    pub accept_loss_after: Option<Duration>,
     /// The longest lease of a lock of the Rust API, from 1s to 1h; a new cluster grants none for that long
     /// [default: 60s]
     #[arg(long, env = "RUMOUR_LEASE_LIMIT", value_name = "TIME")]
-    pub(crate) lease_limit: Option<humantime::Duration>,
+    pub lease_limit: Option<humantime::Duration>,
     /// How many nodes with this cluster key can run at once; with that many members, a new cluster grants locks
     /// of the Rust API at once, and with half or fewer it starts no lock group
     #[arg(long, env = "RUMOUR_MAX_NODES", value_name = "N")]
-    pub(crate) max_nodes: Option<NonZeroUsize>,
+    pub max_nodes: Option<NonZeroUsize>,
     /// Maximum bytes per second for anti-entropy sync and for filling this node, such as 20mb [default:
     /// 256mb]
     #[arg(long, env = "RUMOUR_SYNC_RATE", value_name = "SIZE", value_parser = size)]
-    pub(crate) sync_rate: Option<ByteSize>,
+    pub sync_rate: Option<ByteSize>,
     /// Where to store snapshots, from which the cluster recovers after all nodes were down: a folder, or
     /// s3://bucket/prefix [default: none]
     #[arg(long, env = "RUMOUR_SNAPSHOTS", value_name = "PLACE")]
-    pub(crate) snapshots: Option<String>,
+    pub snapshots: Option<String>,
     /// Interval between snapshots, such as 15m; 0s takes them only on request [default: 1h]
     #[arg(long, env = "RUMOUR_SNAPSHOT_EVERY", value_name = "TIME")]
-    pub(crate) snapshot_every: Option<humantime::Duration>,
+    pub snapshot_every: Option<humantime::Duration>,
     /// Number of scheduled or requested snapshots to keep; up to the same number of shutdown snapshots is
     /// kept in addition [default: 3]
     #[arg(long, env = "RUMOUR_SNAPSHOT_KEEP", value_name = "N")]
-    pub(crate) snapshot_keep: Option<NonZeroUsize>,
+    pub snapshot_keep: Option<NonZeroUsize>,
     /// Also keep every snapshot that is younger than this, such as 24h [default: 0s]
     #[arg(long, env = "RUMOUR_SNAPSHOT_KEEP_FOR", value_name = "TIME")]
-    pub(crate) snapshot_keep_for: Option<humantime::Duration>,
+    pub snapshot_keep_for: Option<humantime::Duration>,
     /// File with a key from `rumour keygen` for encrypting snapshots
     #[arg(long, env = "RUMOUR_SNAPSHOT_KEY_FILE", value_name = "FILE")]
-    pub(crate) snapshot_key_file: Option<PathBuf>,
+    pub snapshot_key_file: Option<PathBuf>,
     /// Whether a snapshot is taken before this node stops [default: true]
     #[arg(long, env = "RUMOUR_SNAPSHOT_AT_STOP", value_name = "true|false", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
-    pub(crate) snapshot_at_stop: Option<bool>,
+    pub snapshot_at_stop: Option<bool>,
     /// After `rumour leave`, wait for SIGTERM instead of exiting; for supervisors that restart exited
     /// processes
     #[arg(long, env = "RUMOUR_STAY_AFTER_LEAVE", value_parser = BoolishValueParser::new())]
-    pub(crate) stay_after_leave: bool,
+    pub stay_after_leave: bool,
     /// File that `rumour leave` creates. While it exists the node does not start, so a reboot cannot make it a member again
     #[arg(long, env = "RUMOUR_LEFT_FILE", value_name = "FILE")]
-    pub(crate) left_file: Option<PathBuf>,
+    pub left_file: Option<PathBuf>,
     /// Send traces to this OpenTelemetry collector, such as `http://127.0.0.1:4318` [default: none]
     #[arg(long, env = "RUMOUR_OTLP", value_name = "URL")]
-    pub(crate) otlp: Option<String>,
+    pub otlp: Option<String>,
     /// Fraction of Redis commands that start a trace, from 0 to 1 [default: 0.001]
     #[arg(long, env = "RUMOUR_TRACE_SHARE", value_name = "SHARE", value_parser = share)]
-    pub(crate) trace_share: Option<f64>,
+    pub trace_share: Option<f64>,
     /// Log level, or a filter such as info,rumour=debug [default: info]
     #[arg(long, env = "RUMOUR_LOG", value_name = "FILTER")]
-    pub(crate) log: Option<String>,
+    pub log: Option<String>,
     /// Write log lines as JSON
     #[arg(long, env = "RUMOUR_LOG_JSON", value_parser = BoolishValueParser::new())]
-    pub(crate) log_json: bool,
+    pub log_json: bool,
     /// Namespaces, which can be set only in the configuration file
     #[arg(skip)]
-    pub(crate) namespaces: Vec<rumour::NamespaceSettings>,
+    pub namespaces: Vec<NamespaceSettings>,
     /// Sources of the namespaces, which can be set only in the configuration file
     #[arg(skip)]
-    pub(crate) sources: Vec<crate::cli::sources::SourceTable>,
+    pub sources: Vec<SourceTable>,
 }
 
 /// The scope of `SCAN`, `KEYS` and `RANDOMKEY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum RedisKeys {
+pub enum RedisKeys {
     Cluster,
     Node,
 }
@@ -227,6 +227,11 @@ fn replicas_help() -> String {
 
 fn weight(text: &str) -> Result<NonZeroU16, String> {
     text.parse().map_err(|_| format!("expected a whole number from 1 to {}", u16::MAX))
+}
+
+pub fn size(text: &str) -> Result<ByteSize, String> {
+    text.parse()
+        .map_err(|_| "expected a number of bytes, or a size with a unit such as 512mb or 2gib".to_owned())
 }
 
 fn size_or_share(text: &str) -> Result<ByteSize, String> {

@@ -6,14 +6,15 @@ use std::fs::OpenOptions;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rumour::{ClusterKey, text};
+use rumour_transport::ClusterKey;
 
-use super::Failure;
+use super::SettingsError;
+use crate::base::text;
 
 /// Reads a file as text. `what` describes its contents in error messages.
-pub(super) fn read(path: &Path, what: &str) -> Result<String, Failure> {
+pub fn read(path: &Path, what: &str) -> Result<String, SettingsError> {
     let failed = |error: &dyn std::fmt::Display| {
-        Failure::failed(format!("cannot read {what} from {}: {error}", path.display()))
+        SettingsError::failed(format!("cannot read {what} from {}: {error}", path.display()))
     };
     let note = || text::look_alike_note(&path.to_string_lossy());
     let bytes = std::fs::read(path).map_err(|error| failed(&format_args!("{error}{}", note())))?;
@@ -24,15 +25,17 @@ pub(super) fn read(path: &Path, what: &str) -> Result<String, Failure> {
 }
 
 /// Reads a file that holds exactly one key, in the format of `rumour keygen`.
-pub(super) fn read_key(path: &Path, what: &str) -> Result<ClusterKey, Failure> {
+pub fn read_key(path: &Path, what: &str) -> Result<ClusterKey, SettingsError> {
     match read_keys(path, what)? {
         (key, others) if others.is_empty() => Ok(key),
-        _ => Err(Failure::failed(format!("{} contains several keys: keep only {what}", path.display()))),
+        _ => {
+            Err(SettingsError::failed(format!("{} contains several keys: keep only {what}", path.display())))
+        }
     }
 }
 
 /// Reads a file of keys. Returns the first key and the keys on the following lines.
-pub(super) fn read_keys(path: &Path, what: &str) -> Result<(ClusterKey, Vec<ClusterKey>), Failure> {
+pub fn read_keys(path: &Path, what: &str) -> Result<(ClusterKey, Vec<ClusterKey>), SettingsError> {
     let parse =
         |(line, word): (usize, &str)| word.parse().map_err(|error| invalid_secret(path, line, word, error));
     let text = read(path, what)?;
@@ -41,7 +44,7 @@ pub(super) fn read_keys(path: &Path, what: &str) -> Result<(ClusterKey, Vec<Clus
 }
 
 /// Reads a file with one token per line.
-pub(super) fn read_tokens(path: &Path) -> Result<Vec<String>, Failure> {
+pub fn read_tokens(path: &Path) -> Result<Vec<String>, SettingsError> {
     let parse = |(line, word): (usize, &str)| match word.bytes().all(|byte| byte.is_ascii_graphic()) {
         true => Ok(word.to_owned()),
         false => Err(invalid_secret(
@@ -53,7 +56,7 @@ pub(super) fn read_tokens(path: &Path) -> Result<Vec<String>, Failure> {
     };
     let tokens: Vec<String> = words(&read(path, "the token file")?).map(parse).collect::<Result<_, _>>()?;
     match tokens.is_empty() {
-        true => Err(Failure::failed(format!(
+        true => Err(SettingsError::failed(format!(
             "{} contains no token: create one with `rumour keygen`",
             path.display()
         ))),
@@ -62,12 +65,12 @@ pub(super) fn read_tokens(path: &Path) -> Result<Vec<String>, Failure> {
 }
 
 /// Returns the error for an invalid key or token. The message does not quote `word`, which is a secret.
-fn invalid_secret(path: &Path, line: usize, word: &str, problem: impl std::fmt::Display) -> Failure {
-    Failure::failed(format!("{} line {line}: {problem}{}", path.display(), text::look_alike_note(word)))
+fn invalid_secret(path: &Path, line: usize, word: &str, problem: impl std::fmt::Display) -> SettingsError {
+    SettingsError::failed(format!("{} line {line}: {problem}{}", path.display(), text::look_alike_note(word)))
 }
 
 /// Makes a file created with `options` readable only by its owner.
-pub(super) fn private(options: &mut OpenOptions) -> &mut OpenOptions {
+pub fn private(options: &mut OpenOptions) -> &mut OpenOptions {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(options, 0o600);
     options
@@ -110,7 +113,7 @@ fn is_der(bytes: &[u8]) -> bool {
 
 /// Returns the single value in a file, without surrounding spaces and quotes. Spaces just inside plain quotes
 /// are also removed, for compatibility with 0.2.0.
-pub(super) fn word(file: &str) -> &str {
+pub fn word(file: &str) -> &str {
     let word = file.trim_matches(text::is_blank);
     let quoted = |quote: char| word.strip_prefix(quote)?.strip_suffix(quote);
     let typographic =
@@ -125,7 +128,7 @@ fn words(file: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// Logs a warning if a secret file is readable by users other than its owner.
-pub(super) fn warn_if_open(path: &Path, what: &str) {
+pub fn warn_if_open(path: &Path, what: &str) {
     #[cfg(unix)]
     if let Ok(about) = std::fs::metadata(path)
         // Allow group access to root-owned files: that is how root shares a secret with a service, as

@@ -5,12 +5,12 @@ mod cleanup;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
-use rumour::NamespaceSettings;
 use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
 use super::sources::SourceTable;
+use crate::config::NamespaceSettings;
 
 /// The keys that have no flag.
 pub(super) const TABLES: [&str; 2] = ["namespaces", "sources"];

@@ -5,42 +5,38 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use rumour::admin::AdminTokens;
-use rumour::door::{ClientLimits, DoorTls, TlsPem};
-use rumour::redis::{Password, RedisConfig, Users, UsersFile};
-
 use super::args::{RedisKeys, RunArgs};
 use super::watched_files::WatchedFiles;
-use super::{Failure, files, text_file};
-
-const DEFAULT_REDIS: &str = "127.0.0.1:6379";
-const DEFAULT_ADMIN: &str = "127.0.0.1:7480";
+use super::{SettingsError, text_file};
+use crate::admin::AdminTokens;
+use crate::door::{ClientLimits, DoorTls, TlsPem};
+use crate::redis::{Password, RedisConfig, Users, UsersFile};
 
 #[derive(Default)]
-pub(super) struct ClientPorts {
-    pub(super) redis: Option<RedisSetup>,
-    pub(super) admin: Option<AdminSetup>,
-    pub(super) metrics: Option<SocketAddr>,
+pub struct ClientPorts {
+    pub redis: Option<RedisSetup>,
+    pub admin: Option<AdminSetup>,
+    pub metrics: Option<SocketAddr>,
 }
 
-pub(super) struct RedisSetup {
-    pub(super) config: RedisConfig,
-    pub(super) keys: RedisKeys,
-    pub(super) users: Option<Users>,
-    pub(super) tls: Option<DoorTls>,
-    pub(super) limits: ClientLimits,
+pub struct RedisSetup {
+    pub config: RedisConfig,
+    pub keys: RedisKeys,
+    pub users: Option<Users>,
+    pub tls: Option<DoorTls>,
+    pub limits: ClientLimits,
 }
 
-pub(super) struct AdminSetup {
-    pub(super) addr: SocketAddr,
-    pub(super) tokens: AdminTokens,
-    pub(super) hosts: Vec<String>,
-    pub(super) tls: Option<DoorTls>,
+pub struct AdminSetup {
+    pub addr: SocketAddr,
+    pub tokens: AdminTokens,
+    pub hosts: Vec<String>,
+    pub tls: Option<DoorTls>,
 }
 
 impl RedisSetup {
     /// Returns a setup without authentication or TLS.
-    pub(super) fn at(addr: SocketAddr) -> Self {
+    pub fn at(addr: SocketAddr) -> Self {
         let config = RedisConfig { addr, ..RedisConfig::default() };
         Self {
             limits: ClientLimits::new(config.max_clients),
@@ -51,7 +47,7 @@ impl RedisSetup {
         }
     }
 
-    fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, Failure> {
+    fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, SettingsError> {
         Ok(Self {
             config: RedisConfig { addr, advertise: args.redis_advertise.clone(), ..RedisConfig::default() },
             keys: args.redis_keys.unwrap_or(RedisKeys::Cluster),
@@ -68,11 +64,11 @@ impl RedisSetup {
 
 impl AdminSetup {
     /// Returns a setup without authentication or TLS.
-    pub(super) fn at(addr: SocketAddr) -> Self {
+    pub fn at(addr: SocketAddr) -> Self {
         Self { addr, tokens: AdminTokens::default(), hosts: Vec::new(), tls: None }
     }
 
-    fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, Failure> {
+    fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, SettingsError> {
         let files = [&args.admin_cert_file, &args.admin_cert_key_file, &args.admin_ca_file];
         let tls = tls(("admin", "admin certificate"), files, watched)?;
         Ok(Self { addr, tokens: tokens(args, watched)?, hosts: args.admin_hosts.clone(), tls })
@@ -80,9 +76,14 @@ impl AdminSetup {
 }
 
 impl ClientPorts {
-    pub(super) fn of(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, Failure> {
-        let redis = address("redis", args.redis.as_deref().unwrap_or(DEFAULT_REDIS))?;
-        let admin = address("admin", args.admin.as_deref().unwrap_or(DEFAULT_ADMIN))?;
+    /// The last argument has the addresses of the Redis port and the admin port if the settings name none.
+    pub fn of(
+        args: &RunArgs,
+        watched: &mut WatchedFiles<'_>,
+        [redis, admin]: [&str; 2],
+    ) -> Result<Self, SettingsError> {
+        let redis = address("redis", args.redis.as_deref().unwrap_or(redis))?;
+        let admin = address("admin", args.admin.as_deref().unwrap_or(admin))?;
         Ok(Self {
             metrics: address("metrics", args.metrics.as_deref().unwrap_or("off"))?,
             redis: redis.map(|addr| RedisSetup::of(addr, args, watched)).transpose()?,
@@ -92,12 +93,12 @@ impl ClientPorts {
 }
 
 /// Parses the listen address of a port. Returns `None` for `off`.
-fn address(name: &str, text: &str) -> Result<Option<SocketAddr>, Failure> {
+fn address(name: &str, text: &str) -> Result<Option<SocketAddr>, SettingsError> {
     if text.eq_ignore_ascii_case("off") {
         return Ok(None);
     }
     let wrong = |_| {
-        Failure::usage(format!(
+        SettingsError::usage(format!(
             "--{name} {text:?}: expected an address such as 127.0.0.1:6379 or [::1]:6379; \"off\" disables \
              the port"
         ))
@@ -105,12 +106,9 @@ fn address(name: &str, text: &str) -> Result<Option<SocketAddr>, Failure> {
     text.parse().map(Some).map_err(wrong)
 }
 
-pub(super) fn wanted_clients(args: &RunArgs) -> usize {
-    args.redis_max_clients.map_or(RedisConfig::default().max_clients, Into::into)
-}
-
-pub(super) fn limits(args: &RunArgs) -> ClientLimits {
-    let mut limits = ClientLimits::new(files::reserve_client_files(wanted_clients(args)));
+pub fn limits(args: &RunArgs) -> ClientLimits {
+    let mut limits =
+        ClientLimits::new(args.redis_max_clients.map_or(RedisConfig::default().max_clients, Into::into));
     limits.connections_per_address = args.redis_max_clients_per_address;
     (limits.rate, limits.rate_per_address) = (args.redis_rate, args.redis_rate_per_address);
     limits
@@ -120,12 +118,12 @@ fn tls(
     (door, what): (&str, &'static str),
     files: [&Option<PathBuf>; 3],
     watched: &mut WatchedFiles<'_>,
-) -> Result<Option<DoorTls>, Failure> {
+) -> Result<Option<DoorTls>, SettingsError> {
     let (certificate, key, ca) = match files.map(Clone::clone) {
         [None, None, None] => return Ok(None),
         [Some(certificate), Some(key), ca] => (certificate, key, ca),
         _ => {
-            return Err(Failure::usage(format!(
+            return Err(SettingsError::usage(format!(
                 "TLS needs both --{door}-cert-file and --{door}-cert-key-file"
             )));
         }
@@ -139,18 +137,19 @@ fn tls(
     };
     let pem = read()?;
     let tls = DoorTls::new(&pem)
-        .map_err(|error| Failure::usage(format!("invalid TLS settings for --{door}: {error}")))?;
+        .map_err(|error| SettingsError::usage(format!("invalid TLS settings for --{door}: {error}")))?;
     let renewed = tls.clone();
     watched.watch(what, pem, read, move |pem| renewed.renew(pem).map_err(|error| error.to_string()));
     Ok(Some(tls))
 }
 
-fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>, Failure> {
+fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>, SettingsError> {
     match (args.redis_users_file.clone(), args.redis_password_file.clone()) {
         (None, None) => Ok(None),
         (Some(path), None) => {
             let users = Users::from_file(UsersOnDisk(path.clone()));
-            let users = users.map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
+            let users =
+                users.map_err(|error| SettingsError::usage(format!("{}: {error}", path.display())))?;
             let (loaded, known) = (users.clone(), users.clone());
             let load = move |_: &String| loaded.load().map_err(|error| error.to_string());
             watched.watch_shared(
@@ -176,17 +175,17 @@ fn users(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Option<Users>
             );
             Ok(Some(users))
         }
-        (Some(_), Some(_)) => Err(Failure::usage(
+        (Some(_), Some(_)) => Err(SettingsError::usage(
             "give either --redis-users-file or --redis-password-file; to set a password in the users file, \
              write `user default on >PASSWORD ~* &* +@all`",
         )),
     }
 }
 
-fn read_password(path: &Path) -> Result<String, Failure> {
+fn read_password(path: &Path) -> Result<String, SettingsError> {
     let text = text_file::read(path, "the Redis password")?;
     match text_file::word(&text).trim() {
-        "" => Err(Failure::failed(format!("the Redis password in {} is empty", path.display()))),
+        "" => Err(SettingsError::failed(format!("the Redis password in {} is empty", path.display()))),
         _ => Ok(text),
     }
 }
@@ -197,7 +196,7 @@ fn password(text: &str) -> Password {
     Password::new(text_file::word(text)).or(text.trim_end_matches(['\r', '\n']))
 }
 
-fn tokens(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<AdminTokens, Failure> {
+fn tokens(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<AdminTokens, SettingsError> {
     let (tokens, files) =
         (AdminTokens::default(), [args.admin_token_file.clone(), args.admin_read_token_file.clone()]);
     let read = move || {
@@ -217,7 +216,7 @@ fn tokens(args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<AdminTokens,
 struct UsersOnDisk(PathBuf);
 
 impl UsersOnDisk {
-    fn text(path: &Path) -> Result<String, Failure> {
+    fn text(path: &Path) -> Result<String, SettingsError> {
         text_file::read(path, "the users file")
     }
 
@@ -239,7 +238,7 @@ impl UsersOnDisk {
 
 impl UsersFile for UsersOnDisk {
     fn read(&self) -> Result<String, String> {
-        Self::text(&self.0).map_err(Failure::into_text)
+        Self::text(&self.0).map_err(SettingsError::into_text)
     }
 
     fn write(&self, text: &str) -> Result<(), String> {

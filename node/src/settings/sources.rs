@@ -4,20 +4,20 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use rumour::source::{Objects, Source, SqlTable};
 use serde::Deserialize;
 
-use super::{Failure, text_file};
+use super::{SettingsError, text_file};
+use crate::source::Source;
 
 const TIME_LIMIT: Duration = Duration::from_secs(5);
 const DELAY: Duration = Duration::from_secs(1);
 
 #[derive(PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct SourceTable {
-    pub(super) namespace: String,
+pub struct SourceTable {
+    pub namespace: String,
     url: Option<String>,
-    pub(super) url_file: Option<PathBuf>,
+    pub url_file: Option<PathBuf>,
     table: Option<String>,
     key_column: Option<String>,
     value_column: Option<String>,
@@ -30,7 +30,7 @@ pub(crate) struct SourceTable {
 }
 
 impl SourceTable {
-    pub(super) fn open(&self) -> Result<Source, Failure> {
+    pub fn open(&self) -> Result<Source, SettingsError> {
         let url = match (&self.url, &self.url_file) {
             (Some(url), None) => url.trim().to_owned(),
             (None, Some(path)) => text_file::word(&text_file::read(path, "the URL of a source")?).to_owned(),
@@ -47,16 +47,9 @@ impl SourceTable {
             Some(_) if write == "behind" && self.stamp_column.is_none() => {
                 return Err(self.wrong("write = \"behind\" needs a stamp_column of bytea or BLOB"));
             }
-            Some(table) => Source::new(self.sql(&url, table, time_limit)?),
+            Some(table) => self.sql(&url, table, time_limit)?,
             None if is_sql || names_columns => return Err(self.wrong("the setting `table` is required")),
-            None => {
-                // A missing folder is not a usage error, because it may be mounted later.
-                let is_folder = !url.contains("://") || url.starts_with("file:");
-                let objects = Objects::open(&url).map_err(|error| {
-                    if is_folder { Failure::failed(self.about(error)) } else { self.wrong(error) }
-                })?;
-                Source::new(if write == "behind" { objects.stamped() } else { objects })
-            }
+            None => self.objects(&url, write == "behind")?,
         };
         let source = source.time_limit(time_limit);
         match write.as_str() {
@@ -79,16 +72,39 @@ impl SourceTable {
         }
     }
 
-    fn sql(&self, url: &str, table: &str, time_limit: Duration) -> Result<SqlTable, Failure> {
+    #[cfg(feature = "sql")]
+    fn sql(&self, url: &str, table: &str, time_limit: Duration) -> Result<Source, SettingsError> {
+        use crate::source::SqlTable;
+
         // Use a slightly shorter limit, so that the database's own error arrives first.
         let table =
             SqlTable::new(url, table).map_err(|error| self.wrong(error))?.time_limit(time_limit.mul_f64(0.9));
         let table = self.key_column.iter().fold(table, SqlTable::key_column);
         let table = self.value_column.iter().fold(table, SqlTable::value_column);
-        Ok(self.stamp_column.iter().fold(table, SqlTable::stamp_column))
+        Ok(Source::new(self.stamp_column.iter().fold(table, SqlTable::stamp_column)))
     }
 
-    fn time(&self, name: &str, text: Option<&str>, default: Duration) -> Result<Duration, Failure> {
+    #[cfg(not(feature = "sql"))]
+    fn sql(&self, _: &str, _: &str, _: Duration) -> Result<Source, SettingsError> {
+        Err(self.wrong("a table needs rumour's feature `sql`"))
+    }
+
+    #[cfg(feature = "objects")]
+    fn objects(&self, url: &str, is_stamped: bool) -> Result<Source, SettingsError> {
+        // A missing folder is not a usage error, because it may be mounted later.
+        let is_folder = !url.contains("://") || url.starts_with("file:");
+        let objects = crate::source::Objects::open(url).map_err(|error| {
+            if is_folder { SettingsError::failed(self.about(error)) } else { self.wrong(error) }
+        })?;
+        Ok(Source::new(if is_stamped { objects.stamped() } else { objects }))
+    }
+
+    #[cfg(not(feature = "objects"))]
+    fn objects(&self, _: &str, _: bool) -> Result<Source, SettingsError> {
+        Err(self.wrong("a folder or a bucket needs rumour's feature `objects`"))
+    }
+
+    fn time(&self, name: &str, text: Option<&str>, default: Duration) -> Result<Duration, SettingsError> {
         let parse = |text: &str| {
             humantime::parse_duration(&text.trim().to_ascii_lowercase())
                 .map_err(|error| self.wrong(format_args!("{name} {text:?}: {error}")))
@@ -96,8 +112,8 @@ impl SourceTable {
         text.map_or(Ok(default), parse)
     }
 
-    fn wrong(&self, problem: impl fmt::Display) -> Failure {
-        Failure::usage(self.about(problem))
+    fn wrong(&self, problem: impl fmt::Display) -> SettingsError {
+        SettingsError::usage(self.about(problem))
     }
 
     fn about(&self, problem: impl fmt::Display) -> String {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
@@ -15,14 +15,14 @@ use serde::Serialize;
 
 use super::args::RunArgs;
 use super::config_file::{ConfigFile, TABLES};
-use super::{Failure, text_file};
+use super::{SettingsError, text_file};
 
 const DEFAULT_PATH: &str = "rumour.toml";
 
 /// The origin of a setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Source {
+pub enum Source {
     Flag,
     Environment,
     File,
@@ -30,15 +30,15 @@ pub(super) enum Source {
 
 /// Unparsed setting values and their origins, by key.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Written(pub(super) BTreeMap<String, (Vec<OsString>, Source)>);
+pub struct Written(pub BTreeMap<String, (Vec<OsString>, Source)>);
 
-pub(super) struct Settings {
-    pub(super) args: RunArgs,
-    pub(super) written: Written,
+pub struct Merged {
+    pub args: RunArgs,
+    pub written: Written,
 }
 
 /// Returns the flags of `rumour run`, changed so that each takes a value and ignores the environment.
-pub(super) fn definitions() -> Command {
+pub fn definitions() -> Command {
     RunArgs::augment_args(Command::new("run").no_binary_name(true)).mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => arg.action(ArgAction::Set).default_value("false").env(Resettable::Reset),
         _ => arg.env(Resettable::Reset),
@@ -47,7 +47,7 @@ pub(super) fn definitions() -> Command {
 
 impl Written {
     /// Collects the node settings that a command received from flags and the environment.
-    pub(super) fn by(matches: &ArgMatches) -> Self {
+    pub fn by(matches: &ArgMatches) -> Self {
         let given = |arg: &Arg| {
             let key = arg.get_id().as_str();
             let values = matches.try_get_raw(key).ok()??.map(OsString::from).collect();
@@ -60,8 +60,22 @@ impl Written {
         Self(definitions().get_arguments().filter_map(given).collect())
     }
 
+    /// Collects the node settings from environment variables. Empty variables count as unset.
+    pub(super) fn in_variables(variable: impl Fn(&OsStr) -> Option<OsString>) -> Result<Self, SettingsError> {
+        let mut all = Self::default();
+        for arg in RunArgs::augment_args(Command::new("run")).get_arguments() {
+            let Some(name) = arg.get_env() else { continue };
+            let Some(value) = variable(name).filter(|value| !value.is_empty()) else { continue };
+            let one = Self([(arg.get_id().to_string(), (vec![value], Source::Environment))].into());
+            one.parse()
+                .map_err(|why| SettingsError::usage(format!("{} is invalid: {why}", name.display())))?;
+            all.0.extend(one.0);
+        }
+        Ok(all)
+    }
+
     /// Reads the configuration file and merges its current settings with these.
-    pub(super) fn complete(&self) -> Result<Settings, Failure> {
+    pub fn complete(&self) -> Result<Merged, SettingsError> {
         let named = self.0.get("config").and_then(|(values, _)| values.first()).map(PathBuf::from);
         match named.or_else(|| Some(PathBuf::from(DEFAULT_PATH)).filter(|path| path.exists())) {
             Some(path) => self.with_file(&text_file::read(&path, "the configuration")?, &path),
@@ -69,16 +83,17 @@ impl Written {
         }
     }
 
-    fn with_file(&self, text: &str, path: &Path) -> Result<Settings, Failure> {
-        let wrong = |(line, problem)| Failure::usage(format!("{} line {line}: {problem}", path.display()));
+    fn with_file(&self, text: &str, path: &Path) -> Result<Merged, SettingsError> {
+        let wrong =
+            |(line, problem)| SettingsError::usage(format!("{} line {line}: {problem}", path.display()));
         let (file, mut written) = (ConfigFile::parse(text).map_err(wrong)?, self.clone());
         for (key, value, line) in &file.entries {
             let values = values_of(key, value).map_err(|problem| wrong((*line, problem)))?;
             written.0.entry(key.clone()).or_insert((values, Source::File));
         }
-        let args =
-            RunArgs::from_arg_matches(&written.parse().map_err(Failure::usage)?).map_err(Failure::usage)?;
-        Ok(Settings { args: RunArgs { namespaces: file.namespaces, sources: file.sources, ..args }, written })
+        let args = RunArgs::from_arg_matches(&written.parse().map_err(SettingsError::usage)?)
+            .map_err(SettingsError::usage)?;
+        Ok(Merged { args: RunArgs { namespaces: file.namespaces, sources: file.sources, ..args }, written })
     }
 
     fn parse(&self) -> Result<ArgMatches, String> {
@@ -103,7 +118,7 @@ impl Written {
     }
 
     /// Returns the keys whose values differ in `other`.
-    pub(super) fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
+    pub fn differences<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
         let values = |written: &'a Self, key: &str| written.0.get(key).map(|(values, _)| values);
         let keys = self.0.keys().chain(other.0.keys().filter(|key| !self.0.contains_key(*key)));
         keys.filter(|key| values(self, key) != values(other, key)).map(String::as_str).collect()
@@ -111,11 +126,11 @@ impl Written {
 }
 
 /// Returns the settings allowed in the configuration file, apart from its tables.
-pub(super) fn keys(definitions: &Command) -> impl Iterator<Item = &Arg> {
+pub fn keys(definitions: &Command) -> impl Iterator<Item = &Arg> {
     definitions.get_arguments().filter(|arg| arg.get_id() != "config")
 }
 
-pub(super) fn is_list(arg: &Arg) -> bool {
+pub fn is_list(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::Append)
 }
 
@@ -152,7 +167,7 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
     };
     // Try the original case before lower case: names and paths are case-sensitive, and `1M` is not `1m`.
     let lower = values.iter().map(|value| value.to_ascii_lowercase()).collect();
-    let note = rumour::text::look_alike_note(&values.join("".as_ref()).to_string_lossy());
+    let note = crate::base::text::look_alike_note(&values.join("".as_ref()).to_string_lossy());
     parse(values).or_else(|why| parse(lower).map_err(|_| format!("{key} is invalid: {why}{note}")))
 }
 
@@ -161,13 +176,16 @@ mod tests {
     use std::time::Duration;
 
     use bytesize::ByteSize;
-    use rumour::{Consistency, NamespaceSettings};
 
     use super::*;
+    use crate::{Consistency, NamespaceSettings};
 
     fn merge(flags: &[&str], text: &str) -> Result<RunArgs, String> {
         let written = Written::by(&definitions().get_matches_from(flags));
-        written.with_file(text, Path::new("r.toml")).map(|settings| settings.args).map_err(Failure::into_text)
+        written
+            .with_file(text, Path::new("r.toml"))
+            .map(|settings| settings.args)
+            .map_err(SettingsError::into_text)
     }
 
     #[test]

@@ -3,44 +3,50 @@
 //! Contents are polled and compared, because files can be replaced in too many ways for change notifications
 //! to be reliable.
 
-use super::Failure;
+use std::time::Duration;
+
+use super::SettingsError;
+
+/// The interval at which the files are polled.
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A list of watchers. On each poll, a watcher reads its files and applies their contents if they changed.
 #[derive(Default)]
-pub(super) struct WatchedFiles<'a>(Vec<Box<dyn FnMut() + 'a>>);
+pub struct WatchedFiles<'a>(Vec<Box<dyn FnMut() + Send + 'a>>);
 
 impl<'a> WatchedFiles<'a> {
     /// Calls `take` whenever `read` returns contents that differ from those in use, initially `used`. `what`
     /// names the files in the log.
-    pub(super) fn watch<T: Clone + PartialEq + 'a>(
+    pub fn watch<T: Clone + PartialEq + Send + 'a>(
         &mut self,
         what: &'static str,
         used: T,
-        read: impl Fn() -> Result<T, Failure> + 'a,
-        take: impl Fn(&T) -> Result<(), String> + 'a,
+        read: impl Fn() -> Result<T, SettingsError> + Send + 'a,
+        take: impl Fn(&T) -> Result<(), String> + Send + 'a,
     ) {
         let mut looks = Looks { last: Ok(used.clone()), used };
-        self.0.push(Box::new(move || tell(what, looks.take(read().map_err(Failure::into_text), &take))));
+        self.0
+            .push(Box::new(move || tell(what, looks.take(read().map_err(SettingsError::into_text), &take))));
     }
 
     /// Like `watch`, for files that other code also loads or writes. `used` returns the contents that it last
     /// loaded or wrote.
-    pub(super) fn watch_shared<T: Clone + PartialEq + 'a>(
+    pub fn watch_shared<T: Clone + PartialEq + Send + 'a>(
         &mut self,
         what: &'static str,
-        used: impl Fn() -> T + 'a,
-        read: impl Fn() -> Result<T, Failure> + 'a,
-        take: impl Fn(&T) -> Result<(), String> + 'a,
+        used: impl Fn() -> T + Send + 'a,
+        read: impl Fn() -> Result<T, SettingsError> + Send + 'a,
+        take: impl Fn(&T) -> Result<(), String> + Send + 'a,
     ) {
         let mut looks = Looks { last: Ok(used()), used: used() };
         self.0.push(Box::new(move || {
-            let found = read().map_err(Failure::into_text);
+            let found = read().map_err(SettingsError::into_text);
             looks.used = used();
             tell(what, looks.take(found, &take));
         }));
     }
 
-    pub(super) fn look(&mut self) {
+    pub fn look(&mut self) {
         self.0.iter_mut().for_each(|look| look());
     }
 }

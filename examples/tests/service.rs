@@ -1,0 +1,137 @@
+//! Runs three replicas of the example service, and kills one under load.
+
+#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
+#![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+struct Replica {
+    process: Mutex<Child>,
+    http: String,
+    peer: String,
+    is_killed: AtomicBool,
+}
+
+struct Response {
+    head: String,
+    body: String,
+}
+
+impl Replica {
+    fn start(name: &str, key: &Path, seed: Option<&Self>) -> Self {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_service"));
+        command.env("RUMOUR_NAME", name).env("RUMOUR_KEY_FILE", key).env("RUMOUR_LISTEN", "127.0.0.1:0");
+        command.env("SHOP_LISTEN", "127.0.0.1:0").envs(seed.map(|seed| ("RUMOUR_SEEDS", &seed.peer)));
+        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
+        let line = BufReader::new(process.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let (http, peer) =
+            line.strip_prefix("serving http://").unwrap().split_once(" with the peer address ").unwrap();
+        Self { process: process.into(), http: http.into(), peer: peer.into(), is_killed: false.into() }
+    }
+
+    /// Returns the response if its status is 200.
+    fn ask(&self, request: &str, cookie: &str) -> Option<Response> {
+        let (mut stream, mut text) = (TcpStream::connect(&self.http).ok()?, String::new());
+        stream.set_read_timeout(Some(PATIENCE)).ok()?;
+        let request =
+            format!("{request} HTTP/1.1\r\nhost: shop\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).ok()?;
+        stream.read_to_string(&mut text).ok()?;
+        let (head, body) = text.strip_prefix("HTTP/1.1 200")?.split_once("\r\n\r\n")?;
+        Some(Response { head: head.to_owned(), body: body.to_owned() })
+    }
+
+    fn has_cached(&self, path: &str) -> bool {
+        self.ask(&format!("GET {path}"), "").unwrap().head.contains("rumour; hit")
+    }
+
+    fn kill(&self) {
+        self.is_killed.store(true, SeqCst);
+        let mut process = self.process.lock().unwrap();
+        // It may have ended already.
+        let _ = process.kill().and_then(|()| process.wait());
+    }
+}
+
+impl Drop for Replica {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+fn wait_for(what: &str, holds: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "{what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Uses the replicas in turn, until it has placed ten orders after one of them was killed.
+fn shop(replicas: &[Replica], orders: &Mutex<BTreeSet<u64>>) {
+    let (began, mut cookie, mut items, mut late_orders) = (Instant::now(), String::new(), 0, 0);
+    for (turn, replica) in
+        replicas.iter().cycle().enumerate().filter(|(_, replica)| !replica.is_killed.load(SeqCst))
+    {
+        assert!(began.elapsed() < PATIENCE, "orders have stopped");
+        let page = replica.ask(&format!("GET /products/{turn}"), &cookie);
+        let is_right = page.is_some_and(|page| page.body.starts_with(&format!("Product {turn}\n")));
+        assert!(is_right || replica.is_killed.load(SeqCst), "a living replica did not serve a page");
+        if let Some(cart) = replica.ask("POST /cart", &cookie) {
+            let count = cart.body.parse().unwrap();
+            assert!(count > items, "the cart went from {items} to {count} items");
+            items = count;
+            cookie = cart.head.split("set-cookie: ").nth(1).unwrap().split(';').next().unwrap().to_owned();
+        }
+        let is_late = replicas[0].is_killed.load(SeqCst);
+        if let Some(order) = replica.ask("POST /orders", &cookie) {
+            let is_new = orders.lock().unwrap().insert(order.body.parse().unwrap());
+            assert!(is_new, "two orders have the number {}", order.body);
+            late_orders += usize::from(is_late);
+        }
+        if late_orders >= 10 {
+            return assert!(items >= 10, "the cart has {items} items");
+        }
+    }
+}
+
+#[test]
+fn pages_sessions_and_the_lock_survive_the_loss_of_a_replica() {
+    let folder = tempfile::tempdir().unwrap();
+    let key = folder.path().join("cluster.key");
+    std::fs::write(&key, rumour::ClusterKey::generate().unwrap().to_string()).unwrap();
+    let first = Replica::start("a", &key, None);
+    let [second, third] = ["b", "c"].map(|name| Replica::start(name, &key, Some(&first)));
+    let replicas = [first, second, third];
+    wait_for("all are ready", || {
+        replicas.iter().all(|replica| replica.ask("GET /readyz?caught-up", "").is_some())
+    });
+    wait_for("all vote", || {
+        replicas[0].ask("POST /orders", "").is_some()
+            && replicas
+                .iter()
+                .all(|replica| replica.ask("GET /metrics", "").unwrap().body.contains("lock_voters 3"))
+    });
+
+    let orders = Mutex::default();
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| shop(&replicas, &orders));
+        }
+        wait_for("orders are placed", || orders.lock().unwrap().len() >= 30);
+        replicas[0].kill();
+    });
+
+    wait_for("a page is shared", || replicas[1..].iter().all(|replica| replica.has_cached("/products/1")));
+    replicas[1].ask("POST /sale", "").unwrap();
+    wait_for("the page is purged on the other replica", || !replicas[2].has_cached("/products/1"));
+}

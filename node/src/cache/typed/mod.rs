@@ -1,0 +1,334 @@
+//! Values of one type under one prefix.
+
+mod format;
+
+use std::fmt::Display;
+use std::future::Future;
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use super::loading::{keeping_error, load_directly};
+use super::{Cache, Loaded, SetManyRequest, SetRequest, change};
+use crate::codec::envelope::{Options, Unusable};
+use crate::codec::{Decode, Encode, Json};
+use crate::engine::{Access, Engine, Levels};
+use crate::error::{CacheError, LoadError};
+use format::Migration;
+
+/// A typed view of the keys with one prefix, returned by [`Cache::typed`].
+///
+/// By default, values are stored as plain JSON. [`codec`](Self::codec), [`compression`](Self::compression),
+/// [`checksum`](Self::checksum) and [`version`](Self::version) change that. A value that is damaged or does not
+/// decode as `T` is treated as missing. Such values are logged and counted in
+/// [`undecodable`](crate::status::NamespaceStats::undecodable).
+///
+/// ```
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let node = rumour::Node::builder()
+/// #     .name("doc").cluster_key(rumour::ClusterKey::generate()?).listen("127.0.0.1:0").start().await?;
+/// # let cache = node.cache();
+/// use std::time::Duration;
+///
+/// #[derive(Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+/// struct User {
+///     name: String,
+/// }
+///
+/// let users = cache.typed::<User>("user:");
+/// let ada = User { name: "ada".into() };
+/// users.set("42", &ada)?.ttl(Duration::from_secs(300)).await?;
+/// assert_eq!(users.get("42").await?, Some(ada));
+/// assert_eq!(cache.get("user:42").await?.as_deref(), Some(&br#"{"name":"ada"}"#[..]));
+/// # Ok(())
+/// # }
+/// ```
+pub struct TypedCache<T, C = Json> {
+    cache: Cache,
+    prefix: Bytes,
+    codec: Arc<C>,
+    options: Options,
+    migrations: Vec<Migration<T>>,
+    values: PhantomData<fn(T) -> T>,
+}
+
+impl Cache {
+    /// Returns a handle to the values of type `T` whose keys start with `prefix`, without reading or writing
+    /// them. See [`TypedCache`].
+    #[must_use]
+    pub fn typed<T>(&self, prefix: impl Into<Bytes>) -> TypedCache<T> {
+        let (codec, options, migrations) = (Arc::new(Json), Options::default(), Vec::new());
+        TypedCache {
+            cache: self.clone(),
+            prefix: prefix.into(),
+            codec,
+            options,
+            migrations,
+            values: PhantomData,
+        }
+    }
+}
+
+impl<T, C> Clone for TypedCache<T, C> {
+    fn clone(&self) -> Self {
+        let (cache, prefix) = (self.cache.clone(), self.prefix.clone());
+        Self { cache, prefix, codec: self.codec.clone(), migrations: self.migrations.clone(), ..*self }
+    }
+}
+
+impl<T, C> TypedCache<T, C> {
+    /// Returns a copy of this handle with a different consistency level. See [`Cache::with`].
+    #[must_use]
+    pub fn with(&self, levels: impl Into<Levels>) -> Self {
+        Self { cache: self.cache.with(levels), ..self.clone() }
+    }
+
+    /// Deletes a value, and returns whether there was one.
+    ///
+    /// # Errors
+    /// Fails like [`Cache::delete`].
+    pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, CacheError> {
+        self.cache.delete(self.full(key)).await
+    }
+
+    /// Deletes several values, and returns how many of them existed.
+    ///
+    /// # Errors
+    /// Fails like [`Cache::remove_many`].
+    pub async fn remove_many<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<usize, CacheError> {
+        self.cache.remove_many(keys.into_iter().map(|key| self.full(key))).await
+    }
+
+    fn full(&self, key: impl AsRef<[u8]>) -> Bytes {
+        [&self.prefix, key.as_ref()].concat().into()
+    }
+}
+
+impl<T, C: Decode<T>> TypedCache<T, C> {
+    /// Returns a value, or `None` if it is missing or does not decode as `T`.
+    ///
+    /// # Errors
+    /// Fails like [`Cache::get`].
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, CacheError> {
+        let mut full = SmallVec::<[u8; 64]>::from_slice(&self.prefix);
+        full.extend_from_slice(key.as_ref());
+        if self.cache.engine.has_sources() {
+            return Ok(Box::pin(self.decoded(&[Bytes::copy_from_slice(&full)])).await?.pop().flatten());
+        }
+        let value = self.cache.cached(&full).await?.and_then(|stored| self.decode(&full, &stored).ok());
+        self.cache.engine.count_lookup(&full, value.is_some());
+        Ok(value)
+    }
+
+    /// Returns several values in the order of their keys. See [`Cache::get_many`].
+    ///
+    /// # Errors
+    /// Fails like [`Cache::get_many`].
+    pub async fn get_many<K: AsRef<[u8]>>(
+        &self,
+        keys: impl IntoIterator<Item = K>,
+    ) -> Result<Vec<Option<T>>, CacheError> {
+        self.decoded(&keys.into_iter().map(|key| self.full(key)).collect::<Vec<_>>()).await
+    }
+
+    async fn decoded(&self, keys: &[Bytes]) -> Result<Vec<Option<T>>, CacheError> {
+        let found = self.cache.fetch_many(keys).await?;
+        let were_cached: Vec<bool> = found.iter().map(Option::is_some).collect();
+        let found = self.cache.complete(keys, found).await?;
+        let decode = |((key, value), was_cached): ((&Bytes, Option<Bytes>), bool)| {
+            let value = value.and_then(|value| self.decode(key, &value).ok());
+            self.cache.engine.count_lookup(key, was_cached && value.is_some());
+            value
+        };
+        Ok(keys.iter().zip(found).zip(were_cached).map(decode).collect())
+    }
+}
+
+enum BeforeLoad<T> {
+    Hit(T),
+    Load,
+    /// The value belongs to a later release, and must stay.
+    TooNew,
+}
+
+impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
+    /// Returns a value, calling `load` if it is missing or does not decode as `T`:
+    /// `users.get_with("42", || database.user(42)).await?`. `load` may return a `T` or an `Option<T>`. See
+    /// [`Cache::get_with`].
+    ///
+    /// # Errors
+    /// Fails like [`Cache::get_with`].
+    pub async fn get_with<F, L, E>(
+        &self,
+        key: impl AsRef<[u8]>,
+        load: impl FnOnce() -> F,
+    ) -> Result<Option<T>, CacheError>
+    where
+        F: Future<Output = Result<L, E>>,
+        L: Into<Option<T>>,
+        E: Display,
+    {
+        self.get_with_options(key, load, |loaded, _| loaded).await
+    }
+
+    /// Like [`get_with`](Self::get_with), but returns the error of this caller's loader as it is.
+    ///
+    /// ```
+    /// # async fn example(cache: &rumour::Cache) -> Result<(), rumour::LoadError<std::num::ParseIntError>> {
+    /// let answer = cache.typed::<u32>("number:").try_get_with("answer", async || "42".parse::<u32>()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like [`Cache::try_get_with`].
+    pub async fn try_get_with<F, L, E>(
+        &self,
+        key: impl AsRef<[u8]>,
+        load: impl FnOnce() -> F,
+    ) -> Result<Option<T>, LoadError<E>>
+    where
+        F: Future<Output = Result<L, E>>,
+        L: Into<Option<T>>,
+        E: Display,
+    {
+        self.try_get_with_options(key, load, |loaded, _| loaded).await
+    }
+
+    /// Like [`get_with_options`](Self::get_with_options), but returns the error of this caller's loader as it is.
+    ///
+    /// ```
+    /// # async fn example(cache: &rumour::Cache) -> Result<(), rumour::LoadError<std::num::ParseIntError>> {
+    /// let numbers = cache.typed::<u32>("number:");
+    /// numbers.try_get_with_options("answer", async || "42".parse::<u32>(), |loaded, _| loaded.tags(["facts"])).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like [`Cache::try_get_with`].
+    pub async fn try_get_with_options<F, L, E>(
+        &self,
+        key: impl AsRef<[u8]>,
+        load: impl FnOnce() -> F,
+        options: impl FnOnce(Loaded, Option<&T>) -> Loaded,
+    ) -> Result<Option<T>, LoadError<E>>
+    where
+        F: Future<Output = Result<L, E>>,
+        L: Into<Option<T>>,
+        E: Display,
+    {
+        let mut own = None;
+        let loaded = self.get_with_options(key, || keeping_error(load(), &mut own), options).await;
+        loaded.map_err(|error| own.map_or(LoadError::Cache(error), LoadError::Loader))
+    }
+
+    /// Like [`get_with`](Self::get_with), but `options` receives the loaded value and sets how it is cached:
+    /// `users.get_with_options("42", || database.user(42), |loaded, _| loaded.tags(["team:7"])).await?`.
+    ///
+    /// # Errors
+    /// Fails like [`Cache::get_with`].
+    pub async fn get_with_options<F, L, E>(
+        &self,
+        key: impl AsRef<[u8]>,
+        load: impl FnOnce() -> F,
+        options: impl FnOnce(Loaded, Option<&T>) -> Loaded,
+    ) -> Result<Option<T>, CacheError>
+    where
+        F: Future<Output = Result<L, E>>,
+        L: Into<Option<T>>,
+        E: Display,
+    {
+        let key = self.full(key);
+        let mut load = Some(async || {
+            let value: Option<T> = load().await.map_err(|error| error.to_string())?.into();
+            let encoded = value.as_ref().map(|value| self.encode(&key, value)).transpose();
+            Ok::<_, String>(options(encoded.map_err(|error| error.to_string())?.into(), value.as_ref()))
+        });
+        let decode = |stored: Option<Bytes>| stored.map(|stored| self.decode(&key, &stored)).transpose();
+        let shares = match self.before_load(&key).await {
+            Ok(BeforeLoad::Hit(value)) => return Ok(Some(value)),
+            Ok(next) => matches!(next, BeforeLoad::Load),
+            Err(error) if self.cache.bypasses(&error) => false,
+            Err(error) => return Err(error),
+        };
+        if shares {
+            match self.cache.share_load(&key, &mut load).await.map(decode) {
+                Ok(Ok(value)) => return Ok(value),
+                Err(error) if load.is_none() || !self.cache.bypasses(&error) => return Err(error),
+                // The cache is unavailable, or another release has loaded the value.
+                _ => {}
+            }
+        }
+        let undecodable = || CacheError::LoadFailed { reason: "the value cannot be decoded".to_owned() };
+        decode(load_directly(load.ok_or_else(undecodable)?).await?).map_err(|_| undecodable())
+    }
+
+    /// Decides what `get_with` does about the cached value of a key.
+    async fn before_load(&self, key: &Bytes) -> Result<BeforeLoad<T>, CacheError> {
+        let Some(present) = self.cache.cached(key).await? else { return Ok(BeforeLoad::Load) };
+        let engine = &self.cache.engine;
+        match self.decode(key, &present) {
+            Ok(_) if engine.is_due_for_refresh(key) => return Ok(BeforeLoad::Load),
+            Ok(value) => {
+                engine.count_lookup(key, true);
+                return Ok(BeforeLoad::Hit(value));
+            }
+            Err(Unusable::TooNew) => {
+                engine.count_lookup(key, false);
+                return Ok(BeforeLoad::TooNew);
+            }
+            Err(Unusable::Undecodable(_)) => {}
+        }
+        self.remove_undecodable(key, present).await.map(|()| BeforeLoad::Load)
+    }
+
+    /// Deletes an undecodable value, which `get_with` would otherwise treat as a hit. Does nothing if the
+    /// value was replaced in the meantime.
+    async fn remove_undecodable(&self, key: &Bytes, present: Bytes) -> Result<(), CacheError> {
+        let remove = |engine: &Engine| {
+            engine.write(key, |key| {
+                let is_it = key.view().and_then(|view| view.text()) == Some(present);
+                is_it && key.delete()
+            })
+        };
+        change(&self.cache.engine, key, Access::Write, remove).await.map(drop)
+    }
+}
+
+impl<T, C: Encode<T>> TypedCache<T, C> {
+    /// Sets a value: `users.set("42", &user)?.ttl(ttl).await?`, with the options of [`Cache::set`].
+    ///
+    /// # Errors
+    /// [`CacheError::Unencodable`] if the value cannot be encoded, for instance a map with non-string
+    /// keys as JSON. Nothing is written in that case.
+    pub fn set(&self, key: impl AsRef<[u8]>, value: &T) -> Result<SetRequest<'_>, CacheError> {
+        let key = self.full(key);
+        let stored = self.encode(&key, value)?;
+        Ok(self.cache.set(key, stored))
+    }
+
+    /// Sets several values, with the options of [`Cache::set_many`].
+    ///
+    /// # Errors
+    /// Fails like [`set`](Self::set), in which case nothing is written.
+    pub fn set_many<'a, K: AsRef<[u8]>>(
+        &self,
+        entries: impl IntoIterator<Item = (K, &'a T)>,
+    ) -> Result<SetManyRequest<'_>, CacheError>
+    where
+        T: 'a,
+    {
+        let entry = |(key, value): (K, &T)| {
+            let key = self.full(key);
+            self.encode(&key, value).map(|stored| (key, stored))
+        };
+        Ok(self.cache.set_many(entries.into_iter().map(entry).collect::<Result<Vec<_>, CacheError>>()?))
+    }
+}

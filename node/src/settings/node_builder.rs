@@ -1,0 +1,159 @@
+//! Turns the settings into a node builder.
+
+use super::args::RunArgs;
+use super::{SettingsError, text_file};
+use crate::builder::NodeBuilder;
+use crate::config::Tuning;
+use crate::node::Node;
+use crate::report::status::warnings::no_memory_limit;
+use crate::snapshot::SnapshotSettings;
+use crate::store::disk::DiskSettings;
+
+/// A memory limit below this probably lacks its unit.
+const MEMORY_MIN: u64 = 100_000;
+
+pub fn name(args: &RunArgs) -> Result<&str, SettingsError> {
+    let name = args.name.as_deref();
+    name.ok_or_else(|| SettingsError::usage("the node needs a name: give --name, for example --name cache-1"))
+}
+
+/// Returns a builder with all settings except the credentials.
+pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
+    let mut node = Node::builder().name(name(args)?);
+    if let Some(cluster) = &args.cluster {
+        node = node.cluster(cluster);
+    }
+    if let Some(listen) = &args.listen {
+        node = node.listen(listen);
+    }
+    if let Some(advertise) = &args.advertise {
+        node = node.advertise(advertise);
+    }
+    if let Some(nodes) = args.bootstrap_expect {
+        node = node.bootstrap_expect(nodes);
+    }
+    if let Some(time) = args.accept_loss_after {
+        node = node.accept_loss_after(Some(time));
+    }
+    if let Some(limit) = args.lease_limit {
+        node = node.lease_limit(limit.into());
+    }
+    if let Some(nodes) = args.max_nodes {
+        node = node.max_nodes(nodes);
+    }
+    if let Some(replicas) = args.replicas {
+        node = node.replicas(replicas);
+    }
+    if let Some(zone) = &args.zone {
+        node = node.zone(zone);
+    }
+    if let Some(weight) = args.weight {
+        node = node.weight(weight);
+    }
+    if let Some(limit) = args.max_memory {
+        node = node.max_memory(limit.as_u64());
+    }
+    if let Some(policy) = args.eviction {
+        node = node.eviction(policy);
+    }
+    node = node.near_memory(args.near_memory.map_or(0, |size| size.as_u64()));
+    match (&args.disk, args.max_disk, args.disk_write_rate.map(|rate| rate.as_u64())) {
+        (Some(folder), Some(size), rate) => {
+            node = node.disk(
+                rate.into_iter().fold(DiskSettings::new(folder, size.as_u64()), DiskSettings::write_rate),
+            );
+        }
+        (None, None, None) => {}
+        _ => {
+            return Err(SettingsError::usage(
+                "a disk tier needs its folder and its size: --disk FOLDER --max-disk 20gb",
+            ));
+        }
+    }
+    if let Some(settings) = snapshot_settings(args)? {
+        node = node.snapshots(settings);
+    }
+    let defaults = Tuning::default();
+    node = node.tuning(Tuning {
+        rebalance_after: args.rebalance_after.map_or(defaults.rebalance_after, Into::into),
+        sync_rate: args.sync_rate.map_or(defaults.sync_rate, |rate| rate.as_u64() as usize),
+        ..defaults
+    });
+    node = args.namespaces.iter().cloned().fold(node, NodeBuilder::namespace);
+    for source in &args.sources {
+        node = node.source(&source.namespace, source.open()?);
+    }
+    Ok(args.seeds.iter().fold(node, NodeBuilder::seed))
+}
+
+/// Builds the snapshot settings from a node's flags. Returns `None` if no location is set.
+pub fn snapshot_settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, SettingsError> {
+    let Some(location) = &args.snapshots else {
+        let is_meant = args.snapshot_every.is_some()
+            || args.snapshot_keep.is_some()
+            || args.snapshot_keep_for.is_some()
+            || args.snapshot_key_file.is_some();
+        return if is_meant { Err(no_snapshot_location()) } else { Ok(None) };
+    };
+    let mut settings = open_snapshots(location)?;
+    if let Some(every) = args.snapshot_every {
+        settings = settings.every(every.into());
+    }
+    if let Some(keep) = args.snapshot_keep {
+        settings = settings.keep(keep);
+    }
+    if let Some(age) = args.snapshot_keep_for {
+        settings = settings.keep_for(age.into());
+    }
+    if let Some(path) = &args.snapshot_key_file {
+        settings = settings.encrypted(text_file::read_key(path, "the snapshot key")?);
+    }
+    Ok(Some(settings.at_stop(args.snapshot_at_stop.unwrap_or(true))))
+}
+
+#[cfg(feature = "objects")]
+fn open_snapshots(location: &str) -> Result<SnapshotSettings, SettingsError> {
+    SnapshotSettings::new(location).map_err(SettingsError::failed)
+}
+
+#[cfg(not(feature = "objects"))]
+fn open_snapshots(_: &str) -> Result<SnapshotSettings, SettingsError> {
+    Err(SettingsError::usage("--snapshots needs rumour's feature `objects`"))
+}
+
+fn no_snapshot_location() -> SettingsError {
+    SettingsError::usage(
+        "no snapshot location: pass --snapshots FOLDER, --snapshots s3://bucket/prefix, or --config FILE",
+    )
+}
+
+/// Logs warnings about valid but probably unintended settings: secrets readable by others, and a missing or tiny
+/// memory limit.
+pub fn warn_about_settings(args: &RunArgs) {
+    let secrets = [
+        (&args.key_file, "the cluster key"),
+        (&args.cert_key_file, "the certificate's private key"),
+        (&args.snapshot_key_file, "the snapshot key"),
+        (&args.redis_password_file, "the Redis password"),
+        (&args.redis_users_file, "the users file"),
+        (&args.redis_cert_key_file, "the private key of the Redis certificate"),
+        (&args.admin_cert_key_file, "the private key of the admin certificate"),
+        (&args.admin_token_file, "the token file"),
+        (&args.admin_read_token_file, "the read-only token file"),
+    ];
+    for (path, what) in
+        secrets.into_iter().chain(args.sources.iter().map(|source| (&source.url_file, "the URL of a source")))
+    {
+        path.iter().for_each(|path| text_file::warn_if_open(path, what));
+    }
+    if args.max_memory.is_none_or(|limit| limit.as_u64() == 0) {
+        let warning = no_memory_limit();
+        tracing::warn!("{}. {}", warning.cause, warning.action);
+    }
+    if let Some(limit) = args.max_memory.filter(|limit| limit.as_u64() < MEMORY_MIN) {
+        tracing::warn!(
+            max_memory = %limit,
+            "the memory limit is too small for almost any key: a unit may be missing, as in 512mb"
+        );
+    }
+}

@@ -1,0 +1,66 @@
+//! Keys expire after idleness, while clients read some of them through any node.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::NamespaceSettings;
+use tokio::time::sleep;
+
+use super::common::{all_settled, draw_cluster, require, skew_clocks};
+use super::{Figures, Scenario, Script};
+use crate::cluster::{Cluster, node_name};
+use crate::runner::World;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "idle-expiry",
+    summary: "a read at any node keeps a key alive on all nodes, and a key without reads expires",
+    nodes_default: 4,
+    nodes_min: 2,
+    evidence: &[],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const IDLE: Duration = Duration::from_secs(4);
+/// The clocks of two nodes differ by less than this.
+const SKEW: Duration = Duration::from_millis(600);
+const OWNERS: NonZeroU16 = NonZeroU16::new(2).unwrap();
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let (mut rng, world) = (world.rng("readers"), world.with_replicas(OWNERS));
+    let cluster = draw_cluster(&world, nodes);
+    cluster.add_stores(|_, node| {
+        node.namespace(NamespaceSettings::new("idle", "idle:").expire_after_idle(IDLE))
+    });
+    skew_clocks(&cluster, &mut rng);
+    cluster.start_all().await;
+    all_settled(&cluster, &cluster.running()).await;
+    if let Some(cache) = cluster.cache(0) {
+        // A failed write fails the reads below.
+        let _ = cache.set_many([("idle:text", "1"), ("idle:unread", "1")]).await;
+        let _ = cache.counter("idle:counter").add(1).await;
+    }
+    for _ in 0..8 {
+        sleep(rng.random_range(IDLE / 2..IDLE - SKEW)).await;
+        for key in ["idle:text", "idle:counter"] {
+            expect(&cluster, rng.random_range(0..nodes), key, true).await;
+        }
+    }
+    expect(&cluster, 0, "idle:unread", false).await;
+    sleep(IDLE * 9 / 8 + SKEW).await;
+    for node in 0..nodes {
+        expect(&cluster, node, "idle:text", false).await;
+        expect(&cluster, node, "idle:counter", false).await;
+    }
+    cluster.end().await;
+    Figures::default()
+}
+
+async fn expect(cluster: &Cluster, node: usize, key: &str, is_in_use: bool) {
+    let Some(cache) = cluster.cache(node) else { return };
+    let read = cache.get(key).await;
+    let rule = if is_in_use { "a key that is in use does not expire" } else { "an idle key expires" };
+    require(cluster, read == Ok(is_in_use.then(|| "1".into())), rule, || {
+        format!("{key} at {}: {read:?}", node_name(node))
+    });
+}
