@@ -10,8 +10,13 @@ NUMBERS = range(1000)
 for protocol in (2, 3):
     client = RedisCluster(host="127.0.0.1", port=port, protocol=protocol, decode_responses=True)
     assert len(client.get_primaries()) == 5, client.get_nodes()
-    for number in NUMBERS:
+    # Single commands are slow on five unoptimised nodes, so most keys are written in a pipeline.
+    for number in NUMBERS[:100]:
         assert client.set(f"key:{number}", number)
+    with client.pipeline() as pipeline:
+        for number in NUMBERS[100:]:
+            pipeline.set(f"key:{number}", number)
+        assert all(pipeline.execute())
     with client.pipeline() as pipeline:
         for number in NUMBERS:
             pipeline.get(f"key:{number}")
