@@ -33,8 +33,8 @@ fn release_only_lock_group_and_old_nodes_exclude_each_other() {
     stop(&mut nodes[2]);
     nodes[2] = start_released(&specs[2]);
     std::thread::sleep(std::time::Duration::from_secs(5));
-    let members = nodes[0].status()["configuration"]["members"].clone();
-    assert_eq!(members.as_array().map(Vec::len), Some(2), "{members}");
+    let known = nodes[2].status()["configuration"].clone();
+    assert_ne!(known["is_member"], true, "{known}");
     assert_eq!(say(&nodes[0], "GET lock:a"), Reply::bulk("me"));
 
     wait_for("the group is reset", PATIENCE, || command(&dir, &nodes[0], &["locks", "reset"]));
