@@ -28,7 +28,8 @@ use super::{BackingStore, BatchResult, Delete, SourceError, Write, WriteMode, Wr
 /// let cache = node.cache();
 /// assert_eq!(cache.get("user:1").await?, Some("ada".into()));
 /// cache.set("user:2", "bob").await?;
-/// assert_eq!(users.get("2"), Some("bob".into()));
+/// // Write-through reads the value back, which is the second load.
+/// assert_eq!((users.get("2"), users.loads()), (Some("bob".into()), 2));
 ///
 /// users.fail_with(Some(SourceError::transient("the database is down")));
 /// assert!(cache.get("user:3").await.is_err());
