@@ -100,10 +100,10 @@ impl Links {
     pub(crate) fn at(&self, addr: SocketAddr) -> Option<Peer> {
         let addr = canonical(addr);
         let peers = self.peers.lock();
-        let here = |peer: &&Peer| {
-            peer.is_open() && (canonical(peer.info().addr) == addr || peer.remote_addr() == addr)
-        };
-        peers.values().find(here).cloned()
+        // Asking a connection takes its lock, so try the advertised addresses first.
+        let advertised = peers.values().filter(|peer| canonical(peer.info().addr) == addr);
+        let remote = peers.values().filter(|peer| peer.remote_addr() == addr);
+        advertised.chain(remote).find(|peer| peer.is_open()).cloned()
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -18,6 +18,11 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const JUDGEMENTS_PER_ROUND: u32 = 8;
 /// The maximum number of peers whose clocks are read in one round. The rest are read in later rounds.
 const PEERS_PER_ROUND: usize = 16;
+/// The number of peers whose clocks are read in a round while no clock is in doubt. Each node notices a jump of its own
+/// clock without a reading, and drift is slow.
+const PEERS_PER_CALM_ROUND: usize = 6;
+/// In a large cluster, more peers are read, so that each has its turn within this many rounds.
+const ROUNDS_PER_TURN: usize = 7;
 /// The timeout for a clock reading. A slower reading is too imprecise to use.
 const READING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of attempts to read the clock of a peer that a join waits for.
@@ -46,7 +51,11 @@ impl Runtime {
 
     fn read_clocks(self: &Arc<Self>, turn: &mut usize) {
         let peers = self.peers.connected();
-        let count = peers.len().min(PEERS_PER_ROUND);
+        let wanted = match self.replica.clock.is_in_doubt() {
+            true => PEERS_PER_ROUND,
+            false => peers.len().div_ceil(ROUNDS_PER_TURN).clamp(PEERS_PER_CALM_ROUND, PEERS_PER_ROUND),
+        };
+        let count = peers.len().min(wanted);
         for offset in 0..count {
             let peer = peers[(*turn + offset) % peers.len()].clone();
             let runtime = self.clone();

@@ -58,6 +58,11 @@ impl TombstoneQueue {
         self.queue.len()
     }
 
+    /// Returns whether the queue has tombstones to collect, or may have memory to release.
+    pub(super) fn needs_attention(&self) -> bool {
+        !self.queue.is_empty() || self.queue.capacity() > PRUNE_LEN_MIN
+    }
+
     /// Returns whether the queue has grown enough to be [pruned](Self::prune).
     pub(super) fn is_full(&self) -> bool {
         self.queue.len() > self.prune_at.max(PRUNE_LEN_MIN)

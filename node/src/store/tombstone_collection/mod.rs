@@ -32,7 +32,10 @@ impl Store {
     /// `floor` has passed its expiry time, so that it has expired by every owner's clock.
     pub(crate) fn collect(&self, floor: Hlc, limit: usize, now: impl Fn() -> Hlc) -> usize {
         let (mut removed, mut left) = (0, limit);
-        for index in 0..SHARDS {
+        // Most queues are empty most of the time, and locking a shard for a change costs several times as much.
+        for index in
+            (0..SHARDS).filter(|index| self.lock_shard_for_read(*index).tombstone_queue.needs_attention())
+        {
             loop {
                 let mut shard = self.lock(index);
                 shard.tombstone_queue.date(&now);

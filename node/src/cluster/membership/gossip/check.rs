@@ -34,6 +34,11 @@ pub(super) fn check(message: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
     check_changes(&expand(rest)?, me)
 }
 
+/// Returns whether a message is the last of an exchange and has no changes, so that its receiver would do nothing.
+pub(super) fn is_empty_ack(message: &[u8]) -> bool {
+    message.get(HEAD_BYTES..) == Some(&[TYPE_ACK, BLOCK_END])
+}
+
 fn skip_digest(rest: &mut &[u8]) -> anyhow::Result<()> {
     let length = rest.len();
     for _ in 0..u16::deserialize(rest)? {

@@ -149,7 +149,10 @@ impl Transport for GossipTransport {
 #[async_trait]
 impl Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        (self.send)(to, message.serialize_to_vec().into());
+        let message = message.serialize_to_vec();
+        if !check::is_empty_ack(&message) {
+            (self.send)(to, message.into());
+        }
         Ok(())
     }
 
@@ -172,6 +175,11 @@ impl Socket for GossipSocket {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_ack_without_changes_is_recognized() {
+        assert!(check::is_empty_ack(&ChitchatMessage::Ack { delta: Default::default() }.serialize_to_vec()));
+    }
 
     #[test]
     fn real_chitchat_exchange_passes_validation() {
