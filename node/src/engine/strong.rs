@@ -93,7 +93,9 @@ impl Engine {
     }
 
     #[inline]
-    pub(crate) fn is_strong(&self, key: &[u8]) -> bool {
+    /// Returns whether the key belongs to a strong namespace.
+    #[must_use]
+    pub fn is_strong(&self, key: &[u8]) -> bool {
         self.inner.strong.contains(key)
     }
 

@@ -2,12 +2,13 @@
 //!
 //! Requires the feature `settings`. Start with [`Node::from_env`], or with [`Settings`] to add settings in code.
 
-// The `rumour` binary shares these modules. They are not part of the public API.
+// The `rumour` binary and the simulator share these modules. They are not part of the public API.
 #[doc(hidden)]
 pub mod args;
 #[doc(hidden)]
 pub mod bound_ports;
-mod config_file;
+#[doc(hidden)]
+pub mod config_file;
 #[doc(hidden)]
 pub mod credentials;
 mod error;

@@ -19,10 +19,7 @@ pub fn name(args: &RunArgs) -> Result<&str, SettingsError> {
 
 /// Returns a builder with all settings except the credentials.
 pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
-    let mut node = Node::builder().name(name(args)?);
-    if let Some(cluster) = &args.cluster {
-        node = node.cluster(cluster);
-    }
+    let mut node = self_contained(args).name(name(args)?);
     if let Some(listen) = &args.listen {
         node = node.listen(listen);
     }
@@ -31,6 +28,34 @@ pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
     }
     if let Some(nodes) = args.bootstrap_expect {
         node = node.bootstrap_expect(nodes);
+    }
+    match (&args.disk, args.max_disk, args.disk_write_rate.map(|rate| rate.as_u64())) {
+        (Some(folder), Some(size), rate) => {
+            node = node.disk(
+                rate.into_iter().fold(DiskSettings::new(folder, size.as_u64()), DiskSettings::write_rate),
+            );
+        }
+        (None, None, None) => {}
+        _ => {
+            return Err(SettingsError::usage(
+                "a disk tier needs its folder and its size: --disk FOLDER --max-disk 20gb",
+            ));
+        }
+    }
+    if let Some(settings) = snapshot_settings(args)? {
+        node = node.snapshots(settings);
+    }
+    for source in &args.sources {
+        node = node.source(&source.namespace, source.open()?);
+    }
+    Ok(args.seeds.iter().fold(node, NodeBuilder::seed))
+}
+
+/// Returns a builder with the settings that refer to nothing outside the node: no addresses, files or servers.
+pub fn self_contained(args: &RunArgs) -> NodeBuilder {
+    let mut node = Node::builder();
+    if let Some(cluster) = &args.cluster {
+        node = node.cluster(cluster);
     }
     if let Some(time) = args.accept_loss_after {
         node = node.accept_loss_after(Some(time));
@@ -57,33 +82,13 @@ pub fn builder(args: &RunArgs) -> Result<NodeBuilder, SettingsError> {
         node = node.eviction(policy);
     }
     node = node.near_memory(args.near_memory.map_or(0, |size| size.as_u64()));
-    match (&args.disk, args.max_disk, args.disk_write_rate.map(|rate| rate.as_u64())) {
-        (Some(folder), Some(size), rate) => {
-            node = node.disk(
-                rate.into_iter().fold(DiskSettings::new(folder, size.as_u64()), DiskSettings::write_rate),
-            );
-        }
-        (None, None, None) => {}
-        _ => {
-            return Err(SettingsError::usage(
-                "a disk tier needs its folder and its size: --disk FOLDER --max-disk 20gb",
-            ));
-        }
-    }
-    if let Some(settings) = snapshot_settings(args)? {
-        node = node.snapshots(settings);
-    }
     let defaults = Tuning::default();
     node = node.tuning(Tuning {
         rebalance_after: args.rebalance_after.map_or(defaults.rebalance_after, Into::into),
         sync_rate: args.sync_rate.map_or(defaults.sync_rate, |rate| rate.as_u64() as usize),
         ..defaults
     });
-    node = args.namespaces.iter().cloned().fold(node, NodeBuilder::namespace);
-    for source in &args.sources {
-        node = node.source(&source.namespace, source.open()?);
-    }
-    Ok(args.seeds.iter().fold(node, NodeBuilder::seed))
+    args.namespaces.iter().cloned().fold(node, NodeBuilder::namespace)
 }
 
 /// Builds the snapshot settings from a node's flags. Returns `None` if no location is set.
@@ -95,7 +100,15 @@ pub fn snapshot_settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, Set
             || args.snapshot_key_file.is_some();
         return if is_meant { Err(no_snapshot_location()) } else { Ok(None) };
     };
-    let mut settings = open_snapshots(location)?;
+    let mut settings = with_schedule(open_snapshots(location)?, args);
+    if let Some(path) = &args.snapshot_key_file {
+        settings = settings.encrypted(text_file::read_key(path, "the snapshot key")?);
+    }
+    Ok(Some(settings))
+}
+
+/// Sets when snapshots are taken and how long they are kept.
+pub fn with_schedule(mut settings: SnapshotSettings, args: &RunArgs) -> SnapshotSettings {
     if let Some(every) = args.snapshot_every {
         settings = settings.every(every.into());
     }
@@ -105,10 +118,7 @@ pub fn snapshot_settings(args: &RunArgs) -> Result<Option<SnapshotSettings>, Set
     if let Some(age) = args.snapshot_keep_for {
         settings = settings.keep_for(age.into());
     }
-    if let Some(path) = &args.snapshot_key_file {
-        settings = settings.encrypted(text_file::read_key(path, "the snapshot key")?);
-    }
-    Ok(Some(settings.at_stop(args.snapshot_at_stop.unwrap_or(true))))
+    settings.at_stop(args.snapshot_at_stop.unwrap_or(true))
 }
 
 #[cfg(feature = "objects")]

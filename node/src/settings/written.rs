@@ -12,9 +12,11 @@ use clap::builder::Resettable;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use serde::Serialize;
+use toml::Spanned;
+use toml::de::DeTable;
 
 use super::args::RunArgs;
-use super::config_file::{ConfigFile, TABLES};
+use super::config_file::{self, ConfigFile, TABLES};
 use super::{SettingsError, text_file};
 
 const DEFAULT_PATH: &str = "rumour.toml";
@@ -83,16 +85,28 @@ impl Written {
         }
     }
 
-    fn with_file(&self, text: &str, path: &Path) -> Result<Merged, SettingsError> {
-        let wrong =
-            |(line, problem)| SettingsError::usage(format!("{} line {line}: {problem}", path.display()));
-        let (file, mut written) = (ConfigFile::parse(text).map_err(wrong)?, self.clone());
+    /// Merges the settings in `text`, which is the content of the file at `path`, with these.
+    pub fn with_file(&self, text: &str, path: &Path) -> Result<Merged, SettingsError> {
+        let merged = config_file::clean(text).and_then(|text| {
+            let table = DeTable::parse(&text).map_err(|error| config_file::locate(&text, &error))?;
+            self.with_table(&table, &text)
+        });
+        merged.map_err(|(line, problem)| {
+            SettingsError::usage(format!("{} line {line}: {problem}", path.display()))
+        })
+    }
+
+    /// Merges the settings in `table`, which was parsed from `text`, with these. An error has the line number and the
+    /// problem.
+    pub fn with_table(&self, table: &Spanned<DeTable<'_>>, text: &str) -> Result<Merged, (usize, String)> {
+        let wrong = |problem| (config_file::line_at(text, table.span().start), problem);
+        let (file, mut written) = (ConfigFile::read(table.clone(), text)?, self.clone());
         for (key, value, line) in &file.entries {
-            let values = values_of(key, value).map_err(|problem| wrong((*line, problem)))?;
+            let values = values_of(key, value).map_err(|problem| (*line, problem))?;
             written.0.entry(key.clone()).or_insert((values, Source::File));
         }
-        let args = RunArgs::from_arg_matches(&written.parse().map_err(SettingsError::usage)?)
-            .map_err(SettingsError::usage)?;
+        let args = RunArgs::from_arg_matches(&written.parse().map_err(wrong)?)
+            .map_err(|error| wrong(error.to_string()))?;
         Ok(Merged { args: RunArgs { namespaces: file.namespaces, sources: file.sources, ..args }, written })
     }
 
@@ -140,16 +154,10 @@ fn values_of(key: &str, value: &toml::Value) -> Result<Vec<OsString>, String> {
     let definitions = definitions();
     let Some(arg) = keys(&definitions).find(|arg| arg.get_id() == key) else {
         let known = keys(&definitions).map(|arg| arg.get_id().as_str()).chain(TABLES);
-        let likeness = |known: &str| strsim::normalized_damerau_levenshtein(&key.to_lowercase(), known);
-        return Err(
-            match known
-                .max_by(|one, other| likeness(one).total_cmp(&likeness(other)))
-                .filter(|known| likeness(known) >= 0.5)
-            {
-                Some(meant) => format!("unknown key {key:?}: did you mean `{meant}`?"),
-                None => format!("unknown key {key:?}: `rumour config print` lists all keys"),
-            },
-        );
+        return Err(match config_file::closest(key, known) {
+            Some(meant) => format!("unknown key {key:?}: did you mean `{meant}`?"),
+            None => format!("unknown key {key:?}: `rumour config print` lists all keys"),
+        });
     };
     let text = |value: &toml::Value| match value {
         toml::Value::String(text) => Ok(OsString::from(text.trim())),

@@ -4,7 +4,7 @@ use crate::base::text;
 
 /// Returns the text with normalized line endings and spaces, preserving line numbers. An error has the line
 /// number and the problem.
-pub(super) fn clean(pasted: &str) -> Result<String, (usize, String)> {
+pub fn clean(pasted: &str) -> Result<String, (usize, String)> {
     let all = text::lines(pasted).collect::<Vec<_>>().join("\n");
     let (mut rest, mut clean) = (all.as_str(), String::with_capacity(all.len()));
     while let Some(first) = rest.chars().next() {

@@ -8,9 +8,11 @@ use std::fmt::{self, Display};
 use serde::de::{DeserializeSeed, Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
+use toml::de::DeTable;
 
 use super::sources::SourceTable;
 use crate::config::NamespaceSettings;
+pub use cleanup::clean;
 
 /// The keys that have no flag.
 pub(super) const TABLES: [&str; 2] = ["namespaces", "sources"];
@@ -30,24 +32,40 @@ struct Tables {
 }
 
 impl ConfigFile {
-    /// Parses the file. An error has the line number and the problem, but does not quote the line, which may
-    /// contain a password.
-    pub(super) fn parse(text: &str) -> Result<Self, (usize, String)> {
-        let text = &cleanup::clean(text)?;
-        let line = |at: usize| 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count();
-        let wrong = |error: toml::de::Error| {
-            (line(error.span().map_or(0, |span| span.start)), unquoted(error.message()))
-        };
-        let all: BTreeMap<Spanned<String>, toml::Value> = toml::from_str(text).map_err(wrong)?;
-        let Tables { namespaces, sources } = toml::from_str(text).map_err(wrong)?;
+    /// Reads the settings in `table`, which was parsed from `text`. An error has the line number and the problem, but
+    /// does not quote the line, which may contain a password.
+    pub(super) fn read(table: Spanned<DeTable<'_>>, text: &str) -> Result<Self, (usize, String)> {
+        let wrong = |error| locate(text, &error);
+        let all: BTreeMap<Spanned<String>, toml::Value> =
+            BTreeMap::deserialize(toml::Deserializer::from(table.clone())).map_err(wrong)?;
+        let Tables { namespaces, sources } =
+            Tables::deserialize(toml::Deserializer::from(table)).map_err(wrong)?;
         let mut entries: Vec<_> = all
             .into_iter()
-            .map(|(key, value)| (key.get_ref().clone(), value, line(key.span().start)))
+            .map(|(key, value)| (key.get_ref().clone(), value, line_at(text, key.span().start)))
             .collect();
         entries.retain(|(key, ..)| !TABLES.contains(&key.as_str()));
         entries.sort_by_key(|(.., line)| *line);
         Ok(Self { entries, namespaces: namespaces.into_iter().map(|table| table.0).collect(), sources })
     }
+}
+
+/// Returns the number of the line that contains the byte at `offset`.
+pub fn line_at(text: &str, offset: usize) -> usize {
+    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+}
+
+/// Returns the line number and the message of an error in `text`.
+pub fn locate(text: &str, error: &toml::de::Error) -> (usize, String) {
+    (line_at(text, error.span().map_or(0, |span| span.start)), unquoted(error.message()))
+}
+
+/// Returns the known word that `word` is most likely a misspelling of, if any.
+pub fn closest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    let word = word.to_lowercase();
+    let rated = known.into_iter().map(|known| (strsim::normalized_damerau_levenshtein(&word, known), known));
+    let (likeness, best) = rated.max_by(|one, other| one.0.total_cmp(&other.0))?;
+    (likeness >= 0.5).then_some(best)
 }
 
 /// Rewrites a parser error. The TOML library quotes a string that it finds in place of a table, and the
