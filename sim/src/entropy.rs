@@ -1,9 +1,8 @@
 //! Makes the operating system's random bytes a function of the seed.
 //!
-//! `RandomState`, `rand::rng()` and quinn all draw from libc's `getrandom`. A program that invokes
-//! [`entropy_hook!`](crate::entropy_hook) defines that symbol itself; the definition answers from a seeded
-//! stream on threads that called [`seed_thread`], and asks the kernel on every other thread. Linking this
-//! library without invoking the macro changes nothing.
+//! `RandomState`, `rand::rng()` and quinn all draw from libc's `getrandom`. On Linux, this library defines that symbol
+//! itself. The definition answers from a seeded stream on threads that called [`seed_thread`], and asks the kernel on
+//! every other thread, so the rest of the program is unaffected.
 //!
 //! ring calls the kernel directly and bypasses the hook. With Ed25519 keys, that affects the content of the
 //! ciphertext, but never its length or timing.
@@ -29,7 +28,7 @@ pub enum EntropyError {
     /// The hook was not called on this thread, so runs on it would not be reproducible.
     #[error(
         "random numbers of `{source_name}` do not follow the seed, so this run could not be repeated; \
-         invoke `rumour_sim::entropy_hook!();` once in the root of the binary or test crate (Linux only)"
+         the simulator needs Linux, and no other library in the program may replace `getrandom`"
     )]
     NoHook {
         /// The first source of randomness that bypassed the hook.
@@ -48,8 +47,8 @@ pub fn seed_thread(seed: u64) {
 /// Checks that the hook is installed and that this thread draws from it.
 ///
 /// # Errors
-/// [`EntropyError::NoHook`] when the program lacks [`entropy_hook!`](crate::entropy_hook), the thread was not
-/// seeded or has drawn its map keys before, or the platform resolves `getrandom` in another way.
+/// [`EntropyError::NoHook`] when the thread was not seeded or has drawn its map keys before, or the platform resolves
+/// `getrandom` in another way.
 pub fn check() -> Result<(), EntropyError> {
     let served = SERVED.get();
     std::hash::RandomState::new().hash_one(0_u8);
@@ -63,14 +62,13 @@ pub fn check() -> Result<(), EntropyError> {
     Ok(())
 }
 
-/// The implementation of `getrandom` that [`entropy_hook!`](crate::entropy_hook) installs. Do not call it
-/// directly.
+/// Replaces libc's function of the same name, signature and contract.
 ///
 /// # Safety
-/// As for libc's `getrandom`: `buffer` must be valid for writes of `length` bytes, or `length` must be 0.
-#[doc(hidden)]
+/// `buffer` must be valid for writes of `length` bytes, or `length` must be 0.
 #[cfg(target_os = "linux")]
-pub unsafe fn serve(buffer: *mut u8, length: usize, flags: c_uint) -> isize {
+#[unsafe(no_mangle)]
+unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: c_uint) -> isize {
     let served = STREAM.try_with(|stream| {
         let mut stream = stream.try_borrow_mut().ok()?;
         let stream = stream.as_mut()?;
@@ -94,28 +92,9 @@ pub unsafe fn serve(buffer: *mut u8, length: usize, flags: c_uint) -> isize {
     }
 }
 
-/// Defines the `getrandom` symbol that makes simulated runs repeatable.
-///
-/// Invoke it exactly once, in the root of each binary or integration test crate that runs simulations. It
-/// replaces the symbol for that program alone, and answers from the seed only on simulation threads. A crate
-/// that forbids `unsafe` must make that `deny`. Expands to nothing where the platform is not supported;
-/// runs are then refused with [`EntropyError`](crate::entropy::EntropyError).
+/// Does nothing. Programs no longer need to install the source of random bytes.
+#[deprecated(note = "no longer needed: remove the line")]
 #[macro_export]
 macro_rules! entropy_hook {
-    () => {
-        #[cfg(target_os = "linux")]
-        #[allow(unsafe_code)]
-        const _: () = {
-            // SAFETY: same name, signature and contract as libc's function.
-            #[unsafe(no_mangle)]
-            unsafe extern "C" fn getrandom(
-                buffer: *mut ::core::ffi::c_void,
-                length: usize,
-                flags: ::core::ffi::c_uint,
-            ) -> isize {
-                // SAFETY: the caller's guarantees are passed on unchanged.
-                unsafe { $crate::entropy::serve(buffer.cast(), length, flags) }
-            }
-        };
-    };
+    () => {};
 }

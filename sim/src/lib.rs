@@ -2,37 +2,35 @@
 //!
 //! A run is determined by its seed: the same seed produces the same deliveries at the same times, in any
 //! process. This relies on one thread per run, tokio's paused clock and seeded scheduler (hence
-//! `--cfg tokio_unstable`), a simulated network under quinn, and seeded random bytes ([`entropy_hook!`]).
+//! `--cfg tokio_unstable`), a simulated network under quinn, and seeded random bytes ([`entropy`], on Linux).
+//!
+//! In the tests of a service, [`test()`] is all that is needed:
 //!
 //! ```standalone_crate
 //! use std::time::Duration;
 //!
-//! rumour_sim::entropy_hook!();
+//! use rumour_sim::cluster::Cut;
 //!
-//! fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let outcome = rumour_sim::Simulation::new(7).nodes(3).run(|cluster| async move {
-//!         cluster.cut(rumour_sim::cluster::Cut::BothWays, &[0], &[1, 2]);
-//!         let (left, right) = (cluster.cache(0).unwrap(), cluster.cache(1).unwrap());
-//!         left.set("drink", "tea").await.unwrap();
-//!         tokio::time::sleep(Duration::from_secs(30)).await;
-//!         right.set("drink", "coffee").await.unwrap();
-//!         cluster.heal();
-//!         cluster.converge(Duration::from_secs(30)).await;
-//!         left.get("drink").await.unwrap()
-//!     })?;
-//!     assert_eq!(outcome.output.flatten().as_deref(), Some(&b"coffee"[..]));
-//!     assert_eq!(outcome.violations, []);
-//!     Ok(())
-//! }
+//! rumour_sim::test(async |cluster| {
+//!     let (left, right) = (cluster.cache(0).unwrap(), cluster.cache(1).unwrap());
+//!     cluster.cut(Cut::BothWays, &[0], &[1, 2]);
+//!     left.set("drink", "tea").await.unwrap();
+//!     tokio::time::sleep(Duration::from_secs(5)).await;
+//!     right.set("drink", "coffee").await.unwrap();
+//!     cluster.heal();
+//!     cluster.converge(Duration::from_secs(30)).await;
+//!     assert_eq!(left.get("drink").await.unwrap(), Some("coffee".into()));
+//! });
 //! ```
 //!
 //! The modules:
-//! - [`Simulation`]: runs your own test, as above. Its script controls the nodes through [`cluster`]
+//! - [`Simulation`]: a test like the one above, with other nodes or settings. It controls them through [`cluster`]
+//! - [`study`]: scenario files, and the figures that their runs measure
 //! - [`runner`]: one run, from seed to [`Outcome`](runner::Outcome)
 //! - [`net`]: the network and its faults
 //! - [`clock`]: wall clocks with injected errors
 //! - [`trace`]: the hash that shows whether two runs were identical
-//! - [`scenario`]: the scenarios that the binary offers. [`sweep`] runs many seeds of a scenario, [`explain`]
+//! - [`scenario`]: the built-in scenarios. [`sweep`] runs many seeds of a scenario, [`explain`]
 //!   finds out why a seed violates a rule, and [`workload`] provides the clients
 
 #[expect(unexpected_cfgs, reason = "tokio's flag, unknown to the compiler")]
@@ -56,9 +54,10 @@ pub mod runner;
 pub mod scenario;
 pub mod seed;
 mod simulation;
+pub mod study;
 pub mod sweep;
 pub mod trace;
 pub mod workload;
 
 pub use check::Removals;
-pub use simulation::Simulation;
+pub use simulation::{Simulation, test};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::Serialize;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -109,36 +109,34 @@ pub fn sweep(
     settings: &SweepSettings<'_>,
     mut progress: impl FnMut(Progress<'_>),
 ) -> Result<SweepReport, RunError> {
-    let next = AtomicU64::new(settings.seeds.start);
-    let stopped = AtomicBool::new(false);
-    let (done, results) = mpsc::channel();
+    let SweepSettings { scenario, nodes, ownership, wall_budget, .. } = *settings;
+    let run = |seed| scenario.run(nodes, Settings { ownership, wall_budget, ..Settings::new(seed) });
+    let mut tally = Tally::new(settings);
+    in_parallel(settings.seeds.clone(), settings.jobs, run, |seed, result| {
+        tally.add(seed, result).map(|()| progress(tally.progress(seed)))
+    })?;
+    Ok(tally.finish())
+}
+
+/// Calls `run` for every seed on `jobs` threads, and passes each result to `finish` on this thread. Stops at the first
+/// error of `finish`.
+pub(crate) fn in_parallel<T: Send, E>(
+    seeds: Range<u64>,
+    jobs: usize,
+    run: impl Fn(u64) -> T + Sync,
+    mut finish: impl FnMut(u64, T) -> Result<(), E>,
+) -> Result<(), E> {
+    let jobs = seeds.clone().take(jobs.max(1)).count();
+    let seeds = Mutex::new(seeds);
+    let next = || seeds.lock().next();
     thread::scope(|scope| {
-        for _ in 0..settings.jobs.max(1) {
-            let (next, stopped, done) = (&next, &stopped, done.clone());
-            scope.spawn(move || {
-                while !stopped.load(Ordering::Relaxed) {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= settings.seeds.end {
-                        break;
-                    }
-                    let (ownership, wall_budget) = (settings.ownership, settings.wall_budget);
-                    let run = Settings { ownership, wall_budget, ..Settings::new(seed) };
-                    if done.send((seed, settings.scenario.run(settings.nodes, run))).is_err() {
-                        break;
-                    }
-                }
-            });
+        let (done, results) = mpsc::channel();
+        for done in std::iter::repeat_n(done, jobs) {
+            let (next, run) = (&next, &run);
+            // Sending fails once the receiver has stopped.
+            scope.spawn(move || std::iter::from_fn(next).all(|seed| done.send((seed, run(seed))).is_ok()));
         }
-        drop(done);
-        let mut tally = Tally::new(settings);
-        for (seed, result) in &results {
-            if let Err(error) = tally.add(seed, result) {
-                stopped.store(true, Ordering::Relaxed);
-                return Err(error);
-            }
-            progress(tally.progress(seed));
-        }
-        Ok(tally.finish())
+        results.into_iter().try_for_each(|(seed, result)| finish(seed, result))
     })
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
@@ -10,7 +11,8 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::cuts::Cuts;
-use super::faults::{self, Arrival, Fate, LinkFaults};
+use super::faults::{self, Fate, LinkFaults};
+use super::link::Link;
 
 /// Maximum number of datagrams in a socket's inbox. A full inbox drops new datagrams, as a kernel does.
 const INBOX_DATAGRAMS_LIMIT: usize = 4_096;
@@ -98,13 +100,11 @@ pub(crate) enum Step {
 pub(crate) struct Core {
     rng: SmallRng,
     faults: LinkFaults,
-    link_faults: BTreeMap<(SocketAddr, SocketAddr), LinkFaults>,
+    links: BTreeMap<(SocketAddr, SocketAddr), Link>,
     pub(crate) cuts: Cuts,
     inboxes: BTreeMap<SocketAddr, Inbox>,
     /// Ordered by deadline, then by send order. Datagrams are always delivered in this order.
     in_flight: BTreeMap<(Instant, u64), Datagram>,
-    /// The arrival time of the last in-order datagram on each link. The next one may not overtake it.
-    last_arrival: BTreeMap<(SocketAddr, SocketAddr), Instant>,
     sequence: u64,
     generations: u64,
     traffic: Traffic,
@@ -116,11 +116,10 @@ impl Core {
         Self {
             rng,
             faults: LinkFaults::NONE,
-            link_faults: BTreeMap::new(),
+            links: BTreeMap::new(),
             cuts: Cuts::default(),
             inboxes: BTreeMap::new(),
             in_flight: BTreeMap::new(),
-            last_arrival: BTreeMap::new(),
             sequence: 0,
             generations: 0,
             traffic: Traffic::default(),
@@ -133,20 +132,25 @@ impl Core {
     }
 
     pub(crate) fn set_link_faults(&mut self, from: SocketAddr, to: SocketAddr, faults: Option<LinkFaults>) {
-        match faults {
-            Some(faults) => self.link_faults.insert((from, to), faults),
-            None => self.link_faults.remove(&(from, to)),
-        };
+        self.links.entry((from, to)).or_default().faults = faults;
+    }
+
+    pub(crate) fn set_bandwidth(&mut self, from: SocketAddr, to: SocketAddr, bandwidth: Option<NonZeroU64>) {
+        self.links.entry((from, to)).or_default().bandwidth = bandwidth;
     }
 
     pub(crate) fn clear_link_faults(&mut self) {
-        self.link_faults.clear();
+        self.links.values_mut().for_each(|link| (link.faults, link.bandwidth) = (None, None));
+    }
+
+    pub(crate) fn link_bytes(&self, from: SocketAddr, to: SocketAddr) -> u64 {
+        self.links.get(&(from, to)).map_or(0, |link| link.bytes)
     }
 
     /// Returns whether there are no partitions, black holes, stalls or per-link faults.
     pub(crate) fn is_calm(&self) -> bool {
         self.cuts.is_whole()
-            && self.link_faults.is_empty()
+            && self.links.values().all(|link| link.faults.is_none() && link.bandwidth.is_none())
             && self.inboxes.values().all(|inbox| inbox.stalled.is_none())
     }
 
@@ -203,28 +207,22 @@ impl Core {
             self.traffic.too_long += 1;
             return;
         }
-        let faults = self.link_faults.get(&(from, to)).unwrap_or(&self.faults);
-        let Fate::Arrives(arrival) = faults.fate(&mut self.rng) else {
+        let link = self.links.entry((from, to)).or_default();
+        let Some(sent) = link.transmit(now, payload.len()) else {
+            self.traffic.overflowed += 1;
+            return;
+        };
+        let Fate::Arrives(arrival) = link.faults.as_ref().unwrap_or(&self.faults).fate(&mut self.rng) else {
             self.traffic.lost += 1;
             return;
         };
+        let deadline = link.deadline(sent, arrival);
         if let Some(delay) = arrival.duplicate_delay {
             self.traffic.duplicated += 1;
-            self.launch(now + delay, Datagram { from, to, payload: payload.clone() });
+            self.launch(sent + delay, Datagram { from, to, payload: payload.clone() });
         }
-        let deadline = self.deadline(now, (from, to), arrival);
         let payload = if arrival.corrupt { self.corrupted(&payload) } else { payload };
         self.launch(deadline, Datagram { from, to, payload });
-    }
-
-    fn deadline(&mut self, now: Instant, link: (SocketAddr, SocketAddr), arrival: Arrival) -> Instant {
-        let deadline = now + arrival.delay;
-        if !arrival.in_order {
-            return deadline;
-        }
-        let last = self.last_arrival.entry(link).or_insert(deadline);
-        *last = deadline.max(*last);
-        *last
     }
 
     fn corrupted(&mut self, payload: &Bytes) -> Bytes {

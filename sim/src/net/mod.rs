@@ -7,6 +7,7 @@
 mod core;
 mod cuts;
 mod faults;
+mod link;
 mod socket;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ mod tests;
 use std::future::pending;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -24,6 +26,8 @@ use tokio::time::{Instant, sleep_until};
 pub use self::core::Traffic;
 pub use self::faults::LinkFaults;
 pub use self::socket::{FixedTime, SimSocket};
+
+pub(crate) use self::link::LINK_QUEUE_LIMIT;
 
 use self::core::{Core, Step};
 use crate::trace::Trace;
@@ -88,6 +92,18 @@ impl Network {
     pub fn set_link_faults(&self, from: SocketAddr, to: SocketAddr, faults: Option<LinkFaults>) {
         self.note(format_args!("link {from} > {to}: {faults:?}"));
         self.shared.core.lock().set_link_faults(from, to, faults);
+    }
+
+    /// Limits the link from one address to another to `bandwidth` bytes per second. `None` removes the limit. The link
+    /// drops a datagram that would wait for more than 100 ms.
+    pub fn set_bandwidth(&self, from: SocketAddr, to: SocketAddr, bandwidth: Option<NonZeroU64>) {
+        self.note(format_args!("bandwidth {from} > {to}: {bandwidth:?}"));
+        self.shared.core.lock().set_bandwidth(from, to, bandwidth);
+    }
+
+    /// Returns the bytes that were sent from one address to another, with IP and UDP headers.
+    pub fn link_bytes(&self, from: SocketAddr, to: SocketAddr) -> u64 {
+        self.shared.core.lock().link_bytes(from, to)
     }
 
     /// Blocks the links between two groups in both directions. Nodes in neither group stay connected to both,

@@ -104,3 +104,44 @@ fn sweep_result_is_independent_of_job_count() {
         assert_eq!(one[field], four[field], "{field}");
     }
 }
+
+#[test]
+fn scenario_files_are_run_compared_and_checked() {
+    let folder = std::env::temp_dir().join(format!("rumour-sim-files-{}", std::process::id()));
+    std::fs::create_dir_all(&folder).unwrap();
+    let file = |name: &str, text: &str| {
+        std::fs::write(folder.join(name), text).unwrap();
+        folder.join(name).display().to_string()
+    };
+    file("rumour.toml", "redis = '0.0.0.0:6379'\n[[namespaces]]\nname = 'q'\nprefix = 'w'\nwrite = 'quorum'");
+    let text =
+        "duration = '1s'\n[[nodes]]\ncount = 2\n[[workloads]]\nkeys = 5\n[expect]\nwrite_latency_max = '0ms'";
+    let (fast, safe) =
+        (file("fast.toml", text), file("safe.toml", &format!("config = 'rumour.toml'\n{text}")));
+
+    let (met, missed) =
+        (rumour_sim(&format!("run {fast} --seed 1 --json")), rumour_sim(&format!("run {safe} --seed 1")));
+    assert_eq!((code(&met), code(&missed)), (0, 1), "{}", errors(&met));
+    assert!(errors(&missed).contains("not simulated: redis"));
+    assert!(String::from_utf8_lossy(&missed.stdout).contains("MISSED write_latency_max = 0 ms"));
+    let compared = json(&rumour_sim(&format!("compare {fast} {safe} --seeds 1..3 --json")));
+    let [first, second] = ["first", "second"].map(|side| &compared[side]["runs"][0]["figures"]);
+    assert_eq!(first, &json(&met)["figures"]);
+    assert_eq!((&first["requests"], &second["write_latency_p50_ms"]), (&second["requests"], &2.into()));
+
+    let misspelt = file("misspelt.toml", &text.replace("keys", "kyes"));
+    for (arguments, problem) in [
+        (
+            format!("sweep {misspelt} --seeds 0..2"),
+            "misspelt.toml line 5: unknown key \"kyes\": did you mean `keys`?",
+        ),
+        (format!("run {fast}.missing --seed 1"), "cannot read"),
+        (format!("run {fast} --seed 1 --nodes 4"), "change the file"),
+        (format!("run {fast} --seed 1 --report {fast}"), "overwritten"),
+        (format!("run {fast} --seed 1 --report {fast}.html --key nobody"), "no workload has"),
+    ] {
+        let output = rumour_sim(&arguments);
+        assert!(code(&output) == 2 && errors(&output).contains(problem), "{arguments}: {}", errors(&output));
+    }
+    std::fs::remove_dir_all(&folder).unwrap();
+}

@@ -12,8 +12,8 @@ mod explain;
 mod parts;
 mod release_only_regressions;
 mod runner;
+mod scenario_files;
 mod scenarios;
+mod service_tests;
 mod sweep;
 mod sync;
-
-rumour_sim::entropy_hook!();

@@ -1,0 +1,177 @@
+//! `[[nodes]]`, and the settings of the nodes.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour::ClusterKey;
+use rumour::settings::args::RunArgs;
+use rumour::settings::node_builder::self_contained;
+use rumour::settings::written::{Merged, Written};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+use super::error::{FileError, Source, unknown_word};
+use super::limits;
+use super::values::{Count, Label, Names, Parsed};
+use crate::study::plan::Node;
+
+/// The settings that have an effect in a simulation, apart from the namespaces.
+const SIMULATED: [&str; 18] = [
+    "accept_loss_after",
+    "cluster",
+    "disk",
+    "disk_write_rate",
+    "eviction",
+    "lease_limit",
+    "max_memory",
+    "max_nodes",
+    "near_memory",
+    "rebalance_after",
+    "replicas",
+    "snapshot_at_stop",
+    "snapshot_every",
+    "snapshot_keep",
+    "snapshot_keep_for",
+    "snapshots",
+    "sync_rate",
+    "weight",
+];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Table {
+    count: Option<Parsed<Count>>,
+    zone: Option<Label>,
+    joins_at: Option<Spanned<Parsed<Duration>>>,
+    /// The node's own parser reads this table.
+    #[serde(rename = "settings")]
+    _settings: Option<IgnoredAny>,
+}
+
+/// Returns the nodes, and the names of their settings that have no effect. `config` is the path and the text of the
+/// configuration file.
+pub(super) fn resolve(
+    source: Source<'_>,
+    tables: &[Spanned<Table>],
+    root: &DeTable<'_>,
+    config: Option<(PathBuf, String)>,
+    duration: Duration,
+) -> Result<(Vec<Node>, BTreeSet<String>), FileError> {
+    let (mut nodes, mut ignored) = (Vec::<Node>::new(), BTreeSet::new());
+    let groups = root.get("nodes").and_then(|groups| groups.get_ref().as_array());
+    for (place, group) in tables.iter().zip(groups.into_iter().flatten()) {
+        let Table { count, zone, joins_at, .. } = place.get_ref();
+        let count = count.map_or(1, |count| count.0.0);
+        if nodes.len() + count > limits::NODES {
+            return Err(source.at(place, format!("a scenario may have at most {} nodes", limits::NODES)));
+        }
+        if let Some(late) = joins_at.as_ref().filter(|time| time.get_ref().0 >= duration) {
+            return Err(
+                source.at(late, "the node joins after the end: use an earlier time, or a longer duration")
+            );
+        }
+        let zone = zone.as_ref().map_or("", |zone| zone.0.trim());
+        let layers = [group.get_ref().get("settings"), root.get("settings")];
+        let Merged { args, written } = merge(source, layers, config.as_ref())?;
+        check(&args, &written, zone)
+            .map_err(|problem| source.at(layers.into_iter().flatten().next().unwrap_or(group), problem))?;
+        ignored.extend(written.0.into_keys().filter(|key| !SIMULATED.contains(&key.as_str())));
+        ignored.extend(args.sources.first().map(|_| "sources".to_owned()));
+        let (stem, settings) = (name_stem(zone), Arc::new(args));
+        let earlier = nodes.iter().filter(|node| name_stem(&node.zone) == stem).count();
+        nodes.extend((1..=count).map(|number| Node {
+            name: format!("{stem}-{}", earlier + number),
+            zone: zone.to_owned(),
+            joins_at: joins_at.as_ref().map(|time| time.get_ref().0),
+            settings: settings.clone(),
+        }));
+    }
+    if nodes.iter().all(|node| node.joins_at.is_some()) {
+        let problem = "no node runs from the start: add a [[nodes]] table, for example with count = 3";
+        return Err(source.at_line((1, problem)));
+    }
+    Ok((nodes, ignored))
+}
+
+/// Merges tables of settings and the configuration file. The first that sets a key, or that has namespaces, wins.
+fn merge(
+    source: Source<'_>,
+    layers: [Option<&Spanned<DeValue<'_>>>; 2],
+    config: Option<&(PathBuf, String)>,
+) -> Result<Merged, FileError> {
+    let mut merged = Merged { args: RunArgs::default(), written: Written::default() };
+    let over = |earlier: Merged, mut next: Merged| {
+        if !earlier.args.namespaces.is_empty() {
+            next.args.namespaces = earlier.args.namespaces;
+        }
+        next.args.sources.extend(earlier.args.sources);
+        next
+    };
+    for layer in layers.into_iter().flatten() {
+        let problem = "expected a table of settings; to use a file, write config = \"rumour.toml\"";
+        let table = layer.get_ref().as_table().ok_or_else(|| source.at(layer, problem))?;
+        let next = merged.written.with_table(&Spanned::new(layer.span(), table.clone()), source.text);
+        merged = over(merged, next.map_err(|error| source.at_line(error))?);
+    }
+    if let Some((path, text)) = config {
+        let next = merged.written.with_file(text, path).map_err(|error| FileError(error.into_text()))?;
+        merged = over(merged, next);
+    }
+    Ok(merged)
+}
+
+/// Checks the settings as a starting node would.
+fn check(args: &RunArgs, written: &Written, zone: &str) -> Result<(), String> {
+    let mut limits = written.0.get("max_memory").into_iter().flat_map(|(values, _)| values);
+    if limits.any(|limit| limit.to_string_lossy().ends_with('%')) {
+        return Err(
+            "a simulated node has no machine to take a share of: set max_memory to a size in [settings]"
+                .to_owned(),
+        );
+    }
+    let node = self_contained(args).name("node").zone(zone).cluster_key(ClusterKey::from_bytes([0; 32]));
+    node.check().map_err(|error| error.to_string())
+}
+
+/// Returns the first part of the names of a zone's nodes: the zone's name, if a node's name may begin with it.
+fn name_stem(zone: &str) -> String {
+    let is_plain = zone.starts_with(|c: char| c.is_ascii_alphabetic())
+        && zone.len() <= 40
+        && zone.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    if is_plain { zone.to_ascii_lowercase() } else { "node".to_owned() }
+}
+
+/// Returns the nodes that have one of these names or are in one of these zones, or all nodes without names.
+pub(super) fn select(
+    source: Source<'_>,
+    names: Option<&Spanned<Names>>,
+    nodes: &[Node],
+) -> Result<Vec<usize>, FileError> {
+    let Some(names) = names else { return Ok((0..nodes.len()).collect()) };
+    let mut selected = BTreeSet::new();
+    for name in names.get_ref().as_slice() {
+        let wanted = name.trim().to_lowercase();
+        let having = |text: fn(&Node) -> &str| {
+            Vec::from_iter((0..nodes.len()).filter(|node| text(&nodes[*node]).to_lowercase() == wanted))
+        };
+        // A zone such as "eu-1" may be named like a node of the zone "eu".
+        let found = [having(|node| &node.zone), having(|node| &node.name)]
+            .into_iter()
+            .find(|found| !found.is_empty());
+        selected.extend(found.filter(|_| !wanted.is_empty()).ok_or_else(|| {
+            let known = nodes
+                .iter()
+                .flat_map(|node| [node.zone.as_str(), &node.name])
+                .filter(|name| !name.is_empty());
+            source.at(names, unknown_word("node or zone", name, BTreeSet::from_iter(known).iter().copied()))
+        })?);
+    }
+    match selected.is_empty() {
+        true => Err(source.at(names, "the list is empty: name a node or a zone")),
+        false => Ok(selected.into_iter().collect()),
+    }
+}

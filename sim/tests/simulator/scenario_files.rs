@@ -1,0 +1,112 @@
+//! Tests that the figures of scenario files are right, in situations whose answers are known.
+
+use rumour_sim::study::{Answers, Histories, Study};
+
+const THREE: &str = "duration = '6s'\n[[nodes]]\nzone = 'a'\ncount = 2\n[[nodes]]\nzone = 'b'\n";
+
+fn study(rest: &str) -> Study {
+    Study::parse("test", &format!("{THREE}{rest}")).unwrap()
+}
+
+#[track_caller]
+fn passes(rest: &str) -> Answers {
+    let answers = study(rest).run(1).unwrap();
+    assert!(answers.passed(), "{answers}");
+    answers
+}
+
+/// One workload of each type with these further keys.
+fn each_type(keys: &str) -> String {
+    ["string", "counter", "hash"]
+        .map(|kind| format!("[[workloads]]\ntype = '{kind}'\nkeys = 4\nrate = 40\n{keys}\n"))
+        .concat()
+}
+
+#[test]
+fn the_files_of_the_guide_are_valid() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios")).unwrap();
+    let studies = Vec::from_iter(files.map(|file| Study::read(&file.unwrap().path()).unwrap()));
+    assert!(studies.len() >= 3 && studies.iter().all(|study| study.ignored_settings().count() == 0));
+}
+
+#[test]
+fn staleness_is_bounded_by_the_delay_and_quorums_cost_a_round_trip() {
+    let one = each_type("writes = '50%'\nexpect.stale_reads = '> 0'\nexpect.write_latency_max = '0ms'");
+    let quorum = "[[workloads]]\nkeys = 4\nread = 'quorum'\nwrite = 'quorum'\n\
+        expect.stale_reads = 0\nexpect.read_latency_p50 = '100ms'";
+    let expect = "[expect]\navailability = 1\nlost_writes = 0\nhit_ratio = 1\nconflicts = '> 0'";
+    let answers = passes(&format!("[[links]]\ndelay = '50ms'\n{one}{quorum}\n{expect}"));
+    assert!((40.0..=110.0).contains(&answers.figure("staleness_max").unwrap()), "{answers}");
+}
+
+#[test]
+fn a_node_that_crashes_in_a_partition_loses_exactly_the_writes_that_it_acknowledged_there() {
+    let faults = "[[faults]]\nkind = 'partition'\nnodes = 'b'\nat = '0s'\n[[faults]]\nkind = 'crash'\nnodes = 'b'\nat = '1s'";
+    for kind in ["string", "counter", "hash"] {
+        let workload = format!("[[workloads]]\ntype = '{kind}'\nkeys = 4\nnodes = 'b'\nwrites = 1");
+        let answers = passes(&format!("[settings]\nrebalance_after = '2s'\n{workload}\n{faults}"));
+        let [requests, failed, lost] =
+            ["requests", "failed_requests", "lost_writes"].map(|name| answers.figure(name).unwrap());
+        assert!(lost > 50.0 && lost == requests - failed, "{answers}");
+    }
+}
+
+#[test]
+fn a_healed_partition_loses_nothing_and_takes_time_to_converge() {
+    let workloads = each_type("expect.staleness_max = '> 1s'");
+    let fault = "[[faults]]\nkind = 'partition'\nnodes = 'b'\nat = '1s'\nfor = '4s'";
+    let answers =
+        passes(&format!("{workloads}{fault}\n[expect]\nlost_writes = 0\ntime_to_converge = '< 20s'"));
+    assert!(answers.figure("time_to_converge") > Some(0.0), "{answers}");
+}
+
+#[test]
+fn a_cluster_converges_while_many_nodes_keep_writing_one_key() {
+    let fault = "[[faults]]\nkind = 'stop'\nnodes = 'b'\nat = '0s'\nfor = '1s'";
+    passes(&format!(
+        "[[nodes]]\ncount = 2\n[[workloads]]\nkeys = 2\nwrites = 1\n{fault}\n[expect]\ntime_to_converge = '< 5s'"
+    ));
+}
+
+#[test]
+fn evictions_expiry_and_deletes_are_misses_but_not_losses() {
+    let full =
+        "[settings]\nmax_memory = '200kb'\n[[workloads]]\nkeys = 300\nvalue_size = '2kb'\nfill_misses = true";
+    let expect = "[expect]\nlost_writes = 0\nhit_ratio = '< 90%'\nstaleness_max = '< 10ms'";
+    passes(&format!("{full}\n{expect}\nevictions = '> 0'"));
+    passes(&format!("{}[[workloads]]\nkeys = 4\ndeletes = '20%'\n{expect}", each_type("ttl = '300ms'")));
+}
+
+#[test]
+fn bandwidth_limits_the_bytes_between_zones() {
+    let load = "[[workloads]]\nkeys = 20\nnodes = 'a-1'\nwrites = 1\nvalue_size = '1kb'\n[expect]";
+    passes(&format!("{load}\nbytes_between_zones = '> 550kb'"));
+    passes(&format!(
+        "[[links]]\nbetween_zones = true\nbandwidth = '30kb/s'\n{load}\nbytes_between_zones = '< 300kb'"
+    ));
+}
+
+#[test]
+fn strong_keys_and_snapshots_are_simulated() {
+    let strong = "[[settings.namespaces]]\nname = 's'\nprefix = 's:'\nstrong = true\nlease_limit = '1s'";
+    let expect = "[expect]\nlost_writes = 0\nstale_reads = 0\nhit_ratio = 1";
+    passes(&format!(
+        "{strong}\n[[workloads]]\nprefix = 's:'\nkeys = 4\nrate = 20\n{expect}\navailability = 1"
+    ));
+    let outage = "[[workloads]]\nkeys = 20\nwrites = 0\n[[faults]]\nkind = 'stop'\nnodes = ['a', 'b']\nat = '1s'\nfor = '2s'";
+    passes(&format!("[settings]\nsnapshots = '/nowhere'\n{outage}\n{expect}"));
+    passes(&format!("{outage}\n[expect]\nlost_writes = 20"));
+}
+
+#[test]
+fn a_seed_determines_the_run_whether_or_not_it_is_recorded() {
+    let random =
+        ["kind = 'crash'", "kind = 'pause'", "kind = 'slow'\nloss = '10%'", "kind = 'clock'\noffset = '-1s'"];
+    let faults = random.map(|kind| format!("[[faults]]\n{kind}\nevery = '2s'\nfor = '1s'\n")).concat();
+    let study = study(&format!("[[nodes]]\njoins_at = '2s'\n{}{faults}", each_type("")));
+    let (recorded, sweep) =
+        (study.run_recording(1, &Histories::Worst, None).unwrap(), study.sweep(1..3, 2).unwrap());
+    assert!(sweep.passed(), "{sweep}");
+    assert_eq!(recorded.trace_hash(), sweep.runs()[0].trace_hash());
+    assert_ne!(recorded.trace_hash(), sweep.runs()[1].trace_hash());
+}
