@@ -21,7 +21,7 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypedDict
 
 REGIONS = ["a", "b", "c"]
@@ -222,14 +222,46 @@ def cut_and_join(args: argparse.Namespace, clients: Sequence[Client], switch: Sw
     }
 
 
-def measure(args: argparse.Namespace, regions: Sequence[Region], switch: Switch) -> list[Row]:
+@contextlib.contextmanager
+def network(binary: str, delay_s: float, loss: float) -> Iterator[tuple[list[Region], Switch]]:
+    """Creates the regions and their switch, and removes them afterwards."""
+    binary = os.path.abspath(binary)
+    if os.geteuid() != 0:
+        sys.exit("network namespaces need root")
+    missing = [tool for tool in ["ip", "ethtool"] if not shutil.which(tool)]
+    if missing:
+        sys.exit(f"not installed: {', '.join(missing)} (Debian has them in iproute2 and ethtool)")
+    folder = tempfile.mkdtemp(prefix="rumour-regions-")
+    run(binary, "keygen", "--out", os.path.join(folder, "cluster.key"))
+    regions = [Region(number, binary, folder) for number in range(len(REGIONS))]
+    switch = None
+    try:
+        for region in regions:
+            region.make()
+        switch = Switch([region.port for region in regions], delay_s, loss)
+        switch.start()
+        yield regions, switch
+    finally:
+        if switch:
+            switch.stopped = True
+        for region in regions:
+            region.remove()
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def start_cluster(regions: Sequence[Region]) -> list[Client]:
+    """Starts the nodes, and connects to them once they have formed a cluster."""
     first, *others = regions
     first.start([])
     wait("the first node serves", START_LIMIT_S, lambda: first.status().get("state") == "healthy")
     for region in others:
         region.start([first])
     wait("the cluster is whole", START_LIMIT_S, lambda: settled(regions))
-    clients = [Client(region) for region in regions]
+    return [Client(region) for region in regions]
+
+
+def measure(args: argparse.Namespace, regions: Sequence[Region], switch: Switch) -> list[Row]:
+    clients = start_cluster(regions)
     for begin in range(0, args.keys, 1000):
         clients[0].call([[b"SET", b"key:%d" % key, VALUE] for key in range(begin, min(begin + 1000, args.keys))])
     wait("the keys are everywhere", HEAL_LIMIT_S, lambda: all(region.status().get("keys") == args.keys for region in regions))
@@ -257,28 +289,8 @@ def main() -> None:
     parser.add_argument("--differences", type=int, nargs="*", default=[2, 100, 10_000], help="keys written during each cut")
     parser.add_argument("--json", action="store_true", help="print JSON")
     args = parser.parse_args()
-    binary = os.path.abspath(args.binary)
-    if os.geteuid() != 0:
-        sys.exit("network namespaces need root")
-    missing = [tool for tool in ["ip", "ethtool"] if not shutil.which(tool)]
-    if missing:
-        sys.exit(f"not installed: {', '.join(missing)} (Debian has them in iproute2 and ethtool)")
-    folder = tempfile.mkdtemp(prefix="rumour-regions-")
-    run(binary, "keygen", "--out", os.path.join(folder, "cluster.key"))
-    regions = [Region(number, binary, folder) for number in range(len(REGIONS))]
-    switch = None
-    try:
-        for region in regions:
-            region.make()
-        switch = Switch([region.port for region in regions], args.delay_ms / 1000, args.loss)
-        switch.start()
+    with network(args.binary, args.delay_ms / 1000, args.loss) as (regions, switch):
         rows = measure(args, regions, switch)
-    finally:
-        if switch:
-            switch.stopped = True
-        for region in regions:
-            region.remove()
-        shutil.rmtree(folder, ignore_errors=True)
     if args.json:
         print(json.dumps(rows))
         return
