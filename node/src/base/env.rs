@@ -1,9 +1,12 @@
 //! The node's external dependencies, which the simulator replaces.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rumour_crdt::Entry;
 use rumour_transport::{Binding, NodeId};
+
+use super::fault_points::{FaultPoint, Limit};
 
 /// A source of wall time for stamps and expiry. Timers use `tokio::time` instead.
 pub trait WallClock: Send + Sync + 'static {
@@ -84,6 +87,18 @@ pub trait Observer: Send + Sync + 'static {
     fn progress(&self, _node: &NodeId, _what: std::fmt::Arguments<'_>) {}
     /// A timer of the node fired.
     fn timer(&self, node: &NodeId, name: &'static str);
+    /// Returns how long the node waits at a fault point that it has reached.
+    fn delay_at(&self, _point: FaultPoint) -> Duration {
+        Duration::ZERO
+    }
+    /// Returns whether the operation at a fault point fails.
+    fn fails_at(&self, _point: FaultPoint) -> bool {
+        false
+    }
+    /// Returns a lower value for a limit, at least 1, or `None` to keep the normal value.
+    fn lowered(&self, _limit: Limit) -> Option<usize> {
+        None
+    }
 }
 
 /// Everything that differs between a real node and a simulated one.

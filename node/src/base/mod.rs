@@ -5,6 +5,7 @@ pub mod consistency;
 pub(crate) mod counters;
 pub(crate) mod database;
 pub(crate) mod env;
+pub(crate) mod fault_points;
 pub(crate) mod glob;
 pub(crate) mod lock_order;
 #[cfg(feature = "objects")]

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Peers;
+use crate::base::fault_points::FaultPoint;
 use crate::base::traces::{MessageSpans, SpanKind, TraceParent};
 
 /// The wire version of release 0.3.0. Nodes of 0.2.0 speak version 2.
@@ -214,9 +215,13 @@ impl<'a> Incoming<'a> {
         let answer = async {
             self.check(R::NEEDS_DATA, R::MEMBERS_ONLY)?;
             let request = codec::decode(&self.body).map_err(malformed)?;
-            R::encode_reply(&service.serve(self.from, request).await?).map_err(malformed)
+            let faults = self.peers.replica.store.fault_points();
+            faults.pass(FaultPoint::Request(R::KIND)).await.map_err(unavailable)?;
+            let reply = R::encode_reply(&service.serve(self.from, request).await?).map_err(malformed)?;
+            faults.delay(FaultPoint::Reply).await;
+            Ok(reply)
         };
-        let answer = answer.await;
+        let answer: Result<_, RequestRefused> = answer.await;
         spans.end(answer.as_ref().err().map(|refused| refused.text.as_str()));
         answer.map_err(|refused| self.noted(refused))
     }

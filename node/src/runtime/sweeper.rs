@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 
+use crate::base::fault_points::FaultPoint;
 use crate::base::worker;
 use crate::caching::stale_values::SWEEP_BATCH;
 use crate::caching::tracked_keys::Cause;
@@ -43,6 +44,7 @@ impl Sweeper {
                 invalidated.await;
             }
             self.await_batch().await;
+            replica.store.fault_points().delay(FaultPoint::Sweep).await;
             if let Some((number, hold)) = replica.begin_sweep() {
                 self.pass(number).await;
                 drop(hold);

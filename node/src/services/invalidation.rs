@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::base::consistency::{Consistency, Tally};
+use crate::base::fault_points::Limit;
 use crate::cluster::configuration::ConfigProgress;
 use crate::error::CacheError;
 use crate::peers::{PeerError, Peers, Rpc, Serve, unavailable};
@@ -159,8 +160,9 @@ impl InvalidationService {
         let mut floors = if is_new { self.replica.store.invalidations().floors() } else { Vec::new() };
         while self.lacks(peer, last) || !floors.is_empty() {
             let from = self.acked_by(peer);
-            let (invalidations, number) =
-                self.replica.store.invalidations().after(from, INVALIDATIONS_PER_REQUEST);
+            let limit =
+                self.replica.store.fault_points().limit(Limit::Invalidations, INVALIDATIONS_PER_REQUEST);
+            let (invalidations, number) = self.replica.store.invalidations().after(from, limit);
             let heard = self.tell(peer, invalidations, std::mem::take(&mut floors)).await?;
             if !heard.complete {
                 // The peer's clock or another node's is wrong. The invalidations are resent later, and

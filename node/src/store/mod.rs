@@ -60,6 +60,7 @@ use rumour_transport::NodeId;
 use crate::base::database::DATABASES;
 use crate::base::database::database_of;
 use crate::base::env::Observer;
+use crate::base::fault_points::FaultPoints;
 use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
 use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
@@ -179,6 +180,11 @@ impl Store {
             held: Marked::all(),
             served: Marked::all(),
         }
+    }
+
+    /// Returns the node's fault points. They are here because the store owns the observer.
+    pub(crate) fn fault_points(&self) -> FaultPoints<'_> {
+        FaultPoints(self.observer.as_deref())
     }
 
     /// Reads a key for a client, including tombstones, after applying a due expiry. Calls `now_ms` while the

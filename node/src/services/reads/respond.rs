@@ -11,6 +11,7 @@ use super::{
     ANSWER_TIMEOUT, KEYS_LIMIT, KeyState, ReadReply, ReadRequest, ReadService, Recall, RecallReply,
     RequestedKey, Wanted,
 };
+use crate::base::fault_points::Limit;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::membership::MemberState;
 use crate::peers::{Serve, unavailable};
@@ -68,8 +69,9 @@ fn give(
     };
     let (mut bytes, mut evicted) = (0, BTreeMap::new());
     let whole_bytes = replica.fanout.whole_entry_bytes().min(REPLY_BYTES_LIMIT);
+    let bytes_limit = replica.store.fault_points().limit(Limit::ReadReplyBytes, REPLY_BYTES_LIMIT);
     for (index, RequestedKey { key, held: theirs }) in request.keys.iter().take(KEYS_LIMIT).enumerate() {
-        if bytes >= REPLY_BYTES_LIMIT {
+        if bytes >= bytes_limit {
             break;
         }
         if index.is_multiple_of(PREFETCH_LIMIT) {

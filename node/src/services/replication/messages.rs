@@ -8,6 +8,7 @@ use rumour_transport::StreamError;
 use rumour_transport::codec::CodecError;
 use serde::{Deserialize, Serialize};
 
+use crate::base::fault_points::InjectedFailure;
 use crate::cluster::configuration::ConfigProgress;
 use crate::replica::watermarks::CollectedKey;
 use crate::services::replication::fragmentation::JoinError;
@@ -65,6 +66,8 @@ pub(crate) enum ChannelError {
     Codec(#[from] CodecError),
     #[error(transparent)]
     Batch(#[from] JoinError),
+    #[error(transparent)]
+    Injected(#[from] InjectedFailure),
     #[error("the peer stopped acknowledging")]
     Stalled,
     #[error("another link has taken over")]

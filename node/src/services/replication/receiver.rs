@@ -9,6 +9,7 @@ use rumour_transport::{FrameReceiver, FrameSender, NodeId, codec};
 
 use super::fragmentation::{Incoming, JoinError, Reassembler};
 use super::messages::{Ack, ChannelError, kind};
+use crate::base::fault_points::FaultPoint;
 use crate::base::traces::SpanKind;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
@@ -49,6 +50,7 @@ pub(crate) async fn receive(
                 (kind::PART_ACK, Bytes::new())
             }
             kind::BATCH => {
+                replica.store.fault_points().pass(FaultPoint::Batch).await?;
                 let mut batch = joiner.last(frame.body).map_err(|error| refuse(replica, from, error))?;
                 let _pinned = match replica.store.disk() {
                     Some(_) => {
@@ -63,6 +65,7 @@ pub(crate) async fn receive(
                 check_age(replica, &batch)?;
                 let (ack, wanted) =
                     apply(replica, source, batch).map_err(|error| refuse(replica, from, error.into()))?;
+                replica.store.fault_points().pass(FaultPoint::Acknowledgement).await?;
                 if !wanted.is_empty() {
                     let wanted = codec::encode(&wanted)?;
                     tx.send(kind::SEND_WHOLE, wanted).await?;

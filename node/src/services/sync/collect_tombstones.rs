@@ -4,6 +4,7 @@ use bytes::Bytes;
 use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
+use crate::base::fault_points::Limit;
 use crate::replica::Replica;
 use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
 use crate::store::Dead;
@@ -36,9 +37,10 @@ impl Replica {
             watermarks.releasing(floor);
             floor
         };
-        let removed = self.store.collect(floor, COLLECT_LIMIT, || self.clock.send_time());
+        let limit = self.store.fault_points().limit(Limit::CollectedTombstones, COLLECT_LIMIT);
+        let removed = self.store.collect(floor, limit, || self.clock.send_time());
         self.counters.collected.add(removed as u64);
-        removed >= COLLECT_LIMIT
+        removed >= limit
     }
 
     /// Returns whether to send a peer the progress of all owners, because local tombstones are waiting for it

@@ -15,6 +15,7 @@ use super::side::Side;
 use super::{
     Collected, OUT_OF_ORDER, Report, SETTLED_AFTER, STALE, SyncRequest, Taken, WANT_LIMIT, collect, merge,
 };
+use crate::base::fault_points::Limit;
 use crate::replica::Replica;
 use crate::replica::watermarks::CollectedKey;
 use crate::store::{Sender, VersionItem};
@@ -172,7 +173,8 @@ impl Exchange {
             self.mine.hand_over(Hlc::ZERO);
         }
         self.want.extend(handed);
-        let want: Vec<_> = self.want.drain(..self.want.len().min(WANT_LIMIT)).collect();
+        let want_limit = replica.store.fault_points().limit(Limit::SyncWantedKeys, WANT_LIMIT);
+        let want: Vec<_> = self.want.drain(..self.want.len().min(want_limit)).collect();
         self.asked.insert(number, Asked { at: now, want: want.clone(), given });
         let gone = std::mem::take(&mut self.gone);
         SyncRequest::Exchange { clock, entries, again, want, gone }
@@ -244,7 +246,8 @@ impl Exchange {
     /// Merges a batch of the received entries. Returns whether there were any.
     pub(super) fn merge(&mut self, replica: &Replica) -> bool {
         let Some(Arrived { entries, sender }) = self.arrived.front_mut() else { return false };
-        let Taken { changed, refused, gone } = merge(replica, *sender, entries.take(MERGED_LIMIT));
+        let limit = replica.store.fault_points().limit(Limit::SyncMergedEntries, MERGED_LIMIT);
+        let Taken { changed, refused, gone } = merge(replica, *sender, entries.take(limit));
         if entries.len() == 0 {
             self.arrived.pop_front();
         }

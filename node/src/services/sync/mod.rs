@@ -33,6 +33,7 @@ use rumour_crdt::{Entry, Hlc, Stamp};
 use rumour_transport::{NodeId, codec};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::base::fault_points::Limit;
 use crate::cluster::configuration::Common;
 use crate::cluster::slot::slot_of;
 use crate::replica::Replica;
@@ -90,10 +91,11 @@ fn collect(
 ) -> Collected {
     let mut collected = Collected::default();
     let (mut bytes, now_ms, mut copies) = (0, replica.clock.due_ms(), Copies::new(CHUNK_BYTES));
+    let bytes_limit = replica.store.fault_points().limit(Limit::SyncMessageBytes, ENTRIES_BYTES_LIMIT);
     'full: for side_by_side in positions.chunks(PREFETCH_LIMIT) {
         replica.store.prefetch_at(side_by_side);
         for at in side_by_side {
-            if bytes >= ENTRIES_BYTES_LIMIT {
+            if bytes >= bytes_limit {
                 break 'full;
             }
             if is_left_out(collected.answered) {

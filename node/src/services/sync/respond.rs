@@ -11,6 +11,7 @@ use super::{
     Collected, INVALID_COMPARISON, STALE, SyncRequest, Taken, VERSIONS_LIMIT, WANT_LIMIT, collect, digest_of,
     merge,
 };
+use crate::base::fault_points::Limit;
 use crate::cluster::configuration::Common;
 use crate::cluster::slot::SLOTS;
 use crate::replica::Replica;
@@ -235,14 +236,15 @@ fn slots(replica: &Replica, asker: ActorId, common: &Common) -> Vec<u16> {
 /// Lists as many versions as fit in a message, from `from` on, and returns the position to resume from.
 /// `slots` must be ascending.
 fn list(replica: &Replica, slots: &[u16], from: Position) -> (Vec<VersionItem>, Option<Position>) {
+    let limit = replica.store.fault_points().limit(Limit::SyncVersions, VERSIONS_LIMIT);
     let mut items = Vec::new();
     for slot in slots.iter().copied().filter(|slot| *slot >= from.slot) {
         let first = if slot == from.slot { from.hash } else { 0 };
-        if items.len() >= VERSIONS_LIMIT {
+        if items.len() >= limit {
             return (items, Some(Position { slot, hash: first }));
         }
         let mut versions = replica.store.versions(slot, first, replica.clock.due_ms());
-        let room = VERSIONS_LIMIT - items.len();
+        let room = limit - items.len();
         let next = versions.get(room).map(|item| item.at);
         versions.truncate(room);
         items.append(&mut versions);

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use super::ack_timeout::AckTimeout;
 use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT};
 use super::messages::{Ack, ChannelError, kind};
+use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
 use crate::cluster::slot::slot_of;
 use crate::replica::Replica;
@@ -211,10 +212,12 @@ fn cut(replica: &Replica, mut batch: Outgoing, bytes_limit: usize) -> Result<Cut
 /// Builds the next batch if there is something to send and fewer than `limit` batches are in flight. For a
 /// full batch, the limit is `BATCHES_IN_FLIGHT`.
 fn next_batch(replica: &Replica, queue: &PeerQueue, link: u64, limit: usize) -> Option<Outgoing> {
+    let faults = replica.store.fault_points();
+    let bytes_limit = faults.limit(Limit::BatchBytes, BATCH_BYTES_LIMIT);
     let ((number, mut keys), peer) = {
         let mut outbox = queue.outbox.lock();
         let limit = if outbox.fills_batch() { BATCHES_IN_FLIGHT } else { limit };
-        if outbox.in_flight() >= limit {
+        if outbox.in_flight() >= faults.limit(Limit::BatchesInFlight, limit) {
             return None;
         }
         (outbox.next_batch(link, PREFETCH_LIMIT)?, ActorId::new(outbox.linked().unwrap_or_default()))
@@ -239,7 +242,7 @@ fn next_batch(replica: &Replica, queue: &PeerQueue, link: u64, limit: usize) -> 
         let goes_on = keys.len() == PREFETCH_LIMIT;
         taken += keys.len();
         let mut rest = keys.into_iter();
-        while bytes < BATCH_BYTES_LIMIT
+        while bytes < bytes_limit
             && let Some((key, change)) = rest.next()
         {
             // A change that is sent without a look at the store is as old as its write, and so is its batch.
@@ -275,7 +278,7 @@ fn next_batch(replica: &Replica, queue: &PeerQueue, link: u64, limit: usize) -> 
         if rest.len() > 0 {
             queue.outbox.lock().take_from_batch(link, number, rest.len());
         }
-        if !goes_on || bytes >= BATCH_BYTES_LIMIT || taken >= BATCH_KEYS_LIMIT {
+        if !goes_on || bytes >= bytes_limit || taken >= BATCH_KEYS_LIMIT {
             break;
         }
         keys = queue.outbox.lock().add_to_batch(link, number, PREFETCH_LIMIT);
