@@ -16,6 +16,9 @@ mod state;
 mod tests;
 mod watch;
 
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use rumour_crdt::{Body, Entry, Expiry, Stamp};
 
@@ -37,6 +40,16 @@ pub(crate) type Checked = Result<(), Broken>;
 /// Fails with `rule` unless `holds`.
 pub(crate) fn require(holds: bool, rule: &'static str, detail: impl FnOnce() -> String) -> Checked {
     if holds { Ok(()) } else { Err(Broken { rule, detail: detail() }) }
+}
+
+/// Fails with `rule` unless the measured `value` of `what` is in the `allowed` range.
+pub(crate) fn require_in(
+    rule: &'static str,
+    what: impl Display,
+    value: u64,
+    allowed: RangeInclusive<u64>,
+) -> Checked {
+    require(allowed.contains(&value), rule, || format!("{what}: {value}, allowed {allowed:?}"))
 }
 
 /// The parts of an entry that replicas must agree on: everything except its version vector, which only
@@ -80,6 +93,14 @@ impl<'a> Face<'a> {
 /// Returns whether clients use a key for a counter or a collection, which have a separate model.
 pub(crate) fn is_collection(key: &[u8]) -> bool {
     key.starts_with(b"+")
+}
+
+/// The first character of the keys that the ledger leaves to a sequential model. That model also covers
+/// counters and collections that are invalidated.
+pub(crate) const SEQUENTIAL_MARK: char = '~';
+
+fn is_sequential(key: &[u8]) -> bool {
+    key.first() == Some(&(SEQUENTIAL_MARK as u8))
 }
 
 /// Formats a key for display.

@@ -7,7 +7,7 @@ use crdts::CvRDT as _;
 use rumour::internals::Removal;
 use rumour_crdt::{ActorId, Body, Entry, Stamp};
 
-use super::{Broken, Checked, Face, require, show};
+use super::{Broken, Checked, Face, Removals, require, show};
 
 /// The expected state of one incarnation of a node. Verifies every merge independently, and checks that no
 /// key regresses.
@@ -19,6 +19,8 @@ pub(crate) struct Replica {
     removed: BTreeMap<Bytes, (Stamp, Stamp)>,
     actor: Option<ActorId>,
     expired: u64,
+    evicted: u64,
+    removals: Removals,
 }
 
 impl Replica {
@@ -29,6 +31,8 @@ impl Replica {
             removed: BTreeMap::new(),
             actor: None,
             expired: 0,
+            evicted: 0,
+            removals: Removals::default(),
         }
     }
 
@@ -45,6 +49,15 @@ impl Replica {
     /// Returns the number of expiries that took effect on this node.
     pub(crate) fn expired(&self) -> u64 {
         self.expired
+    }
+
+    /// Returns the number of values that this node has evicted or purged.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.evicted
+    }
+
+    pub(crate) fn removals(&self) -> Removals {
+        self.removals
     }
 
     pub(crate) fn flushed(&self) -> Stamp {
@@ -127,6 +140,7 @@ impl Replica {
     /// Records that an entry was evicted or purged. The ledger checks which states may come back.
     pub(crate) fn evict(&mut self, key: &[u8], entry: &Entry, now_ms: u64) -> Checked {
         self.check_before(key, Some(entry), now_ms)?;
+        self.evicted += u64::from(entry.is_visible());
         self.entries.remove(key);
         Ok(())
     }
@@ -148,6 +162,7 @@ impl Replica {
 
     /// Records the removal of a record.
     pub(crate) fn remove(&mut self, key: &[u8], entry: &Entry, why: Removal) -> Checked {
+        self.removals.count(why);
         let known = self.entries.remove(key);
         let same = known.as_ref().map(Face::of) == Some(Face::of(entry));
         // After any other kind of removal, a state that this node cannot prove to have seen may come back.

@@ -2,17 +2,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour::NodeId;
-use rumour::internals::{Engine, Observer, Removal};
+use rumour::internals::{Engine, FaultPoint, Limit, Observer, Removal};
 use rumour_crdt::{Body, Entry, Stamp};
 use tokio::time::Instant;
 
 use super::state::State;
-use super::{Broken, Checked, Eviction, Ledger, Replica, Shown, is_collection, require, shown_of};
+use super::{
+    Broken, Checked, Eviction, Ledger, Replica, Shown, is_collection, is_sequential, require, shown_of,
+};
 use crate::clock::SimClock;
+use crate::cluster::{INVALIDATED_PREFIXES, Injector};
 use crate::runner::World;
 
 /// Observes one incarnation from its start until well after it stops.
@@ -35,6 +39,7 @@ pub(crate) struct Watch {
     is_protected: fn(&Entry) -> bool,
     /// Whether the node started before the first write of the run, so that every write was meant to reach it.
     saw_all_writes: bool,
+    injector: Arc<Injector>,
     seen: Mutex<Seen>,
 }
 
@@ -66,6 +71,7 @@ impl Watch {
             floor: Stamp::ZERO,
             is_protected: |_| false,
             saw_all_writes,
+            injector: Arc::default(),
             seen,
         }
     }
@@ -87,6 +93,11 @@ impl Watch {
     /// Requires that no expiry is more than `early_ms_max` early, once that limit is set.
     pub(crate) fn expiring(self, early_ms_max: Arc<OnceLock<u64>>) -> Self {
         Self { early_ms_max, ..self }
+    }
+
+    /// Lets `injector` decide what happens at the node's fault points.
+    pub(crate) fn injecting(self, injector: Arc<Injector>) -> Self {
+        Self { injector, ..self }
     }
 
     /// Sets the engine of the watched node.
@@ -148,7 +159,13 @@ impl Watch {
         let visible = |(key, entry): (&Bytes, &Entry)| entry.kind(now_ms).map(|_| key.clone());
         let expected: BTreeSet<_> = seen.replica.entries().iter().filter_map(visible).collect();
         let evicted = |key: &Bytes| keys.contains(key) && self.ledger.lock().was_evicted_at(&self.label, key);
-        let differing = keys.symmetric_difference(&expected).filter(|key| !evicted(key));
+        // A scan omits an invalidated value at once, but the model keeps it until the node reclaims it.
+        let may_be_hidden = |key: &Bytes| {
+            !keys.contains(key)
+                && INVALIDATED_PREFIXES.iter().any(|prefix| key.starts_with(prefix.as_bytes()))
+        };
+        let differing =
+            keys.symmetric_difference(&expected).filter(|key| !evicted(key) && !may_be_hidden(key));
         let differing: Vec<_> = differing.map(|key| super::show(key)).collect();
         if !differing.is_empty() {
             let detail = format!("differing: {differing:?}");
@@ -175,7 +192,7 @@ impl Watch {
         self.report(require(!after.is_delta(), "a store holds no deltas", || super::show(key)));
         let is_shown = self.is_owner(key) && after.kind(self.now_ms()).is_some();
         let mut ledger = self.ledger.lock();
-        if is_shown {
+        if is_shown && !is_sequential(key) {
             self.report(ledger.check_stored(&self.label, key, after, before.is_none()));
         }
         if (self.is_protected)(after) {
@@ -335,5 +352,17 @@ impl Observer for Watch {
             self.ledger.lock().granter_silent = Some(Instant::now());
         }
         self.change("a timer", |_, _| Ok(()));
+    }
+
+    fn delay_at(&self, point: FaultPoint) -> Duration {
+        self.injector.delay_at(point)
+    }
+
+    fn fails_at(&self, point: FaultPoint) -> bool {
+        self.injector.fails_at(point)
+    }
+
+    fn lowered(&self, limit: Limit) -> Option<usize> {
+        self.injector.lowered(limit)
     }
 }

@@ -40,11 +40,6 @@ impl Cluster {
         self.engines().map(|engine| engine.eviction().recall_requests).sum()
     }
 
-    /// Returns the number of purges that running nodes received.
-    pub(crate) fn purges(&self) -> u64 {
-        self.engines().map(|engine| engine.eviction().purges).sum()
-    }
-
     pub(super) fn engines(&self) -> impl Iterator<Item = Engine> {
         self.running().into_iter().filter_map(|node| self.engine(node))
     }

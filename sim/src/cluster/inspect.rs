@@ -80,6 +80,7 @@ impl Cluster {
         self.inspect_configurations();
         let snapshots = self.snapshots();
         self.check_stores(&snapshots);
+        self.inspect_accounts();
         self.check_collected(&snapshots);
         for (at, one) in snapshots.iter().enumerate() {
             for other in &snapshots[at + 1..] {

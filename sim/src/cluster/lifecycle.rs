@@ -68,7 +68,8 @@ impl Cluster {
         let skew_ms_max = u64::try_from(shared.tuning.max_clock_skew.as_millis()).unwrap_or(u64::MAX);
         let watch =
             Watch::new(shared.world.clone(), label, clock.clone(), shared.ledger.clone(), skew_ms_max);
-        let watch = watch.above(floor).expiring(shared.early_ms_max.clone());
+        let watch =
+            watch.above(floor).expiring(shared.early_ms_max.clone()).injecting(shared.injector.clone());
         let watch = Arc::new(watch.protecting(self.protection(node)));
         let environment = Environment {
             wall: Arc::new(clock),

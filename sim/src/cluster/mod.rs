@@ -3,14 +3,17 @@
 //! Each incarnation is observed from its first write until well after it stops. `inspect` has the checks that
 //! run while nodes are up and after healing.
 
+mod accounts;
 mod clocks;
 mod configuration;
 mod convergence;
 mod counts;
+mod fault_points;
 mod faults;
 mod healing;
 mod inspect;
 mod lifecycle;
+mod meter;
 mod outcome;
 mod recalls;
 mod service;
@@ -29,6 +32,8 @@ use rumour::placement::{Configuration, Lineage, RingEpoch};
 use rumour::{Cache, ClusterKey, MemoryLimit, Node, NodeBuilder, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
+pub(crate) use self::fault_points::Injector;
+pub(crate) use self::meter::{Count, Meter};
 use crate::check::{Ledger, Watch};
 use crate::clock::SimClock;
 use crate::net::node_address;
@@ -38,6 +43,8 @@ use crate::runner::World;
 pub(crate) const LOADED_PREFIX: &str = "loaded:";
 /// Prefix of some workload keys, which all map to one slot.
 pub(crate) const TAGGED_PREFIX: &str = "{tag}-";
+/// Prefixes of the keys that clients invalidate while others scan.
+pub(crate) const INVALIDATED_PREFIXES: [&str; 2] = ["page:", "feed:"];
 /// Prefix of the keys whose changes invalidate the values that depend on them.
 pub(crate) const PARENT_PREFIX: &str = "parent:";
 /// Prefix of the strong keys, in a cluster that [uses locks](Cluster::use_locks).
@@ -70,6 +77,7 @@ struct Shared {
     key: ClusterKey,
     tuning: Tuning,
     ledger: Arc<Mutex<Ledger>>,
+    injector: Arc<Injector>,
     members: Mutex<Vec<Member>>,
     rng: Mutex<SmallRng>,
     sides: Mutex<Option<Vec<usize>>>,
@@ -136,6 +144,7 @@ impl Cluster {
             nodes,
             tuning,
             ledger: Arc::new(Mutex::new(Ledger::new(writers))),
+            injector: Arc::default(),
             members,
             rng: Mutex::new(rng),
             sides: Mutex::new(None),

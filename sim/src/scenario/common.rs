@@ -291,17 +291,7 @@ pub(super) async fn heal(
     settings: WorkloadSettings,
     clock_error_max: Duration,
 ) -> Healed {
-    heal_within(cluster, workload, settings, clock_error_max, cluster.tuning().sync_interval).await
-}
-
-/// Like `heal`, for nodes that exchange all their data within three times `round`.
-pub(super) async fn heal_within(
-    cluster: &Cluster,
-    workload: Workload,
-    settings: WorkloadSettings,
-    clock_error_max: Duration,
-    round: Duration,
-) -> Healed {
+    let round = cluster.tuning().sync_interval;
     let tally = workload.stop().await;
     cluster.inspect();
     cluster.heal();

@@ -90,11 +90,17 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     cluster.join_sides();
     pass(&cluster, Duration::from_secs(10)).await;
-    finish(&cluster, workload, settings).await
+    finish(&cluster, workload, settings, async || {}).await
 }
 
 /// Heals all faults, and checks that all remaining copies agree and are current, and that sync is then idle.
-pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: WorkloadSettings) -> Figures {
+/// `check_at_rest` adds the caller's checks of the idle cluster.
+pub(super) async fn finish(
+    cluster: &Cluster,
+    workload: Workload,
+    settings: WorkloadSettings,
+    check_at_rest: impl AsyncFnOnce(),
+) -> Figures {
     let tally = workload.stop().await;
     cluster.inspect();
     cluster.heal();
@@ -107,6 +113,7 @@ pub(super) async fn finish(cluster: &Cluster, workload: Workload, settings: Work
     pass(cluster, sync_interval * 2).await;
     cluster.converge(Duration::ZERO).await;
     cluster.check_idle(sync_interval * 4).await;
+    check_at_rest().await;
     cluster.check_outcome();
     let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
     cluster.check_recalls().await;

@@ -4,7 +4,6 @@
 mod amnesia;
 mod churn;
 mod clock_jump;
-mod collections;
 mod common;
 mod costs;
 mod crash;
@@ -51,7 +50,6 @@ mod sources;
 mod swarm;
 mod traces;
 mod transfer;
-mod unsynced;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -192,7 +190,6 @@ pub fn all() -> &'static [Scenario] {
         near_copies::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
-        unsynced::SCENARIO,
         join::SCENARIO,
         leave::SCENARIO,
         maintenance::SCENARIO,
@@ -201,7 +198,6 @@ pub fn all() -> &'static [Scenario] {
         skew::SCENARIO,
         eviction::SCENARIO,
         overfull::SCENARIO,
-        full_cache::healthy::SCENARIO,
         full_cache::stale::STALE_OWNER,
         full_cache::stale::CRASHED_WRITER,
         full_cache::stale::STALE_SOURCE,
@@ -216,10 +212,6 @@ pub fn all() -> &'static [Scenario] {
         full_cache::outage::HOT_KEYS,
         full_cache::outage::REFILL,
         full_cache::notices::SCENARIO,
-        collections::COUNTERS,
-        collections::SETS,
-        collections::MAPS,
-        collections::SORTED_SETS,
         divergent_views::SCENARIO,
         quorum::SCENARIO,
         quorum::SKEWED,

@@ -5,6 +5,9 @@ mod collections;
 mod locks;
 mod pressure;
 mod quorum;
+mod redis;
+mod session;
+mod tags;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +33,8 @@ pub use locks::LockTally;
 pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
+pub(crate) use session::{Failed, Scope, Session};
+pub(crate) use tags::TagClients;
 
 /// Maximum length of a written value in bytes. Most values are far shorter.
 const VALUE_BYTES_MAX: usize = 30_000;

@@ -1,9 +1,10 @@
-//! Clients that read and write with a quorum, and check that no read misses an earlier acknowledged write.
+//! Clients that read and write with a quorum, through the Rust API and Redis connections, and check that no
+//! read misses an earlier acknowledged write.
 //!
 //! After an eviction, a read may return nothing, or a counter or set that started afresh. It must never
 //! return an older or partial value, unless the loss of the key's slot was reported.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +14,12 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rumour::{Cache, CacheError, Consistency};
+use rumour::Consistency;
 use serde::Serialize;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
+use super::{Failed, Session};
 use crate::check::register::{self, Done};
 use crate::check::{Origins, shown_of};
 use crate::cluster::Cluster;
@@ -57,10 +59,10 @@ pub struct QuorumTally {
 
 impl QuorumTally {
     /// Counts the outcome of a write, and returns whether a quorum acknowledged it.
-    pub(crate) fn ended<R>(&mut self, outcome: &Result<R, CacheError>) -> bool {
-        let count = match outcome {
+    pub(crate) fn ended<R, E: Clone + Into<Failed>>(&mut self, outcome: &Result<R, E>) -> bool {
+        let count = match outcome.as_ref().map_err(|error| error.clone().into()) {
             Ok(_) => &mut self.acknowledged,
-            Err(CacheError::Unconfirmed { .. }) => &mut self.unconfirmed,
+            Err(Failed::Unconfirmed(_)) => &mut self.unconfirmed,
             Err(_) => &mut self.refused,
         };
         *count += 1;
@@ -183,41 +185,42 @@ impl Client {
             }
             let Some(&node) = self.cluster.running().choose(&mut self.rng) else { continue };
             let Some(cache) = self.cluster.cache(node) else { continue };
-            let (cache, key) = (cache.with(Consistency::Quorum), self.rng.random_range(0..self.keys));
+            let session = &mut Session::draw(&cache, Consistency::Quorum, &mut self.rng);
+            let key = self.rng.random_range(0..self.keys);
             match self.rng.random_range(0..6) {
-                0 if self.settings.deletes && self.rng.random_ratio(1, 6) => self.remove(&cache, key).await,
-                0 => self.set(&cache, key).await,
-                1 => self.get(&cache, key).await,
-                2 => self.add(&cache, key).await,
-                3 => self.list(&cache, key).await,
-                4 => self.count(&cache, key).await,
-                _ => self.total(&cache, key).await,
+                0 if self.settings.deletes && self.rng.random_ratio(1, 6) => self.remove(session, key).await,
+                0 => self.set(session, key).await,
+                1 => self.get(session, key).await,
+                2 => self.add(session, key).await,
+                3 => self.list(session, key).await,
+                4 => self.count(session, key).await,
+                _ => self.total(session, key).await,
             }
         }
     }
 
-    fn value(&self) -> Bytes {
+    fn value(&self) -> String {
         let mut state = self.state.lock();
         state.writes += 1;
-        Bytes::from(format!("quorum write {}", state.writes))
+        format!("quorum write {}", state.writes)
     }
 
     /// Returns a unique value. If long values are enabled, one in three is padded.
-    fn long_value(&mut self) -> Bytes {
-        let mut value = Vec::from(self.value());
+    fn long_value(&mut self) -> String {
+        let mut value = self.value();
         if self.settings.value_bytes_max > 0 && self.rng.random_ratio(1, 3) {
-            value.resize(value.len() + self.rng.random_range(0..self.settings.value_bytes_max), b'.');
+            value += &".".repeat(self.rng.random_range(0..self.settings.value_bytes_max));
         }
-        value.into()
+        value
     }
 
     /// Counts the outcome of a write. Returns the current time if a quorum acknowledged it.
-    fn ended<R>(&self, outcome: &Result<R, CacheError>) -> Option<Instant> {
+    fn ended<R>(&self, outcome: &Result<R, Failed>) -> Option<Instant> {
         self.state.lock().tally.ended(outcome).then(Instant::now)
     }
 
     /// Counts the outcome of a read.
-    fn read<R>(&self, outcome: Result<R, CacheError>) -> Option<R> {
+    fn read<R>(&self, outcome: Result<R, Failed>) -> Option<R> {
         let tally = &mut self.state.lock().tally;
         match &outcome {
             Ok(_) => tally.reads += 1,
@@ -227,23 +230,24 @@ impl Client {
     }
 
     /// Reports a read that missed an acknowledged write.
-    fn missed(&self, what: &str, key: usize, cache: &Cache, detail: &str) {
-        let node = cache.engine().node();
+    fn missed(&self, what: &str, key: usize, session: &Session, detail: &str) {
+        let node = session.node();
         let detail = format!("{} at {node}: {detail}", name(what, key));
         self.cluster.world().violation("quorum reads see acknowledged quorum writes", detail);
     }
 
-    async fn set(&mut self, cache: &Cache, key: usize) {
-        let (name, value) = (name(REGISTER, key), self.long_value());
+    async fn set(&mut self, session: &mut Session, key: usize) {
+        let (name, text) = (name(REGISTER, key), self.long_value());
+        let value = Bytes::from(text.clone());
         self.cluster.ledger().lock().issue(name.as_bytes(), &value);
-        let at = self.begin(key, Some(value.clone()));
-        let acknowledged = self.ended(&cache.set(name, value).await);
+        let at = self.begin(key, Some(value));
+        let acknowledged = self.ended(&session.set(&name, &text, &[]).await);
         self.end(key, at, acknowledged);
     }
 
-    async fn remove(&self, cache: &Cache, key: usize) {
+    async fn remove(&self, session: &mut Session, key: usize) {
         let at = self.begin(key, None);
-        let acknowledged = self.ended(&cache.delete(name(REGISTER, key)).await);
+        let acknowledged = self.ended(&session.delete(&name(REGISTER, key)).await);
         self.end(key, at, acknowledged);
     }
 
@@ -262,9 +266,9 @@ impl Client {
         }
     }
 
-    async fn get(&self, cache: &Cache, key: usize) {
+    async fn get(&self, session: &mut Session, key: usize) {
         let began = Instant::now();
-        let Some(shown) = self.read(cache.get(name(REGISTER, key)).await) else { return };
+        let Some(shown) = self.read(session.get(&name(REGISTER, key)).await) else { return };
         let mut state = self.state.lock();
         let writes = state.registers.get(&key).map(Vec::as_slice).unwrap_or_default();
         // If the read returned nothing, any of several deletes may be the cause.
@@ -289,26 +293,25 @@ impl Client {
             }
         };
         if !is_excused && ledger.slot_lost(name.as_bytes()) < Some(missed.began) {
-            self.missed(REGISTER, key, cache, &format!("read {shown:?} and not {:?}", missed.value));
+            self.missed(REGISTER, key, session, &format!("read {shown:?} and not {:?}", missed.value));
         }
     }
 
-    async fn add(&self, cache: &Cache, key: usize) {
+    async fn add(&self, session: &mut Session, key: usize) {
         let (value, began) = (self.value(), Instant::now());
-        let acknowledged = self.ended(&cache.set_of(name(SET, key)).insert(&value).await);
+        let acknowledged = self.ended(&session.insert(&name(SET, key), &value).await);
         self.state.lock().added.entry(key).or_default().push(Written {
-            value: Some(value),
+            value: Some(value.into()),
             began,
             acknowledged,
         });
     }
 
-    async fn list(&self, cache: &Cache, key: usize) {
+    async fn list(&self, session: &mut Session, key: usize) {
         let began = Instant::now();
-        let Some(shown) = self.read(cache.set_of(name(SET, key)).members().await) else {
+        let Some(shown) = self.read(session.members(&name(SET, key)).await) else {
             return;
         };
-        let shown: BTreeSet<Bytes> = shown.into_iter().collect();
         let state = self.state.lock();
         let added = state.added.get(&key).map(Vec::as_slice).unwrap_or_default();
         let (name, ledger) = (name(SET, key), self.cluster.ledger().lock());
@@ -329,22 +332,22 @@ impl Client {
             add.value.as_ref().is_some_and(|member| !shown.contains(member) && !is_excused(member, add.began))
         });
         if let Some(missed) = missed {
-            self.missed(SET, key, cache, &format!("did not read {:?}", missed.value));
+            self.missed(SET, key, session, &format!("did not read {:?}", missed.value));
         }
     }
 
-    async fn count(&self, cache: &Cache, key: usize) {
+    async fn count(&self, session: &mut Session, key: usize) {
         self.state.lock().counted.entry(key).or_default().1 += 1;
         let began = Instant::now();
-        let outcome = cache.counter(name(COUNTER, key)).add(1).await;
+        let outcome = session.add(&name(COUNTER, key), 1).await;
         if let Some(acknowledged) = self.ended(&outcome) {
             self.state.lock().counted.entry(key).or_default().0.push(began..acknowledged);
         }
     }
 
-    async fn total(&self, cache: &Cache, key: usize) {
+    async fn total(&self, session: &mut Session, key: usize) {
         let began = Instant::now();
-        let Some(shown) = self.read(cache.counter(name(COUNTER, key)).get().await) else { return };
+        let Some(shown) = self.read(session.total(&name(COUNTER, key)).await) else { return };
         let state = self.state.lock();
         // The counter may have started afresh at its last loss. The ledger checks that each of its lives is
         // complete.
@@ -362,7 +365,7 @@ impl Client {
         drop(state);
         if !(acknowledged..=tried).contains(&shown) {
             let detail = format!("{shown} is not between {acknowledged} and {tried}");
-            self.missed(COUNTER, key, cache, &detail);
+            self.missed(COUNTER, key, session, &detail);
         }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) use self::evictions::Eviction;
 use self::evictions::Evictions;
 pub(crate) use self::lives::Origins;
 use super::contributions::Contributions;
-use super::{Broken, Checked, Face, is_collection, require, show};
+use super::{Broken, Checked, Face, is_collection, is_sequential, require, show};
 use crate::cluster::Writers;
 
 /// All writes of one run. Records are kept even after their node is gone.
@@ -56,6 +56,17 @@ pub struct Removals {
     pub gone: u64,
     /// Records removed because other nodes own them. These need not be dead.
     pub released: u64,
+}
+
+impl Removals {
+    pub(super) fn count(&mut self, why: Removal) {
+        *match why {
+            Removal::Collected => &mut self.collected,
+            Removal::Forced => &mut self.forced,
+            Removal::Gone => &mut self.gone,
+            Removal::Released => &mut self.released,
+        } += 1;
+    }
 }
 
 #[derive(Debug)]
@@ -115,6 +126,9 @@ impl Ledger {
                 "a write has a later timestamp than the state it replaces",
                 || format!("{} of {} is not later than {}", newest, show(key), before.newest()),
             )?;
+        }
+        if is_sequential(key) {
+            return Ok(());
         }
         if is_collection(key) {
             self.contributions.mint(key, before, after);
@@ -190,7 +204,9 @@ impl Ledger {
         require(!after.is_visible(), "invalidated values are not returned", || {
             format!("{}: {after:?}", show(key))
         })?;
-        self.invalidated.insert((Bytes::copy_from_slice(key), after.stamp()), after.clone());
+        if !is_sequential(key) {
+            self.invalidated.insert((Bytes::copy_from_slice(key), after.stamp()), after.clone());
+        }
         Ok(())
     }
 
@@ -216,19 +232,15 @@ impl Ledger {
             || entry.kind(now_ms).is_none()
             || why == Removal::Gone && self.minted.values().any(|one| buried(&one));
         require(dead, "only dead entries are removed", || format!("{}: {face:?}, {why:?}", show(key)))?;
+        self.removals.count(why);
         match why {
             Removal::Collected => {
-                self.removals.collected += 1;
                 let rank = face.rank();
                 let collected = self.collected.entry(Bytes::copy_from_slice(key)).or_insert(rank);
                 *collected = (*collected).max(rank);
             }
-            Removal::Forced => {
-                self.removals.forced += 1;
-                self.forced.insert(Bytes::copy_from_slice(key));
-            }
-            Removal::Gone => self.removals.gone += 1,
-            Removal::Released => self.removals.released += 1,
+            Removal::Forced => _ = self.forced.insert(Bytes::copy_from_slice(key)),
+            Removal::Gone | Removal::Released => {}
         }
         Ok(())
     }
@@ -266,6 +278,9 @@ impl Ledger {
     /// Checks an entry that was sent between nodes. It must equal a recorded write, except that it may have
     /// expired since.
     pub(crate) fn recognise(&self, key: &[u8], entry: &Entry) -> Checked {
+        if is_sequential(key) {
+            return Ok(());
+        }
         if is_collection(key) {
             return self.contributions.recognise(key, entry);
         }

@@ -1,7 +1,6 @@
 //! Directed scenarios for a full cache. Each one provokes one order of events that a simpler eviction protocol gets wrong.
 
 pub(super) mod absent;
-pub(super) mod healthy;
 mod keys;
 pub(super) mod notices;
 pub(super) mod outage;

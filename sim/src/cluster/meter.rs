@@ -1,0 +1,155 @@
+//! Measures the work that a cluster does during some time, so that checks can bound it.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use rumour::status::EvictionStatus;
+use rumour::{Event, Status};
+
+use super::Cluster;
+use crate::check::{Checked, require_in};
+use crate::net::Traffic;
+
+/// A counter of the network, or the sum of one counter over the running nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Count {
+    Bytes,
+    Datagrams,
+    /// Requests of one kind of the wire protocol.
+    Requests(u8),
+    Replicated,
+    Applied,
+    Overflowed,
+    ReadRepairs,
+    ReadRequests,
+    /// Operations that too few owners answered or acknowledged.
+    FailedOperations,
+    Overtaken,
+    Conflicts,
+    Refusals,
+    Sessions,
+    FailedSessions,
+    SyncSent,
+    SyncReceived,
+    /// Tombstones that nodes removed.
+    Collected,
+    Evicted,
+    Purges,
+    Purged,
+    Repairs,
+    ListedSlots,
+}
+
+impl Count {
+    pub(crate) const SYNC_REQUESTS: Self = Self::Requests(3);
+    pub(crate) const INVALIDATION_REQUESTS: Self = Self::Requests(14);
+}
+
+/// The counters of a cluster at one moment.
+struct Reading {
+    /// The status of each running incarnation.
+    nodes: BTreeMap<String, (Status, EvictionStatus)>,
+    traffic: Traffic,
+    requests: BTreeMap<u8, u64>,
+}
+
+/// A measurement in progress.
+pub(crate) struct Meter {
+    cluster: Cluster,
+    start: Reading,
+    /// The wall clock of each node at the start.
+    start_ms: Vec<u64>,
+}
+
+/// The work that was done between the start of a [`Meter`] and one moment.
+pub(crate) struct Work<'a> {
+    start: &'a Reading,
+    end: Reading,
+}
+
+impl Cluster {
+    pub(crate) fn meter(&self) -> Meter {
+        let start_ms = (0..self.len()).map(|node| self.clock(node).now_ms()).collect();
+        Meter { cluster: self.clone(), start: self.reading(), start_ms }
+    }
+
+    fn reading(&self) -> Reading {
+        let mut nodes = BTreeMap::new();
+        self.with_running(|name, running| {
+            nodes.insert(name.to_owned(), (running.node.status(), running.node.engine().eviction()));
+        });
+        Reading {
+            nodes,
+            traffic: self.world().network().traffic(),
+            requests: self.shared.injector.requests(),
+        }
+    }
+}
+
+impl Meter {
+    pub(crate) fn read(&self) -> Work<'_> {
+        Work { start: &self.start, end: self.cluster.reading() }
+    }
+
+    /// Returns the events that a node has reported since the start.
+    pub(crate) fn events(&self, node: usize) -> Vec<Event> {
+        let events = self.cluster.engine(node).map(|engine| engine.recent_events()).unwrap_or_default();
+        events.into_iter().filter(|one| one.at_ms > self.start_ms[node]).map(|one| one.event).collect()
+    }
+}
+
+impl Work<'_> {
+    pub(crate) fn get(&self, count: Count) -> u64 {
+        let grown = |read: &dyn Fn(&Reading) -> u64| read(&self.end) - read(self.start);
+        let of_nodes = |read: fn(&Status, &EvictionStatus) -> u64| {
+            let at =
+                |reading: &Reading, name| reading.nodes.get(name).map_or(0, |(one, other)| read(one, other));
+            self.end.nodes.keys().map(|name| at(&self.end, name) - at(self.start, name)).sum()
+        };
+        match count {
+            Count::Bytes => grown(&|reading| reading.traffic.delivered_bytes),
+            Count::Datagrams => grown(&|reading| reading.traffic.sent),
+            Count::Requests(kind) => grown(&|reading| reading.requests.get(&kind).copied().unwrap_or(0)),
+            Count::Replicated => of_nodes(|status, _| status.replication.sent),
+            Count::Applied => of_nodes(|status, _| status.replication.applied),
+            Count::Overflowed => of_nodes(|status, _| status.replication.overflowed),
+            Count::ReadRepairs => of_nodes(|status, _| status.replication.read_repairs),
+            Count::ReadRequests => of_nodes(|_, eviction| eviction.recall_requests),
+            Count::FailedOperations => {
+                of_nodes(|status, _| status.replication.no_quorum + status.replication.unconfirmed)
+            }
+            Count::Overtaken => of_nodes(|status, _| status.replication.overtaken),
+            Count::Conflicts => of_nodes(|status, _| status.conflicts),
+            Count::Refusals => of_nodes(|status, _| {
+                status.refused.values().sum::<u64>()
+                    + status.replication.refused
+                    + status.replication.too_large
+            }),
+            Count::Sessions => of_nodes(|status, _| status.sync.sessions),
+            Count::FailedSessions => of_nodes(|status, _| status.sync.failed),
+            Count::SyncSent => of_nodes(|status, _| status.sync.entries_sent + status.sync.entries_handed),
+            Count::SyncReceived => of_nodes(|status, _| status.sync.entries_received),
+            Count::Collected => of_nodes(|status, _| status.collection.collected + status.collection.gone),
+            Count::Evicted => of_nodes(|status, _| status.memory.evicted),
+            Count::Purges => of_nodes(|_, eviction| eviction.purges),
+            Count::Purged => of_nodes(|_, eviction| eviction.purged),
+            Count::Repairs => of_nodes(|_, eviction| eviction.repairs),
+            Count::ListedSlots => of_nodes(|_, eviction| eviction.listed),
+        }
+    }
+
+    /// Returns the kinds of request that nodes have ever received.
+    pub(crate) fn request_kinds(&self) -> impl Iterator<Item = u8> {
+        self.end.requests.keys().copied()
+    }
+
+    /// Fails with `rule` unless `count` has grown by a number in `allowed`.
+    pub(crate) fn require(&self, rule: &'static str, count: Count, allowed: RangeInclusive<u64>) -> Checked {
+        require_in(rule, format_args!("{count:?}"), self.get(count), allowed)
+    }
+
+    /// Fails with `rule` if any of these counts has grown.
+    pub(crate) fn require_none(&self, rule: &'static str, counts: &[Count]) -> Checked {
+        counts.iter().try_for_each(|count| self.require(rule, *count, 0..=0))
+    }
+}

@@ -1,0 +1,138 @@
+//! The parameters that a seed draws for the faults of a swarm run.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use serde::Serialize;
+
+use super::faults::Fault;
+use crate::runner::World;
+use crate::workload::{QUORUM_KEYS, QuorumSettings};
+
+/// The randomly drawn parameters of one run.
+#[derive(Debug, Serialize)]
+pub(super) struct Plan {
+    pub(super) nodes: usize,
+    /// The number of owners of each key. `None` means all nodes.
+    pub(super) owners: Option<NonZeroU16>,
+    pub(super) rebalance_after: Duration,
+    pub(super) sync_interval: Duration,
+    /// The number of nodes with a tight memory limit, counted from the last node.
+    pub(super) full: usize,
+    /// How much hotter some keys are than others.
+    pub(super) skew: i32,
+    pub(super) quorum: QuorumSettings,
+    pub(super) quorum_keys: usize,
+    pub(super) lasting: Duration,
+    /// Maximum time between two faults.
+    pub(super) calm: Duration,
+    /// Maximum duration of a fault.
+    pub(super) fault: Duration,
+    pub(super) weights: BTreeMap<Fault, u32>,
+    /// Whether partitions are timed to separate the nodes that know a new configuration from those that do
+    /// not.
+    pub(super) ambush: bool,
+    /// The length of a pause in the middle of the run, so that tombstones are collected while some nodes are
+    /// unreachable.
+    pub(super) rest: Option<Duration>,
+    /// How long clients continue after the faults, so that tombstones are collected meanwhile. If set, all
+    /// tombstones must be collected in the end.
+    pub(super) calm_after: Option<Duration>,
+    /// Whether a majority of a slot's owners may be lost at once, and whether dead nodes and a partition outlast the faults.
+    pub(super) is_reckless: bool,
+    pub(super) accepts_loss: bool,
+    pub(super) uses_locks: bool,
+    /// The number of clients that tag and invalidate values.
+    pub(super) tag_clients: usize,
+    /// Whether the nodes' code is delayed and fails at its marked points while the other faults last.
+    pub(super) has_point_faults: bool,
+    /// Whether batches and messages have tiny limits.
+    pub(super) has_low_limits: bool,
+    pub(super) is_brief: bool,
+}
+
+impl Plan {
+    pub(super) fn draw(rng: &mut SmallRng, world: &World, nodes_max: usize) -> Self {
+        let mut plan = Self::draw_long(rng, world, nodes_max);
+        let mut length = world.rng("length");
+        if length.random_ratio(31, 32) {
+            plan.abridge(&mut length);
+        }
+        if plan.is_reckless {
+            // Failures must overlap for a slot to lose most of its owners.
+            plan.weights.entry(Fault::Crash).and_modify(|weight| *weight += 8);
+            plan.fault = plan.fault.max(Duration::from_secs(15));
+        }
+        if plan.full > 0 && length.random() {
+            plan.quorum_keys = 12;
+        }
+        plan
+    }
+
+    fn draw_long(rng: &mut SmallRng, world: &World, nodes_max: usize) -> Self {
+        let nodes = rng.random_range(3..=nodes_max.max(3));
+        let asked_for = world.ownership();
+        let drawn = [None, NonZeroU16::new(2), NonZeroU16::new(3), NonZeroU16::new(3), NonZeroU16::new(5)];
+        let owners = asked_for.replicas.or(drawn.choose(rng).copied().flatten());
+        let rebalance_after = Duration::from_secs(*[2, 5, 15, 60].choose(rng).unwrap_or(&60));
+        let evicts = rng.random_ratio(1, 2);
+        // Some kinds of fault are disabled entirely, because they may mask the bugs that others provoke.
+        let ambush = rng.random_ratio(1, 4);
+        let weight = |fault| {
+            let is_out = matches!(fault, Fault::Cut | Fault::OneWayCut) && ambush || rng.random_ratio(1, 3);
+            (fault, if is_out { 0 } else { rng.random_range(1..=10) })
+        };
+        let weights = Fault::ALL.into_iter().map(weight).collect();
+        Self {
+            nodes,
+            owners,
+            sync_interval: Duration::from_secs(*[3, 5, 10, 30].choose(rng).unwrap_or(&30)),
+            rebalance_after: asked_for.rebalance_after().unwrap_or(rebalance_after),
+            full: if evicts { rng.random_range(1..=nodes) } else { 0 },
+            skew: *[1, 1, 3, 8].choose(rng).unwrap_or(&1),
+            quorum: QuorumSettings {
+                clients: rng.random_range(0..=4),
+                deletes: rng.random(),
+                value_bytes_max: if rng.random_ratio(1, 4) { 60_000 } else { 0 },
+            },
+            quorum_keys: QUORUM_KEYS,
+            lasting: Duration::from_secs(rng.random_range(10..=90)),
+            calm: Duration::from_millis(rng.random_range(200..=8_000)),
+            fault: Duration::from_millis(rng.random_range(500..=30_000)),
+            weights,
+            ambush,
+            rest: None,
+            calm_after: rng.random_ratio(1, 4).then(|| Duration::from_secs(rng.random_range(40..=100))),
+            is_reckless: world.rng("reckless").random_ratio(1, 3),
+            accepts_loss: world.rng("accepts loss").random_ratio(3, 4),
+            uses_locks: world.rng("uses locks").random_ratio(1, 3),
+            tag_clients: if world.rng("uses tags").random() { 2 } else { 0 },
+            has_point_faults: world.rng("has point faults").random(),
+            has_low_limits: world.rng("has low limits").random(),
+            is_brief: false,
+        }
+    }
+
+    /// Shortens the plan, as most runs do. A pair of faults usually needs only seconds to violate a rule, so
+    /// a sweep of short runs covers more pairs.
+    fn abridge(&mut self, rng: &mut SmallRng) {
+        // It takes five nodes to lose two owners of a slot and keep a majority.
+        let sizes = if self.is_reckless { [3, 4, 5, 5, 6, 7] } else { [3, 3, 3, 4, 4, 5] };
+        self.nodes = self.nodes.min(*sizes.choose(rng).unwrap_or(&3));
+        self.lasting = Duration::from_secs(rng.random_range(3..=15));
+        self.fault = self.fault.min(Duration::from_secs(8));
+        self.calm = self.calm.min(Duration::from_secs(2));
+        self.sync_interval = self.sync_interval.min(Duration::from_secs(5));
+        self.calm_after = None;
+        self.is_brief = true;
+        self.full = if rng.random() && self.full > 0 { self.nodes } else { self.full.min(self.nodes) };
+        if self.nodes <= 4 && rng.random_ratio(1, 3) {
+            self.rest = Some(Duration::from_secs(rng.random_range(35..=70)));
+            self.fault = Duration::from_secs(90);
+        }
+    }
+}

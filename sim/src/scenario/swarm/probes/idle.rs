@@ -1,0 +1,75 @@
+//! Checks that a cluster without clients goes quiet.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::stage::Stage;
+use crate::check::Checked;
+use crate::cluster::{Cluster, Count};
+
+const QUIET: &str = "an idle cluster goes quiet";
+
+/// The requests that an idle node may send to each peer in a minute, by their kind in the wire protocol. It
+/// sends no other kind, apart from those of sync sessions.
+const REQUESTS_PER_MINUTE: [(u8, u64); 5] = [
+    (5, 40),  // clock readings
+    (23, 12), // maintenance windows
+    (29, 18), // settlements of evictions
+    (32, 12), // configuration progress
+    (33, 7),  // leases
+];
+/// The bytes that an idle node may send to each peer in a second.
+const BYTES_PER_SECOND: u64 = 2_600;
+
+/// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
+pub(in super::super) async fn check_quiet(cluster: &Cluster) -> Checked {
+    const WORK: [Count; 8] = [
+        Count::Replicated,
+        Count::FailedSessions,
+        Count::Refusals,
+        Count::ReadRequests,
+        Count::Evicted,
+        Count::Purges,
+        Count::Repairs,
+        Count::INVALIDATION_REQUESTS,
+    ];
+    // The last writes of the caller's checks must be acknowledged first.
+    sleep(Duration::from_secs(1)).await;
+    let meter = cluster.meter();
+    sleep(2 * cluster.tuning().sync_interval).await;
+    cluster.check_healthy();
+    let work = meter.read();
+    // Nodes collect a tombstone at slightly different times, and sessions find that difference.
+    if work.get(Count::Collected) == 0 {
+        work.require_none(QUIET, &[Count::SyncSent, Count::ListedSlots])?;
+    }
+    work.require_none(QUIET, &WORK)
+}
+
+/// Idle nodes keep comparing digests at the configured rate, and send little else.
+pub(super) async fn probe(stage: &mut Stage) -> Checked {
+    const ROUNDS: u32 = 4;
+    let (cluster, meter, began) = (&stage.cluster, stage.cluster.meter(), Instant::now());
+    sleep((ROUNDS - 2) * cluster.tuning().sync_interval).await;
+    check_quiet(cluster).await?;
+    let (work, seconds) = (meter.read(), began.elapsed().as_secs());
+    let (nodes, rounds) = (stage.setup.nodes as u64, u64::from(ROUNDS));
+    let links = nodes * (nodes - 1);
+    // Nodes that hold different keys sync with all their peers in each round.
+    let per_round = if stage.is_full() || cluster.owners() < stage.setup.nodes { links } else { nodes };
+    work.require(
+        "sessions run at the sync interval",
+        Count::Sessions,
+        per_round * (rounds - 1)..=links * (rounds + 2),
+    )?;
+    for kind in work.request_kinds().filter(|kind| Count::Requests(*kind) != Count::SYNC_REQUESTS) {
+        let rate = REQUESTS_PER_MINUTE.iter().find(|(known, _)| *known == kind).map_or(0, |(_, rate)| *rate);
+        work.require(QUIET, Count::Requests(kind), 0..=links * (rate * seconds).div_ceil(60))?;
+    }
+    if work.get(Count::Collected) == 0 {
+        work.require(QUIET, Count::SYNC_REQUESTS, 0..=2 * work.get(Count::Sessions) + links)?;
+        work.require(QUIET, Count::Bytes, 0..=links * seconds * BYTES_PER_SECOND)?;
+    }
+    stage.check_undisturbed(&meter)
+}

@@ -1,0 +1,245 @@
+//! Probes of the three ways in which a write reaches its owners: replication, read repair and anti-entropy.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rand::seq::IndexedRandom;
+use rumour::internals::SetOptions;
+use rumour::placement::SLOTS;
+use rumour::{CacheError, Consistency};
+use tokio::time::{Instant, sleep};
+
+use super::stage::{Stage, Written, require_elapsed};
+use crate::check::{Checked, require, require_in};
+use crate::cluster::{Count, Cut, node_name};
+
+/// The bytes that a replicated entry may take on the wire besides its value.
+const ENTRY_BYTES_MAX: u64 = 120;
+/// The bytes of acknowledgements and of the background traffic that may fall into a short measurement.
+const NOISE_BYTES_MAX: u64 = 20_000;
+
+/// Returns the number of copies that a node must send for its writes.
+fn copies_owed(stage: &Stage, writer: usize, written: &[Written]) -> u64 {
+    written.iter().flat_map(|one| stage.owners(&one.key)).filter(|owner| *owner != writer).count() as u64
+}
+
+/// Describes a node that still has changes in its queues.
+fn undrained(stage: &Stage) -> Option<String> {
+    stage.engines().find_map(|(node, engine)| {
+        let queued = engine.status().replication.queued;
+        (queued > 0).then(|| format!("{} has {queued} keys queued", node_name(node)))
+    })
+}
+
+/// A burst of writes reaches each owner once, promptly, in batches, and without the help of anti-entropy.
+pub(super) async fn probe_delivery(stage: &mut Stage) -> Checked {
+    const RULE: &str = "replication sends each write once to each owner";
+    let [writer] = stage.pick();
+    let count = stage.rng.random_range(1..=stage.cluster.tuning().outbox_keys_limit);
+    let value_bytes = stage.rng.random_range(1..=30_000 / count);
+    let meter = stage.cluster.meter();
+    let written = stage.write_burst(writer, count, value_bytes)?;
+    stage.within("writes are replicated promptly", stage.trips(8), || stage.undelivered(&written)).await?;
+    stage.within("queues drain", stage.trips(3), || undrained(stage)).await?;
+    let (work, copies) = (meter.read(), copies_owed(stage, writer, &written));
+    work.require(RULE, Count::Replicated, copies..=copies)?;
+    work.require(RULE, Count::Applied, copies..=copies)?;
+    let bytes_max = copies * (value_bytes as u64 * 11 / 10 + ENTRY_BYTES_MAX) + NOISE_BYTES_MAX;
+    work.require(RULE, Count::Bytes, 0..=bytes_max)?;
+    work.require("a burst is sent in batches", Count::Datagrams, 0..=bytes_max / 400)?;
+    work.require_none(RULE, &[Count::SyncReceived, Count::Conflicts])?;
+    check_wait(stage, writer).await?;
+    check_delta(stage, writer).await?;
+    stage.check_undisturbed(&meter)
+}
+
+/// Checks that `WAIT` returns as soon as the other owners have a write, and not before.
+async fn check_wait(stage: &mut Stage, writer: usize) -> Checked {
+    const RULE: &str = "a client can wait for the owners of its write";
+    let (key, engine) = (stage.key_of("awaited", &[writer])?, stage.engine(writer)?.remembering());
+    engine.set(key.as_bytes(), "value".into(), SetOptions::default())?;
+    let (began, others) = (Instant::now(), stage.owners(&key).len() - 1);
+    let holders = engine.wait_for(others, Some(Duration::from_secs(1))).await;
+    require_in(RULE, "holders", holders as u64, others as u64..=others as u64)?;
+    require_elapsed(RULE, began, Duration::ZERO..=stage.trips(2))?;
+    let lacking = stage.undelivered(&[Written { key, value: "value".into() }]);
+    require(lacking.is_none(), RULE, || lacking.unwrap_or_default())
+}
+
+/// Checks that small changes of a large set do not send the whole set.
+async fn check_delta(stage: &mut Stage, writer: usize) -> Checked {
+    const MEMBER_BYTES: usize = 1_500;
+    let (key, cache) = (stage.key_of("+set", &[writer])?, stage.cache(writer)?);
+    for member in 0..20 {
+        cache.set_of(key.clone()).insert(format!("{member:.<MEMBER_BYTES$}")).await?;
+    }
+    stage.within("queues drain", stage.trips(6), || undrained(stage)).await?;
+    let meter = stage.cluster.meter();
+    for member in 0..3 {
+        cache.set_of(key.clone()).insert(member.to_string()).await?;
+        sleep(stage.trips(1)).await;
+    }
+    meter.read().require("a change of a collection travels as a delta", Count::Bytes, 0..=NOISE_BYTES_MAX)
+}
+
+/// An owner misses writes because its link to their writer is down. Reads at another owner bring it up to date.
+pub(super) async fn probe_read_repair(stage: &mut Stage) -> Checked {
+    let [writer, reader, behind] = stage.pick();
+    let key = stage.key_of("repaired", &[reader, behind])?;
+    let value_bytes = *[10, 1_000, 20_000].choose(&mut stage.rng).unwrap_or(&10);
+    // Only a read at `All` is certain to ask the owner that is behind, and the writer cannot reach that one.
+    let all = stage.cache(reader)?.with(Consistency::All);
+    if stage.rng.random() {
+        all.set(key.clone(), "older").await?;
+    }
+    stage.cluster.cut(Cut::BothWays, &[writer], &[behind]);
+    let written = [stage.write(writer, key.clone(), value_bytes)?];
+    sleep(stage.trips(4)).await;
+    let read = all.get(&key).await?;
+    let is_latest = read.as_ref() == Some(&written[0].value) || stage.was_evicted(&key);
+    require(is_latest, "quorum reads return the latest copy", || format!("{key} at {}", node_name(reader)))?;
+    let rule = "a quorum read repairs the replicas that it found behind";
+    stage.within(rule, stage.trips(4), || stage.undelivered(&written)).await?;
+    stage.cluster.join_sides();
+    stage.within("queues drain", Duration::from_secs(2), || undrained(stage)).await?;
+
+    let (meter, quorum) = (stage.cluster.meter(), stage.cache(reader)?.with(Consistency::Quorum));
+    const READS: u64 = 10;
+    for _ in 0..READS {
+        quorum.get(&key).await?;
+    }
+    if stage.was_evicted(&key) {
+        return Ok(());
+    }
+    let (work, asked) = (meter.read(), READS * (stage.owners(&key).len() as u64 / 2));
+    work.require("a quorum read asks only a majority", Count::ReadRequests, asked..=asked)?;
+    work.require_none("a read of equal replicas repairs nothing", &[Count::ReadRepairs, Count::Replicated])?;
+    work.require("a read of equal replicas transfers no value", Count::Bytes, 0..=5 * NOISE_BYTES_MAX)
+}
+
+/// A node is silent for too short a time to be suspected. Quorums do not wait for it, the writer reports what
+/// it owes, and replication delivers that afterwards.
+pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
+    const REPORTED: &str = "a node reports what a silent peer lacks";
+    const LAG_RESOLUTION_MS: u64 = 400;
+    let [writer, silent] = stage.pick();
+    let (meter, began) = (stage.cluster.meter(), Instant::now());
+    let keys: Vec<String> = (0..3).map(|_| stage.key_of("owed", &[silent])).collect::<Result<_, _>>()?;
+    stage.cluster.stall(silent);
+    let (cache, mut written) = (stage.cache(writer)?, Vec::new());
+    let owed = stage.write(writer, keys[0].clone(), 100)?;
+    // A full node waits a while for every owner before it treats a key as new.
+    let bound = stage.trips(6) + Duration::from_millis(if stage.is_full() { 350 } else { 40 });
+    for key in &keys[1..] {
+        let (began, quorum) = (Instant::now(), cache.with(Consistency::Quorum));
+        quorum.set(key.clone(), key.clone()).await?;
+        quorum.get(key).await?;
+        require_elapsed("one silent owner does not delay quorums", began, Duration::ZERO..=bound)?;
+        written.push(Written { key: key.clone(), value: key.clone().into() });
+    }
+    written.push(owed);
+    sleep(Duration::from_millis(stage.rng.random_range(500..900))).await;
+    let (status, waited_ms) = (cache.engine().status(), began.elapsed().as_millis() as u64);
+    require_in(REPORTED, "queued keys", status.replication.queued, keys.len() as u64..=keys.len() as u64)?;
+    require_in(
+        REPORTED,
+        "lag",
+        status.replication.lag_ms,
+        waited_ms.saturating_sub(LAG_RESOLUTION_MS)..=waited_ms + 1,
+    )?;
+    let others = stage.setup.nodes as u64 - 1;
+    require_in(
+        REPORTED,
+        "peers that are up to date",
+        cache.engine().up_to_date() as u64,
+        others - 1..=others - 1,
+    )?;
+    stage.cluster.resume(silent);
+    let rule = "replication resumes after a short outage";
+    stage.within(rule, Duration::from_secs(1), || stage.undelivered(&written)).await?;
+    stage.within("queues drain", Duration::from_secs(1), || undrained(stage)).await?;
+    stage.check_members_unchanged(&meter)?;
+    check_all_fails(stage, writer, silent, &keys[0]).await
+}
+
+/// Checks that an operation at `All` waits for a silent owner, and then fails and is counted.
+async fn check_all_fails(stage: &mut Stage, node: usize, silent: usize, key: &str) -> Checked {
+    const RULE: &str = "an operation at All needs every owner";
+    let (meter, began, all) =
+        (stage.cluster.meter(), Instant::now(), stage.cache(node)?.with(Consistency::All));
+    stage.cluster.stall(silent);
+    let outcome = match stage.rng.random_range(0..3) {
+        0 => all.get(key).await.map(drop),
+        1 => all.set(key.to_owned(), "refused").await.map(drop),
+        _ => all.invalidate_tag("unused").await,
+    };
+    stage.cluster.resume(silent);
+    require(matches!(outcome, Err(CacheError::NoQuorum { .. })), RULE, || format!("{outcome:?}"))?;
+    let patience = stage.cluster.tuning().consistency_patience;
+    require_elapsed(RULE, began, patience..=patience + stage.trips(1))?;
+    meter.read().require(RULE, Count::FailedOperations, 1..=1)
+}
+
+/// A burst overflows the queues. Anti-entropy delivers the rest at once, at a cost that depends on the number
+/// of differences and not on the number of keys.
+pub(super) async fn probe_overflow(stage: &mut Stage) -> Checked {
+    const RULE: &str = "anti-entropy transfers only the differences";
+    let [writer] = stage.pick();
+    let shared = if stage.is_full() { 0 } else { stage.rng.random_range(0..800) };
+    stage.write_paced(writer, shared, 10).await?;
+    let limit = stage.cluster.tuning().outbox_keys_limit;
+    let count = limit + (1 << stage.rng.random_range(0..9));
+    let meter = stage.cluster.meter();
+    let written = stage.write_burst(writer, count, 10)?;
+    let is_owed = |node: usize| written.iter().filter(|one| stage.owners(&one.key).contains(&node)).count();
+    let left: u64 =
+        stage.others(writer).into_iter().map(|node| is_owed(node).saturating_sub(limit) as u64).sum();
+    meter.read().require("a queue overflows only at its limit", Count::Overflowed, 0..=left)?;
+    let bound = Duration::from_secs(1) + stage.trips(40);
+    stage.within("anti-entropy follows an overflow at once", bound, || stage.undelivered(&written)).await?;
+    sleep(bound).await;
+    let work = meter.read();
+    // Evicted keys and collected tombstones are differences too.
+    if !stage.is_full() && work.get(Count::Collected) == 0 {
+        work.require(RULE, Count::SyncReceived, 0..=left)?;
+        work.require(RULE, Count::SyncSent, 0..=2 * left)?;
+    }
+    work.require_none("sessions succeed on healthy links", &[Count::FailedSessions, Count::Refusals])?;
+    // With few keys or many differences, a list of all keys is cheaper than a search.
+    if shared > 200 + 8 * (count - limit) && work.get(Count::Collected) == 0 {
+        work.require(RULE, Count::SYNC_REQUESTS, 0..=8 * work.get(Count::Sessions))?;
+        work.require(RULE, Count::ListedSlots, 0..=SLOTS as u64 / 4)?;
+    }
+    stage.check_members_unchanged(&meter)
+}
+
+/// A node that starts isolated trusts its own clock, which is far ahead. Its peers refuse its changes at first,
+/// and receive them once their timestamps are no longer in the future.
+pub(super) async fn probe_future_stamps(stage: &mut Stage) -> Checked {
+    const RULE: &str = "refused changes are sent again";
+    const AHEAD: Duration = Duration::from_secs(20);
+    let ([writer], loner, members) = (stage.pick(), stage.setup.nodes, stage.cluster.running());
+    let invalidated = [Written { key: stage.name("tagged"), value: "value".into() }];
+    let tag = &invalidated[0].key;
+    stage.cache(writer)?.set(tag.clone(), "value").tags([tag]).await?;
+    stage.cluster.cut(Cut::BothWays, &[loner], &members);
+    stage.cluster.set_clock(loner, AHEAD.as_millis() as i64);
+    stage.start(loner).await?;
+    stage.cluster.wait_until_serving(loner).await;
+    let (meter, began, written) = (stage.cluster.meter(), Instant::now(), stage.write_burst(loner, 5, 10)?);
+    stage.cache(loner)?.invalidate_tag(tag).await?;
+    stage.cluster.join_sides();
+    sleep(AHEAD / 2).await;
+    stage.cluster.correct_clocks();
+    let bound = AHEAD + stage.cluster.tuning().rebalance_after;
+    let is_spread = |one: &Written| members.iter().any(|node| stage.stored(*node, &one.key).is_some());
+    stage
+        .within(RULE, bound, || written.iter().find(|one| !is_spread(one)).map(|one| one.key.clone()))
+        .await?;
+    let earliest = AHEAD - 2 * stage.cluster.tuning().max_clock_skew;
+    require_elapsed("timestamps from the future are refused", began, earliest..=Duration::MAX)?;
+    meter.read().require("timestamps from the future are refused", Count::Refusals, 1..=u64::MAX)?;
+    let pending = || stage.unsettled().or_else(|| stage.undelivered(&written)).or_else(|| undrained(stage));
+    stage.within(RULE, bound, || stage.survivor(&invalidated).or_else(pending)).await?;
+    stage.leave(loner).await
+}

@@ -1,0 +1,110 @@
+//! A minimal RESP2 client on an in-memory connection. It shares no code with the node's side of the protocol.
+
+use std::fmt::Write as _;
+
+use bytes::{Buf, Bytes};
+use rumour::Consistency;
+use rumour::internals::{Engine, LocalConnection, LocalServer};
+
+use super::Failed;
+
+/// Parts of the errors with which a node refuses a command that may succeed later.
+const UNAVAILABLE: [&str; 5] = ["NOQUORUM", "TRYAGAIN", "LOADING", "shutting down", "too many prefix"];
+
+pub(super) struct RedisClient {
+    connection: LocalConnection,
+    /// The level to select before the first command.
+    level: Option<Consistency>,
+}
+
+/// A reply that is not an error.
+#[derive(Debug)]
+pub(super) enum Reply {
+    Status,
+    Integer(i64),
+    Bulk(Option<Bytes>),
+    Array(Vec<Reply>),
+}
+
+impl RedisClient {
+    pub(super) fn connect(engine: &Engine, level: Consistency) -> Self {
+        Self { connection: LocalServer::new(engine.clone()).connect(), level: Some(level) }
+    }
+
+    pub(super) async fn call(&mut self, command: &[&str]) -> Result<Reply, Failed> {
+        if let Some(level) = self.level {
+            let level = format!("{level:?}");
+            self.exchange(&["RUMOUR.CONSISTENCY", "READ", &level, "WRITE", &level]).await?;
+            self.level = None;
+        }
+        self.exchange(command).await
+    }
+
+    async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
+        let mut request = format!("*{}\r\n", command.len());
+        for word in command {
+            // Writing to a string cannot fail.
+            let _ = write!(request, "${}\r\n{word}\r\n", word.len());
+        }
+        parse(&mut self.connection.exchange(request.as_bytes()).await)
+    }
+}
+
+/// Takes one reply from the front of `input`.
+fn parse(input: &mut Bytes) -> Result<Reply, Failed> {
+    let malformed = || Failed::Other("the reply is malformed".to_owned());
+    let line = input.split_to(input.iter().position(|byte| *byte == b'\n').ok_or_else(malformed)? + 1);
+    let line = String::from_utf8_lossy(&line);
+    let (kind, text) = line.trim_end().split_at_checked(1).ok_or_else(malformed)?;
+    match (kind, text.parse::<i64>()) {
+        ("+", _) => Ok(Reply::Status),
+        ("-", _) if text.starts_with("UNCONFIRMED") => Err(Failed::Unconfirmed(text.to_owned())),
+        ("-", _) if UNAVAILABLE.iter().any(|part| text.contains(part)) => {
+            Err(Failed::Unavailable(text.to_owned()))
+        }
+        ("-", _) => Err(Failed::Other(text.to_owned())),
+        (":", Ok(number)) => Ok(Reply::Integer(number)),
+        ("$", Ok(-1)) => Ok(Reply::Bulk(None)),
+        ("$", Ok(length)) if (0..=input.len() as i64 - 2).contains(&length) => {
+            let value = input.split_to(length as usize);
+            input.advance(2);
+            Ok(Reply::Bulk(Some(value)))
+        }
+        ("*", Ok(length)) => (0..length).map(|_| parse(input)).collect::<Result<_, _>>().map(Reply::Array),
+        _ => Err(malformed()),
+    }
+}
+
+impl Reply {
+    pub(super) fn value(self) -> Result<Option<Bytes>, Failed> {
+        match self {
+            Self::Bulk(value) => Ok(value),
+            other => Err(other.unexpected()),
+        }
+    }
+
+    /// Returns an integer, or the number in a string. An absent string counts as 0.
+    pub(super) fn number(self) -> Result<i64, Failed> {
+        match &self {
+            Self::Integer(number) => Ok(*number),
+            Self::Bulk(None) => Ok(0),
+            Self::Bulk(Some(text)) => String::from_utf8_lossy(text).parse().map_err(|_| self.unexpected()),
+            _ => Err(self.unexpected()),
+        }
+    }
+
+    pub(super) fn flag(self) -> Result<bool, Failed> {
+        self.number().map(|number| number != 0)
+    }
+
+    pub(super) fn items(self) -> Result<Vec<Self>, Failed> {
+        match self {
+            Self::Array(items) => Ok(items),
+            other => Err(other.unexpected()),
+        }
+    }
+
+    fn unexpected(&self) -> Failed {
+        Failed::Other(format!("the reply {self:?} does not fit the command"))
+    }
+}
