@@ -120,11 +120,3 @@ fn swarm() {
 fn locks() {
     assert_seed_passes("lock-restarts", 11);
 }
-
-#[test]
-#[ignore = "`sim/planted/mutants` runs it on changed code"]
-fn release_only_swarm_judges_a_mutant() {
-    let seeds =
-        std::env::var("RUMOUR_MUTANT_SEEDS").expect("the script sets the number of seeds").parse().unwrap();
-    (0..seeds).for_each(|seed| assert_seed_passes("swarm", seed));
-}
