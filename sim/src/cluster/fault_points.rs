@@ -22,7 +22,8 @@ const LIMITS: [(Limit, usize); 9] = [
     (Limit::SyncWantedKeys, 64),
     (Limit::SyncMergedEntries, 4),
     (Limit::Invalidations, 3),
-    (Limit::CollectedTombstones, 4),
+    // Outdated items in the queue count too, so a lower limit would delay collection for minutes.
+    (Limit::CollectedTombstones, 200),
 ];
 
 /// Decides what happens at the fault points of all nodes. By default it only counts requests.
