@@ -1,7 +1,7 @@
 //! One set of permissions: commands, keys and channels. Redis calls it a selector.
 
 use super::RuleError;
-use crate::base::glob;
+use crate::base::{glob, text};
 
 /// The ACL categories of Redis, without those of its bundled modules.
 pub(crate) const CATEGORIES: [&str; 21] = [
@@ -129,9 +129,7 @@ impl Permissions {
     }
 
     fn add_keys(&mut self, pattern: &[u8], access: KeyAccess) -> Result<(), RuleError> {
-        if (pattern, access) == (b"*", KeyAccess::BOTH) {
-            self.keys.clear();
-        } else if self.has_all_keys() {
+        if (pattern, access) != (b"*", KeyAccess::BOTH) && self.has_all_keys() {
             // A pattern after `*` would look like a restriction but have no effect.
             return Err(RuleError::AfterAllKeys);
         }
@@ -140,6 +138,10 @@ impl Permissions {
                 *known = KeyAccess { reads: known.reads | access.reads, writes: known.writes | access.writes }
             }
             None => self.keys.push((word(pattern)?, access)),
+        }
+        // This also applies when `%R~*` and `%W~*` add up to `~*`.
+        if self.has_all_keys() {
+            self.keys.retain(|(known, _)| known == b"*");
         }
         Ok(())
     }
@@ -216,7 +218,7 @@ impl Permissions {
 
 /// Checks that `bytes` can be written as one word of a users file and read back unchanged.
 pub(super) fn word(bytes: &[u8]) -> Result<Vec<u8>, RuleError> {
-    let is_plain = |text: &str| !text.contains(|c: char| c.is_whitespace() || c.is_control());
+    let is_plain = |word: &str| !word.contains(|c: char| text::is_blank(c) || c.is_control());
     str::from_utf8(bytes).is_ok_and(is_plain).then(|| bytes.into()).ok_or(RuleError::Syntax)
 }
 

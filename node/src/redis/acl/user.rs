@@ -62,6 +62,7 @@ impl User {
         rules: impl IntoIterator<Item = &'a [u8]>,
     ) -> Result<Self, (usize, RuleError)> {
         let (mut rules, mut bytes) = (rules.into_iter().enumerate(), self.rules().len());
+        let mut last = None;
         while let Some((at, rule)) = rules.next() {
             let mut rule = rule.to_vec();
             // A selector may be split over several arguments.
@@ -75,6 +76,12 @@ impl User {
                 return Err((at, RuleError::TooMany));
             }
             self.apply(&rule).map_err(|error| (at, error))?;
+            last = Some(at);
+        }
+        // The saved rules must pass the check above, and they are longer: a password becomes its digest.
+        let saved_bytes = Self::default().rules().len() + self.rules().len() + 1;
+        if let Some(at) = last.filter(|_| saved_bytes > RULES_BYTES_LIMIT) {
+            return Err((at, RuleError::TooMany));
         }
         self.allows_all = self.permissions.allows_all();
         Ok(self)
@@ -107,10 +114,13 @@ impl User {
             }
             (_, [b'(', rules @ .., b')']) => {
                 let mut selector = Permissions::default();
-                rules
-                    .split(|byte| *byte == b' ')
-                    .filter(|rule| !rule.is_empty())
-                    .try_for_each(|rule| selector.apply(rule))?;
+                for rule in rules.split(|byte| *byte == b' ').filter(|rule| !rule.is_empty()) {
+                    // In a users file, this rule would end the selector.
+                    if rule.ends_with(b")") {
+                        return Err(RuleError::Unmatched);
+                    }
+                    selector.apply(rule)?;
+                }
                 self.selectors.push(selector);
             }
             _ => self.permissions.apply(rule)?,

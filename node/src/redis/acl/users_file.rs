@@ -76,3 +76,42 @@ fn user(words: &[&str]) -> Result<User, String> {
         format!("word {}: {error}{note}", at + 3)
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::parse;
+    use crate::redis::Users;
+
+    /// Runs `ACL SETUSER` and returns whether it succeeded. Panics unless the saved users load unchanged.
+    fn set_and_reload(name: &str, rules: &[impl AsRef<[u8]>]) -> bool {
+        let users = Users::with_password(None);
+        let is_set = users.set(name.as_bytes(), &Vec::from_iter(rules.iter().map(AsRef::as_ref))).is_ok();
+        let loaded = parse(&users.lines().join("\n")).unwrap();
+        let lines = loaded.values().map(|user| format!("user {} {}", user.name, user.rules()));
+        assert_eq!(Vec::from_iter(lines), users.lines());
+        is_set
+    }
+
+    #[test]
+    fn invisible_characters_are_refused_in_names_and_patterns() {
+        assert!(!set_and_reload("\u{FEFF}", &["on"]));
+        assert!(!set_and_reload("a", &["~k\u{200B}*"]));
+    }
+
+    #[test]
+    fn read_and_write_access_to_all_keys_replaces_other_patterns() {
+        assert!(set_and_reload("a", &["%R~*", "~k", "%W~*"]));
+    }
+
+    #[test]
+    fn rule_in_a_selector_cannot_end_with_a_parenthesis() {
+        assert!(!set_and_reload("a", &["(~k) +get)"]));
+        assert!(set_and_reload("a", &["(~(k)* +get)", "~(k)"]));
+    }
+
+    #[test]
+    fn size_limit_applies_to_the_saved_rules() {
+        let passwords = Vec::from_iter((0..1000).map(|number| format!(">{number}")));
+        assert!(set_and_reload("a", &passwords[..900]) && !set_and_reload("a", &passwords));
+    }
+}
