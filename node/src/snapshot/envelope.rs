@@ -21,6 +21,8 @@ const SALT_BYTES: usize = 32;
 /// Maximum size of a file's contents: twice the largest entry that nodes can exchange.
 pub(super) const CONTENTS_BYTES_LIMIT: usize = 1 << 31;
 const ZSTD_LEVEL: i32 = 1;
+/// The highest compression ratio of zstd: a block of 128 KiB takes at least four bytes.
+const ZSTD_RATIO_MAX: usize = 32 * 1024;
 
 /// The reason why a file cannot be read. The message continues a sentence that begins with the file's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -83,6 +85,10 @@ pub(super) fn open<T: DeserializeOwned>(file: &[u8], key: Option<&ClusterKey>) -
         checked.and_then(|(checked, _)| checked.split_first_chunk::<14>()).ok_or(Unreadable::Damaged)?;
     let [.., cipher, a, b, c, d] = *head;
     let bytes = (u32::from_le_bytes([a, b, c, d]) as usize).min(CONTENTS_BYTES_LIMIT);
+    // Decompression allocates the stated length before it reads anything.
+    if bytes / ZSTD_RATIO_MAX > body.len() {
+        return Err(Unreadable::Damaged);
+    }
     let encoded = match cipher {
         PLAIN => zstd::bulk::decompress(body, bytes),
         ENCRYPTED => {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::{ClusterKey, NodeId};
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::envelope::{Unreadable, open, seal};
 use super::plan::{Next, RestoreBarrier, assign, latest};
@@ -31,6 +32,17 @@ fn truncated_or_corrupted_file_is_rejected() {
             assert_eq!(open::<String>(&flipped, key), Err(expected));
         }
     }
+}
+
+#[test]
+fn stated_length_must_be_possible_for_the_size_of_the_file() {
+    let uniform = "0".repeat(4 << 20);
+    let mut file = seal(&uniform, None).unwrap().to_vec();
+    assert!(open(&file, None) == Ok(uniform));
+    file.truncate(file.len() - size_of::<u64>());
+    file[10..14].copy_from_slice(&u32::MAX.to_le_bytes());
+    file.extend(xxh3_64(&file).to_le_bytes());
+    assert_eq!(open::<String>(&file, None).err(), Some(Unreadable::Damaged));
 }
 
 #[test]

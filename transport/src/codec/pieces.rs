@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::de::read::Reader;
+use bincode::de::{Decode, Decoder, DecoderImpl};
 use bincode::enc::write::Writer;
 use bincode::error::{DecodeError, EncodeError};
+use bincode::serde::Compat;
 use bytes::{Buf, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,12 +25,17 @@ pub fn decode_pieces<T: DeserializeOwned, const LIMIT: usize>(
     const fn config<const LIMIT: usize>() -> Configuration<LittleEndian, Varint, Limit<LIMIT>> {
         bincode::config::standard().with_limit::<LIMIT>()
     }
-    let left = pieces.iter().map(Bytes::len).sum();
+    let left: usize = pieces.iter().map(Bytes::len).sum();
     if left > LIMIT {
         return Err(CodecError::TooLarge { limit: LIMIT });
     }
     let mut arrived = Arrived { pieces, left };
-    let value = bincode::serde::decode_from_reader(&mut arrived, config::<LIMIT>())
+    let mut decoder = DecoderImpl::new(&mut arrived, config::<LIMIT>(), ());
+    // bincode allocates any claimed length within its limit, so use up the part of the limit that this input
+    // cannot need. It counts an integer at its full size, even if the encoding takes one byte.
+    let Compat(value) = decoder
+        .claim_bytes_read(LIMIT.saturating_sub(left.saturating_mul(size_of::<u128>())))
+        .and_then(|()| Compat::<T>::decode(&mut decoder))
         .map_err(|error| CodecError::Decode(error.to_string()))?;
     match arrived.left {
         0 => Ok(value),
@@ -228,6 +235,15 @@ mod tests {
             assert!(decode_pieces::<Vec<u8>, LIMIT>(pieces.clone()).is_err(), "{claimed}");
             assert!(decode_pieces::<Vec<String>, LIMIT>(pieces).is_err(), "{claimed}");
         }
+    }
+
+    #[test]
+    fn claimed_length_is_not_allocated() {
+        const HUGE: usize = usize::MAX / 2;
+        let claim = VecDeque::from([encode(&(HUGE / 2)).unwrap()]);
+        assert!(decode_pieces::<Bytes, HUGE>(claim).is_err());
+        let densest = VecDeque::from([encode(&[0_u128; 32]).unwrap()]);
+        assert_eq!(decode_pieces::<[u128; 32], HUGE>(densest), Ok([0; 32]));
     }
 
     proptest! {
