@@ -5,7 +5,8 @@ mod packed;
 use std::fmt;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::{ActorId, Counter, Dot, Fields, Hlc, Lattice, Met, Score, Stamp, deferred_drop};
@@ -57,7 +58,7 @@ pub enum Data {
 }
 
 /// All contributions to a key in one epoch, or the subset that a delta carries.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct Contents {
     /// The highest stamp of a contribution.
     latest: Stamp,
@@ -70,6 +71,23 @@ pub struct Contents {
     /// See [`doubted_since`](Self::doubted_since). Local to this node and never replicated.
     #[serde(skip)]
     doubted_since: Option<Hlc>,
+}
+
+impl<'de> Deserialize<'de> for Contents {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        #[derive(Deserialize)]
+        struct Wire {
+            latest: Stamp,
+            partial: bool,
+            data: Data,
+        }
+
+        let Wire { latest, partial, data } = Wire::deserialize(deserializer)?;
+        if partial && data.kind() != Kind::String {
+            return Err(D::Error::custom("a collection is marked as a partial counter"));
+        }
+        Ok(Self { latest, partial, data, unbroken_since: 0, doubted_since: None })
+    }
 }
 
 impl PartialEq for Contents {

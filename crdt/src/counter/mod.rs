@@ -280,7 +280,7 @@ pub(crate) fn counted(base: &[u8], sum: Sum) -> Bytes {
         }
         // Add as integers, because a float cannot represent every 64-bit integer.
         (Ok(base), _) if sum.float.fract() == 0.0 && sum.float.abs() < i64::MAX as f64 => {
-            Bytes::from((sum.integer + i128::from(base) + sum.float as i128).to_string())
+            Bytes::from(sum.integer.saturating_add(i128::from(base) + sum.float as i128).to_string())
         }
         (_, Ok(base)) => Bytes::from(decimal(base, sum.to_f64())),
         _ => Bytes::copy_from_slice(base),

@@ -37,6 +37,11 @@ fn float_sums_are_formatted_without_rounding_noise() {
 }
 
 #[test]
+fn largest_decodable_sum_does_not_overflow() {
+    assert_eq!(counted(b"1", Sum { integer: i128::MAX, float: 1.0 }), i128::MAX.to_string());
+}
+
+#[test]
 fn increments_add_up_despite_duplicate_delivery() {
     let (mut here, mut there) = (Counter::default(), Counter::default());
     let first = here.add(Amount::Integer(5), by(1, 1));

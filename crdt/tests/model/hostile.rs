@@ -4,8 +4,8 @@ use bincode::config::{Configuration, Limit, LittleEndian, Varint, standard};
 use bytes::Bytes;
 use proptest::prelude::*;
 use rumour_crdt::{
-    ActorId, Body, Cell, Contents, Counter, DotSet, ENTRY_DOTS_LIMIT, Entry, Fields, Hlc, Lattice, Parent,
-    Score, Stamp, TAGS_LIMIT, Tags, VECTOR_ACTORS_LIMIT, VersionVector,
+    ActorId, Body, Cell, Contents, Counter, Data, DotSet, ENTRY_DOTS_LIMIT, Entry, Fields, Hlc, Kind,
+    Lattice, Parent, Score, Stamp, TAGS_LIMIT, Tags, VECTOR_ACTORS_LIMIT, VersionVector,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -179,6 +179,13 @@ fn malformed_entries_are_refused() {
     assert!(!good(((5, 7, 1), vec![], Body::Tombstone, None, Some((6, 1, 1)))), "a tombstone made lasting");
     assert!(!good(((5, 7, 1), vec![], Body::Expired, None, None)), "expired without an expiry");
     assert!(!good(((5, 7, 1), vec![], Body::Expired, Some(u64::MAX), None)), "expired at the end of time");
+}
+
+#[test]
+fn only_a_counter_can_be_partial() {
+    let good =
+        |partial: bool, kind| decode::<Contents>(&encode(&(Stamp::ZERO, partial, Data::new(kind)))).is_some();
+    assert!(good(true, Kind::String) && good(false, Kind::Set) && !good(true, Kind::Set));
 }
 
 #[test]
