@@ -54,6 +54,8 @@ mod deprecated;
 pub mod door;
 mod engine;
 pub mod error;
+#[cfg(fuzzing)]
+pub mod fuzzing;
 #[cfg(feature = "tower")]
 pub mod layers;
 mod node;

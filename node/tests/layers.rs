@@ -41,7 +41,7 @@ const LAYERS: &[&str] = &[
     "settings",
     // The public modules of `lib.rs`, which contain only re-exports.
     "internals locks membership placement rate_limit values",
-    "cli deprecated lib main",
+    "cli deprecated fuzzing lib main",
 ];
 
 #[test]

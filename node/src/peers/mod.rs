@@ -21,6 +21,8 @@ use crate::replica::Replica;
 use crate::store::OwnerView;
 
 pub(crate) use jobs::Jobs;
+#[cfg(fuzzing)]
+pub(crate) use rpc::Traced;
 pub(crate) use rpc::{Incoming, PeerError, Probe, Rpc, Serve, VERSION_3, malformed, unavailable};
 
 /// What every service needs in order to talk to peers.

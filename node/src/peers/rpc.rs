@@ -130,7 +130,7 @@ impl Serve<Probe> for Peers {
 
 /// A request wrapped with the contexts of the traces that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Traced {
+pub(crate) struct Traced {
     parents: Vec<TraceParent>,
     kind: u8,
     body: Bytes,

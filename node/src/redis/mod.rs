@@ -19,7 +19,7 @@ mod command_table;
 mod commands;
 mod config;
 mod execution;
-mod protocol;
+pub(crate) mod protocol;
 mod server;
 mod server_state;
 mod session;

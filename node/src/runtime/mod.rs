@@ -52,6 +52,11 @@ use crate::report::events::{Event, Events};
 use crate::services::Services;
 
 pub(crate) use self::certificate::identity;
+#[cfg(fuzzing)]
+pub(crate) use self::{
+    clocks::ReadClock, configuration::ExtendedStanding, connections::Greeting, control::FiguresRequest,
+    forget::Forgotten, stop::Goodbye,
+};
 
 /// Everything the tasks of one node share.
 pub(crate) struct Runtime {

@@ -227,7 +227,7 @@ impl Runtime {
 
 /// Announces that the sender stops.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Goodbye {
+pub(crate) struct Goodbye {
     /// Whether it leaves the cluster, instead of restarting.
     for_good: bool,
 }

@@ -26,7 +26,7 @@ const ZSTD_RATIO_MAX: usize = 32 * 1024;
 
 /// The reason why a file cannot be read. The message continues a sentence that begins with the file's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unreadable {
+pub(crate) enum Unreadable {
     #[error(
         "is damaged or incomplete: replace it with a good copy, or move its folder away to use the previous \
          snapshot"
@@ -73,7 +73,7 @@ pub(super) fn checksum_of(file: &[u8]) -> u64 {
 }
 
 /// Verifies a file and decodes its contents.
-pub(super) fn open<T: DeserializeOwned>(file: &[u8], key: Option<&ClusterKey>) -> Result<T, Unreadable> {
+pub(crate) fn open<T: DeserializeOwned>(file: &[u8], key: Option<&ClusterKey>) -> Result<T, Unreadable> {
     // Check the version before the checksum, which another version may store elsewhere.
     match file.strip_prefix(MAGIC) {
         Some([VERSION, ..]) => {}

@@ -5,7 +5,7 @@
 //! snapshots without a node.
 
 mod archive;
-mod envelope;
+pub(crate) mod envelope;
 mod error;
 mod manifest;
 #[cfg(feature = "objects")]

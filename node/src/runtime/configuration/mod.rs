@@ -20,7 +20,7 @@ use crate::peers::{PeerError, Rpc};
 use crate::report::events::Event;
 use crate::runtime::change_detector::{ChangeDetector, LaggingPeers};
 
-pub(super) use requests::ExtendedStanding;
+pub(crate) use requests::ExtendedStanding;
 
 const TICK: Duration = Duration::from_millis(250);
 /// Number of ticks between resending this node's standing to a random peer, in case an earlier message was

@@ -135,7 +135,7 @@ impl Cut {
 
 /// The reassembly buffer for an incoming batch. Each link has its own, which is dropped with the link.
 #[derive(Default)]
-pub(super) struct Reassembler {
+pub(crate) struct Reassembler {
     pieces: VecDeque<Bytes>,
     bytes: usize,
 }
@@ -145,7 +145,7 @@ impl Reassembler {
     ///
     /// # Errors
     /// Returns [`JoinError::TooLong`] if the batch exceeds the limits. The buffered parts are then useless.
-    pub(super) fn part(&mut self, piece: Bytes) -> Result<(), JoinError> {
+    pub(crate) fn part(&mut self, piece: Bytes) -> Result<(), JoinError> {
         if piece.len() > TRANSFER_BYTES_LIMIT - self.bytes || self.pieces.len() >= PIECES_LIMIT {
             return Err(JoinError::TooLong);
         }
@@ -159,7 +159,7 @@ impl Reassembler {
     ///
     /// # Errors
     /// Any [`JoinError`].
-    pub(super) fn last(&mut self, mut piece: Bytes) -> Result<Incoming, JoinError> {
+    pub(crate) fn last(&mut self, mut piece: Bytes) -> Result<Incoming, JoinError> {
         if self.pieces.is_empty() {
             let mut rest = &piece[..];
             let (number, clock, flushed, left) = codec::decode_next(&mut rest)?;
@@ -187,7 +187,7 @@ impl Reassembler {
 
 /// A completely received batch. Its entries are decoded as they are taken, so that their memory can be
 /// reused.
-pub(super) struct Incoming {
+pub(crate) struct Incoming {
     pub(super) number: u64,
     pub(super) clock: Hlc,
     /// The sender's clock before it read the entries.
@@ -213,7 +213,7 @@ impl Incoming {
     }
 
     /// Decodes and returns all remaining entries without consuming them.
-    pub(super) fn peek(&mut self) -> Result<&[(Bytes, Entry)], CodecError> {
+    pub(crate) fn peek(&mut self) -> Result<&[(Bytes, Entry)], CodecError> {
         let mut entries = Vec::new();
         self.take(usize::MAX, &mut entries)?;
         self.entries = Entries::Decoded(entries.into_iter());

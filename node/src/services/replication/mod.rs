@@ -12,3 +12,5 @@ pub(crate) use link::send;
 #[cfg(test)]
 pub(crate) use link::testing;
 pub(crate) use receiver::{Source, receive};
+#[cfg(fuzzing)]
+pub(crate) use {fragmentation::Reassembler, messages::Ack};

@@ -1,0 +1,172 @@
+//! Access to private parsers for the targets in `sim/fuzz`, which hold the assertions. Only `cargo fuzz`
+//! compiles this module.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use rumour_crdt::Entry;
+use rumour_transport::{ClusterKey, PeerInfo, codec};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::mpsc;
+
+use crate::base::glob;
+use crate::caching::subscriptions::Poll;
+use crate::cluster::{agreement, configuration, membership};
+use crate::consensus::{Image, Machine};
+use crate::peers::{Probe, Rpc, Traced};
+use crate::redis::Users;
+use crate::redis::protocol::{self, BufferShare, Parser};
+use crate::runtime::{ExtendedStanding, FiguresRequest, Forgotten, Goodbye, Greeting, ReadClock};
+use crate::services::replication::{Ack, Reassembler};
+use crate::services::{eviction, invalidation, loading, locks, rate_limits, reads, sync, tracking};
+use crate::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
+
+/// Decodes a message and encodes it again. Returns `None` if the message is invalid.
+pub type Recode = fn(&[u8]) -> Option<Bytes>;
+
+/// Every request of `runtime::dispatch` with its reply, and the other messages between nodes.
+pub const MESSAGES: &[Recode] = [
+    rpc::<Probe>(),
+    rpc::<Greeting>(),
+    rpc::<ReadClock>(),
+    rpc::<Goodbye>(),
+    rpc::<configuration::Standing>(),
+    rpc::<ExtendedStanding>(),
+    rpc::<agreement::Request>(),
+    rpc::<configuration::Candidacy>(),
+    rpc::<configuration::LeaseRequest>(),
+    rpc::<Forgotten>(),
+    rpc::<configuration::Maintenance>(),
+    rpc::<FiguresRequest>(),
+    rpc::<snapshot::protocol::Request>(),
+    rpc::<reads::ReadRequest>(),
+    rpc::<reads::Recall>(),
+    rpc::<reads::KeysRequest>(),
+    rpc::<invalidation::Invalidated>(),
+    rpc::<loading::LoadRequest>(),
+    rpc::<Poll>(),
+    rpc::<tracking::PollWithReasons>(),
+    rpc::<rate_limits::Counts>(),
+    rpc::<sync::SyncRequest>(),
+    rpc::<sync::Settlement>(),
+    rpc::<sync::Purge>(),
+    rpc::<eviction::Confirm>(),
+    rpc::<eviction::Hints>(),
+    rpc::<eviction::HotKeysRequest>(),
+    rpc::<locks::RaftRequest>(),
+    rpc::<locks::GroupRequest>(),
+    rpc::<reads::QueryRequest>(),
+    rpc::<reads::Forward>(),
+    [recode::<Traced>, recode::<Ack>],
+]
+.as_flattened();
+
+const fn rpc<R: Rpc + DeserializeOwned>() -> [Recode; 2] {
+    [recode::<R>, |body| R::encode_reply(&R::decode_reply(body).ok()?).ok()]
+}
+
+/// The [`Recode`] function of a type.
+pub fn recode<T: Serialize + DeserializeOwned>(body: &[u8]) -> Option<Bytes> {
+    codec::encode(&codec::decode::<T>(body).ok()?).ok()
+}
+
+/// The [`Recode`] function of the lock group's state.
+pub fn recode_lock_state(part: &[u8]) -> Option<Bytes> {
+    let image = Image { parts: vec![Bytes::copy_from_slice(part)], is_partial: false };
+    Some(Machine::from_image(image, 1).ok()?.image(1).ok()?.parts.concat().into())
+}
+
+/// Reassembles a replication batch from the bodies of its frames, and returns its entries.
+pub fn batch(parts: &[&[u8]], last: &[u8]) -> Option<Vec<(Bytes, Entry)>> {
+    let mut reassembler = Reassembler::default();
+    parts.iter().try_for_each(|part| reassembler.part(Bytes::copy_from_slice(part))).ok()?;
+    Some(reassembler.last(Bytes::copy_from_slice(last)).ok()?.peek().ok()?.to_vec())
+}
+
+/// Lets a new node's gossip receive `messages`, and then reads its members.
+pub async fn gossip(me: &PeerInfo, messages: Vec<Bytes>) -> anyhow::Result<()> {
+    let (sender, incoming) = mpsc::channel(messages.len() + 1);
+    messages.into_iter().try_for_each(|message| sender.try_send((me.addr, message)))?;
+    drop(sender);
+    let transport = membership::GossipTransport::new(me, Arc::new(|_, _| ()), incoming, Arc::default());
+    let config = membership::gossip_config(me, "", Duration::from_secs(1));
+    let facts = membership::facts(membership::Reported::Ready, me.started_ms);
+    let handle = chitchat::spawn_chitchat(config, facts, &transport).await?;
+    // Gossip ends with an error after the last message, because the channel is closed.
+    let _ = handle.termination_watcher().await;
+    handle.with_chitchat(|chitchat| membership::read_members(chitchat)).await;
+    Ok(())
+}
+
+/// Returns the payload of a typed value.
+pub fn typed_value(stored: &[u8]) -> Option<Vec<u8>> {
+    Some(crate::codec::envelope::open(stored, u32::MAX).ok()?.payload.into_owned())
+}
+
+/// Reads a snapshot file as a manifest.
+pub fn snapshot_manifest(file: &[u8], key: &ClusterKey) -> Option<SnapshotInfo> {
+    Some(envelope::open::<Manifest>(file, Some(key)).ok()?.info())
+}
+
+/// Reads a snapshot file as a part, and returns its entries.
+pub fn snapshot_part(file: &[u8], key: &ClusterKey) -> Option<Vec<(Bytes, Entry)>> {
+    Some(envelope::open::<Part>(file, Some(key)).ok()?.entries)
+}
+
+/// Parses the bytes that a Redis connection receives. Returns the arguments or the error of each request.
+/// Unless the port's buffers have room, long requests are skipped.
+pub fn requests(
+    received: &[&[u8]],
+    authenticated: bool,
+    has_room: bool,
+) -> Vec<Result<Vec<Vec<u8>>, String>> {
+    let budget = Arc::default();
+    let mut others = BufferShare::of(&budget);
+    others.take(if has_room { 0 } else { usize::MAX / 2 });
+    let (mut parser, mut buffer, mut requests) = (Parser::new(&budget), BytesMut::new(), Vec::new());
+    for bytes in received {
+        buffer.extend_from_slice(bytes);
+        while let Some(request) = parser.next(&mut buffer, authenticated).transpose() {
+            let is_fatal = request.is_err_and(|error| !error.is_skipped());
+            let arguments = request.map(|args| args.from(0).map(<[u8]>::to_vec).collect());
+            requests.push(arguments.map_err(|error| error.to_string()));
+            if is_fatal {
+                return requests;
+            }
+        }
+        parser.discard(&mut buffer);
+    }
+    requests
+}
+
+/// Parses an argument as an integer.
+pub fn parse_i64(text: &[u8]) -> Option<i64> {
+    protocol::parse_i64(text)
+}
+
+/// Parses an argument as a float, and returns it with its form in replies.
+pub fn parse_f64(text: &[u8]) -> Option<(f64, String)> {
+    protocol::parse_f64(text).map(|number| (number, protocol::format_f64(number)))
+}
+
+/// Runs `ACL SETUSER`, and returns whether it succeeded.
+pub fn set_user(users: &Users, name: &[u8], rules: &[&[u8]]) -> bool {
+    users.set(name, rules).is_ok()
+}
+
+/// Returns the lines that `ACL SAVE` writes.
+pub fn user_lines(users: &Users) -> Vec<String> {
+    users.lines()
+}
+
+/// Returns whether a glob pattern matches `text`.
+pub fn glob_matches(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
+    glob::matches(pattern, text, ignore_case)
+}
+
+/// Returns the prefix of all texts that a glob pattern matches.
+pub fn glob_prefix(pattern: &[u8]) -> &[u8] {
+    glob::literal_prefix(pattern)
+}
