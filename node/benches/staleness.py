@@ -57,6 +57,8 @@ def drive(clients: list[Client], workload: dict[str, Any], logs: list[list[Write
             began = time.monotonic()
             value = client.call([[b"GET", b"key:%d" % key]])[0] or sys.exit("a key is missing")
             ages.append(staleness(logs[key], int.from_bytes(value[:8], "little"), began))
+    if time.monotonic() - end > seconds / 100:
+        sys.exit("the requests fell behind their schedule: use an idle machine and an optimised build")
     return ages
 
 

@@ -21,8 +21,8 @@ pub(super) struct Measured {
     pub(super) clients: Tally,
     pub(super) workloads: Vec<Tally>,
     pub(super) cluster: ClusterTally,
-    /// Why the cluster did not converge.
-    pub(super) obstacle: Option<String>,
+    /// Sentences about what did not go as planned.
+    pub(super) remarks: Vec<String>,
     pub(super) timeline: Timeline,
 }
 
@@ -122,24 +122,22 @@ impl Answers {
         Table(once(header.map(str::to_owned).collect()).chain(FIGURES.iter().map(row)).collect())
     }
 
-    /// Says why requests failed and why the cluster did not converge, if that happened.
+    /// Says why requests failed, and what else did not go as planned.
     pub(super) fn remarks(&self) -> Vec<String> {
-        let Some(Measured { clients, obstacle, .. }) = &self.measured else { return Vec::new() };
+        let Some(Measured { clients, remarks, .. }) = &self.measured else { return Vec::new() };
         let listed = Vec::from_iter(clients.errors.iter().map(|(reason, count)| format!("{count} {reason}")));
         let errors = (!listed.is_empty()).then(|| format!("Failed requests: {}.", listed.join(", ")));
-        errors
-            .into_iter()
-            .chain(obstacle.iter().map(|why| format!("The cluster did not converge: {why}.")))
-            .collect()
+        errors.into_iter().chain(remarks.iter().cloned()).collect()
     }
 
     pub(super) fn headline(&self) -> String {
         let duration = Unit::Milliseconds.show(Some(self.plan.duration.as_millis() as f64));
         let Self { seed, wall_s, trace_hash, .. } = self;
-        let nodes = self.plan.nodes.len();
-        format!(
-            "{nodes} nodes for {duration}, seed {seed}, simulated in {wall_s:.1} s, trace hash {trace_hash}"
-        )
+        let nodes = match self.plan.nodes.len() {
+            1 => "1 node".to_owned(),
+            count => format!("{count} nodes"),
+        };
+        format!("{nodes} for {duration}, seed {seed}, simulated in {wall_s:.1} s, trace hash {trace_hash}")
     }
 }
 
@@ -198,6 +196,7 @@ impl Serialize for Answers {
         map.serialize_entry("workloads", &workloads)?;
         map.serialize_entry("errors", &self.measured.as_ref().map(|measured| &measured.clients.errors))?;
         map.serialize_entry("expectations", &self.verdicts())?;
+        map.serialize_entry("remarks", &self.remarks())?;
         map.serialize_entry("problems", &self.problems)?;
         map.serialize_entry("trace_hash", &self.trace_hash)?;
         map.serialize_entry("virtual_s", &self.virtual_s)?;

@@ -99,6 +99,22 @@ fn strong_keys_and_snapshots_are_simulated() {
 }
 
 #[test]
+fn keys_are_preloaded_even_if_their_clients_cannot_connect_yet() {
+    passes(
+        "[[nodes]]\nzone = 'c'\njoins_at = '0s'\n[[workloads]]\nkeys = 9\nnodes = 'c'\nwrites = 0\n[expect]\nhit_ratio = 1",
+    );
+}
+
+#[test]
+fn a_paused_node_keeps_the_writes_that_were_sent_to_it() {
+    let faults = "[[faults]]\nkind = 'pause'\nnodes = ['a-2', 'b']\nat = '0s'\nfor = '1s'\n\
+        [[faults]]\nkind = 'crash'\nnodes = 'a-1'\nat = '50ms'\nfor = '3s'";
+    passes(&format!(
+        "[[workloads]]\nkeys = 1\nnodes = 'a-1'\nwrites = 1\n{faults}\n[expect]\nlost_writes = 0"
+    ));
+}
+
+#[test]
 fn a_seed_determines_the_run_whether_or_not_it_is_recorded() {
     let random =
         ["kind = 'crash'", "kind = 'pause'", "kind = 'slow'\nloss = '10%'", "kind = 'clock'\noffset = '-1s'"];

@@ -15,7 +15,10 @@ const FAULTS: f64 = 10_000.0;
 const REQUESTS: f64 = 10e6;
 const VALUES: f64 = 1e6;
 const STORED_BYTES: f64 = 2e9;
-const WRITTEN_BYTES: f64 = 20e9;
+const SENT_BYTES: f64 = 20e9;
+const WAITING_BYTES: f64 = 2e9;
+/// What a request needs while it waits, besides its value.
+const REQUEST_BYTES: f64 = 5_000.0;
 /// What a node needs for a value besides its bytes.
 const OVERHEAD_BYTES: f64 = 100.0;
 
@@ -42,7 +45,7 @@ pub(super) fn check<D, W>(
             source.at(duration, format!("a run may have at most {FAULTS} faults: use a shorter duration"))
         );
     }
-    let mut totals = [0.0; 4];
+    let mut totals = [0.0; 5];
     for (workload, place) in plan.workloads.iter().zip(workloads) {
         totals.iter_mut().zip(sizes(plan, workload, seconds)).for_each(|(total, size)| *total += size);
         let limits = [
@@ -56,8 +59,12 @@ pub(super) fn check<D, W>(
                 "all copies of the values take more than 2 GB: scale value_size and max_memory down together",
             ),
             (
-                WRITTEN_BYTES,
-                "all copies of the writes take more than 20 GB: lower the rate, value_size or the duration",
+                SENT_BYTES,
+                "the requests move more than 20 GB, counting all copies: lower the rate, value_size or the duration",
+            ),
+            (
+                WAITING_BYTES,
+                "the requests that can wait at once take more than 2 GB: lower the rate or the timeout",
             ),
         ];
         if let Some((_, (_, problem))) = totals.iter().zip(limits).find(|(total, (limit, _))| *total > limit)
@@ -68,8 +75,8 @@ pub(super) fn check<D, W>(
     Ok(())
 }
 
-/// Estimates a workload's requests, its values, the bytes of their copies, and the bytes of the copies of its writes.
-fn sizes(plan: &Plan, workload: &Workload, seconds: f64) -> [f64; 4] {
+/// Estimates how much of each limit a workload uses.
+fn sizes(plan: &Plan, workload: &Workload, seconds: f64) -> [f64; 5] {
     let copies = plan.nodes.iter().map(|node| match node.settings.replicas.unwrap_or_default() {
         rumour::placement::Replicas::Count(count) => usize::from(count.get()).min(plan.nodes.len()),
         _ => plan.nodes.len(),
@@ -77,6 +84,6 @@ fn sizes(plan: &Plan, workload: &Workload, seconds: f64) -> [f64; 4] {
     let value_bytes = if workload.kind == ValueKind::Counter { 0.0 } else { workload.value_bytes as f64 };
     let bytes = (value_bytes + OVERHEAD_BYTES) * copies.max().unwrap_or(1) as f64;
     let (requests, values) = (workload.rate * seconds, workload.keys as f64 * workload.fields as f64);
-    let writes = requests * if workload.fills_misses { 1.0 } else { workload.write_share };
-    [requests, values, values * bytes, writes * bytes]
+    let waiting = workload.rate * workload.timeout.as_secs_f64().min(seconds);
+    [requests, values, values * bytes, requests * bytes, waiting * (bytes + REQUEST_BYTES)]
 }

@@ -23,6 +23,7 @@ fn mistakes_name_their_line_and_a_remedy() {
         ("[[links]]\nbandwidth = 'fast'", 2, "100mbit"),
         ("[[workloads]]\ntype = 'countr'", 2, "did you mean `counter`?"),
         ("[[workloads]]\nrate = 1e9", 1, "10 million requests"),
+        ("[[workloads]]\nrate = 1e5\ntimeout = '1m'", 1, "can wait at once"),
         ("[[workloads]]\nkeys = 2000000", 1, "a million keys"),
         ("[[workloads]]\nvalue_size = '1mb'", 1, "2 GB"),
         ("[[workloads]]\nprefix = 'a'\n[[workloads]]\nprefix = 'a1'", 3, "another prefix"),

@@ -19,6 +19,7 @@ use crate::study::timeline::Process;
 const CONVERGENCE_LIMIT: Duration = Duration::from_secs(600);
 const POLL_MIN: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_secs(1);
+const STRONG_READ_RETRIES: usize = 60;
 
 type Entries = BTreeMap<Bytes, Entry>;
 
@@ -94,7 +95,7 @@ fn still_spreading(run: &Run, mut entries: Entries) -> Entries {
                 // A merge also reports a change if it only adds a former writer to the version vector.
                 Some(own) => {
                     let version = own.version();
-                    own.merge(wanted);
+                    let _ = own.merge(wanted);
                     outdated.extend((own.version() != version).then(|| key.clone()));
                 }
                 None => lacking.extend((!may_lack).then(|| key.clone())),
@@ -110,43 +111,42 @@ fn still_spreading(run: &Run, mut entries: Entries) -> Entries {
 pub(super) async fn after_shutdown(run: Arc<Run>) {
     let (down_ms, nodes) = (run.now_ms(), 0..run.plan.nodes.len());
     sleep(run.plan.flight_time_max()).await;
-    // A stopping node still hands its writes over, and a cluster that starts may load a snapshot.
+    // A stopping node still hands its writes over, a paused one may have them in its socket, and a cluster that starts
+    // may load a snapshot.
     let has = |process| nodes.clone().any(|node| run.fleet.process(node) == process);
-    while has(Process::Stopping) || !has(Process::Ready) {
+    while has(Process::Stopping) || run.fleet.has_paused_node() || !has(Process::Ready) {
         sleep(POLL_MAX / 10).await;
     }
-    find_lost_writes(&run, down_ms);
+    sleep(POLL_MIN).await;
+    // If strong keys cannot be read now, the audit at the end reports that or finds the loss.
+    let _ = find_lost_writes(&run, down_ms).await;
 }
 
-/// Marks the writes that were acknowledged before `before_ms` and that no running node has.
-pub(super) fn find_lost_writes(run: &Run, before_ms: u64) {
+/// Marks the writes that were acknowledged before `before_ms` and that no running node has. The lock group keeps the
+/// strong keys, so these are read as a client would. An error is the reason why that kept failing.
+pub(super) async fn find_lost_writes(run: &Run, before_ms: u64) -> Result<(), String> {
+    let keys = |workload: usize| {
+        (0..run.plan.workloads[workload].keys).map(move |number| KeyId { workload, number })
+    };
+    let (strong, ordinary): (Vec<_>, Vec<_>) =
+        (0..run.plan.workloads.len()).partition(|number| run.is_strong(*number));
     let entries = merged_entries(run);
-    for (number, workload) in
-        run.plan.workloads.iter().enumerate().filter(|(number, _)| !is_strong(run, *number))
-    {
-        for key in (0..workload.keys).map(|key| KeyId { workload: number, number: key }) {
-            let entry = entries.get(run.plan.key_name(key).as_bytes());
-            compare(run, key, &values_in(entry, workload, run.now_ms()), before_ms);
+    for key in ordinary.into_iter().flat_map(keys) {
+        let entry = entries.get(run.plan.key_name(key).as_bytes());
+        compare(run, key, &values_in(entry, &run.plan.workloads[key.workload], run.now_ms()), before_ms);
+    }
+    drop(entries);
+    let (mut rng, mut attempts) = (run.world.rng("audit"), 0..STRONG_READ_RETRIES);
+    for key in strong.into_iter().flat_map(keys) {
+        loop {
+            match Request::own(key, 0, &mut rng).read(run).await {
+                Ok((_, held)) => break compare(run, key, &[held], before_ms),
+                Err(reason) if attempts.next().is_none() => return Err(reason),
+                Err(_) => sleep(POLL_MAX).await,
+            }
         }
     }
-}
-
-/// Like [`find_lost_writes`], for the keys that the lock group keeps. It reads them as a client.
-pub(super) async fn find_lost_strong_writes(run: &Run) {
-    let mut rng = run.world.rng("audit");
-    for (number, workload) in
-        run.plan.workloads.iter().enumerate().filter(|(number, _)| is_strong(run, *number))
-    {
-        for key in (0..workload.keys).map(|key| KeyId { workload: number, number: key }) {
-            let Ok((_, held)) = Request::new(key, 0, &mut rng).read(run).await else { break };
-            compare(run, key, &[held], u64::MAX);
-        }
-    }
-}
-
-fn is_strong(run: &Run, workload: usize) -> bool {
-    let key = run.plan.key_name(KeyId { workload, number: 0 });
-    run.fleet.each(|_, node| node.engine().is_strong(key.as_bytes())).contains(&true)
+    Ok(())
 }
 
 fn compare(run: &Run, key: KeyId, held: &[Option<u64>], before_ms: u64) {

@@ -113,7 +113,10 @@ impl<'a> Injector<'a> {
             }
             let began = Instant::now();
             if began >= end {
-                return;
+                let left = fault.nodes.len() - turn;
+                return self.run.remark(format!(
+                    "The run ended before the rolling restart reached its last {left} nodes."
+                ));
             }
             self.take_down(
                 node,

@@ -195,6 +195,10 @@ impl Fleet {
         }
     }
 
+    pub(super) fn has_paused_node(&self) -> bool {
+        self.machines.iter().any(|machine| *machine.is_paused.borrow())
+    }
+
     pub(super) fn clock(&self, node: usize) -> &SimClock {
         &self.machines[node].clock
     }

@@ -20,7 +20,7 @@ use self::faults::Injector;
 use self::fleet::Fleet;
 use self::record::Record;
 use super::answers::Measured;
-use super::plan::Plan;
+use super::plan::{KeyId, Plan};
 use super::tally::{ClusterTally, Tally};
 use super::timeline::Timeline;
 use super::{Histories, Progress};
@@ -43,6 +43,17 @@ impl Run {
     /// Returns the milliseconds since the first node started.
     fn now_ms(&self) -> u64 {
         self.world.trace().elapsed_ms()
+    }
+
+    /// Adds a sentence to the output.
+    fn remark(&self, remark: String) {
+        self.record.lock().remarks.push(remark);
+    }
+
+    /// Returns whether the keys of a workload belong to a strong namespace.
+    fn is_strong(&self, workload: usize) -> bool {
+        let key = self.plan.key_name(KeyId { workload, number: 0 });
+        self.fleet.each(|_, node| node.engine().is_strong(key.as_bytes())).contains(&true)
     }
 }
 
@@ -96,8 +107,12 @@ pub(super) async fn run(
     {
         converged_after = Err(obstacle);
     }
-    audit::find_lost_writes(&run, u64::MAX);
-    audit::find_lost_strong_writes(&run).await;
+    if let Err(obstacle) = &converged_after {
+        run.remark(format!("The cluster did not converge: {obstacle}."));
+    }
+    if let Err(reason) = audit::find_lost_writes(&run, u64::MAX).await {
+        run.world.violation("lost writes can be counted", format!("strong keys stay unreadable: {reason}"));
+    }
 
     let conflicts = run.fleet.conflicts() - conflicts_before;
     let mut record = run.record.lock();
@@ -121,5 +136,5 @@ pub(super) async fn run(
     let (clients, workloads) = record.take_tallies();
     let interval_ms = interval.as_millis() as u64;
     let timeline = Timeline { interval_ms, intervals, lanes, faults, histories: record.histories() };
-    Some(Measured { clients, workloads, cluster, obstacle: converged_after.err(), timeline })
+    Some(Measured { clients, workloads, cluster, remarks: std::mem::take(&mut record.remarks), timeline })
 }

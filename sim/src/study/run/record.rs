@@ -33,6 +33,7 @@ pub(super) struct Record {
     pub(super) evictions: u64,
     pub(super) has_evicted: bool,
     pub(super) events: EventLog,
+    pub(super) remarks: Vec<String>,
 }
 
 impl Record {
@@ -47,6 +48,7 @@ impl Record {
             intervals: Vec::new(),
             evictions: 0,
             has_evicted: false,
+            remarks: Vec::new(),
             events: EventLog::new(&plan, histories),
             plan,
         }

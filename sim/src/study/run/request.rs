@@ -1,5 +1,7 @@
 //! The Redis commands of the clients, and the values that they store.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use rumour::Consistency;
 use rumour_crdt::Entry;
@@ -92,7 +94,7 @@ pub(super) enum Reply {
 }
 
 /// Sends a request over a new connection. An error is the reason for the failure, in a word or two.
-pub(super) async fn send(port: Port, request: &[u8], workload: &Workload) -> Result<Reply, String> {
+pub(super) async fn send(port: Port, request: &[u8], limit: Duration) -> Result<Reply, String> {
     let Port { server, mut alive, mut is_paused } = port;
     let exchange = async {
         // The sender lives as long as the run.
@@ -102,7 +104,7 @@ pub(super) async fn send(port: Port, request: &[u8], workload: &Workload) -> Res
     tokio::select! {
         biased;
         _ = alive.changed() => Err("connection lost".to_owned()),
-        replies = timeout(workload.timeout, exchange) => decode(&replies.map_err(|_| "timed out")?),
+        replies = timeout(limit, exchange) => decode(&replies.map_err(|_| "timed out")?),
     }
 }
 

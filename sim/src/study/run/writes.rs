@@ -87,9 +87,16 @@ impl KeyLog {
                 .max(self.last_drop(now_ms));
         };
         let write = self.write(field, number)?;
-        // A snapshot or a node that was paused can bring back a write that seemed lost.
-        write.is_lost = false;
-        Some(write.ended_ms)
+        let (ended_ms, was_lost) = (write.ended_ms, write.is_lost);
+        if was_lost {
+            // A snapshot has brought it back, so it replaces the earlier writes after all.
+            self.fields[field]
+                .writes
+                .iter_mut()
+                .take(number as usize)
+                .for_each(|write| write.is_lost = false);
+        }
+        Some(ended_ms)
     }
 
     /// Returns the writes that began after `after_ms` and were acknowledged before `before_ms`.
