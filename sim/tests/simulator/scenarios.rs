@@ -110,6 +110,13 @@ fn fourth_quarter() {
     assert_quarter_passes(3);
 }
 
+#[test]
+fn released_names_are_still_accepted() {
+    for name in ["counters", "sets", "maps", "sorted-sets", "unsynced"] {
+        assert_eq!(find(name).map(|scenario| scenario.name), Some(name));
+    }
+}
+
 /// Uses a fixed seed. New seeds are tried before a release.
 #[test]
 fn swarm() {

@@ -84,7 +84,7 @@ pub(super) fn parse(name: &str, text: &str, folder: Option<&Path>) -> Result<Pla
         Ok((path, text))
     });
     let (nodes, ignored) =
-        nodes::resolve(source, &file.nodes, root.get_ref(), config.transpose()?, duration)?;
+        nodes::resolve(source, &file.nodes, root.get_ref(), config.transpose()?.as_ref(), duration)?;
     let faults = file.faults.iter().map(|table| faults::resolve(source, table, &nodes, duration));
     let plan = Plan {
         file: name.to_owned(),

@@ -58,7 +58,7 @@ pub(super) fn resolve(
     source: Source<'_>,
     tables: &[Spanned<Table>],
     root: &DeTable<'_>,
-    config: Option<(PathBuf, String)>,
+    config: Option<&(PathBuf, String)>,
     duration: Duration,
 ) -> Result<(Vec<Node>, BTreeSet<String>), FileError> {
     let (mut nodes, mut ignored) = (Vec::<Node>::new(), BTreeSet::new());
@@ -76,7 +76,7 @@ pub(super) fn resolve(
         }
         let zone = zone.as_ref().map_or("", |zone| zone.0.trim());
         let layers = [group.get_ref().get("settings"), root.get("settings")];
-        let Merged { args, written } = merge(source, layers, config.as_ref())?;
+        let Merged { args, written } = merge(source, layers, config)?;
         check(&args, &written, zone)
             .map_err(|problem| source.at(layers.into_iter().flatten().next().unwrap_or(group), problem))?;
         ignored.extend(written.0.into_keys().filter(|key| !SIMULATED.contains(&key.as_str())));

@@ -30,8 +30,11 @@ pub(super) struct Injector<'a> {
     run: &'a Arc<Run>,
     /// The partitions, pauses and slow links that are in effect, by their number in the timetable.
     active: Mutex<BTreeMap<usize, Fault>>,
-    spans: Mutex<Vec<(&'static str, Vec<usize>, Instant, Instant)>>,
+    spans: Mutex<Vec<Span>>,
 }
+
+/// A fault's name, its nodes, its start and its end.
+type Span = (&'static str, Vec<usize>, Instant, Instant);
 
 impl<'a> Injector<'a> {
     /// Sets up the links without faults.
@@ -144,7 +147,7 @@ impl<'a> Injector<'a> {
             {
                 match fault.effect {
                     Effect::Partition => {
-                        network.partition_one_way(&[node_address(from)], &[node_address(to)])
+                        network.partition_one_way(&[node_address(from)], &[node_address(to)]);
                     }
                     Effect::Slow(change) => links[from][to].apply(change),
                     _ => {}

@@ -142,7 +142,11 @@ impl KeyLog {
     pub(super) fn audit(&mut self, field: usize, held: Option<u64>, (before_ms, now_ms): (u64, u64)) -> bool {
         let origin_ms = self.origin_ms(field, held, now_ms).max(self.last_drop(now_ms));
         let missed = self.between(field, origin_ms, before_ms);
-        missed.fold(false, |is_news, write| !std::mem::replace(&mut write.is_lost, true) || is_news)
+        let mut is_news = false;
+        for write in missed {
+            is_news |= !std::mem::replace(&mut write.is_lost, true);
+        }
+        is_news
     }
 
     /// Like `audit`, for a counter. Later increments could make up for lost ones, so all acknowledged ones count.
