@@ -41,13 +41,16 @@ mod dots;
 mod entry;
 mod fields;
 mod hlc;
+mod hyperloglog;
 mod ids;
 mod lattice;
 mod listed;
 mod origin;
 mod packing;
 pub mod reconcile;
+mod sequence;
 mod stamp;
+mod values;
 pub mod varint;
 mod vector;
 
@@ -61,10 +64,13 @@ pub use entry::{
     Merged, PackedEntry, Parent, Side, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef,
     Written,
 };
-pub use fields::{Field, FieldName, Fields, Index, Met, Payload, Put, Score, ScoreOrder};
+pub use fields::{Field, FieldName, Fields, Index, Met, Payload, Put, Score, ScoreOrder, Selection};
 pub use hlc::{Clock, FutureTime, Hlc};
+pub use hyperloglog::{InvalidHyperLogLog, Registers};
 pub use ids::{ActorId, Dot};
 pub use lattice::Lattice;
 pub use origin::Origin;
+pub use sequence::{Element, ElementRange};
 pub use stamp::{Minter, Stamp};
+pub use values::{HyperLogLog, List, Position, Stream, StreamId, ValueType};
 pub use vector::{VECTOR_ACTORS_LIMIT, VersionVector};

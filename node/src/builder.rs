@@ -8,6 +8,8 @@ use std::time::Duration;
 use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::base::env::Environment;
+use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::route::Route;
 use crate::base::traces::SpanSink;
 use crate::caching::namespace::{
     DEFAULT_NAMESPACE, LEASE_LIMIT, LEASE_LIMIT_MAX, NamespaceSettings, Namespaces, enable_loading,
@@ -62,6 +64,8 @@ pub struct NodeBuilder {
     seeds: Vec<String>,
     bootstrap_expect: Option<NonZeroUsize>,
     replicas: Option<Replicas>,
+    route: Route,
+    keyspace_events: KeyspaceEvents,
     /// `Duration::MAX` means never.
     accept_loss_after: Option<Duration>,
     lease_limit: Option<Duration>,
@@ -158,6 +162,20 @@ impl NodeBuilder {
     /// differ, the longest applies. Default five minutes.
     pub fn accept_loss_after(mut self, time: Option<Duration>) -> Self {
         self.accept_loss_after = Some(time.unwrap_or(Duration::MAX));
+        self
+    }
+
+    /// Sets which commands of this node's Redis clients are executed by the primary of their keys. A namespace
+    /// or a connection can override it. The Rust API is not routed. Default [`Route::Local`].
+    pub fn route(mut self, route: Route) -> Self {
+        self.route = route;
+        self
+    }
+
+    /// Sets the keyspace notifications that Redis commands cause. Give all nodes the same setting. `CONFIG SET`
+    /// at any node overrides it. By default there are none.
+    pub fn notify_keyspace_events(mut self, events: KeyspaceEvents) -> Self {
+        self.keyspace_events = events;
         self
     }
 
@@ -409,6 +427,8 @@ impl NodeBuilder {
             seeds: self.seeds,
             bootstrap_expect: self.bootstrap_expect,
             replicas: self.replicas.unwrap_or_default(),
+            route: self.route,
+            keyspace_events: self.keyspace_events,
             accept_loss_after,
             locks,
             weight: self.weight.unwrap_or(NonZeroU16::MIN),

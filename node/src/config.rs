@@ -9,6 +9,8 @@ use std::time::Duration;
 pub use rumour_crdt::ExpiryPolicy;
 use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
+use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::route::Route;
 use crate::base::traces::SpanSink;
 #[cfg(feature = "redis")]
 pub use crate::caching::namespace::InvalidRule;
@@ -138,6 +140,8 @@ pub(crate) struct Config {
     pub(crate) seeds: Vec<String>,
     pub(crate) bootstrap_expect: Option<NonZeroUsize>,
     pub(crate) replicas: Replicas,
+    pub(crate) route: Route,
+    pub(crate) keyspace_events: KeyspaceEvents,
     pub(crate) accept_loss_after: Option<Duration>,
     pub(crate) locks: LockSettings,
     pub(crate) weight: NonZeroU16,

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use rumour_crdt::Kind;
+use rumour_crdt::{Kind, ValueType};
 use rumour_transport::NodeId;
 
 use crate::base::consistency::{Consistency, Tally};
@@ -90,7 +90,8 @@ pub enum MaintenanceError {
 /// The reason why a cache read or write failed.
 ///
 /// The operation leaves the data unchanged, except after [`Unconfirmed`](Self::Unconfirmed): that write is
-/// stored on this node and may still reach the others.
+/// stored on this node and may still reach the others. After [`PrimaryLost`](Self::PrimaryLost), a list may have
+/// changed.
 ///
 /// [`is_retryable`](Self::is_retryable) tells transient failures from others. New variants can be added at any
 /// time.
@@ -249,6 +250,12 @@ pub enum CacheError {
         /// The expected type.
         wanted: Kind,
     },
+    /// Like [`WrongType`](Self::WrongType), for an operation on a list, a stream or a HyperLogLog.
+    #[error("the key does not hold a {wanted}")]
+    WrongValueType {
+        /// The expected type.
+        wanted: ValueType,
+    },
     /// The value is not a 64-bit integer, so it cannot be incremented.
     #[error("the value is not an integer or out of range")]
     NotAnInteger,
@@ -314,6 +321,13 @@ pub enum CacheError {
         /// The number of owners that acknowledged the write.
         tally: Tally,
     },
+    /// No node became the primary of a [list](crate::List) in time. Nothing was changed.
+    #[error("the list has had no primary for 10 s; nothing was changed, so try again")]
+    NoPrimary,
+    /// The primary of a [list](crate::List) did not reply. The change may have been made, so repeating it can
+    /// push an element twice, and a popped element may be lost.
+    #[error("the primary of the list did not reply; the change may have been made")]
+    PrimaryLost,
     /// The node is leaving or has stopped. Use another node.
     #[error("this node is shutting down; use another one")]
     Closed,
@@ -325,10 +339,19 @@ pub enum CacheError {
 }
 
 impl CacheError {
+    /// Returns the error for a key that does not hold the `wanted` type.
+    pub(crate) fn wrong_type(wanted: ValueType) -> Self {
+        match ValueType::from(wanted.kind()) == wanted {
+            true => Self::WrongType { wanted: wanted.kind() },
+            false => Self::WrongValueType { wanted },
+        }
+    }
+
     /// Returns whether the failure may be transient, so that the same call may succeed on this node in a moment.
     ///
-    /// After [`Unconfirmed`](Self::Unconfirmed) the write may have taken effect, so a repeated increment can
-    /// count twice. [`LoadFailed`](Self::LoadFailed) is not retryable, because only the loader knows its cause.
+    /// After [`Unconfirmed`](Self::Unconfirmed) or [`PrimaryLost`](Self::PrimaryLost) the write may have taken
+    /// effect, so a repeated increment or push can count twice.
+    /// [`LoadFailed`](Self::LoadFailed) is not retryable, because only the loader knows its cause.
     ///
     /// ```
     /// use rumour::CacheError;
@@ -344,6 +367,8 @@ impl CacheError {
             | Self::Evicted
             | Self::NoQuorum { .. }
             | Self::Unconfirmed { .. }
+            | Self::NoPrimary
+            | Self::PrimaryLost
             | Self::SourceBehind { .. } => true,
             _ => false,
         }

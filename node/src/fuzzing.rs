@@ -18,7 +18,7 @@ use crate::consensus::{Image, Machine};
 use crate::peers::{Probe, Rpc, Traced};
 use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
-use crate::runtime::{ExtendedStanding, FiguresRequest, Forgotten, Goodbye, Greeting, ReadClock};
+use crate::runtime::{ExtendedStanding, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock};
 use crate::services::replication::{Ack, Reassembler};
 use crate::services::{eviction, invalidation, loading, locks, rate_limits, reads, sync, tracking};
 use crate::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
@@ -32,6 +32,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<Greeting>(),
     rpc::<ReadClock>(),
     rpc::<Goodbye>(),
+    rpc::<PausePops>(),
     rpc::<configuration::Standing>(),
     rpc::<ExtendedStanding>(),
     rpc::<agreement::Request>(),
@@ -49,12 +50,22 @@ pub const MESSAGES: &[Recode] = [
     rpc::<Poll>(),
     rpc::<tracking::PollWithReasons>(),
     rpc::<rate_limits::Counts>(),
+    rpc::<crate::services::routing::Announcement>(),
+    rpc::<crate::services::routing::RoutedRequest>(),
+    rpc::<crate::services::routing::PayloadPart>(),
+    rpc::<crate::services::scripts::ScriptRequest>(),
+    rpc::<crate::services::pubsub::Broadcast>(),
+    rpc::<crate::services::pubsub::Census>(),
+    rpc::<crate::services::pubsub::EventSetting>(),
+    rpc::<crate::services::pubsub::Received>(),
+    rpc::<crate::services::routing::Holders>(),
     rpc::<sync::SyncRequest>(),
     rpc::<sync::Settlement>(),
     rpc::<sync::Purge>(),
     rpc::<eviction::Confirm>(),
     rpc::<eviction::Hints>(),
     rpc::<eviction::HotKeysRequest>(),
+    rpc::<reads::TypedKeysRequest>(),
     rpc::<locks::RaftRequest>(),
     rpc::<locks::GroupRequest>(),
     rpc::<reads::QueryRequest>(),

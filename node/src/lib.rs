@@ -26,8 +26,9 @@
 //! - [`Cache::get_with`] loads a missing value once for the whole cluster, and [`Cache::typed`] stores values of
 //!   any type with a [`codec`].
 //! - [`Cache`] reads and writes plain values, as well as counters ([`Counter`]), maps ([`Map`]), sets
-//!   ([`SetOf`]), sorted sets ([`SortedSet`]) and multi-value registers ([`Values`]), which merge concurrent
-//!   writes from several nodes.
+//!   ([`SetOf`]), sorted sets ([`SortedSet`]), [`HyperLogLog`]s and multi-value registers ([`Values`]), which
+//!   merge concurrent writes from several nodes.
+//! - [`List`] is a queue that all nodes share, and [`Cache::publish`] sends messages to the subscribers of all nodes.
 //! - [`Consistency`] sets how many nodes take part in a read or a write, and [`CacheError`] lists the
 //!   possible failures.
 //! - [`Cache::lock`], [`Cache::elect`] and [`Cache::register`] provide locks, leader election and
@@ -61,6 +62,9 @@ pub mod layers;
 mod node;
 mod peers;
 #[cfg(feature = "redis")]
+#[doc(hidden)]
+pub mod rdb;
+#[cfg(feature = "redis")]
 pub mod redis;
 mod replica;
 mod report;
@@ -76,6 +80,9 @@ mod store;
 
 #[doc(inline)]
 pub use base::consistency;
+#[doc(inline)]
+pub use base::keyspace_events::{KeyspaceEvents, UnknownEventClass};
+pub use base::route::{Route, UnknownRoute};
 #[cfg(feature = "redis")]
 #[doc(hidden)]
 pub use base::text;
@@ -84,12 +91,11 @@ pub use base::traces;
 pub use base::version::{COMMIT, VERSION};
 pub use builder::NodeBuilder;
 #[doc(inline)]
-pub use cache::{Cache, Counter, Loaded, Map, SetOf, SortedSet, Values};
+pub use cache::{Cache, Counter, HyperLogLog, List, Loaded, Map, SetOf, SortedSet, Values};
 #[doc(inline)]
 pub use config::{
     Credentials, EvictionPolicy, ExpiryPolicy, MemoryLimit, Namespace, NamespaceSettings, Tuning,
 };
-#[doc(inline)]
 pub use consistency::Consistency;
 #[doc(hidden)]
 pub use deprecated::*;
@@ -158,7 +164,7 @@ pub mod values {
     //! Value types, expiry and size limits.
 
     #[doc(inline)]
-    pub use rumour_crdt::{Kind, Stamp, Written};
+    pub use rumour_crdt::{Kind, Stamp, ValueType, Written};
 
     pub use crate::engine::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, Ttl, VALUE_BYTES_LIMIT};
 }
@@ -175,8 +181,8 @@ pub mod internals {
     pub use crate::base::fault_points::{FaultPoint, Limit};
     pub use crate::base::process::{RESERVED_FILES, memory_limit_bytes, resident_bytes};
     pub use crate::engine::{
-        Access, Condition, Elements, Engine, PinGuard, SetExpiry, SetOptions, SlotRange, ValueCopy, Version,
-        View, Writer, element_bytes,
+        Access, Condition, Elements, End, Engine, HyperLogLogWriter, ListWriter, PinGuard, SetExpiry,
+        SetOptions, SlotRange, StreamWriter, ValueCopy, Version, View, Writer, element_bytes,
     };
     #[cfg(feature = "redis")]
     pub use crate::redis::{LocalConnection, LocalServer};

@@ -19,7 +19,7 @@ use crate::{ActorId, Counter, Dot, Fields, Hlc, Lattice, Met, Score, Stamp, defe
 pub enum Kind {
     /// A byte string or a counter.
     String,
-    /// A multi-value register.
+    /// A multi-value register, or a list, stream or HyperLogLog. [`ValueType`](crate::ValueType) tells them apart.
     Values,
     /// A set.
     Set,
@@ -47,8 +47,9 @@ impl fmt::Display for Kind {
 pub enum Data {
     /// Increments to the number that the key holds.
     Counter(Counter),
-    /// The values of a multi-value register, all stored under the empty name.
-    Values(Fields<Bytes>),
+    /// The values of a multi-value register, all stored under the empty name, or the elements of another
+    /// [`ValueType`](crate::ValueType).
+    Values(#[serde(deserialize_with = "Fields::deserialize_with_positions")] Fields<Bytes>),
     /// Members of a set.
     Set(Fields<()>),
     /// Members of a sorted set.
@@ -126,7 +127,7 @@ impl Data {
     pub fn new(kind: Kind) -> Self {
         match kind {
             Kind::String => Self::Counter(Counter::default()),
-            Kind::Values => Self::Values(Fields::default()),
+            Kind::Values => Self::Values(Fields::default().with_positions()),
             Kind::Set => Self::Set(Fields::default()),
             Kind::SortedSet => Self::SortedSet(Fields::default()),
             Kind::Map => Self::Map(Fields::default()),
@@ -137,7 +138,7 @@ impl Data {
     pub fn delta(kind: Kind) -> Self {
         match kind {
             Kind::String => Self::Counter(Counter::default()),
-            Kind::Values => Self::Values(Fields::delta()),
+            Kind::Values => Self::Values(Fields::delta().with_positions()),
             Kind::Set => Self::Set(Fields::delta()),
             Kind::SortedSet => Self::SortedSet(Fields::delta()),
             Kind::Map => Self::Map(Fields::delta()),

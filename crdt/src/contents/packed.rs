@@ -43,7 +43,7 @@ impl Contents {
         let latest = if kind == Kind::String { from.base.stamp() } else { from.stamp() };
         let data = match kind {
             Kind::String => Data::Counter(Counter::unpack(from)),
-            Kind::Values => Data::Values(Fields::unpack(from)),
+            Kind::Values => Data::Values(Fields::unpack(from).with_positions()),
             Kind::Set => Data::Set(Fields::unpack(from)),
             Kind::SortedSet => Data::SortedSet(Fields::unpack(from)),
             Kind::Map => Data::Map(Fields::unpack(from)),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{Body, Entry};
 use crate::counter::counted;
-use crate::{ActorId, Data, Fields, Kind, Score};
+use crate::{ActorId, Data, Fields, Kind, Score, ValueType};
 
 impl Entry {
     /// Returns whether the entry has visible data, ignoring any expiry that has not been applied yet.
@@ -36,6 +36,14 @@ impl Entry {
                 data => (!data.is_empty()).then(|| data.kind()),
             },
             _ => None,
+        }
+    }
+
+    /// Like [`kind`](Self::kind), but tells the types apart that share [`Kind::Values`].
+    pub fn value_type(&self, now_ms: u64) -> Option<ValueType> {
+        match self.kind(now_ms)? {
+            Kind::Values => self.values().map(ValueType::of),
+            kind => Some(kind.into()),
         }
     }
 
@@ -80,8 +88,8 @@ impl Entry {
         }
     }
 
-    /// Returns the values if the entry holds a multi-value register. They are all stored under the empty
-    /// name.
+    /// Returns the elements if the entry has [`Kind::Values`]. The values of a multi-value register are all
+    /// stored under the empty name.
     pub fn values(&self) -> Option<&Fields<Bytes>> {
         match self.contents.as_deref()?.data() {
             Data::Values(fields) => Some(fields),

@@ -39,6 +39,15 @@ impl<P> Put<P> {
 }
 
 impl<P> Field<P> {
+    /// Creates an element that consists of one put without an expiry.
+    pub(super) fn plain(stamp: Stamp, value: P) -> Self {
+        Self { puts: SmallVec::from_buf([Put { stamp, value, expiry: None }]), counter: None }
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        self.counter.is_none() && matches!(&self.puts[..], [Put { expiry: None, .. }])
+    }
+
     /// Returns the put with the highest stamp, which is the visible one.
     pub fn top(&self) -> Option<&Put<P>> {
         self.puts.iter().max_by_key(|put| put.stamp)

@@ -8,8 +8,10 @@
 mod elements;
 mod field;
 mod index;
+mod merge;
 mod packed;
 mod parts;
+mod positions;
 mod small;
 mod sorted;
 mod table;
@@ -27,9 +29,11 @@ use smallvec::SmallVec;
 use sorted::{Place, Sorted};
 use table::Table;
 
+use crate::sequence::Sequence;
 use crate::{Amount, Counter, DotSet, Expiry, Lattice, Origin, Stamp};
 pub use field::{Field, Put};
 pub use index::{Index, Score, ScoreOrder};
+pub use positions::Selection;
 
 /// The name of an element. Cheap to clone.
 pub type FieldName = Arc<[u8]>;
@@ -41,6 +45,16 @@ pub trait Payload: Clone + PartialEq + Debug + Serialize + DeserializeOwned {
 
     /// Returns the heap usage of this value in bytes.
     fn heap_bytes(&self) -> usize;
+
+    /// Returns the value if it is a byte string. Only byte strings can be elements of a list or a stream.
+    fn as_bytes(&self) -> Option<&[u8]> {
+        None
+    }
+
+    /// The inverse of [`as_bytes`](Self::as_bytes).
+    fn from_bytes(_: &[u8]) -> Option<Self> {
+        None
+    }
 }
 
 impl Payload for () {
@@ -57,6 +71,14 @@ impl Payload for bytes::Bytes {
     fn heap_bytes(&self) -> usize {
         self.len()
     }
+
+    fn as_bytes(&self) -> Option<&[u8]> {
+        Some(self)
+    }
+
+    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        Some(Self::copy_from_slice(bytes))
+    }
 }
 
 /// An observed-remove map: puts and counter increments survive a concurrent removal.
@@ -65,10 +87,18 @@ impl Payload for bytes::Bytes {
 /// A delta ([`is_delta`](Self::is_delta)) affects only the elements that it lists.
 ///
 /// Clones share their elements copy-on-write, so cloning is cheap at any size.
+///
+/// The elements of a list or a stream are stored compactly. They are counted, changed and merged like others,
+/// but must be read through [`List`](crate::List) or [`Stream`](crate::Stream): the methods that return a
+/// [`Field`] omit them.
 #[derive(Clone, Debug)]
 pub struct Fields<P: Payload> {
     delta: bool,
+    /// Whether names can be positions, which is so for [`Data::Values`](crate::Data::Values).
+    has_positions: bool,
     fields: Table<P>,
+    /// The visible puts of the positions, if there are any.
+    sequence: Option<Arc<Sequence>>,
     seen: DotSet,
     /// Built on first use for a small collection or a delta, and kept up to date from then on.
     index: OnceLock<P::Index>,
@@ -104,7 +134,9 @@ impl<P: Payload> Default for Fields<P> {
     fn default() -> Self {
         Self {
             delta: false,
+            has_positions: false,
             fields: Table::default(),
+            sequence: None,
             seen: DotSet::default(),
             index: OnceLock::new(),
             visible: 0,
@@ -230,7 +262,7 @@ impl<P: Payload> Fields<P> {
 
     /// Removes all observed puts and increments of the element. Returns whether it was present.
     pub fn remove(&mut self, name: &[u8], delta: &mut Self) -> bool {
-        self.fields.get(name).is_some_and(Field::is_visible) && {
+        self.listed(name).is_some_and(|field| field.is_visible()) && {
             self.clear(name, delta);
             true
         }
@@ -239,7 +271,7 @@ impl<P: Payload> Fields<P> {
     /// Sets or removes the element's expiry, and returns whether it did. An element that has only a counter
     /// cannot expire; put its total first.
     pub fn set_expiry(&mut self, name: &[u8], at_ms: Option<u64>, stamp: Stamp, delta: &mut Self) -> bool {
-        if !self.fields.contains(name) {
+        if !self.lists(name) {
             return false;
         }
         let expiry = Box::new(Expiry { at_ms, stamp });
@@ -290,7 +322,7 @@ impl<P: Payload> Fields<P> {
 
     /// Removes the observed state of the element from both `self` and `delta`.
     fn clear(&mut self, name: &[u8], delta: &mut Self) {
-        if self.fields.contains(name) {
+        if self.lists(name) {
             self.replace(name, None, delta);
         }
     }
@@ -322,56 +354,14 @@ impl<P: Payload> Fields<P> {
         const ELEMENT_OVERHEAD_BYTES: usize = 24;
         let place = ELEMENT_OVERHEAD_BYTES + size_of::<FieldName>() + size_of::<Field<P>>();
         let ends = self.expiring * size_of::<(u64, FieldName)>();
-        self.heap + self.fields.room() * place + ends + self.seen.runs() * 24
+        let sequence = self.sequence.as_deref().map_or(0, Sequence::heap_bytes);
+        self.heap + self.fields.room() * place + ends + sequence + self.seen.runs() * 24
     }
 
     /// Returns a fingerprint that is equal for equal states. It ignores the removed elements that a delta
     /// lists.
     pub fn fingerprint(&self) -> u64 {
         self.sum.wrapping_add(self.seen.fingerprint())
-    }
-
-    /// Merges another state or delta, calling `meets` for each put that loses to a concurrent put. Returns
-    /// whether anything changed.
-    pub fn merge(&mut self, other: &Self, mut meets: impl FnMut(Met<P>)) -> bool {
-        let mut changed = false;
-        let seen = std::mem::take(&mut self.seen);
-        for (name, theirs) in other.fields.iter() {
-            if theirs.is_empty() && !self.fields.contains(name) && !self.delta {
-                continue;
-            }
-            // A delta may list an element that it knows to be removed.
-            changed |= self.delta && !self.fields.contains(name);
-            changed |= self.edit(name, |field| {
-                field.join(&seen, theirs, &other.seen, |losing, winning| {
-                    meets(Met {
-                        name: name.clone(),
-                        losing: losing.stamp,
-                        losing_value: losing.value.clone(),
-                        winning: winning.stamp,
-                        winning_value: winning.value.clone(),
-                    });
-                })
-            });
-        }
-        if !other.delta {
-            changed |= self.drop_removed(other) | self.delta;
-            self.settle();
-        }
-        self.seen = seen;
-        self.seen.join(&other.seen) | changed
-    }
-
-    /// Removes the elements that the full state `other` has seen but does not list.
-    fn drop_removed(&mut self, other: &Self) -> bool {
-        let removed = |(name, field): &(&FieldName, &Field<P>)| {
-            !other.fields.contains(name) && field.puts.iter().any(|put| other.seen.contains(put.stamp.dot()))
-        };
-        let removed: Vec<_> = self.fields.iter().filter(removed).map(|(name, _)| name.clone()).collect();
-        for name in &removed {
-            self.edit(name, |field| field.puts.retain(|put| !other.seen.contains(put.stamp.dot())));
-        }
-        !removed.is_empty()
     }
 
     /// Turns a delta into a full state, for use when nothing else is known about the key.
@@ -391,7 +381,8 @@ impl<P: Payload> Fields<P> {
         self.delta = true;
     }
 
-    /// Changes one element and updates all derived data. Every element change goes through this function.
+    /// Changes one element and updates all derived data. Every element change goes through this function,
+    /// except for the shortcuts that add and remove a plain position.
     fn edit<R>(&mut self, name: &[u8], change: impl FnOnce(&mut Field<P>) -> R) -> R {
         let derived = |key_hash: u64, field: &Field<P>| Derived {
             visible: usize::from(field.is_visible()),
@@ -400,16 +391,31 @@ impl<P: Payload> Fields<P> {
             sum: field.fingerprint(key_hash),
             heap: field.heap_bytes() + field.puts.iter().map(|put| put.value.heap_bytes()).sum::<usize>(),
         };
-        let listed = self.fields.len();
+        let (listed, is_position) = (self.fields.len(), self.is_position(name));
         let (result, before, after) = self.fields.edit(name, |key_hash, name, field| {
-            let (before, end) = (derived(key_hash, field), field.expires_at_ms());
+            let sequence = self.sequence.as_deref().filter(|_| is_position && field.is_empty());
+            let plain = sequence.and_then(|sequence| sequence.get(name));
+            if let Some(element) = plain {
+                *field = positions::field_of(element);
+            }
+            let (mut before, end) = (derived(key_hash, field), field.expires_at_ms());
+            if plain.is_some() {
+                before.heap = 0;
+            }
             self.index.get_mut().into_iter().for_each(|index| index.leaves(name, field));
             let result = change(field);
             self.index.get_mut().into_iter().for_each(|index| index.enters(name, field));
-            let after = derived(key_hash, field);
+            let mut after = derived(key_hash, field);
             if field.expires_at_ms() != end {
                 end.into_iter().for_each(|at_ms| self.ends.remove(&(at_ms, name.clone())));
                 field.expires_at_ms().into_iter().for_each(|at_ms| self.ends.insert((at_ms, name.clone())));
+            }
+            if is_position {
+                positions::show(&mut self.sequence, name, field.top());
+                if field.is_plain() {
+                    after.heap = 0;
+                    return ((result, before, after), false);
+                }
             }
             ((result, before, after), !field.is_empty() || self.delta)
         });
@@ -439,34 +445,4 @@ struct Derived {
     counted: usize,
     sum: u64,
     heap: usize,
-}
-
-impl<P: Payload> PartialEq for Fields<P> {
-    /// Compares the elements and the seen dots, ignoring element order.
-    fn eq(&self, other: &Self) -> bool {
-        let same = |(name, field): (&FieldName, &Field<P>)| {
-            other.fields.get(name).is_some_and(|theirs| {
-                field.counter.as_deref().is_none_or(Counter::is_empty)
-                    == theirs.counter.as_deref().is_none_or(Counter::is_empty)
-                    && (field.counter.as_deref().is_none_or(Counter::is_empty)
-                        || field.counter == theirs.counter)
-                    && field.puts.len() == theirs.puts.len()
-                    && field.puts.iter().all(|put| theirs.puts.contains(put))
-            })
-        };
-        self.delta == other.delta
-            && self.seen == other.seen
-            && self.fields.len() == other.fields.len()
-            && self.fields.iter().all(same)
-    }
-}
-
-impl<P: Payload> Lattice for Fields<P> {
-    fn join(&mut self, other: &Self) -> bool {
-        self.merge(other, |_| {})
-    }
-
-    fn equivalent(&self, other: &Self) -> bool {
-        self == other
-    }
 }

@@ -54,6 +54,7 @@ impl<P: Payload> Fields<P> {
     pub(crate) fn may_pack(&self) -> bool {
         (self.fields.small().is_some() || self.fields.len() <= SHRUNK_LIMIT)
             && !self.delta
+            && self.sequence.is_none()
             && self.expiring == 0
             && self.heap <= HEAP_BYTES_LIMIT
             && self.seen.runs() <= RUNS_LIMIT

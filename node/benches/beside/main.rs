@@ -5,26 +5,23 @@
 
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
-mod load;
-mod peers;
 mod plan;
-mod protocol;
 #[path = "../support/mod.rs"]
 mod support;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
-use load::{Load, Outcome};
-use peers::{Fleet, Peer, Size};
 use plan::{Access, Case, Kind, Memory};
-use protocol::{Batch, Digits, KEY_BYTES, Protocol};
 use serde_json::json;
-use support::{cores, process};
+use support::load::{Load, Outcome};
+use support::peers::{Fleet, Peer, Size};
+use support::protocol::{Batch, Digits, KEY_BYTES, Protocol, digits};
+use support::{cluster, cores, process};
 use table::{Measures, Row};
 
 /// Compares rumour with other installed servers under the same load, for each data type, cluster size,
@@ -62,6 +59,12 @@ struct Args {
     /// Servers to measure [default: all that are installed]
     #[arg(long, value_delimiter = ',')]
     servers: Vec<Peer>,
+    /// The binary to measure [default: the build of this checkout]
+    #[arg(long, value_name = "PATH", default_value = cluster::BINARY, hide_default_value = true)]
+    rumour: PathBuf,
+    /// Another rumour binary to measure in the same rounds. The ratios then refer to it.
+    #[arg(long, value_name = "PATH")]
+    baseline: Option<PathBuf>,
     /// Number of rounds; results are medians [default: 3]
     #[arg(long)]
     rounds: Option<usize>,
@@ -116,6 +119,15 @@ impl Args {
         self.threads.get_or_insert((cores() / 4).max(1));
         self
     }
+
+    /// Returns the binary of a server that is a build of rumour.
+    fn binary(&self, server: Peer) -> Option<&Path> {
+        match server {
+            Peer::Rumour => Some(&self.rumour),
+            Peer::Baseline => self.baseline.as_deref(),
+            _ => None,
+        }
+    }
 }
 
 fn main() -> Result<()> {
@@ -129,7 +141,7 @@ fn main() -> Result<()> {
         println!("nothing measured: run it by bench/run");
         return Ok(());
     }
-    let versions = installed(&args);
+    let versions = installed(&args)?;
     let bench = Bench::new(&args)?;
     let mut measured = BTreeMap::<Case, Vec<Measures>>::new();
     let rounds = args.rounds.unwrap_or(1);
@@ -181,21 +193,25 @@ fn main() -> Result<()> {
 }
 
 /// Returns the versions of the installed servers, and prints which servers are missing.
-fn installed(args: &Args) -> BTreeMap<Peer, String> {
+fn installed(args: &Args) -> Result<BTreeMap<Peer, String>> {
     let wanted = if args.servers.is_empty() { Peer::value_variants() } else { &args.servers };
     let mut versions = BTreeMap::new();
+    if let Some(baseline) = &args.baseline {
+        let version = support::version(baseline).context("--baseline is not a rumour binary")?;
+        versions.insert(Peer::Baseline, version);
+    }
     for peer in wanted {
         if args.quick && args.servers.is_empty() && !versions.is_empty() && *peer != Peer::Rumour {
             continue;
         }
-        if let Some(version) = peer.version() {
+        if let Some(version) = args.binary(*peer).map_or_else(|| peer.version(), support::version) {
             eprintln!("{} {version}", peer.name());
             versions.insert(*peer, version);
         } else {
             eprintln!("{} is not installed and left out: {}", peer.name(), peer.source());
         }
     }
-    versions
+    Ok(versions)
 }
 
 /// Running servers that hold the keys of one data type.
@@ -218,7 +234,7 @@ impl<'a> Bench<'a> {
         let keys = args.keys.unwrap_or_default();
         let draws =
             args.access.iter().map(|access| Ok((*access, access.draw(keys)?))).collect::<Result<_>>()?;
-        Ok(Self { args, keys: (0..keys).map(plan::digits).collect(), draws })
+        Ok(Self { args, keys: (0..keys).map(digits).collect(), draws })
     }
 
     fn replicas(&self, nodes: usize) -> usize {
@@ -243,7 +259,11 @@ impl<'a> Bench<'a> {
             return Ok(None);
         }
         let limit_bytes = is_full.then_some(data_bytes / 2);
-        let fleet = Fleet::start(server, Size { nodes, replicas, bytes, limit_bytes })?;
+        let size = Size { nodes, replicas, bytes, limit_bytes };
+        let fleet = match self.args.binary(server) {
+            Some(binary) => Fleet::start_rumour(&binary.canonicalize()?, size, &[])?,
+            None => Fleet::start(server, size)?,
+        };
         let empty_bytes = fleet.resident_bytes()?;
         for keys in self.keys.chunks(FILLED_AT_ONCE) {
             self.run(&fleet, &fill, &fill.filling(), keys, None)?;

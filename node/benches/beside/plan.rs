@@ -9,8 +9,8 @@ use rand::{RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 use serde::{Deserialize, Serialize};
 
-use super::peers::Peer;
-use super::protocol::{Batch, Digits, Request};
+use super::support::peers::Peer;
+use super::support::protocol::{Batch, Digits, Request, digits};
 
 /// Number of keys drawn before a run. The sequence then repeats.
 const DRAWN: usize = 1 << 22;
@@ -164,14 +164,4 @@ impl Access {
         };
         Ok(iter::repeat_with(draw).take(DRAWN).map(digits).collect())
     }
-}
-
-/// Formats a key's number as decimal digits.
-pub(crate) fn digits(mut number: u32) -> Digits {
-    let mut digits = Digits::default();
-    for digit in digits.iter_mut().rev() {
-        *digit = b'0' + (number % 10) as u8;
-        number /= 10;
-    }
-    digits
 }

@@ -9,8 +9,8 @@ use std::time::Instant;
 use anyhow::Result;
 
 use crate::load::{self, CLIENTS};
-use crate::report::{Goal, Row};
 use crate::servers::{NODES, Setup};
+use crate::support::report::{Goal, Row};
 use crate::support::{Client, Reply};
 use crate::trace::Pattern;
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use crate::load::{self, Replay};
-use crate::report::{Goal, Pair, Row};
 use crate::servers::{Servers, Setup};
+use crate::support::report::{Goal, Pair, Row};
 use crate::support::{Client, interrupt, process};
 use crate::trace::Pattern;
 

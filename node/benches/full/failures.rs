@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use crate::load::{self, Replay, Tally};
-use crate::report::{Goal, Pair, Row};
 use crate::servers::{NODES, SETTLE_LIMIT, Servers, Setup};
+use crate::support::report::{Goal, Pair, Row};
 use crate::support::{Client, interrupt};
 use crate::trace::Pattern;
 

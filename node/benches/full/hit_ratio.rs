@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use anyhow::Result;
 
 use crate::load::Replay;
-use crate::report::{Goal, Pair, Row};
 use crate::servers::{NODES, Setup};
+use crate::support::report::{Goal, Pair, Row};
 use crate::trace::{Pattern, SCAN_PERIOD};
 
 /// Number of requests counted after the clients switch to another node. Too few for that node to learn which

@@ -10,7 +10,6 @@ mod failures;
 mod hit_ratio;
 mod load;
 mod pause;
-mod report;
 mod servers;
 #[path = "../support/mod.rs"]
 mod support;
@@ -20,15 +19,13 @@ mod trace;
 mod write_behind;
 
 use std::path::PathBuf;
-use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, ValueEnum};
-use report::Row;
 use servers::Setup;
+use support::report::{self, Row};
 use support::{cluster, cores, interrupt};
-use tokio::signal::unix::{SignalKind, signal};
 use trace::Pattern;
 
 /// Compares three nodes whose memory is full with valkey-server (or else redis-server) with two replicas.
@@ -96,10 +93,6 @@ enum Scenario {
 }
 
 impl Scenario {
-    fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
-    }
-
     fn run(self, setup: &Setup) -> Result<Vec<Row>> {
         match self {
             Self::Cpu => cost::cpu(setup),
@@ -126,8 +119,7 @@ fn main() -> Result<()> {
         println!("nothing measured: run it by bench/run full");
         return Ok(());
     }
-    catch(SignalKind::interrupt())?;
-    catch(SignalKind::terminate())?;
+    interrupt::catch_signals()?;
     let setup = Setup::new(&args)?;
     let version = support::version(&setup.rumour).context("--rumour is not a rumour binary")?;
     let valkey = setup.valkey.and_then(|program| Some(format!("{program} {}", support::version(program)?)));
@@ -135,22 +127,7 @@ fn main() -> Result<()> {
         eprintln!("neither valkey-server nor redis-server is installed: the comparisons are left out");
     }
 
-    let (mut measured, mut failed) = (Vec::new(), Vec::new());
-    for scenario in if args.only.is_empty() { Scenario::value_variants() } else { &args.only } {
-        let (name, started) = (scenario.name(), Instant::now());
-        let outcome = scenario.run(&setup);
-        interrupt::check()?;
-        match outcome {
-            Ok(rows) => {
-                eprintln!("{name}: measured in {:.0?}", started.elapsed());
-                measured.push((name, rows));
-            }
-            Err(error) => {
-                eprintln!("{name}: {error:#}");
-                failed.push(name);
-            }
-        }
-    }
+    let results = report::measure(&args.only, |scenario| scenario.run(&setup))?;
     println!(
         "Three nodes of {} MB, {} keys, values of {} bytes, Zipf {}, {} clients with pipelines of {}, {} cores.\n",
         setup.memory_bytes / 1_000_000,
@@ -161,19 +138,5 @@ fn main() -> Result<()> {
         setup.pipeline,
         cores(),
     );
-    report::print(&format!("rumour {version}"), valkey.as_deref().unwrap_or("Valkey"), &measured);
-    ensure!(failed.is_empty(), "could not measure: {}", failed.join(", "));
-    Ok(())
-}
-
-/// Installs a signal handler that fails the running scenario. Exiting immediately would leave its servers
-/// running.
-fn catch(kind: SignalKind) -> Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let mut signals = runtime.block_on(async { signal(kind) })?;
-    std::thread::spawn(move || {
-        runtime.block_on(signals.recv());
-        interrupt::raise();
-    });
-    Ok(())
+    results.print(&format!("rumour {version}"), valkey.as_deref().unwrap_or("Valkey"))
 }

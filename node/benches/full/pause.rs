@@ -10,8 +10,8 @@ use anyhow::Result;
 
 use crate::failures::OUTAGE;
 use crate::load::{self, key};
-use crate::report::{Goal, Pair, Row};
 use crate::servers::{NODES, Servers, Setup};
+use crate::support::report::{Goal, Pair, Row};
 use crate::support::{Client, interrupt, process};
 
 const REWRITTEN: Range<u64> = 0..100;

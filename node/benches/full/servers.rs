@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 use crate::Args;
-use crate::report::Pair;
 use crate::support::cluster::{Cluster, Member};
+use crate::support::report::Pair;
 use crate::support::{self, Server, interrupt, process, replicas};
 use crate::trace::Pattern;
 

@@ -9,8 +9,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::load::{self, Replay, key};
-use crate::report::{Goal, Pair, Row};
 use crate::servers::{NODES, Servers, Setup};
+use crate::support::report::{Goal, Pair, Row};
 use crate::support::{Client, interrupt};
 
 const KEYS_PER_TAG: u64 = 5;

@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use anyhow::Result;
 
 use crate::load::{self, VALUE};
-use crate::report::{Goal, Pair, Row};
 use crate::servers::{NODES, Setup};
+use crate::support::report::{Goal, Pair, Row};
 
 /// A quarter, plus one percentage point for rounding and for writes in flight.
 const QUEUE_PERCENT_LIMIT: f64 = 26.0;

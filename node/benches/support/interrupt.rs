@@ -4,12 +4,24 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use tokio::signal::unix::{SignalKind, signal};
 
 static IS_RAISED: AtomicBool = AtomicBool::new(false);
 
-/// Makes every later [`check`] fail.
-pub(crate) fn raise() {
-    IS_RAISED.store(true, Relaxed);
+/// Makes [`check`] fail after SIGINT or SIGTERM. Exiting immediately would leave the servers running.
+pub(crate) fn catch_signals() -> Result<()> {
+    catch(SignalKind::interrupt())?;
+    catch(SignalKind::terminate())
+}
+
+fn catch(kind: SignalKind) -> Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let mut signals = runtime.block_on(async { signal(kind) })?;
+    std::thread::spawn(move || {
+        runtime.block_on(signals.recv());
+        IS_RAISED.store(true, Relaxed);
+    });
+    Ok(())
 }
 
 pub(crate) fn check() -> Result<()> {

@@ -5,8 +5,12 @@
 
 pub(crate) mod cluster;
 pub(crate) mod interrupt;
+pub(crate) mod load;
+pub(crate) mod peers;
 pub(crate) mod process;
+pub(crate) mod protocol;
 pub(crate) mod replicas;
+pub(crate) mod report;
 pub(crate) mod table;
 
 use std::ffi::OsStr;

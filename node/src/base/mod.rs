@@ -5,13 +5,16 @@ pub mod consistency;
 pub(crate) mod counters;
 pub(crate) mod database;
 pub(crate) mod env;
+pub(crate) mod execution_lock;
 pub(crate) mod fault_points;
 pub(crate) mod glob;
+pub(crate) mod keyspace_events;
 pub(crate) mod lock_order;
 #[cfg(feature = "objects")]
 pub(crate) mod object_location;
 pub(crate) mod operations;
 pub(crate) mod process;
+pub(crate) mod route;
 #[cfg(feature = "redis")]
 pub mod text;
 pub mod traces;

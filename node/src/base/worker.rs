@@ -7,9 +7,7 @@ use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard};
-#[cfg(feature = "redis")]
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// How long to wait for a lock before moving the thread's other tasks to another thread.
@@ -42,9 +40,28 @@ pub(crate) fn spawned<T>(task: impl Future<Output = T>) -> impl Future<Output = 
 
 /// Runs work that blocks for milliseconds, through `block_in_place` where that is allowed.
 pub(crate) fn occupy<R>(work: impl FnOnce() -> R) -> R {
-    let has_others =
-        || Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if MAY_BE_LEFT.get() && has_others() { tokio::task::block_in_place(work) } else { work() }
+    if may_block() { tokio::task::block_in_place(work) } else { work() }
+}
+
+fn may_block() -> bool {
+    MAY_BE_LEFT.get()
+        && Handle::try_current().is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
+}
+
+/// Blocks the thread until `future` completes, for code that cannot yield. Returns the future instead if no
+/// other thread would drive the runtime meanwhile.
+#[cfg(feature = "scripts")]
+pub(crate) fn block_on<F: Future>(future: F) -> Result<F::Output, F> {
+    if may_block() { Ok(occupy(|| Handle::current().block_on(future))) } else { Err(future) }
+}
+
+/// Moves the thread's other tasks to another thread for the rest of this task's turn, for work that turns out
+/// to be long after it has begun.
+#[cfg(feature = "scripts")]
+#[expect(clippy::disallowed_methods, reason = "only the thread pauses, and no decision depends on it")]
+pub(crate) fn hand_off() {
+    // `block_in_place` takes the tasks back when it ends, unless another thread has started on them by then.
+    occupy(|| std::thread::sleep(Duration::from_millis(1)));
 }
 
 /// Yields to other threads and tasks between two steps of long work.
@@ -71,7 +88,6 @@ fn lock_contended<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Like `lock`, for the read side of a read-write lock.
-#[cfg(feature = "redis")]
 #[inline]
 pub(crate) fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
     let soon = || lock.try_read_for(SHORT_WAIT);
@@ -79,7 +95,6 @@ pub(crate) fn read<T>(lock: &RwLock<T>) -> RwLockReadGuard<'_, T> {
 }
 
 /// Like `lock`, for the write side of a read-write lock.
-#[cfg(feature = "redis")]
 pub(crate) fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
     let soon = || lock.try_write_for(SHORT_WAIT);
     lock.try_write().or_else(soon).unwrap_or_else(|| occupy(|| lock.write()))

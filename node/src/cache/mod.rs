@@ -5,11 +5,14 @@
 mod batch;
 mod changes;
 mod counter;
+mod hyperloglog;
 mod invalidation;
+mod list;
 mod loading;
 pub(crate) mod locks;
 mod map;
 mod namespace;
+mod pubsub;
 pub(crate) mod rate_limiter;
 pub(crate) mod register;
 mod set;
@@ -23,7 +26,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Kind, TAGS_LIMIT};
+use rumour_crdt::{Kind, TAGS_LIMIT, ValueType};
 use tokio::time::Instant;
 
 use crate::base::consistency::Consistency;
@@ -37,10 +40,13 @@ use crate::store::invalidations::Basis;
 pub use batch::SetManyRequest;
 pub use changes::{Change, Changes, Notice};
 pub use counter::Counter;
+pub use hyperloglog::HyperLogLog;
 pub use invalidation::InvalidateRequest;
+pub use list::List;
 pub use loading::Loaded;
 pub use map::Map;
 pub use namespace::CacheNamespace;
+pub use pubsub::{Message, Subscription, SubscriptionError};
 pub use set::SetOf;
 pub use sorted_set::SortedSet;
 pub use typed::TypedCache;
@@ -149,7 +155,7 @@ impl Cache {
     }
 
     /// Returns the value of a key, or `None` if it has none. The value of a [`Counter`] is returned as
-    /// decimal text.
+    /// decimal text, and a [`HyperLogLog`] in Redis's dense format.
     ///
     /// The result is `None` for a key that holds a collection, too. A key with a [source](crate::source) is loaded if it is missing.
     ///
@@ -260,6 +266,16 @@ impl Cache {
     /// Returns a handle to the [`SortedSet`] stored at `key`, without reading or writing it.
     pub fn sorted_set(&self, key: impl Into<Bytes>) -> SortedSet<'_> {
         SortedSet::new(&self.engine, key.into())
+    }
+
+    /// Returns a handle to the [`HyperLogLog`] stored at `key`, without reading or writing it.
+    pub fn hyperloglog(&self, key: impl Into<Bytes>) -> HyperLogLog<'_> {
+        HyperLogLog::new(&self.engine, key.into())
+    }
+
+    /// Returns a handle to the [`List`] stored at `key`, without reading or writing it.
+    pub fn list(&self, key: impl Into<Bytes>) -> List<'_> {
+        List::new(&self.engine, key.into())
     }
 
     /// Returns a handle to the multi-value register stored at `key`, without reading or writing it. See
@@ -430,9 +446,10 @@ async fn basis(
 async fn read<R>(
     engine: &Engine,
     key: &[u8],
-    wanted: Kind,
+    wanted: impl Into<ValueType>,
     read: impl FnOnce(View<'_>) -> R,
 ) -> Result<Option<R>, CacheError> {
+    let wanted = wanted.into();
     let _span = engine.span(key, Access::Read);
     engine.check_serving()?;
     let _kept = prepare(engine, key).await?;
@@ -440,8 +457,8 @@ async fn read<R>(
         engine.count_lookup(key, view.is_some());
         match view {
             None => Ok(None),
-            Some(view) if view.kind() == wanted => Ok(Some(read(view))),
-            Some(_) => Err(CacheError::WrongType { wanted }),
+            Some(view) if view.value_type() == wanted => Ok(Some(read(view))),
+            Some(_) => Err(CacheError::wrong_type(wanted)),
         }
     })
 }

@@ -2,6 +2,7 @@
 //!
 //! They are plain state. The network side of each feature is in `services`.
 
+pub(crate) mod key_signals;
 pub(crate) mod loads;
 pub(crate) mod namespace;
 pub(crate) mod near_copies;
@@ -9,3 +10,4 @@ pub(crate) mod rate_limits;
 pub(crate) mod stale_values;
 pub(crate) mod subscriptions;
 pub(crate) mod tracked_keys;
+pub(crate) mod waiters;

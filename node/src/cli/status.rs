@@ -4,7 +4,7 @@ use bytesize::ByteSize;
 use rumour::Status;
 use rumour::admin::{Overview, Verdict};
 use rumour::snapshot::SnapshotInfo;
-use rumour::status::MemberStatus;
+use rumour::status::{MemberStatus, RoutingStatus};
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
@@ -137,6 +137,7 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         replication.no_quorum,
         replication.unconfirmed
     )?;
+    status.routing.iter().try_for_each(print_routing)?;
     let last = sync.last_s.map_or_else(|| "never".to_owned(), |last| format!("{last:.1} s ago"));
     say!(
         "sync: {} sessions, {} failed, {} entries received, {} sent, last {last}",
@@ -203,6 +204,22 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         say!("warning: {}. {}", warning.cause.replace(char::is_control, " "), warning.action)?;
     }
     Ok(())
+}
+
+fn print_routing(routing: &RoutingStatus) -> Result<(), Failure> {
+    let primary = match &routing.primary {
+        Some(node) => format!("{node} is the primary of all keys"),
+        None if routing.has_one_primary => "no node is the primary at present".to_owned(),
+        None => format!("this node is the primary of {} slots", routing.slots),
+    };
+    say!(
+        "routing: {}, {primary}; {} forwarded, {} unanswered, {} spanned primaries, {} peers lag",
+        routing.route,
+        routing.forwarded,
+        routing.unanswered,
+        routing.spanning,
+        routing.lagging.len()
+    )
 }
 
 /// Prints a table of members.

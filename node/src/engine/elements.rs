@@ -1,6 +1,7 @@
 //! Changes to the elements of a collection.
 
-use rumour_crdt::{Amount, Contents, Data, Field, Fields, Kind, Origin, Payload, Score, Stamp};
+use bytes::Bytes;
+use rumour_crdt::{Amount, Contents, Data, Field, Fields, Kind, Origin, Payload, Score, Selection, Stamp};
 
 use crate::replica::clock::NodeClock;
 
@@ -49,7 +50,7 @@ impl Projection<Score> {
     pub(crate) const SORTED: Self = projection!(SortedSet);
 }
 
-impl Projection<bytes::Bytes> {
+impl Projection<Bytes> {
     pub(crate) const MAP: Self = projection!(Map);
     pub(crate) const VALUES: Self = projection!(Values);
 }
@@ -106,6 +107,16 @@ impl<'a, P: Payload> Elements<'a, P> {
     /// Applies `change`, which must really change something, because the key gets a new stamp and is sent to
     /// peers.
     fn change<R>(&mut self, change: impl FnOnce(&mut Fields<P>, Origin, &mut Fields<P>) -> R) -> Option<R> {
+        self.change_recorded(|fields, origin, delta| {
+            change(fields, origin, delta.unwrap_or(&mut Fields::delta()))
+        })
+    }
+
+    /// Like `change`, but passes a delta only if it will be sent.
+    fn change_recorded<R>(
+        &mut self,
+        change: impl FnOnce(&mut Fields<P>, Origin, Option<&mut Fields<P>>) -> R,
+    ) -> Option<R> {
         let stamp = self.clock.mint_at(self.now_ms, Some(self.above));
         let origin = Origin { stamp, unbroken_since: self.contents.unbroken_since() };
         let fields = (self.projection.of_mut)(self.contents.data_mut(stamp))?;
@@ -113,11 +124,34 @@ impl<'a, P: Payload> Elements<'a, P> {
             ChangeRecord::Delta(delta) => delta.get_or_insert_with(|| Contents::delta(self.projection.kind)),
             ChangeRecord::Whole(whole) => {
                 **whole = true;
-                return Some(change(fields, origin, &mut Fields::delta()));
+                return Some(change(fields, origin, None));
             }
         };
         let delta = (self.projection.of_mut)(delta.data_mut(stamp))?;
-        Some(change(fields, origin, delta))
+        Some(change(fields, origin, Some(delta)))
+    }
+}
+
+impl Elements<'_, Bytes> {
+    /// Puts an element of a list or an entry of a stream. `name` receives the stamp of the write.
+    pub(super) fn put_position<N: AsRef<[u8]>>(
+        &mut self,
+        name: impl FnOnce(&Fields<Bytes>, Stamp) -> N,
+        value: &[u8],
+    ) {
+        self.change_recorded(|fields, origin, delta| {
+            fields.put_position(name(fields, origin.stamp).as_ref(), value, origin, delta);
+        });
+    }
+
+    /// Adds a put to an element without replacing its other puts.
+    pub(super) fn put_beside(&mut self, name: &[u8], value: Bytes) {
+        self.change(|fields, origin, delta| fields.put_beside(name, value, origin, delta));
+    }
+
+    /// Removes elements of a list or entries of a stream, in one write.
+    pub(super) fn remove_selected(&mut self, selection: Selection) {
+        self.change_recorded(|fields, _, delta| fields.remove_selected(selection, delta));
     }
 }
 

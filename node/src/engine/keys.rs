@@ -1,7 +1,5 @@
 //! Reading and writing keys.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use rumour_crdt::{Entry, Tags, UNCOMPRESSED_BYTES, ValueRef};
 
@@ -9,118 +7,13 @@ use super::{
     Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Ttl, Version, View, Writer,
     check_value,
 };
-#[cfg(feature = "redis")]
-use crate::base::database::DATABASES;
-use crate::caching::namespace::{Counted, NamespaceSettings, NamespaceStats};
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::replica::ChangeCause;
 use crate::replica::outbox::{Change, Priority, Replaced};
-#[cfg(feature = "redis")]
-use crate::store::CURSORS_END;
 use crate::store::{KeyUse, Overwrite};
 
 impl Engine {
-    /// Counts a lookup of `key`, if this handle counts lookups.
-    pub(super) fn looked(&self, key: &[u8], is_there: impl FnOnce() -> bool) {
-        if let Some(is_there) = self.lookups.as_ref().and_then(|lookups| lookups.looked(is_there)) {
-            self.count_lookup(key, is_there);
-        }
-    }
-
-    /// Counts a lookup for the namespace of its key.
-    pub(crate) fn count_lookup(&self, key: &[u8], is_there: bool) {
-        self.inner.namespaces.now().count(key, if is_there { Counted::Hit } else { Counted::Miss });
-    }
-
-    /// Counts an event for the namespace of `key`.
-    pub(crate) fn count(&self, key: &[u8], what: Counted) {
-        self.inner.namespaces.now().count(key, what);
-    }
-
-    /// Counts a value that a typed cache has encoded, with its sizes before and after compression.
-    pub(crate) fn count_encoded(&self, key: &[u8], encoded_bytes: usize, stored_bytes: usize) {
-        self.inner.namespaces.now().count_encoded(key, encoded_bytes, stored_bytes);
-    }
-
-    /// Returns the name and statistics of the namespace of `key`.
-    pub(crate) fn namespace(&self, key: &[u8]) -> (Arc<str>, NamespaceStats) {
-        (self.inner.namespaces.now().of(key), self.inner.namespaces.now().stats(key))
-    }
-
-    /// Creates a namespace, or replaces the settings of the namespace with the same name.
-    ///
-    /// # Errors
-    /// [`CacheError::InvalidNamespace`]. On error, nothing changes.
-    pub(crate) fn set_namespace(&self, settings: NamespaceSettings) -> Result<(), CacheError> {
-        self.check_no_source(&settings.name, &settings.prefix)?;
-        self.change_namespaces(|all| match all.iter_mut().find(|one| one.name == settings.name) {
-            Some(present) => *present = settings,
-            None => all.push(settings),
-        })?;
-        self.inner.apply_namespace_limits();
-        Ok(())
-    }
-
-    /// Enables loading for the keys with this prefix, if necessary in a new namespace called `name`.
-    #[cfg(feature = "tower")]
-    pub(crate) fn enable_loading(&self, name: &str, prefix: &str) -> Result<(), CacheError> {
-        if self.load_within(prefix.as_bytes()).is_ok() {
-            return Ok(());
-        }
-        self.change_namespaces(|all| crate::caching::namespace::enable_loading(all, name, prefix))
-    }
-
-    /// Removes a namespace, so that its keys follow the same rules as other keys. Returns whether it existed.
-    ///
-    /// # Errors
-    /// [`CacheError::InvalidNamespace`] if it has a source.
-    pub(crate) fn remove_namespace(&self, name: &str) -> Result<bool, CacheError> {
-        self.check_no_source(name, "")?;
-        self.change_namespaces(|all| {
-            let before = all.len();
-            all.retain(|one| one.name != name);
-            all.len() < before
-        })
-    }
-
-    /// Fails if the namespace overlaps one with a source. A key must not gain or lose a source while the node
-    /// runs, because writes to the source may be in flight.
-    fn check_no_source(&self, name: &str, prefix: &str) -> Result<(), CacheError> {
-        let present =
-            self.inner.namespaces.settings().into_iter().find(|one| one.name == name).map(|one| one.prefix);
-        let prefixes = [prefix, &present.unwrap_or_default()];
-        match self
-            .inner
-            .attached
-            .iter()
-            .find(|source| prefixes.iter().any(|prefix| prefix.starts_with(&source.prefix)))
-        {
-            Some(source) => Err(CacheError::InvalidNamespace {
-                problem: format!(
-                    "the namespace {:?} has a source: changing the rules of its keys requires a restart",
-                    source.namespace
-                ),
-            }),
-            None => Ok(()),
-        }
-    }
-
-    fn change_namespaces<R>(
-        &self,
-        change: impl FnOnce(&mut Vec<NamespaceSettings>) -> R,
-    ) -> Result<R, CacheError> {
-        let changed = self.inner.namespaces.change(change);
-        // Keys that were evicted under a limit that no longer exists must be fetched again.
-        self.inner.request_repairs();
-        changed.map_err(|problem| CacheError::InvalidNamespace { problem })
-    }
-
-    /// Returns the settings of every namespace.
-    pub(crate) fn namespace_settings(&self) -> Vec<NamespaceSettings> {
-        self.inner.namespaces.settings()
-    }
-
     /// Reads a key atomically. `read` is called with the key's visible value, or `None`, while the shard is
     /// locked. The read counts as a use for a namespace that expires idle keys.
     pub fn read<R>(&self, key: &[u8], read: impl FnOnce(Option<View<'_>>) -> R) -> R {
@@ -258,8 +151,9 @@ impl Engine {
         let change = self.inner.store.modify(key, now_ms, |state, lacks| {
             let mut writer =
                 Writer::new((key, state), &self.inner.clock, &self.inner.store, rules, now_ms, lacks);
-            if !has_peers {
-                writer.omit_delta();
+            match has_peers {
+                true => writer.set_peers(&self.services().peers),
+                false => writer.omit_delta(),
             }
             self.looked(key, || writer.kind().is_some());
             modify(&mut writer, lacks);
@@ -299,9 +193,7 @@ impl Engine {
             if !self.inner.fanout.enqueue(key, &change, priority, tracker) {
                 self.inner.keep_unsent(key);
             }
-            if let Some(written) = self.written.as_ref().filter(|_| !self.inner.store.holds_all()) {
-                written.lock().insert(slot_of(key));
-            }
+            self.remember(|| slot_of(key));
         }
     }
 
@@ -327,7 +219,6 @@ impl Engine {
     }
 
     /// Like `exists`, but does not count as a lookup or an access.
-    #[cfg(feature = "redis")]
     pub(crate) fn shows(&self, key: &[u8]) -> bool {
         self.inner.store.key_use(key, self.now_ms()).is_some()
     }
@@ -449,89 +340,6 @@ impl Engine {
     /// See [`CacheError`]. On error, nothing changes.
     pub fn expire_at(&self, key: &[u8], at_ms: Option<u64>) -> Result<bool, CacheError> {
         self.write(key, |key| key.expire_at(at_ms))
-    }
-
-    /// Returns the next cursor and up to about `count` keys, starting at `cursor`. A scan starts and ends
-    /// with cursor zero. A key that exists during the whole scan is returned. A key is returned twice only if
-    /// it was rewritten.
-    #[must_use]
-    pub fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
-        self.scan_database(0, cursor, count)
-    }
-
-    /// Like `scan`, for the given database.
-    pub(crate) fn scan_database(&self, database: u8, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
-        self.inner.store.scan(database, cursor, count.max(1), self.now_ms())
-    }
-
-    /// Returns a key that has a value, selected by the random number `chance`, or `None` if there is no such
-    /// key.
-    #[must_use]
-    pub fn random_key(&self, chance: u64) -> Option<Bytes> {
-        self.random_key_of(0, chance)
-    }
-
-    /// Like `random_key`, for the given database.
-    pub(crate) fn random_key_of(&self, database: u8, chance: u64) -> Option<Bytes> {
-        self.inner.store.random_key(database, chance, self.now_ms())
-    }
-
-    /// Returns whether this node may hold keys of several databases.
-    #[cfg(feature = "redis")]
-    pub(crate) fn has_databases(&self) -> bool {
-        self.inner.store.has_databases()
-    }
-
-    /// Returns, for each database, the number of local keys with a value and how many of them have an expiry.
-    #[cfg(feature = "redis")]
-    pub(crate) fn databases(&self) -> [(usize, usize); DATABASES as usize] {
-        self.inner.store.databases()
-    }
-
-    /// Returns a starting cursor for a scan, selected by the random number `chance`.
-    #[cfg(feature = "redis")]
-    pub(crate) fn random_cursor(&self, chance: u64) -> u64 {
-        chance % CURSORS_END
-    }
-
-    /// Returns the number of local keys with a value. Expired values may be counted for a moment longer.
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.inner.store.len()
-    }
-
-    /// Returns whether no local key has a value.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
-    }
-
-    /// Removes every key in the cluster that was written before now, including keys that this node has never
-    /// seen.
-    ///
-    /// # Errors
-    /// See [`CacheError`]. On error, nothing is removed.
-    pub fn flush(&self) -> Result<(), CacheError> {
-        self.flush_database(0)?;
-        self.drop_databases(None);
-        Ok(())
-    }
-
-    /// Like `flush`, for one database.
-    ///
-    /// # Errors
-    /// See [`CacheError`]. On error, nothing is removed.
-    pub(crate) fn flush_database(&self, database: u8) -> Result<(), CacheError> {
-        self.check_accepts_writes()?;
-        if database != 0 {
-            self.drop_databases(Some(database));
-            return Ok(());
-        }
-        let watermark = self.inner.clock.mint(Some(self.inner.store.flushed()));
-        self.inner.store.flush(watermark);
-        self.inner.on_flush();
-        self.inner.fanout.announce();
-        Ok(())
     }
 
     /// Checks that a key may be changed in the cache alone, without a write to a source.

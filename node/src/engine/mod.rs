@@ -12,11 +12,17 @@ mod copy_on_write;
 mod database_tags;
 mod dependants;
 mod elements;
+mod hyperloglog;
+mod hyperloglog_writer;
 mod invalidation;
 mod keys;
+mod keyspace;
+mod list_writer;
 mod load_turn;
 mod loading;
 mod locks;
+mod messaging;
+mod namespaces;
 #[cfg(any(test, feature = "redis"))]
 mod offline;
 mod operator;
@@ -25,15 +31,23 @@ mod query;
 mod read_through;
 mod remote_read;
 mod replicas;
+mod routed_lists;
+mod routing;
+#[cfg(feature = "scripts")]
+mod scripts;
 mod slots;
 mod snapshots;
 mod source_writes;
 mod spans;
+mod stream_writer;
+#[cfg(feature = "redis")]
+mod streams;
 #[cfg(feature = "redis")]
 mod strong;
 #[cfg(test)]
 pub(crate) mod testing;
 mod value_copy;
+mod value_types;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -63,17 +77,28 @@ pub(crate) use copy_on_write::Built;
 #[cfg(feature = "redis")]
 pub(crate) use database_tags::DatabaseTags;
 pub use elements::{Elements, element_bytes};
+#[cfg(feature = "redis")]
+pub(crate) use hyperloglog::HyperLogLogError;
+pub(crate) use hyperloglog::registers_of;
+pub use hyperloglog_writer::HyperLogLogWriter;
 pub(crate) use invalidation::{beginning, matching, tagged, tags_of};
+pub use list_writer::{End, ListWriter};
 pub(crate) use load_turn::{LoadTurn, Wanted};
 #[cfg(feature = "admin")]
 pub(crate) use operator::Place;
 pub use remote_read::PinGuard;
+pub(crate) use routed_lists::{ListChange, ListOperation};
 pub use slots::SlotRange;
 #[cfg(feature = "redis")]
 pub(crate) use source_writes::KeyChange;
+pub use stream_writer::StreamWriter;
+#[cfg(feature = "redis")]
+pub(crate) use streams::{StreamMetadata, encode_stream_entry, stream_entry_words};
 #[cfg(feature = "redis")]
 pub(crate) use strong::{StrongError, StrongRequest};
 pub use value_copy::ValueCopy;
+#[cfg(feature = "redis")]
+pub(crate) use value_types::positioned_bytes;
 pub use writer::Writer;
 #[cfg(feature = "redis")]
 pub(crate) use writer::check_payload;

@@ -13,6 +13,8 @@ use tokio::sync::mpsc;
 use super::Engine;
 use crate::base::env::WallClock;
 use crate::base::lock_order::RankedMutex;
+use crate::base::route::Route;
+use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::{NamespaceSettings, Namespaces};
 use crate::caching::stale_values::StaleValues;
@@ -95,6 +97,7 @@ pub(super) fn offline_replica(
         clock: NodeClock::new(wall, ActorId::new(actor), 500),
         fanout: Fanout::new(10, whole_entry_bytes, Arc::clone(&counters)),
         counters,
+        route: Route::Local,
         phase: Phase::default(),
         tracer: None,
         status: StatusSource::new("offline".into()),
@@ -111,6 +114,8 @@ pub(super) fn offline_replica(
         attached: Vec::new(),
         sources: Sources::default(),
         tracked: Arc::default(),
+        waiters: Arc::default(),
+        signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster),
         slot_state: RankedMutex::new(SlotState::everything()),
         complete_since: AtomicU64::new(0),

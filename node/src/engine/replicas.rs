@@ -12,6 +12,7 @@ use super::Engine;
 use crate::cluster::placement::{Configuration, Share};
 use crate::replica::Replica;
 use crate::replica::outbox::{AckTracker, Behind};
+use crate::services::routing::Holders;
 
 /// The interval for rechecking a member that was missing more than its queued changes.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,6 +33,47 @@ impl Engine {
         let mut others = Others::of(&self.inner);
         others.ask();
         self.holders(&others)
+    }
+
+    /// Records a write to a slot, if this handle [remembers](Self::remembering) its writes.
+    #[inline]
+    pub(crate) fn remember(&self, slot: impl FnOnce() -> u16) {
+        if let Some(written) = self.written.as_ref().filter(|_| !self.inner.store.holds_all()) {
+            written.lock().insert(slot());
+        }
+    }
+
+    /// Like [`wait_for`](Self::wait_for), for the writes that `primary` has executed. Returns `None` if it does
+    /// not respond.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn wait_at(
+        &self,
+        primary: &NodeId,
+        members: usize,
+        deadline: Option<Instant>,
+    ) -> Option<usize> {
+        use crate::peers::Rpc;
+        /// The longest wait of one request, so that a request does not outlast its client for long.
+        const PATIENCE_LIMIT: Duration = Duration::from_secs(1);
+        let peer = self.routing().member(primary)?;
+        loop {
+            let patience = deadline.map_or(PATIENCE_LIMIT, |at| PATIENCE_LIMIT.min(at - Instant::now()));
+            let request = Holders {
+                members: u32::try_from(members).unwrap_or(u32::MAX),
+                patience_ms: patience.as_millis() as u16,
+                slots: self.written.iter().flat_map(|written| written.lock().clone()).collect(),
+            };
+            let holders = request.send(&peer, patience + PATIENCE_LIMIT).await.ok()? as usize;
+            if holders >= members || patience < PATIENCE_LIMIT {
+                return Some(holders);
+            }
+        }
+    }
+
+    /// Counts the members that hold the writes of this node, for a peer whose client has sent `WAIT`.
+    pub(crate) async fn count_holders(self, Holders { members, patience_ms, slots }: Holders) -> u32 {
+        let engine = Self { written: Some(Arc::new(BTreeSet::from_iter(slots.iter()).into())), ..self };
+        engine.wait_for(members as usize, Some(Duration::from_millis(patience_ms.into()))).await as u32
     }
 
     fn holders(&self, others: &Others<'_>) -> usize {

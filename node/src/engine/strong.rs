@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::offline::{OfflineSettings, offline_replica};
 use super::{Engine, SetOptions, Ttl};
 use crate::base::env::WallClock;
+use crate::base::worker;
 use crate::consensus::command::{Commit, Expiry, KeyState, Write};
 use crate::consensus::{LockError, bucket_of};
 use crate::error::CacheError;
@@ -172,7 +173,8 @@ impl Engine {
         states: &BTreeMap<&Bytes, KeyState>,
         run: impl FnOnce(&Engine) -> R,
     ) -> Result<(R, Vec<(Bytes, Write)>), StrongError> {
-        let (mut kept, now_ms) = (state.scratch.lock(), self.inner.clock.now_ms());
+        // A script may hold the scratch engine for seconds.
+        let (mut kept, now_ms) = (worker::lock(&state.scratch), self.inner.clock.now_ms());
         // An engine refuses writes after its clock has gone back. After an error it may still hold keys.
         let reusable =
             kept.take().filter(|it| it.tombstone_bytes < SCRATCH_BYTES_LIMIT && it.clock.now_ms() <= now_ms);

@@ -1,11 +1,13 @@
 //! Copies of a key's visible value, to be written under another key.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, FieldName, Kind, Score, Tags};
+use rumour_crdt::{Field, FieldName, Fields, HyperLogLog, Kind, List, Score, Stream, Tags};
 
 use super::database_tags::rebind;
+use super::elements::Projection;
+use super::value_types::positioned_bytes;
 use super::writer::check_payload;
-use super::{Engine, SetExpiry, Ttl, View, Writer, element_bytes};
+use super::{End, Engine, SetExpiry, Ttl, View, Writer, element_bytes};
 use crate::base::database::database_of;
 use crate::error::CacheError;
 
@@ -29,6 +31,8 @@ enum Shown {
     Members(Vec<FieldName>),
     Sorted(Vec<(FieldName, f64)>),
     Map(Vec<(FieldName, Bytes, Option<u64>)>),
+    /// A list, a stream or a HyperLogLog. It shares its memory with the original.
+    Shared(Box<Fields<Bytes>>),
 }
 
 impl Shown {
@@ -40,6 +44,7 @@ impl Shown {
             Self::Members(names) => names.len(),
             Self::Sorted(scores) => scores.len(),
             Self::Map(fields) => fields.len(),
+            Self::Shared(fields) => fields.len(),
         }
     }
 
@@ -51,6 +56,10 @@ impl Shown {
             Self::Members(names) => names.iter().map(|name| element_bytes(name, 0)).sum(),
             Self::Sorted(scores) => scores.iter().map(|(name, _)| element_bytes(name, 0)).sum(),
             Self::Map(fields) => fields.iter().map(|(name, value, _)| element_bytes(name, value.len())).sum(),
+            Self::Shared(fields) => match List::of(fields) {
+                Some(list) => list.iter().map(|element| positioned_bytes(element.value)).sum(),
+                None => fields.heap_bytes(),
+            },
         }
     }
 }
@@ -60,6 +69,9 @@ impl ValueCopy {
         let now_ms = view.now_ms();
         let shown = match view.kind() {
             Kind::String => Shown::Text(view.text().unwrap_or_default()),
+            Kind::Values if view.values().is_none() => {
+                Shown::Shared(Box::new(view.stored_values().cloned().unwrap_or_default()))
+            }
             Kind::Values => {
                 let values = view.values().and_then(|values| values.get(b"", now_ms));
                 Shown::Value(values.map(Field::text).unwrap_or_default())
@@ -99,6 +111,9 @@ impl ValueCopy {
             return Ok(());
         }
         check_payload(self.shown.bytes())?;
+        if matches!(self.shown, Shown::Shared(_)) {
+            key.check_peers_know_types()?;
+        }
         key.replace();
         match &self.shown {
             Shown::Text(_) => {}
@@ -117,6 +132,7 @@ impl ValueCopy {
                 let mut map = key.map()?;
                 fields.iter().for_each(|(name, value, end)| map.put(name, value.clone(), *end));
             }
+            Shown::Shared(fields) => put_shared(fields, key)?,
         }
         if let SetExpiry::At(at_ms) = self.expiry {
             key.expire_at(Some(at_ms));
@@ -125,6 +141,25 @@ impl ValueCopy {
         }
         Ok(())
     }
+}
+
+/// Writes a list, a stream or a HyperLogLog under a key that has just been replaced. Concurrent puts are all kept,
+/// because readers combine them.
+fn put_shared(fields: &Fields<Bytes>, key: &mut Writer<'_>) -> Result<(), CacheError> {
+    if let Some(list) = List::of(fields) {
+        return key.list()?.push(End::Tail, list.iter().map(|element| element.value)).map(drop);
+    }
+    let mut copy = key.elements_unchecked(Projection::VALUES)?;
+    if let Some(stream) = Stream::of(fields) {
+        stream.iter().for_each(|entry| copy.put_position(|_, _| entry.name, entry.value));
+        stream.metadata().iter().for_each(|put| copy.put_beside(Stream::METADATA, put.value.clone()));
+    } else if let Some(counted) = HyperLogLog::of(fields) {
+        for index in 0..HyperLogLog::FIELDS {
+            let name = HyperLogLog::name(index);
+            counted.field(index).iter().for_each(|put| copy.put_beside(&name, put.value.clone()));
+        }
+    }
+    Ok(())
 }
 
 impl Engine {

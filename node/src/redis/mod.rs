@@ -11,7 +11,7 @@
 //! 5. `server` accepts connections, reads requests and writes replies.
 //!
 //! The engine defines what a command does to the data: this module never stores, orders or replicates a
-//! value. Scripts and publish/subscribe are not supported.
+//! value.
 
 mod acl;
 mod command;
@@ -20,6 +20,8 @@ mod commands;
 mod config;
 mod execution;
 pub(crate) mod protocol;
+#[cfg(feature = "scripts")]
+mod scripting;
 mod server;
 mod server_state;
 mod session;

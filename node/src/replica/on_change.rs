@@ -3,6 +3,7 @@
 use rumour_crdt::{Entry, Stamp};
 
 use super::{LATEST, Replica};
+use crate::caching::key_signals::Signal;
 use crate::caching::namespace::Counted;
 use crate::caching::tracked_keys::{Cause, Reason};
 use crate::source::journal;
@@ -25,7 +26,7 @@ pub(crate) enum ChangeCause<'a> {
 }
 
 impl Replica {
-    /// Notifies everything that depends on a key: tracking clients, running loads, stale values, the
+    /// Notifies everything that depends on a key: tracking and blocked clients, running loads, stale values, the
     /// journal and dependent values.
     #[inline(always)]
     pub(crate) fn on_change(&self, key: &[u8], cause: ChangeCause<'_>) {
@@ -49,6 +50,12 @@ impl Replica {
             ChangeCause::Ended { .. } if journal::subject_of(key).is_some() => {}
             ChangeCause::Ended { cause, before } => {
                 self.tracked.changed(key, None, || self.reason(cause));
+                match before {
+                    _ if cause != Cause::Expired => {}
+                    None => self.signals.push(key, Signal::FieldsExpired),
+                    Some((entry, _)) if entry.is_visible() => self.signals.push(key, Signal::Expired),
+                    Some(_) => {}
+                }
                 if let Some((entry, newest)) = before {
                     self.keep_stale(key, entry, newest);
                 }
@@ -88,6 +95,7 @@ impl Replica {
     #[inline]
     fn on_write(&self, key: &[u8], listener: Option<u64>) {
         self.tracked.changed(key, listener, || self.reason_for_write(key));
+        self.wake_waiters(key);
         let rules = self.namespaces.now().count_write(key);
         if rules.loads {
             // The key may have been evicted since the write.
@@ -98,12 +106,20 @@ impl Replica {
         }
     }
 
+    #[inline]
+    fn wake_waiters(&self, key: &[u8]) {
+        if self.waiters.wake(key) {
+            self.signals.push(key, Signal::Awaited);
+        }
+    }
+
     /// Handles a change that no client of this node made. Cascades only if `newest` is given.
     #[inline]
     fn publish(&self, key: &[u8], newest: Option<Stamp>) {
         // A write to the source may have reached the journal meanwhile.
         self.on_journal_change(key);
         self.tracked.changed(key, None, || self.reason_for_write(key));
+        self.wake_waiters(key);
         if let Some(newest) = newest.filter(|_| self.namespaces.now().cascades_key(key)) {
             self.cascade(key, newest);
         }

@@ -46,7 +46,7 @@ pub struct SetOptions {
 
 /// The version of a key. Compare it with a [later](Self::has_passed_to) version to find out whether the key
 /// changed or expired in between.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Version {
     /// The version of the stored state, even if that state has no visible value.
     pub(crate) state: Option<u64>,

@@ -15,12 +15,15 @@ use tokio::sync::Notify;
 use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource};
 use crate::base::counters::Counters;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::route::Route;
 use crate::base::traces::Tracer;
+use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, ObservedKeys, Sources};
 use crate::caching::namespace::Namespaces;
 use crate::caching::stale_values::StaleValues;
 use crate::caching::subscriptions::Subscriptions;
 use crate::caching::tracked_keys::TrackedKeys;
+use crate::caching::waiters::Waiters;
 use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
 use crate::consensus::StrongPrefixes;
@@ -44,6 +47,8 @@ pub(crate) struct Replica {
     pub(crate) conflicts: ConflictLog,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) strong: StrongPrefixes,
+    /// The route of keys whose namespace has none.
+    pub(crate) route: Route,
     pub(crate) phase: Phase,
     pub(crate) tracer: Option<Tracer>,
     pub(crate) status: StatusSource,
@@ -65,6 +70,8 @@ pub(crate) struct Replica {
     pub(crate) stale: StaleValues,
     /// The listeners to notify when keys change. May be locked under any other lock.
     pub(crate) tracked: Arc<TrackedKeys>,
+    pub(crate) waiters: Arc<Waiters>,
+    pub(crate) signals: KeySignals,
     /// The peers that poll this node for changed keys.
     pub(crate) subscriptions: Mutex<Subscriptions>,
     /// The health of the sources of this node's keys. No other lock is taken under its lock.

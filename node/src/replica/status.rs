@@ -108,6 +108,7 @@ impl StatusSource {
             membership,
             locks: None,
             rate_limits: None,
+            routing: None,
             slots: replica.slots_status(),
             operations: counters.operations.status(),
             doors: BTreeMap::new(),

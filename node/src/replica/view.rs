@@ -1,7 +1,7 @@
 //! A read-only view of a key's value at one moment.
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Fields, Kind, Score, Tags};
+use rumour_crdt::{Entry, Fields, HyperLogLog, Kind, List, Registers, Score, Stream, Tags, ValueType};
 
 use super::Ttl;
 use crate::store::{Held, Register};
@@ -39,16 +39,26 @@ impl<'a> View<'a> {
 
     /// Returns the type of the value.
     #[must_use]
+    pub fn value_type(&self) -> ValueType {
+        self.entry().and_then(|entry| entry.value_type(self.now_ms)).unwrap_or(ValueType::String)
+    }
+
+    /// Returns the kind under which the value is stored. Several [types](Self::value_type) share one kind.
+    #[must_use]
     pub fn kind(&self) -> Kind {
         self.entry().and_then(|entry| entry.kind(self.now_ms)).unwrap_or(Kind::String)
     }
 
-    /// Returns the value as bytes, with a number as its digits. Returns `None` for other types.
+    /// Returns the value as bytes, with a number as its digits and a HyperLogLog in Redis's dense format.
+    /// Returns `None` for other types.
     #[must_use]
+    #[inline]
     pub fn text(&self) -> Option<Bytes> {
         match self.held {
             Held::Register(Register { value, .. }) => Some(Bytes::copy_from_slice(value)),
-            Held::Entry(entry) => entry.live_value(self.now_ms),
+            Held::Entry(entry) => entry
+                .live_value(self.now_ms)
+                .or_else(|| Some(Registers::stored(self.hyperloglog()?).to_redis())),
         }
     }
 
@@ -93,6 +103,29 @@ impl<'a> View<'a> {
     /// Returns the values of a multi-value register, all under the empty name, or `None` for other types.
     #[must_use]
     pub fn values(&self) -> Option<&'a Fields<Bytes>> {
+        self.stored_values().filter(|fields| ValueType::of(fields) == ValueType::Values)
+    }
+
+    /// Returns the elements of a list, or `None` for other types.
+    #[must_use]
+    pub fn list(&self) -> Option<List<'a>> {
+        self.stored_values().and_then(List::of)
+    }
+
+    /// Returns the entries and the metadata of a stream, or `None` for other types.
+    #[must_use]
+    pub fn stream(&self) -> Option<Stream<'a>> {
+        self.stored_values().and_then(Stream::of)
+    }
+
+    /// Returns the fields of a HyperLogLog, or `None` for other types.
+    #[must_use]
+    pub fn hyperloglog(&self) -> Option<HyperLogLog<'a>> {
+        self.stored_values().and_then(HyperLogLog::of)
+    }
+
+    /// Returns the elements of any type that is stored as [`Kind::Values`].
+    pub(crate) fn stored_values(&self) -> Option<&'a Fields<Bytes>> {
         self.entry().and_then(Entry::values)
     }
 

@@ -11,7 +11,7 @@ use super::configuration::ExtendedStanding;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
-use super::stop::Goodbye;
+use super::stop::{Goodbye, PausePops};
 use crate::caching::subscriptions::Poll;
 use crate::cluster::agreement;
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing};
@@ -21,10 +21,15 @@ use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
 use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
+use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
-    Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest, Recall,
+    Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest, Recall, TypedKeysRequest,
 };
+use crate::services::routing::{
+    Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
+};
+use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
 use crate::services::tracking::PollWithReasons;
 use crate::snapshot::protocol;
@@ -41,8 +46,21 @@ impl Runtime {
         kind: u8,
         body: Bytes,
     ) -> Result<Bytes, RequestRefused> {
-        let Services { peers, invalidation, reads, loading, tracking, sync, eviction, locks, rate_limits } =
-            &self.services;
+        let Services {
+            peers,
+            invalidation,
+            reads,
+            loading,
+            tracking,
+            sync,
+            eviction,
+            locks,
+            rate_limits,
+            routing,
+            pubsub,
+            scripts,
+            ..
+        } = &self.services;
         let request = Incoming::new(peers, from, (kind, body), !self.awaits_snapshot())?;
         match request.kind {
             Probe::KIND => request.serve::<Probe>(peers).await,
@@ -61,6 +79,7 @@ impl Runtime {
             ReadRequest::KIND => request.serve::<ReadRequest>(reads).await,
             Recall::KIND => request.serve::<Recall>(reads).await,
             KeysRequest::KIND => request.serve::<KeysRequest>(reads).await,
+            TypedKeysRequest::KIND => request.serve::<TypedKeysRequest>(reads).await,
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,
             Poll::KIND => request.serve::<Poll>(tracking).await,
@@ -76,7 +95,28 @@ impl Runtime {
             GroupRequest::KIND => request.serve::<GroupRequest>(locks).await,
             QueryRequest::KIND => self.count_reply(request.serve::<QueryRequest>(self).await?),
             Forward::KIND => self.count_reply(request.serve::<Forward>(self).await?),
+            Announcement::KIND => request.serve::<Announcement>(routing).await,
+            Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
+            Census::KIND => request.serve::<Census>(pubsub).await,
+            EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,
+            Received::KIND => request.serve::<Received>(pubsub).await,
+            PausePops::KIND => request.serve::<PausePops>(self).await,
+            Holders::KIND => request.serve::<Holders>(self).await,
+            ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
+            RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
+            PayloadPart::KIND => request.serve::<PayloadPart>(routing).await,
             _ => Err(request.unknown()),
+        }
+    }
+
+    async fn execute_job(self: &Arc<Self>, job: Job) -> JobResult {
+        match job.kind {
+            JobKind::List => Box::pin(self.engine().execute_list_job(job)).await,
+            #[cfg(feature = "redis")]
+            JobKind::Redis => self.answerer().execute_job(job).await,
+            // Only a relay can bring such a job here. Its sender chooses a primary again.
+            #[cfg(not(feature = "redis"))]
+            JobKind::Redis => JobResult::default(),
         }
     }
 
@@ -131,5 +171,21 @@ impl Serve<Forward> for Runtime {
     #[cfg(not(feature = "redis"))]
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: Forward) -> Result<ForwardReply, RequestRefused> {
         Err(unavailable("this node was built without Redis commands"))
+    }
+}
+
+impl Serve<RoutedRequest> for Runtime {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        request: RoutedRequest,
+    ) -> Result<RoutedReply, RequestRefused> {
+        self.services.routing.answer(from, request, |job| self.execute_job(job)).await
+    }
+}
+
+impl Serve<Holders> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, request: Holders) -> Result<u32, RequestRefused> {
+        Ok(self.engine().count_holders(request).await)
     }
 }

@@ -67,6 +67,8 @@ impl Handler for Inbox {
             let clock = runtime.replica.clock.send_time();
             runtime.replica.store.peers().confirmations.note_lost_link(ActorId::new(peer.incarnation), clock);
             runtime.replica.apply_configuration(false);
+            runtime.services.routing.handle_members_changed();
+            runtime.services.pubsub.handle_disconnected(peer.incarnation);
             let events = runtime.peers.view.lock().disconnected(&peer, Instant::now());
             runtime.view_changed(events);
         }

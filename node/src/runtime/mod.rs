@@ -55,7 +55,7 @@ pub(crate) use self::certificate::identity;
 #[cfg(fuzzing)]
 pub(crate) use self::{
     clocks::ReadClock, configuration::ExtendedStanding, connections::Greeting, control::FiguresRequest,
-    forget::Forgotten, stop::Goodbye,
+    forget::Forgotten, stop::Goodbye, stop::PausePops,
 };
 
 /// Everything the tasks of one node share.

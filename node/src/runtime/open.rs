@@ -22,6 +22,7 @@ use crate::base::counters::Counters;
 use crate::base::env::Environment;
 use crate::base::lock_order::RankedMutex;
 use crate::base::traces::Tracer;
+use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
 use crate::caching::namespace::Namespaces;
 use crate::caching::stale_values::StaleValues;
@@ -109,6 +110,7 @@ impl Runtime {
             progress: Notify::new(),
             tuning: config.tuning,
         });
+        runtime.services.pubsub.start_with_events(config.keyspace_events);
         if let Some(disk) = disk {
             runtime.replica.store.set_disk_tier(disk.clone());
             runtime.peers.spawn(disk.write_loop());
@@ -197,6 +199,7 @@ fn replica(
             counters.clone(),
         ),
         counters,
+        route: config.route,
         phase: Phase::default(),
         tracer: config.traces.clone().map(|traces| Tracer::new(traces, incarnation)),
         status: StatusSource::new(config.cluster.to_string()),
@@ -217,6 +220,8 @@ fn replica(
         near: (config.near_bytes > 0)
             .then(|| Near::new(usize::try_from(config.near_bytes).unwrap_or(usize::MAX), &tracked)),
         tracked,
+        waiters: Arc::default(),
+        signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster(config, incarnation)),
         slot_state: RankedMutex::new(SlotState::everything()),
         complete_since: AtomicU64::new(0),

@@ -15,6 +15,7 @@ impl Runtime {
         drop(certificate);
         status.snapshots = self.snapshots.as_ref().map(super::snapshots::Snapshots::status);
         status.locks = self.services.locks.status();
+        status.routing = self.services.routing.status();
         status.sync.last_s = self.services.sync.last_success().map(|last| last.elapsed().as_secs_f64());
         let mut clocks = BTreeMap::new();
         for clock in self.replica.clock.offs() {

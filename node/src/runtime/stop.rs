@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::{Outcome, Runtime};
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
-use crate::peers::{Rpc, Serve};
+use crate::peers::{Rpc, Serve, VERSION_3};
 use crate::services::sync::Thoroughness;
 
 /// How long a leaving node waits while its handover makes no progress.
@@ -27,6 +27,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+const PAUSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A future that completes when the node must stop quickly.
 type StopDeadline<'a> = Shared<BoxFuture<'a, ()>>;
@@ -81,13 +82,26 @@ impl Runtime {
                 () = self.hand_over() => {}
             }
         }
+        self.hand_over_commands().await;
         self.end(true, hurry).await
+    }
+
+    /// Ends this node's part in queues and routing. It must still be serving, or other nodes' clients get its refusals.
+    async fn hand_over_commands(&self) {
+        let peers = if self.services.routing.is_active() { self.peers.met() } else { Vec::new() };
+        let pause_peers = async {
+            let replies = join_all(peers.iter().map(|peer| PausePops.send(peer, PAUSE_TIMEOUT))).await;
+            replies.into_iter().any(|has_workers| has_workers.unwrap_or(false))
+        };
+        self.replica.waiters.close(pause_peers).await;
+        self.services.routing.resign().await;
     }
 
     /// Stops gracefully for a restart. If nodes own different slots, the cluster keeps this node's place for
     /// a while. `snapshot` says whether to take a snapshot first; if it is `None`, the settings decide.
     pub(crate) fn stop(self: &Arc<Self>, snapshot: Option<bool>) -> BoxFuture<'_, Result<(), NodeError>> {
         Box::pin(async move {
+            self.hand_over_commands().await;
             let saved = self.snapshot_at_stop(snapshot).await;
             let now_ms = self.replica.clock.wall_ms();
             let for_good = {
@@ -128,6 +142,8 @@ impl Runtime {
 
     async fn end(self: &Arc<Self>, for_good: bool, hurry: StopDeadline<'_>) -> Result<(), NodeError> {
         self.replica.phase.close();
+        #[cfg(feature = "redis")]
+        self.services.routing.await_forwarded().await;
         self.services.locks.retire().await;
         self.replica.cluster.lock().close();
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
@@ -251,5 +267,22 @@ impl Serve<Goodbye> for Runtime {
         let events = self.peers.view.lock().reported(from, reported, Instant::now());
         self.view_changed(events);
         Ok(())
+    }
+}
+
+/// Asks a peer to delay its blocking pops, because the sender is about to close its clients' connections. The reply
+/// says whether the peer has clients that pop.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PausePops;
+
+impl Rpc for PausePops {
+    const KIND: u8 = 48;
+    const SINCE: u16 = VERSION_3;
+    type Reply = bool;
+}
+
+impl Serve<PausePops> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: PausePops) -> Result<bool, RequestRefused> {
+        Ok(self.replica.waiters.pause(Instant::now()))
     }
 }

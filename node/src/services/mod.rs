@@ -5,26 +5,36 @@ pub(crate) mod eviction;
 pub(crate) mod invalidation;
 pub(crate) mod loading;
 pub(crate) mod locks;
+pub(crate) mod pubsub;
 pub(crate) mod rate_limits;
 pub(crate) mod reads;
 pub(crate) mod replication;
+pub(crate) mod routing;
+#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
+pub(crate) mod scripts;
 pub(crate) mod sync;
 pub(crate) mod tracking;
 
 use std::sync::Arc;
+#[cfg(feature = "redis")]
+use std::sync::atomic::AtomicBool;
 
 use eviction::EvictionService;
 use rumour_transport::NodeId;
 use tokio::sync::mpsc;
 use tracking::TrackingService;
 
+use crate::base::execution_lock::ExecutionLock;
 use crate::config::Tuning;
 use crate::peers::Peers;
 use crate::services::invalidation::InvalidationService;
 use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
+use crate::services::pubsub::PubSubService;
 use crate::services::rate_limits::RateLimitService;
 use crate::services::reads::ReadService;
+use crate::services::routing::RoutingService;
+use crate::services::scripts::ScriptService;
 use crate::services::sync::SyncService;
 
 /// The services of one node. Cloning shares them.
@@ -39,6 +49,13 @@ pub(crate) struct Services {
     pub(crate) eviction: Arc<EvictionService>,
     pub(crate) locks: Arc<LockService>,
     pub(crate) rate_limits: Arc<RateLimitService>,
+    pub(crate) routing: Arc<RoutingService>,
+    pub(crate) pubsub: Arc<PubSubService>,
+    pub(crate) scripts: Arc<ScriptService>,
+    pub(crate) execution_lock: Arc<ExecutionLock>,
+    /// Whether the log has named the setting `route`.
+    #[cfg(feature = "redis")]
+    pub(crate) has_suggested_routing: Arc<AtomicBool>,
 }
 
 impl Services {
@@ -46,10 +63,18 @@ impl Services {
     pub(crate) fn new(peers: Arc<Peers>, sync_kicks: mpsc::Sender<NodeId>, tuning: &Tuning) -> Self {
         let invalidation = Arc::new(InvalidationService::new(&peers));
         let reads = Arc::new(ReadService::new(&peers, invalidation.clone()));
+        let sync = Arc::new(SyncService::new(&peers, invalidation.clone(), sync_kicks, tuning.sync_rate));
+        let routing = Arc::new(RoutingService::new(&peers, sync.clone(), invalidation.clone()));
         Self {
+            pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
+            scripts: Arc::new(ScriptService::new(&peers)),
+            routing,
+            execution_lock: Arc::default(),
+            #[cfg(feature = "redis")]
+            has_suggested_routing: Arc::default(),
             loading: Arc::new(LoadingService::new(&peers, invalidation.clone())),
             tracking: Arc::new(TrackingService::new(&peers, reads.clone())),
-            sync: Arc::new(SyncService::new(&peers, invalidation.clone(), sync_kicks, tuning.sync_rate)),
+            sync,
             eviction: Arc::new(EvictionService::new(&peers)),
             locks: Arc::new(LockService::new(&peers, tuning.outbox_keys_limit)),
             rate_limits: Arc::new(RateLimitService::new(&peers)),

@@ -127,7 +127,8 @@ impl TrackingService {
         }
     }
 
-    fn receive_changes(&self, mut changed: Notices) {
+    /// Drops the copies and pending fetches of changed keys that other nodes own.
+    pub(crate) fn receive_changes(&self, mut changed: Notices) {
         if let Notices::Keys(keys) = &mut changed {
             // Changes of this node's own keys are reported when they arrive by replication.
             keys.retain(|(key, _)| !self.replica.store.serves(key));

@@ -9,7 +9,9 @@ use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 
 use super::sources::SourceTable;
+use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::process::memory_limit_bytes;
+use crate::base::route::Route;
 use crate::cluster::membership::RedisAddr;
 use crate::cluster::placement::Replicas;
 use crate::config::{EvictionPolicy, NamespaceSettings};
@@ -151,6 +153,14 @@ pub struct RunArgs {
     /// accepts the loss of writes: 2m or more, or never [default: 5m]
     #[arg(long, env = "RUMOUR_ACCEPT_LOSS_AFTER", value_name = "TIME", value_parser = time_or_never)]
     pub accept_loss_after: Option<Duration>,
+    /// Which Redis commands the primary of their keys executes: local for none, decisions for conditional
+    /// writes and transactions, or all to behave like one Redis [default: local]
+    #[arg(long, env = "RUMOUR_ROUTE", value_name = "ROUTE")]
+    pub route: Option<Route>,
+    /// The keyspace notifications to publish, in Redis's letters, such as Ex for expired keys; CONFIG SET at any
+    /// node overrides it [default: none]
+    #[arg(long, env = "RUMOUR_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS")]
+    pub notify_keyspace_events: Option<KeyspaceEvents>,
     /// The longest lease of a lock of the Rust API, from 1s to 1h; a new cluster grants none for that long
     /// [default: 60s]
     #[arg(long, env = "RUMOUR_LEASE_LIMIT", value_name = "TIME")]

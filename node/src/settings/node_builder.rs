@@ -60,6 +60,12 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
     if let Some(time) = args.accept_loss_after {
         node = node.accept_loss_after(Some(time));
     }
+    if let Some(route) = args.route {
+        node = node.route(route);
+    }
+    if let Some(events) = args.notify_keyspace_events {
+        node = node.notify_keyspace_events(events);
+    }
     if let Some(limit) = args.lease_limit {
         node = node.lease_limit(limit.into());
     }

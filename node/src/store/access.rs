@@ -170,7 +170,7 @@ impl Usage {
 
     /// Returns a record's access bits after a client's read. Queues a hint if the read tells the other owners
     /// something new.
-    #[inline]
+    #[inline(always)]
     pub(super) fn read(
         &mut self,
         access: u16,

@@ -14,6 +14,7 @@ use super::pins::Pin;
 use super::shard::Shard;
 use super::{SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
+use crate::caching::tracked_keys;
 use crate::store::invalidations::Hidden;
 
 /// How an entry arrived.
@@ -320,6 +321,10 @@ impl Store {
                 *present = Some(incoming);
                 return Applied::Merged(Merged { changed: true, ..Merged::default() });
             };
+            // A peer whose clock is ahead has expired the value before this node.
+            if incoming.is_due(now_ms) && entry.is_visible() && incoming.version() == entry.version() {
+                self.notify_ended(key, tracked_keys::Cause::Expired, Some((entry, entry.newest())));
+            }
             let before = self.observer.is_some().then(|| entry.clone());
             let merged = entry.merge(&incoming);
             if let Some(observer) = &self.observer {

@@ -79,6 +79,8 @@ pub(super) struct Memory {
     pub(super) tell_ending: OnceLock<ValueEndedHook>,
     /// For each shard, the number of changes in progress that are not in the peers' queues yet.
     pub(super) unqueued: Box<[AtomicUsize]>,
+    /// Whether `unqueued` is maintained even if the store never drops an entry.
+    pub(super) counts_unqueued: AtomicBool,
 }
 
 /// Adds `after - before` to a total. A decrease is a wrapping addition.

@@ -183,6 +183,11 @@ impl Store {
         self.look_at(at, |place| place.records().next().map(|record| record.version(place.actors)))
     }
 
+    /// Returns the approximate size in a message of the entries at a position.
+    pub(crate) fn message_bytes_at(&self, at: Position) -> usize {
+        self.look_at(at, |place| place.records().map(|record| record.message_bytes(place.actors)).sum())
+    }
+
     /// Returns the newest stamp of each entry at a position.
     pub(crate) fn newest_at(&self, at: Position) -> Vec<Stamp> {
         self.look_at(at, |place| {

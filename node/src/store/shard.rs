@@ -197,6 +197,7 @@ impl Shard {
 
     /// Calls `read` with the key's state and records the access. Returns `read` uncalled as the error if the
     /// key must be expired first.
+    #[inline(always)]
     pub(super) fn read<R, F: FnOnce(Held<'_>) -> R>(
         &mut self,
         Target { slot, hash, key }: Target<'_>,

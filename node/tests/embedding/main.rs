@@ -1,9 +1,11 @@
-//! Tests what a web service uses: typed caches, loading errors, rate limits, layers and sessions.
+//! Tests what a web service uses: typed caches, loading errors, lists, messages, rate limits, layers and sessions.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod caching;
 mod layers;
+mod lists;
+mod pubsub;
 mod typed;
 
 use std::time::Duration;

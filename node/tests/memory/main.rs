@@ -8,6 +8,7 @@ use std::sync::Mutex;
 
 mod clients;
 mod keys;
+mod lists;
 mod reads;
 #[path = "../redis/support/mod.rs"]
 mod support;

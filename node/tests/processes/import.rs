@@ -1,10 +1,13 @@
 //! `rumour import` with files that real servers wrote.
 
-use std::process::Output;
+use std::process::{Child, Command, Output, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Reply, Spec, TempDir, keygen, local, one_line, run};
+use crate::support::{
+    Client, Reply, Spec, TempDir, cluster, free_ports, keygen, local, one_line, run, wait_for,
+};
 
 /// An RDB file. `make.py` in its directory describes the contents.
 const DUMP: &[u8] = include_bytes!("../files/rdb/redis-7.4.7.rdb");
@@ -32,8 +35,14 @@ fn import_keeps_expiries_and_overwrites_only_on_request() {
 
     let report = printed(import(&dir, &node.spec, DUMP, &["--json"]));
     let report: Value = serde_json::from_str(&report).expect("JSON");
-    assert_eq!(report["imported"], json!({"strings": 5, "hashes": 5, "sets": 4, "sorted_sets": 2}));
-    assert_eq!(report["left_out"]["list"], json!({"count": 1, "first": [{"database": 0, "key": "list"}]}));
+    let counts = json!({
+        "strings": 5, "hashes": 5, "sets": 4, "sorted_sets": 2, "lists": 1, "streams": 1, "hyperloglogs": 0,
+    });
+    assert_eq!(report["imported"], counts);
+    assert_eq!(
+        report["consumer_groups_left_out"],
+        json!({"count": 1, "first": [{"database": 0, "key": "stream"}]})
+    );
     assert_eq!(report["left_out"]["exists"]["count"], 2);
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("mine"), Reply::Number(1)]);
     assert_eq!(door.say("HGET long c"), Reply::bulk("end"));
@@ -44,7 +53,12 @@ fn import_keeps_expiries_and_overwrites_only_on_request() {
     assert_eq!(door.say("HPEXPIRETIME fields:plain FIELDS 3 a b c"), ends);
 
     let text = printed(import(&dir, &node.spec, DUMP, &["--overwrite"]));
-    assert!(text.contains("imported 18 keys") && text.contains(r#"1 key (stream): "stream""#), "{text}");
+    assert!(
+        text.contains("imported 20 keys") && text.contains(r#"consumer groups of 1 key: "stream""#),
+        "{text}"
+    );
+    assert_eq!(door.say("LRANGE list 0 -1"), Reply::Many(["a", "1", "b"].map(Reply::bulk).into()));
+    assert_eq!(door.say("XLEN stream"), Reply::Number(3));
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("hello"), Reply::Number(2)]);
     door.say("SELECT 15");
     assert_eq!(door.say("GET text"), Reply::bulk("fifteen"));
@@ -71,12 +85,92 @@ fn failed_or_dry_run_import_writes_nothing() {
     fails(DUMP, &["--redis-password-file", "wrong"], "rejected the password");
     fails(all_but_checksum, &password, "is truncated");
     fails(&[all_but_checksum, &[1; 8]].concat(), &password, "checksum is wrong");
-    assert!(printed(import(&dir, &spec, DUMP, &["--dry-run"])).contains("would import 18 keys"));
+    assert!(printed(import(&dir, &spec, DUMP, &["--dry-run"])).contains("would import 20 keys"));
     let mut door = node.client();
     assert_eq!([door.say("AUTH sesame"), door.say("DBSIZE")], [Reply::ok(), Reply::Number(0)]);
 
     printed(import(&dir, &spec, DUMP, &password));
-    assert_eq!(door.say("DBSIZE"), Reply::Number(17));
+    assert_eq!(door.say("DBSIZE"), Reply::Number(19));
     node.kill();
     fails(DUMP, &password, "no node answers");
+}
+
+/// A `redis-server` process, which is killed when it is dropped.
+struct Redis(Child);
+
+impl Drop for Redis {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Fills Redis with lists and streams that fit into one request, with others that do not, and with a HyperLogLog.
+fn fill(redis: &mut Client) {
+    let long = "x".repeat(100_000);
+    for (size, elements, padding) in [("small", 3, ""), ("large", 90, long.as_str())] {
+        for number in 1..=elements {
+            redis.say(&format!("LPUSH list:{size} {number}{padding}"));
+            redis.say(&format!("XADD stream:{size} {number}-7 field {number}{padding} other {number}"));
+        }
+        redis.say(&format!("XDEL stream:{size} 2-7 {elements}-7"));
+        redis.say(&format!("PEXPIREAT list:{size} {LATE_MS}"));
+        redis.say(&format!("PEXPIREAT stream:{size} {LATE_MS}"));
+    }
+    redis.say("XADD stream:empty MAXLEN 0 5-5 field value");
+    redis.say("PFADD visitors a b c");
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn lists_streams_and_hyperloglogs_of_a_running_redis_are_imported_once() {
+    let (dir, port) = (TempDir::new(), free_ports(1));
+    let quiet = |program: &str, words: &str| {
+        let mut command = Command::new(program);
+        command.args(words.split(' ')).current_dir(dir.path()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+    };
+    let settings = format!("--bind 127.0.0.1 --port {port} --repl-diskless-sync-delay 0");
+    let _server = Redis(quiet("redis-server", &settings).spawn().unwrap());
+    let listens = || std::net::TcpStream::connect(local(port)).map_err(|error| error.to_string());
+    let mut redis = Client::over(wait_for("Redis", Duration::from_secs(10), listens));
+    fill(&mut redis);
+    assert!(quiet("redis-cli", &format!("-p {port} --rdb live.rdb")).status().unwrap().success());
+    let file = std::fs::read(dir.path().join("live.rdb")).unwrap();
+
+    let nodes = cluster(&dir, 2);
+    let mut door = nodes[1].client();
+    let runs: [(&[&str], &str); 3] = [
+        (&[], "lists 2, streams 3, HyperLogLogs 1"),
+        (&[], "6 keys (already exists"),
+        (&["--overwrite"], "lists 2, streams 3, HyperLogLogs 1"),
+    ];
+    for (flags, outcome) in runs {
+        let text = printed(import(&dir, &nodes[1].spec, &file, flags));
+        assert!(text.contains(outcome), "{text}");
+        for size in ["small", "large"] {
+            for request in
+                ["LRANGE list:? 0 -1", "XRANGE stream:? - +", "PEXPIRETIME list:?", "PEXPIRETIME stream:?"]
+            {
+                let request = request.replace('?', size);
+                assert!(door.say(&request) == redis.say(&request), "{request} differs after {flags:?}");
+            }
+        }
+    }
+    // The IDs continue after the last ones, which were deleted.
+    for request in ["XADD stream:small 3-* a b", "XADD stream:large 90-* a b", "XADD stream:empty 5-* a b"] {
+        assert_eq!(door.say(request), redis.say(request));
+    }
+
+    // Both additions are in flight at once, and neither may replace the other.
+    let mut clients = [nodes[0].client(), door];
+    clients[0].send(b"PFADD visitors d\r\n");
+    clients[1].send(b"PFADD visitors e\r\n");
+    for client in &mut clients {
+        assert_eq!(client.reply(), Reply::Number(1));
+        wait_for("the merged count", Duration::from_secs(10), || match client.say("PFCOUNT visitors") {
+            Reply::Number(5) => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    }
 }

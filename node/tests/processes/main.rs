@@ -21,6 +21,7 @@ mod healing;
 mod import;
 mod large;
 mod limits;
+mod lists;
 mod locks;
 mod memory;
 mod names;

@@ -193,8 +193,9 @@ fn raw_bytes_are_answered_as_redis_does() {
     }
 }
 
-/// Commands that were added after Redis 7.0.
-const NEWER: [&str; 10] = [
+/// Commands that were added after Redis 7.0, or that come from a module.
+const NEWER: [&str; 11] = [
+    "cl.throttle",
     "delex",
     "hexpire",
     "hexpireat",

@@ -5,6 +5,8 @@
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
 mod administration;
+mod bitmaps;
+mod blocking;
 mod clients;
 mod clock;
 mod command_docs;
@@ -14,17 +16,29 @@ mod databases;
 mod differential;
 mod door;
 mod full_key;
+mod geo;
 mod hash_expiry;
+mod hyperloglog;
 mod info;
 mod invalidation;
 mod large_keys;
+mod lcs;
+mod lists;
 mod loading;
 mod memory;
 mod modes;
 mod namespaces;
+mod pubsub;
+mod routing;
+mod scripts;
+mod serialization;
 mod sets;
+mod sort;
 mod sorted_sets;
+mod streams;
 mod strong;
 mod support;
+mod throttle;
 mod tracking;
 mod transactions;
+mod unsupported;

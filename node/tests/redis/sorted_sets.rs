@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::support::beside::Beside;
-use crate::support::{Door, Reply};
+use crate::support::{Door, Reply, eventually};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -351,4 +351,30 @@ fn what_changes_nothing_is_not_written() {
     client.say("ZREM missing a");
     client.say("ZUNIONSTORE missing 1 nothing");
     assert!(!engine.exists(b"missing"));
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn pops_from_several_keys_get_the_replies_of_redis() {
+    let mut both = Beside::open();
+    both.replay(include_str!("support/sorted_set_pops.txt"));
+    // A long pop runs in steps, which must all use the key of the first.
+    let members = (0..1_000).flat_map(|member| [member.to_string(), format!("m{member}")]);
+    both.ask(&["ZADD".to_owned(), "long".to_owned()].into_iter().chain(members).collect::<Vec<_>>());
+    both.script(
+        "ZADD next 1 a\nZMPOP 3 none long next MAX COUNT 700\nZMPOP 2 long next MIN COUNT 700\nZCARD next",
+    );
+}
+
+#[test]
+fn blocking_pops_wait_for_a_member() {
+    let door = Door::open();
+    let (mut waiter, mut writer) = (door.client(), door.client());
+    for request in ["BZPOPMIN none z 30", "BZPOPMAX none z 30", "BZMPOP 30 2 none z MIN"] {
+        waiter.send(format!("{request}\r\n").as_bytes());
+        eventually("the client waits", || writer.say("INFO clients").text().contains("blocked_clients:1"));
+        writer.say("ZADD z 1 a");
+        assert_eq!(waiter.reply().items()[0].text(), "z", "{request}");
+    }
+    assert_eq!(waiter.say("BZMPOP 0.01 1 z MAX"), Reply::Line("*-1".to_owned()));
 }

@@ -165,9 +165,7 @@ fn tracking_options_select_the_reported_keys() {
     let (mut told, mut reader) = (door.client(), door.client());
     let id = told.say("CLIENT ID").number().unwrap();
     assert_eq!(told.say("SUBSCRIBE __redis__:invalidate").items().len(), 3);
-    assert!(
-        matches!(told.say("SUBSCRIBE news"), Reply::Line(text) if text.starts_with("-ERR publish/subscribe"))
-    );
+    assert_eq!(told.say("SUBSCRIBE news").items().len(), 3);
     assert_eq!(reader.say(&format!("CLIENT TRACKING ON REDIRECT {id}")), line("+OK"));
     reader.say("GET user:3");
     writer.say("SET user:3 new");

@@ -5,12 +5,12 @@ import sys
 import xml.etree.ElementTree as xml
 from collections import Counter
 
-# Tests that fail for what rumour lacks on purpose, by what they say; see README.md.
+# The reasons for which a test may fail, each with a pattern for its error message.
 EXPECTED = {
-    "a command that is not there": r"unknown command|unknown subcommand|Invalid command specified|slowlog-log-slower-than",
-    "more than one database": r"DB index is out of range|latest SELECT was refused",
-    "another server beside the one": r"Connection refused",
-    "a node that belongs to no cluster": r"DID NOT RAISE (RedisClusterException|RedisError)",
+    "an unsupported command": r"unknown command|unknown subcommand|Invalid command specified",
+    "a setting that CONFIG SET cannot change": r"can't set immutable config|CONFIG SET - 'requirepass'",
+    "READONLY, which a node accepts from any client": r"DID NOT RAISE RedisError",
+    "a node without snapshots": r"has no snapshot location|\.lastsave",
 }
 
 

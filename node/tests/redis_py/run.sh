@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs redis-py's own tests of commands, unchanged, against one node. See README.md beside this file.
+# Runs redis-py's own tests, unchanged, against one node. See README.md beside this file.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 version=${REDIS_PY_VERSION:-8.1.0}
@@ -33,7 +33,10 @@ for _ in $(seq 100); do
 done
 
 cd suite
-../venv/bin/python -m pytest tests/test_commands.py --redis-url="redis://127.0.0.1:$port/0" \
-    --quiet --timeout 30 --no-header --tb=line -p no:cacheprovider --junitxml=../report.xml "$@" >../pytest.log 2>&1 || true
+# These tests ignore --redis-url and connect to fixed ports, where another server may be listening.
+others="test_client_setinfo or test_module_loadex or test_psync or (test_module and not test_module_list)"
+# test_commands.py covers every data type, as well as SORT and DUMP.
+../venv/bin/python -m pytest tests/test_{commands,lock,pubsub,scripting}.py --redis-url="redis://127.0.0.1:$port/0" \
+    -m "not onlycluster" -k "not ($others)" --quiet --timeout 30 --no-header --tb=line -p no:cacheprovider --junitxml=../report.xml "$@" >../pytest.log 2>&1 || true
 kill -0 "$node"
 python3 "$here/report.py" ../report.xml

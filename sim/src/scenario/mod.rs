@@ -43,6 +43,7 @@ mod quorum;
 mod rate_limits;
 mod restless;
 mod rewind;
+mod routing;
 mod silent;
 mod skew;
 mod snapshots;
@@ -246,6 +247,11 @@ pub fn all() -> &'static [Scenario] {
         expiry::SCENARIO,
         idle_expiry::SCENARIO,
         rate_limits::SCENARIO,
+        routing::ROUTING,
+        routing::QUEUES,
+        routing::SCRIPTS,
+        routing::MESSAGES,
+        routing::HYPERLOGLOGS,
         clock_jump::SCENARIO,
         network::SCENARIO,
         locks::FAULTS,

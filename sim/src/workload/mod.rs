@@ -6,6 +6,7 @@ mod locks;
 mod pressure;
 mod quorum;
 mod redis;
+pub(crate) mod routed;
 mod session;
 mod tags;
 
@@ -33,6 +34,7 @@ pub use locks::LockTally;
 pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
+pub(crate) use redis::Reply;
 pub(crate) use session::{Failed, Scope, Session};
 pub(crate) use tags::TagClients;
 

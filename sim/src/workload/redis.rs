@@ -9,17 +9,18 @@ use rumour::internals::{Engine, LocalConnection, LocalServer};
 use super::Failed;
 
 /// Parts of the errors with which a node refuses a command that may succeed later.
-const UNAVAILABLE: [&str; 5] = ["NOQUORUM", "TRYAGAIN", "LOADING", "shutting down", "too many prefix"];
+const UNAVAILABLE: [&str; 6] =
+    ["NOQUORUM", "CLOCKSKEW", "TRYAGAIN", "LOADING", "shutting down", "too many prefix"];
 
-pub(super) struct RedisClient {
+pub(crate) struct RedisClient {
     connection: LocalConnection,
     /// The level to select before the first command.
     level: Option<Consistency>,
 }
 
 /// A reply that is not an error.
-#[derive(Debug)]
-pub(super) enum Reply {
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Reply {
     Status,
     Integer(i64),
     Bulk(Option<Bytes>),
@@ -38,6 +39,14 @@ impl RedisClient {
             self.level = None;
         }
         self.exchange(command).await
+    }
+
+    /// Waits for pushed replies. Returns `None` once the node has closed the connection.
+    pub(super) async fn pushes(&mut self) -> Result<Option<Vec<Reply>>, Failed> {
+        let Some(mut input) = self.connection.pushes().await else { return Ok(None) };
+        std::iter::from_fn(|| input.has_remaining().then(|| parse(&mut input)))
+            .collect::<Result<_, _>>()
+            .map(Some)
     }
 
     async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
@@ -76,7 +85,7 @@ fn parse(input: &mut Bytes) -> Result<Reply, Failed> {
 }
 
 impl Reply {
-    pub(super) fn value(self) -> Result<Option<Bytes>, Failed> {
+    pub(crate) fn value(self) -> Result<Option<Bytes>, Failed> {
         match self {
             Self::Bulk(value) => Ok(value),
             other => Err(other.unexpected()),
@@ -84,7 +93,7 @@ impl Reply {
     }
 
     /// Returns an integer, or the number in a string. An absent string counts as 0.
-    pub(super) fn number(self) -> Result<i64, Failed> {
+    pub(crate) fn number(self) -> Result<i64, Failed> {
         match &self {
             Self::Integer(number) => Ok(*number),
             Self::Bulk(None) => Ok(0),
@@ -97,7 +106,7 @@ impl Reply {
         self.number().map(|number| number != 0)
     }
 
-    pub(super) fn items(self) -> Result<Vec<Self>, Failed> {
+    pub(crate) fn items(self) -> Result<Vec<Self>, Failed> {
         match self {
             Self::Array(items) => Ok(items),
             other => Err(other.unexpected()),

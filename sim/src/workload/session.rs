@@ -32,7 +32,8 @@ pub(crate) enum Failed {
     /// Too few owners acknowledged a write, which may still take effect.
     #[error("{0}")]
     Unconfirmed(String),
-    /// The node is starting or stopping, reaches too few owners, or has too many pending invalidations.
+    /// The node is starting or stopping, distrusts its clock, reaches too few owners, or has too many pending
+    /// invalidations.
     #[error("{0}")]
     Unavailable(String),
     #[error("{0}")]
@@ -45,6 +46,7 @@ impl From<CacheError> for Failed {
             CacheError::Unconfirmed { .. } => Self::Unconfirmed(error.to_string()),
             CacheError::NoQuorum { .. }
             | CacheError::NotInvalidated { .. }
+            | CacheError::ClockFault { .. }
             | CacheError::Closed
             | CacheError::Joining => Self::Unavailable(error.to_string()),
             _ => Self::Other(error.to_string()),

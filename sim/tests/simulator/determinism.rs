@@ -51,6 +51,11 @@ fn swarm_run_is_deterministic() {
 }
 
 #[test]
+fn scripts_with_random_numbers_are_deterministic() {
+    assert_eq!(hash_in_another_process("scripts", 1), hash_in_this_process("scripts", 1));
+}
+
+#[test]
 fn different_seeds_give_different_traces() {
     let mut hashes: Vec<_> = (0..8).map(|seed| hash_in_this_process("network", seed)).collect();
     hashes.sort();

@@ -26,6 +26,7 @@ const SLOW: &[&str] = &[
     "flapping",
     "forgetful-voter",
     "former-owners",
+    "hyperloglogs",
     "invalidation",
     "large",
     "last-copy",
@@ -34,12 +35,16 @@ const SLOW: &[&str] = &[
     "lock-restarts",
     "locks",
     "lost-session",
+    "messages",
     "placement",
+    "queues",
     "quorum",
     "rebalance-under-load",
     "replace",
     "restless-newcomers",
     "rolling-restart",
+    "routing",
+    "scripts",
     "silent-owners",
     "skew",
     "slow-transfer",
@@ -126,4 +131,12 @@ fn swarm() {
 #[test]
 fn locks() {
     assert_seed_passes("lock-restarts", 11);
+}
+
+/// Picks one of the routing scenarios on each test run.
+#[test]
+fn routing() {
+    let names = ["routing", "queues", "scripts", "messages", "hyperloglogs"];
+    let name = names[new_seed().start as usize % names.len()];
+    assert_kept(&sweep(&settings(name), |_| ()).unwrap());
 }

@@ -5,6 +5,7 @@ use rumour_transport::Binding;
 use rumour_transport::contract::{self, Network};
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// A loopback network in which each endpoint index keeps its first port.
 #[derive(Default)]
@@ -12,11 +13,18 @@ struct Loopback(Mutex<BTreeMap<usize, SocketAddr>>);
 
 impl Network for Loopback {
     async fn endpoint(&self, n: usize) -> (Binding, SocketAddr) {
-        let free =
-            || UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a free port");
-        let addr = *self.0.lock().entry(n).or_insert_with(free);
+        let addr = *self.0.lock().entry(n).or_insert_with(free_addr);
         (Binding::Udp(addr), addr)
     }
+}
+
+/// Returns an address below the ephemeral ports, so that no other test takes it while its endpoint restarts.
+fn free_addr() -> SocketAddr {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    // The offset keeps concurrent runs apart.
+    let port = || 12_000 + (std::process::id() % 40 * 500 + NEXT.fetch_add(1, Ordering::Relaxed)) % 20_000;
+    let mut candidates = (0..1_000).map(|_| SocketAddr::from(([127, 0, 0, 1], port() as u16)));
+    candidates.find(|addr| UdpSocket::bind(addr).is_ok()).expect("a free port")
 }
 
 /// Runs the tests on a single-threaded runtime.

@@ -7,6 +7,7 @@ mod operations;
 mod rate_limits;
 #[cfg(test)]
 mod reference;
+mod routing;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -134,6 +135,7 @@ pub(super) fn render(
     membership::register(registry, status);
     status.locks.iter().for_each(|status| locks::register(registry, status));
     status.rate_limits.iter().for_each(|status| rate_limits::register(registry, status));
+    status.routing.iter().for_each(|status| routing::register(registry, status));
     operations::register(registry, status);
     let mut counter = |name: &str, help: &str, value: u64| {
         let metric: Counter = Counter::default();

@@ -55,6 +55,7 @@ fn complete(status: Status) -> Status {
             "group": "read", "durations": [["one", Durations::default()]], "failed": [["request", 1]],
         }],
         "refused": { "reason": 1 },
+        "routing": crate::report::status::RoutingStatus::default(),
         "snapshots": SnapshotStatus::default(),
         "sources": { "default": SourceStatus::default() },
     });

@@ -27,6 +27,7 @@ static RULES: &[(&str, Set, Get)] = &[
     ("expiry", |it, text| Ok(it.expiry(parse(text)?)), |it| Some(it.expiry.to_string())),
     ("read", |it, text| Ok(it.read(parse(text)?)), |it| Some(it.read.to_string())),
     ("write", |it, text| Ok(it.write(parse(text)?)), |it| Some(it.write.to_string())),
+    ("route", |it, text| Ok(it.route(parse(text)?)), |it| it.route.map(|route| route.to_string())),
     ("load_within", |it, text| Ok(it.load_within(time(text)?)), |it| it.load_within.map(span)),
     ("stale_for", |it, text| Ok(it.stale_for(time(text)?)), |it| it.stale_for.map(span)),
     (

@@ -12,6 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{Counted, DEFAULT_NAMESPACE, NamespaceCounts, NamespaceSettings, NamespaceStats};
 use crate::base::consistency::Consistency;
 use crate::base::database::name_of;
+#[cfg(feature = "redis")]
+use crate::base::route::Route;
 use crate::caching::loads::Breaker;
 
 /// The maximum number of namespaces that are listed with their counts. The rest are summed under `OTHER`.
@@ -46,6 +48,9 @@ pub(crate) struct Rules {
     cascades: bool,
     /// Whether any namespace expires keys after idleness.
     slides: bool,
+    /// Whether any namespace routes commands to a primary.
+    #[cfg(feature = "redis")]
+    routes: bool,
 }
 
 #[derive(Debug)]
@@ -60,6 +65,8 @@ struct Rule {
     keys: KeyRules,
     read: Consistency,
     write: Consistency,
+    #[cfg(feature = "redis")]
+    route: Option<Route>,
     loading: LoadRules,
     /// The memory limit for the namespace's keys on this node.
     max_bytes: Option<u64>,
@@ -154,6 +161,8 @@ impl Rule {
             },
             read: settings.read,
             write: settings.write,
+            #[cfg(feature = "redis")]
+            route: settings.route,
             loading: LoadRules {
                 within: settings.load_within,
                 stale_for: settings.stale_for,
@@ -199,7 +208,20 @@ impl Rules {
         let [loads, cascades] = [|keys: KeyRules| keys.loads, |keys: KeyRules| keys.cascades]
             .map(|does| all().any(|rule| does(rule.keys)));
         let slides = all().any(|rule| rule.keys.slides);
-        Self { rules, starts, start_bytes, default, asks, loads, cascades, slides }
+        #[cfg(feature = "redis")]
+        let routes = all().any(|rule| rule.route > Some(Route::Local));
+        Self {
+            rules,
+            starts,
+            start_bytes,
+            default,
+            asks,
+            loads,
+            cascades,
+            slides,
+            #[cfg(feature = "redis")]
+            routes,
+        }
     }
 
     /// Returns whether any namespace has a memory limit.
@@ -327,6 +349,18 @@ impl Rules {
     pub(crate) fn consistency(&self, key: &[u8]) -> (Consistency, Consistency) {
         let rule = self.rule(key);
         (rule.read, rule.write)
+    }
+
+    /// Returns whether any namespace routes commands to a primary.
+    #[cfg(feature = "redis")]
+    pub(crate) fn routes_any(&self) -> bool {
+        self.routes
+    }
+
+    /// Returns the route of a key's namespace, if it has one.
+    #[cfg(feature = "redis")]
+    pub(crate) fn route(&self, key: &[u8]) -> Option<Route> {
+        self.rule(key).route
     }
 
     /// Returns the strictest write consistency level of any namespace.

@@ -6,6 +6,7 @@ use rumour_crdt::ExpiryPolicy;
 use serde::{Deserialize, Serialize};
 
 use crate::base::consistency::Consistency;
+use crate::base::route::Route;
 use crate::caching::loads::Breaker;
 
 /// The default and the maximum of the longest lease, for locks and for strong namespaces.
@@ -73,6 +74,7 @@ pub struct NamespaceSettings {
     pub(crate) expiry: ExpiryPolicy,
     pub(crate) read: Consistency,
     pub(crate) write: Consistency,
+    pub(crate) route: Option<Route>,
     pub(crate) ttl: Option<Duration>,
     pub(crate) idle: Option<Duration>,
     pub(crate) load_within: Option<Duration>,
@@ -99,6 +101,7 @@ impl NamespaceSettings {
             expiry: ExpiryPolicy::default(),
             read: Consistency::default(),
             write: Consistency::default(),
+            route: None,
             ttl: None,
             idle: None,
             load_within: None,
@@ -230,6 +233,13 @@ impl NamespaceSettings {
     /// Sets the consistency level for writes. The operation, the handle or the connection can override it.
     pub fn write(mut self, level: Consistency) -> Self {
         self.write = level;
+        self
+    }
+
+    /// Sets which Redis commands on the namespace's keys are executed by their primary, instead of the
+    /// [node's route](crate::NodeBuilder::route). A connection can override it.
+    pub fn route(mut self, route: Route) -> Self {
+        self.route = Some(route);
         self
     }
 

@@ -4,7 +4,6 @@
 //! file.
 
 mod entry;
-mod rdb;
 mod report;
 mod requests;
 mod writer;
@@ -15,6 +14,7 @@ use std::io::{BufReader, Seek};
 use std::path::{Path, PathBuf};
 
 use rumour::internals::{SystemClock, WallClock};
+use rumour::rdb;
 
 use super::Failure;
 use super::output::{complain, say};
@@ -114,7 +114,7 @@ impl<'a> Dump<'a> {
         source.rewind().map_err(|error| unreadable(self.path, error))?;
         let mut reader = rdb::Reader::new(source).map_err(|error| unreadable(self.path, error))?;
         let mut told_at_ms = SystemClock.now_ms();
-        while let Some(entry) = reader.next_entry().map_err(|error| {
+        while let Some(record) = reader.next_record().map_err(|error| {
             Failure::failed(format!(
                 "cannot read {} at byte {}: {error}",
                 self.path.display(),
@@ -122,7 +122,7 @@ impl<'a> Dump<'a> {
             ))
         })? {
             let now_ms = SystemClock.now_ms();
-            take(entry.at(now_ms))?;
+            take(Entry::at(record, now_ms))?;
             if now_ms.abs_diff(told_at_ms) >= PROGRESS_INTERVAL_MS {
                 told_at_ms = now_ms;
                 complain(&format!("{}% {done}", reader.offset() * 100 / self.bytes.max(reader.offset())));

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
+use rumour::rdb::{About, Key, Kind, Value};
 use rumour::values::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 use serde::Serialize;
 
-use super::entry::{Key, Kind, Reason, Value};
-use super::rdb::About;
+use super::entry::Reason;
 
 /// The maximum number of keys listed for each reason.
 const NAMED_LIMIT: usize = 5;
@@ -25,6 +25,8 @@ pub(super) struct Report {
 pub(super) struct Tally {
     imported: Imported,
     left_out: BTreeMap<Reason, LeftOut>,
+    /// The imported streams that had consumer groups.
+    consumer_groups_left_out: LeftOut,
     /// The number of keys, imported or not, that the target node evicted during the import.
     pub(super) evicted_meanwhile: u64,
 }
@@ -35,6 +37,9 @@ struct Imported {
     hashes: u64,
     sets: u64,
     sorted_sets: u64,
+    lists: u64,
+    streams: u64,
+    hyperloglogs: u64,
 }
 
 #[derive(Default, Serialize)]
@@ -53,23 +58,34 @@ struct Named {
 impl Tally {
     pub(super) fn count(&mut self, key: &Key, outcome: Result<&Value, Reason>) {
         match outcome {
+            Ok(Value::String(text)) if text.starts_with(b"HYLL") => self.imported.hyperloglogs += 1,
             Ok(Value::String(_)) => self.imported.strings += 1,
             Ok(Value::Collection(Kind::Hash, _)) => self.imported.hashes += 1,
             Ok(Value::Collection(Kind::Set, _)) => self.imported.sets += 1,
             Ok(Value::Collection(Kind::SortedSet, _)) => self.imported.sorted_sets += 1,
-            Err(reason) => {
-                let left_out = self.left_out.entry(reason).or_default();
-                left_out.count += 1;
-                if left_out.first.len() < NAMED_LIMIT {
-                    left_out.first.push(Named { database: key.database, key: shown(&key.name) });
+            Ok(Value::List(_)) => self.imported.lists += 1,
+            Ok(Value::Stream(stream)) => {
+                self.imported.streams += 1;
+                if stream.consumer_groups > 0 {
+                    self.consumer_groups_left_out.add(key);
                 }
             }
+            Err(reason) => self.left_out.entry(reason).or_default().add(key),
         }
     }
 
     pub(super) fn imported(&self) -> u64 {
-        let Imported { strings, hashes, sets, sorted_sets } = self.imported;
-        strings + hashes + sets + sorted_sets
+        let Imported { strings, hashes, sets, sorted_sets, lists, streams, hyperloglogs } = self.imported;
+        strings + hashes + sets + sorted_sets + lists + streams + hyperloglogs
+    }
+}
+
+impl LeftOut {
+    fn add(&mut self, key: &Key) {
+        self.count += 1;
+        if self.first.len() < NAMED_LIMIT {
+            self.first.push(Named { database: key.database, key: shown(&key.name) });
+        }
     }
 }
 
@@ -81,14 +97,19 @@ impl Display for Report {
         writeln!(out, "saved by {server} (RDB {}, {checksum})", file.rdb_version)?;
 
         let (imported, left) = if *dry_run { ("would import", "would leave") } else { ("imported", "left") };
-        let Imported { strings, hashes, sets, sorted_sets } = tally.imported;
+        let Imported { strings, hashes, sets, sorted_sets, lists, streams, hyperloglogs } = tally.imported;
         let all = keys(tally.imported());
         write!(
             out,
-            "{imported} {all}: strings {strings}, hashes {hashes}, sets {sets}, sorted sets {sorted_sets}"
+            "{imported} {all}: strings {strings}, hashes {hashes}, sets {sets}, sorted sets {sorted_sets}, \
+             lists {lists}, streams {streams}, HyperLogLogs {hyperloglogs}"
         )?;
         for (reason, left_out) in &tally.left_out {
             write!(out, "\n{left} out {} ({reason}): {left_out}", keys(left_out.count))?;
+        }
+        let grouped = &tally.consumer_groups_left_out;
+        if grouped.count > 0 {
+            write!(out, "\n{left} out the consumer groups of {}: {grouped}", keys(grouped.count))?;
         }
         if file.function_libraries > 0 {
             write!(out, "\n{left} out function libraries: {}", file.function_libraries)?;
@@ -122,8 +143,6 @@ impl Display for LeftOut {
 impl Display for Reason {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::List => write!(out, "list"),
-            Self::Stream => write!(out, "stream"),
             Self::Array => write!(out, "array"),
             Self::PathHash => write!(out, "path hash"),
             Self::Module => write!(out, "module type"),
@@ -133,8 +152,9 @@ impl Display for Reason {
             Self::CollectionTooLarge => write!(out, "over {} MiB of memory", PAYLOAD_BYTES_LIMIT >> 20),
             Self::Database => write!(out, "database above 15"),
             Self::Expired => write!(out, "expired"),
-            Self::Evicted => write!(out, "evicted or removed while it was written"),
+            Self::Evicted => write!(out, "evicted or changed while it was written"),
             Self::Source => write!(out, "in a namespace with a source"),
+            Self::OldRelease => write!(out, "the type needs version 0.3.0 or later on all nodes"),
             Self::Exists => write!(out, "already exists, see --overwrite"),
         }
     }
@@ -157,9 +177,9 @@ mod tests {
     fn first_skipped_keys_are_listed_escaped() {
         let mut tally = Tally::default();
         for name in [&b"\x1b[2J\n\""[..], &[b'k'; 101], b"", b"d", b"e", b"f", b"g"] {
-            tally.count(&Key { database: 0, name: name.to_vec(), expires_at_ms: None }, Err(Reason::List));
+            tally.count(&Key { database: 0, name: name.to_vec(), expires_at_ms: None }, Err(Reason::Module));
         }
         let expected = format!(r#""\x1b[2J\n\"", "{}…", "", "d", "e" and 2 more"#, "k".repeat(100));
-        assert_eq!(tally.left_out[&Reason::List].to_string(), expected);
+        assert_eq!(tally.left_out[&Reason::Module].to_string(), expected);
     }
 }

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use redis_rs::Value as Reply;
+use rumour::rdb::{Key, Value};
 use tokio::time::Instant;
 
-use super::entry::{Entry, Key, Reason, Value};
+use super::entry::{Entry, Reason};
 use super::report::Tally;
 use super::requests::{self, Request, Step};
 use crate::cli::Failure;
@@ -84,7 +85,7 @@ impl<'a> Writer<'a> {
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         let overwrite = self.overwrite;
-        let is_collection = |at: usize| matches!(batch[at].1, Value::Collection(..));
+        let is_collection = |at: usize| !matches!(batch[at].1, Value::String(_));
         let mut outcomes = vec![Outcome::default(); batch.len()];
         // A node forwards `SET` and `DEL` to a source, but refuses `SET NX` for such a key, so `SET NX` needs
         // no probe.
@@ -216,12 +217,16 @@ fn reason_of(error: &str) -> Option<Reason> {
     if sourced_keys::is_refused_for_source(error) {
         return Some(Reason::Source);
     }
+    if error.starts_with("ERR unknown command") || error.contains("runs an older release") {
+        return Some(Reason::OldRelease);
+    }
     let reasons = [
         ("ERR the key would take", Reason::CollectionTooLarge),
         ("ERR the key has", Reason::NameTooLong),
         ("ERR keys that begin with", Reason::NameReserved),
         // Another client wrote the key in the meantime.
         ("WRONGTYPE", Reason::Exists),
+        ("BUSYKEY", Reason::Exists),
     ];
     reasons.into_iter().find_map(|(start, reason)| error.starts_with(start).then_some(reason))
 }
@@ -232,22 +237,32 @@ mod tests {
     use std::net::{Shutdown, TcpListener};
 
     use rumour::CacheError;
+    use rumour::rdb::{Element, Kind};
 
     use super::*;
-    use crate::cli::import::entry::{Element, Kind};
 
-    /// Writes a two-chunk hash to a mock node that sends these replies. Returns the commands that the node
-    /// received, and the outcome.
+    /// Writes a two-chunk hash to a mock node. See [`written`].
     fn against(replies: &[&str]) -> [String; 2] {
+        let field = |name| Element {
+            name: vec![name],
+            value: vec![b'v'; requests::CHUNK_BYTES_LIMIT / 2],
+            expires_at_ms: None,
+        };
+        written(Value::Collection(Kind::Hash, vec![field(b'a'), field(b'b')]), replies)
+    }
+
+    /// Writes a value to a mock node that sends these replies. Returns the commands that the node received,
+    /// and the outcome.
+    fn written(value: Value, replies: &[&str]) -> [String; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let addr = listener.local_addr().unwrap().to_string();
         let replies = format!("+rumour_version:1\r\n{}\r\n", replies.join("\r\n"));
         let node = std::thread::spawn(move || {
-            let (mut stream, mut heard) = (listener.accept().unwrap().0, String::new());
+            let (mut stream, mut heard) = (listener.accept().unwrap().0, Vec::new());
             stream.write_all(replies.as_bytes()).unwrap();
             stream.shutdown(Shutdown::Write).unwrap();
-            stream.read_to_string(&mut heard).unwrap();
-            heard
+            stream.read_to_end(&mut heard).unwrap();
+            String::from_utf8_lossy(&heard)
                 .lines()
                 .filter(|line| line.starts_with(char::is_uppercase))
                 .skip(1)
@@ -258,14 +273,8 @@ mod tests {
             Connection::to_node(&addr, &Default::default()).map_err(Failure::into_text).unwrap();
         let mut tally = Tally::default();
         let mut writer = Writer::new(&mut connection, &mut tally, SourcedKeys::none(), false);
-        let field = |name| Element {
-            name: vec![name],
-            value: vec![b'v'; requests::CHUNK_BYTES_LIMIT / 2],
-            expires_at_ms: None,
-        };
         let key = Key { database: 0, name: b"k".to_vec(), expires_at_ms: None };
-        let value = Ok(Value::Collection(Kind::Hash, vec![field(b'a'), field(b'b')]));
-        let end = match writer.add(Entry { key, value }).and_then(|()| writer.flush()) {
+        let end = match writer.add(Entry { key, value: Ok(value) }).and_then(|()| writer.flush()) {
             Ok(()) => format!("{} imported", tally.imported()),
             Err(_) if writer.may_be_incomplete() => "failed with parts".to_owned(),
             Err(_) => "failed".to_owned(),
@@ -278,6 +287,24 @@ mod tests {
     fn transient_errors_are_retried() {
         let heard = against(&["-LOADING", ":0", ":1", "-TRYAGAIN", ":1", ":0", ":1", ":2"]);
         assert_eq!(heard, ["EXISTS EXISTS HSET HSET HLEN HSET HSET HLEN", "1 imported"]);
+    }
+
+    #[test]
+    fn large_list_is_deleted_before_each_attempt() {
+        let list = Value::List(vec![vec![b'v'; requests::CHUNK_BYTES_LIMIT / 2]; 2]);
+        let heard = written(list, &[":0", ":0", ":1", "-TRYAGAIN", ":1", ":1", ":1", ":2", ":2"]);
+        assert_eq!(heard, ["EXISTS DEL RPUSH RPUSH LLEN DEL RPUSH RPUSH LLEN", "1 imported"]);
+    }
+
+    #[test]
+    fn list_is_skipped_while_a_node_runs_an_older_release() {
+        let outdated = format!("-ERR {}", CacheError::Outdated { node: "old".parse().unwrap() });
+        for refusal in [&outdated, "-ERR unknown command 'RESTORE'"] {
+            assert_eq!(
+                written(Value::List(vec![vec![]]), &[":0", refusal]),
+                ["EXISTS RESTORE ABSTTL", "0 imported"]
+            );
+        }
     }
 
     #[test]

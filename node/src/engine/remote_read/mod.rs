@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rumour_crdt::Kind;
 
 use super::Engine;
 use crate::error::CacheError;
@@ -21,7 +22,23 @@ impl Engine {
     ///
     /// # Errors
     /// [`CacheError::Unanswered`] if no owner of some slot responds.
-    pub async fn scan_cluster(&self, database: u8, cursor: u64, count: usize) -> Result<Listed, CacheError> {
+    pub async fn scan_cluster(
+        &self,
+        database: u8,
+        cursor: u64,
+        count: usize,
+    ) -> Result<Listed<Kind>, CacheError> {
+        let (next, keys) = self.scan_cluster_with_types(database, cursor, count).await?;
+        Ok((next, keys.into_iter().map(|(key, value_type)| (key, value_type.kind())).collect()))
+    }
+
+    /// Like [`scan_cluster`](Self::scan_cluster), with the type of each key instead of its kind.
+    pub(crate) async fn scan_cluster_with_types(
+        &self,
+        database: u8,
+        cursor: u64,
+        count: usize,
+    ) -> Result<Listed, CacheError> {
         self.check_serving()?;
         self.services().reads.list(database, cursor, count.max(1)).await
     }

@@ -64,7 +64,8 @@ pub(crate) trait Request {
     /// Returns the prefix if the request changes all keys that start with it.
     fn prefix(&self) -> Option<&[u8]>;
 
-    fn channels(&self) -> impl Iterator<Item = &[u8]>;
+    /// Returns the channels, each with whether it is a pattern.
+    fn channels(&self) -> impl Iterator<Item = (&[u8], bool)>;
 }
 
 /// The permission that a request lacks. With several selectors, the refusal from the one that passed the most
@@ -150,6 +151,10 @@ impl Permissions {
         self.keys.iter().any(|(pattern, access)| pattern == b"*" && *access == KeyAccess::BOTH)
     }
 
+    pub(super) fn reads_all_keys(&self) -> bool {
+        self.keys.iter().any(|(pattern, access)| pattern == b"*" && access.reads)
+    }
+
     pub(super) fn allows_all(&self) -> bool {
         self.all_commands && self.commands.is_empty() && self.has_all_keys() && self.channels == [b"*"]
     }
@@ -181,9 +186,14 @@ impl Permissions {
                 return Err(Refusal::Key(key.into()));
             }
         }
-        let is_denied =
-            |channel: &&[u8]| !self.channels.iter().any(|pattern| glob::matches(pattern, channel, false));
-        request.channels().find(is_denied).map_or(Ok(()), |channel| Err(Refusal::Channel(channel.into())))
+        let denied = request.channels().find(|(name, is_pattern)| !self.allows_channel(name, *is_pattern));
+        denied.map_or(Ok(()), |(name, _)| Err(Refusal::Channel(name.into())))
+    }
+
+    /// A pattern is allowed only if a rule spells it the same, because it could match more than the rule does.
+    pub(super) fn allows_channel(&self, name: &[u8], is_pattern: bool) -> bool {
+        let allows = |rule: &[u8]| if is_pattern { rule == name } else { glob::matches(rule, name, false) };
+        self.channels.iter().any(|rule| rule == b"*" || allows(rule))
     }
 
     /// Returns the command rules, key rules and channel rules, each as a space-separated list.

@@ -147,6 +147,26 @@ impl User {
         Err(furthest)
     }
 
+    pub(crate) fn may_subscribe(&self, name: &[u8], is_pattern: bool) -> bool {
+        self.selectors.iter().chain([&self.permissions]).any(|it| it.allows_channel(name, is_pattern))
+    }
+
+    /// Returns the user's name and rules without the passwords, from which another node can
+    /// [restore](Self::restored) the permissions.
+    pub(crate) fn described(&self) -> (String, String) {
+        (self.name.clone(), Self { passwords: Vec::new(), ..self.clone() }.rules())
+    }
+
+    pub(crate) fn restored((name, rules): &(String, String)) -> Option<Self> {
+        Self::new(name).with(rules.split(' ').map(str::as_bytes)).ok()
+    }
+
+    /// Returns whether one selector allows both the request and reading every key.
+    pub(crate) fn may_read_all_keys(&self, request: &impl Request) -> bool {
+        let mut selectors = std::iter::once(&self.permissions).chain(&self.selectors);
+        selectors.any(|selector| selector.reads_all_keys() && selector.check(request).is_ok())
+    }
+
     /// Returns the ACL rules that recreate this user, with passwords as digests.
     pub(crate) fn rules(&self) -> String {
         let mut rules = vec![if self.is_on { "on" } else { "off" }.to_owned()];

@@ -18,13 +18,19 @@ pub(crate) const NO_AUTH: u32 = 1 << 10;
 pub(crate) const NO_MULTI: u32 = 1 << 11;
 pub(crate) const ALLOW_BUSY: u32 = 1 << 12;
 pub(crate) const PUBSUB: u32 = 1 << 14;
-/// The key positions depend on another argument, the number of keys.
+/// The key positions depend on other arguments, usually on a number of keys.
 pub(crate) const MOVABLE_KEYS: u32 = 1 << 13;
 /// Only reported, for compatibility with Redis. It has no effect.
 pub(crate) const NO_ASYNC_LOADING: u32 = 1 << 15;
+/// Only reported, like [`NO_ASYNC_LOADING`].
+pub(crate) const SKIP_MONITOR: u32 = 1 << 16;
+/// The command may have no keys at all.
+pub(crate) const NO_MANDATORY_KEYS: u32 = 1 << 17;
+/// The command may write or publish, although it lacks [`WRITE`]. As in Redis, this flag is not reported.
+pub(crate) const MAY_REPLICATE: u32 = 1 << 18;
 
 /// The flag names, in the order in which Redis lists them.
-pub(crate) const NAMES: [(u32, &str); 16] = [
+pub(crate) const NAMES: [(u32, &str); 18] = [
     (WRITE, "write"),
     (READONLY, "readonly"),
     (DENYOOM, "denyoom"),
@@ -34,9 +40,11 @@ pub(crate) const NAMES: [(u32, &str); 16] = [
     (BLOCKING, "blocking"),
     (LOADING, "loading"),
     (STALE, "stale"),
+    (SKIP_MONITOR, "skip_monitor"),
     (SKIP_SLOWLOG, "skip_slowlog"),
     (FAST, "fast"),
     (NO_AUTH, "no_auth"),
+    (NO_MANDATORY_KEYS, "no_mandatory_keys"),
     (NO_ASYNC_LOADING, "no_async_loading"),
     (NO_MULTI, "no_multi"),
     (ALLOW_BUSY, "allow_busy"),

@@ -1,16 +1,19 @@
 //! Command metadata, for dispatch and for `COMMAND`.
 
+mod builder;
 pub(crate) mod category;
 pub(crate) mod flag;
+mod keys;
 mod table;
 
 use std::ops::Range;
 
 use crate::base::operations::OperationGroup;
 use crate::engine::Access;
-use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
+use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::Session;
 
+pub(crate) use keys::{KeyUse, Keys, counted_keys};
 pub(crate) use table::CommandTable;
 
 /// Executes a command whose arity has been checked.
@@ -27,6 +30,9 @@ pub(crate) enum Action {
     /// `COMMAND` and `HELP`.
     Introspection(Introspection),
     Control(Control),
+    /// `EVAL` and its variants, which call back into the executor.
+    #[cfg(feature = "scripts")]
+    Script,
 }
 
 /// Commands that change how later requests are executed. The executor implements them itself.
@@ -40,22 +46,16 @@ pub(crate) enum Control {
     Reset,
 }
 
-/// The positions of the key arguments: the first, the last (counted from the end if negative) and the step
-/// between them. All zero means no keys.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Keys {
-    pub(crate) first: i8,
-    pub(crate) last: i8,
-    pub(crate) step: i8,
-}
-
-impl Keys {
-    pub(crate) const NONE: Self = Self { first: 0, last: 0, step: 0 };
-    pub(crate) const ONE: Self = Self { first: 1, last: 1, step: 1 };
-    pub(crate) const ALL: Self = Self { first: 1, last: -1, step: 1 };
-    pub(crate) const SECOND: Self = Self { first: 2, last: 2, step: 1 };
-    pub(crate) const TWO: Self = Self { first: 1, last: 2, step: 1 };
-    pub(crate) const PAIRS: Self = Self { first: 1, last: -1, step: 2 };
+/// The settings under which a command is sent to the primary of its keys.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Routing {
+    /// Only with `route = all`.
+    WithAll,
+    /// Also with `route = decisions`, if the test says that the request's effect depends on the current
+    /// value, so that two nodes could decide differently.
+    Decides(fn(Args<'_>) -> bool),
+    /// With every setting.
+    Always,
 }
 
 /// One row of the command table.
@@ -98,143 +98,29 @@ pub(crate) struct Command {
     extra_key_positions: Option<fn(Args<'_>) -> Range<usize>>,
     /// Returns how many keys a request reads before it writes. `None` means zero.
     reads_before: Option<fn(&Command, Args<'_>) -> usize>,
+    /// Returns what a request does with its key of the given index. `None` means that the flags say it.
+    key_use: Option<fn(Args<'_>, usize) -> KeyUse>,
+    /// Returns the option by which a request reads keys that it does not name, if there is one.
+    pub(crate) pattern_option: fn(Args<'_>) -> Option<&'static str>,
+    /// Whether the command may read every element of its keys, where its flags and categories suggest otherwise.
+    reads_all: Option<bool>,
+    pub(crate) routing: Routing,
 }
 
 impl Command {
-    pub(crate) const fn new(name: &'static str, arity: i8, flags: u32, categories: u16) -> Self {
-        Self {
-            name,
-            arity,
-            flags,
-            categories,
-            keys: Keys::NONE,
-            rewritten_keys: None,
-            tips: &[],
-            group: "",
-            since: "",
-            complexity: "",
-            summary: "",
-            action: None,
-            subcommands: &[],
-            exclusive: false,
-            stores_result: false,
-            prepare: None,
-            never_queued: false,
-            deletes: false,
-            blind_write: None,
-            if_absent: None,
-            extra_key_positions: None,
-            reads_before: None,
-        }
-    }
-
-    pub(crate) const fn run(mut self, handler: Handler) -> Self {
-        self.action = Some(Action::Handler(handler));
-        self
-    }
-
-    pub(crate) const fn introspects(mut self, introspection: Introspection) -> Self {
-        self.action = Some(Action::Introspection(introspection));
-        self
-    }
-
-    /// Marks the command as implemented by the executor itself.
-    pub(crate) const fn controls(mut self, control: Control) -> Self {
-        self.action = Some(Action::Control(control));
-        self
-    }
-
-    pub(crate) const fn keys(mut self, keys: Keys) -> Self {
-        self.keys = keys;
-        self
-    }
-
-    /// Sets the function that finds additional keys in a request's arguments.
-    pub(crate) const fn extra_key_positions(mut self, places: fn(Args<'_>) -> Range<usize>) -> Self {
-        self.extra_key_positions = Some(places);
-        self
-    }
-
-    /// Sets the key positions at execution time, where they differ from those in the client's request.
-    pub(crate) const fn rewritten_keys(mut self, keys: Keys) -> Self {
-        self.rewritten_keys = Some(keys);
-        self
-    }
-
-    /// Marks the command as exclusive, so that other connections never see only some of its keys changed.
-    pub(crate) const fn exclusive(mut self) -> Self {
-        self.exclusive = true;
-        self
-    }
-
-    /// Marks the command as storing, under one key, a result computed from a consistent view of other keys.
-    pub(crate) const fn stores_result(mut self) -> Self {
-        self.stores_result = true;
-        self.exclusive().reads_before(Self::sources)
-    }
-
-    /// Sets a `prepare` step that works on large keys while other connections are still served.
-    pub(crate) const fn prepare(mut self, prepare: fn(&mut Session, Args<'_>)) -> Self {
-        self.prepare = Some(prepare);
-        self
-    }
-
-    /// Marks the command as executed immediately even in an open transaction.
-    pub(crate) const fn never_queued(mut self) -> Self {
-        self.never_queued = true;
-        self
-    }
-
-    /// Sets the test for requests that write only absent keys.
-    pub(crate) const fn if_absent(mut self, is_if_absent: fn(Args<'_>) -> bool) -> Self {
-        self.if_absent = Some(is_if_absent);
-        self
-    }
-
-    /// Marks the command as deleting its keys unconditionally.
-    pub(crate) const fn deletes(mut self) -> Self {
-        self.deletes = true;
-        self
-    }
-
-    /// Sets the test for requests that do not depend on the current values of their keys.
-    pub(crate) const fn blind_write(mut self, is_blind: fn(Args<'_>) -> bool) -> Self {
-        self.blind_write = Some(is_blind);
-        self
-    }
-
-    /// Sets how many keys this write command reads first. Hits and misses are counted for those keys.
-    pub(crate) const fn reads_before(mut self, reads: fn(&Self, Args<'_>) -> usize) -> Self {
-        self.reads_before = Some(reads);
-        self
-    }
-
-    pub(crate) const fn tips(mut self, tips: &'static [&'static str]) -> Self {
-        self.tips = tips;
-        self
-    }
-
-    pub(crate) const fn containing(mut self, subcommands: &'static [Command]) -> Self {
-        self.subcommands = subcommands;
-        self
-    }
-
-    pub(crate) const fn doc(
-        mut self,
-        group: &'static str,
-        since: &'static str,
-        complexity: &'static str,
-        summary: &'static str,
-    ) -> Self {
-        self.group = group;
-        self.since = since;
-        self.complexity = complexity;
-        self.summary = summary;
-        self
-    }
-
     pub(crate) fn has(&self, flag: u32) -> bool {
         self.flags & flag != 0
+    }
+
+    /// Returns whether the command may have an effect, so that it must not be executed twice.
+    pub(crate) fn may_write(&self) -> bool {
+        self.has(flag::WRITE | flag::MAY_REPLICATE)
+    }
+
+    /// Returns whether the command may need a primary, or may block, under every `route` setting.
+    #[inline]
+    pub(crate) fn is_coordinated(&self) -> bool {
+        matches!(self.routing, Routing::Always) || self.has(flag::BLOCKING)
     }
 
     /// Returns whether a request may have `len` arguments, including the name.
@@ -245,7 +131,7 @@ impl Command {
 
     /// Returns whether a request is a write whose effect depends on the current values of its keys.
     pub(crate) fn is_update(&self, args: Args<'_>) -> bool {
-        self.has(flag::WRITE) && !self.deletes && !self.is_blind_write(args)
+        self.may_write() && !self.deletes && !self.is_blind_write(args)
     }
 
     /// Returns whether a request writes only keys that are absent. An owner treats a key that it has evicted
@@ -264,7 +150,7 @@ impl Command {
     pub(crate) fn keys_read(&self, args: Args<'_>) -> usize {
         match self.reads_before {
             Some(reads) => reads(self, args),
-            None if !self.has(flag::READONLY) => 0,
+            None if !self.has(flag::READONLY) || self.categories & category::SCRIPTING != 0 => 0,
             None if self.keys == Keys::ONE => 1,
             None => self.key_args(args).count(),
         }
@@ -277,37 +163,7 @@ impl Command {
 
     /// Returns whether the command needs its keys for reading or for writing.
     pub(crate) fn access(&self) -> Access {
-        if self.has(flag::WRITE) { Access::Write } else { Access::Read }
-    }
-
-    /// Returns the key arguments of a request that is about to be executed. A malformed request may have too
-    /// few.
-    pub(crate) fn key_args<'a>(&self, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        self.places(self.rewritten_keys.unwrap_or(self.keys), args).filter_map(move |at| args.get(at))
-    }
-
-    /// Returns the key positions in a request as the client sent it.
-    pub(crate) fn key_positions(&self, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
-        self.places(self.keys, args)
-    }
-
-    fn places(&self, keys: Keys, args: Args<'_>) -> impl Iterator<Item = usize> + use<> {
-        let len = args.len();
-        let place = |at: i8| match usize::try_from(at) {
-            Ok(at) => at,
-            Err(_) => len.saturating_sub(usize::from(at.unsigned_abs())),
-        };
-        let Keys { first, last, step } = keys;
-        let named = (first > 0).then(|| (place(first)..=place(last)).step_by(place(step).max(1)));
-        let counted = self.has(flag::MOVABLE_KEYS).then(|| {
-            // The keys at fixed positions are followed by a key count, and then by that many keys.
-            let at = place(last) + 1;
-            let count = args.get(at).and_then(parse_i64).and_then(|count| usize::try_from(count).ok());
-            at + 1..(at + 1).saturating_add(count.unwrap_or(0)).min(len)
-        });
-        let further = self.extra_key_positions.map(|places| places(args));
-        let counted = counted.into_iter().chain(further).flatten();
-        named.into_iter().flatten().chain(counted).filter(move |at| *at < len)
+        if self.may_write() { Access::Write } else { Access::Read }
     }
 
     /// Returns whether the arguments may contain a password or other data that other clients must not see.
@@ -326,8 +182,18 @@ impl Command {
 
     /// Returns whether the command may read every element of its keys.
     pub(crate) fn may_read_all_elements(&self) -> bool {
-        const COLLECTIONS: u16 = category::SET | category::SORTED_SET | category::HASH;
-        self.exclusive || !self.has(flag::FAST) && self.categories & COLLECTIONS != 0
+        const COLLECTIONS: u16 = category::SET
+            | category::SORTED_SET
+            | category::HASH
+            | category::LIST
+            | category::GEO
+            | category::STREAM;
+        // Blocking commands touch one end of a collection.
+        let by_default = || {
+            !self.has(flag::BLOCKING)
+                && (self.exclusive || !self.has(flag::FAST) && self.categories & COLLECTIONS != 0)
+        };
+        self.reads_all.unwrap_or_else(by_default)
     }
 
     /// Returns the name of a subcommand without its container prefix.
@@ -349,12 +215,17 @@ impl Command {
         let listed = |category: u16| self.categories & category != 0;
         [
             (listed(category::KEYSPACE), "@keyspace"),
-            (self.has(flag::READONLY), "@read"),
+            (self.has(flag::READONLY) && !listed(category::SCRIPTING), "@read"),
             (self.has(flag::WRITE), "@write"),
             (listed(category::SET), "@set"),
             (listed(category::SORTED_SET), "@sortedset"),
+            (listed(category::LIST), "@list"),
             (listed(category::HASH), "@hash"),
             (listed(category::STRING), "@string"),
+            (listed(category::BITMAP), "@bitmap"),
+            (listed(category::HYPERLOGLOG), "@hyperloglog"),
+            (listed(category::GEO), "@geo"),
+            (listed(category::STREAM), "@stream"),
             (self.has(flag::PUBSUB), "@pubsub"),
             (self.has(flag::ADMIN) || listed(category::ADMINISTRATION), "@admin"),
             (self.has(flag::FAST), "@fast"),
@@ -363,6 +234,7 @@ impl Command {
             (self.has(flag::ADMIN) || listed(category::DANGEROUS), "@dangerous"),
             (listed(category::CONNECTION), "@connection"),
             (listed(category::TRANSACTION), "@transaction"),
+            (listed(category::SCRIPTING), "@scripting"),
         ]
         .into_iter()
         .filter_map(|(holds, name)| holds.then_some(name))

@@ -85,5 +85,6 @@ const MEMORY: &[Command] = &[
     Command::new("memory|usage", -3, READONLY, 0)
         .doc("server", "4.0.0", cost::CONSTANT, "Estimates how many bytes a key takes on this node.")
         .keys(Keys::SECOND)
+        .reads_metadata()
         .run(diagnostics::memory_usage),
 ];

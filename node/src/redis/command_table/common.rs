@@ -1,8 +1,9 @@
 //! Parts shared by rows of the command table: flag combinations, client tips and `HELP`.
 
-use crate::redis::command::Command;
 use crate::redis::command::flag::{ALLOW_BUSY, FAST, LOADING, NO_AUTH, NOSCRIPT, STALE};
+use crate::redis::command::{Command, KeyUse};
 use crate::redis::commands::help;
+use crate::redis::protocol::Args;
 
 pub(super) const ANYWHERE: u32 = NOSCRIPT | LOADING | STALE;
 pub(super) const GREETING: u32 = ANYWHERE | FAST | NO_AUTH | ALLOW_BUSY;
@@ -19,4 +20,24 @@ pub(super) const fn help(name: &'static str, categories: u16) -> Command {
     Command::new(name, 2, LOADING | STALE, categories)
         .doc("server", "5.0.0", "O(N) for N subcommands.", "Lists the subcommands with their summaries.")
         .introspects(help::help)
+}
+
+/// Returns whether `word` is one of the `options`, ignoring case.
+pub(super) fn is_any(word: &[u8], options: &[&str]) -> bool {
+    options.iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+}
+
+/// Returns whether `word` is an option that makes a write depend on the current value.
+pub(super) fn is_condition(word: &[u8]) -> bool {
+    is_any(word, &["nx", "xx", "gt", "lt", "incr"])
+}
+
+/// Returns whether a request like `EXPIRE` has a condition.
+pub(super) fn has_expiry_condition(args: Args<'_>) -> bool {
+    args.get(3).is_some_and(is_condition)
+}
+
+/// Returns the use of a key in a request that reads its first key and may store a result under a second.
+pub(super) fn writes_later_keys(_: Args<'_>, at: usize) -> KeyUse {
+    if at == 0 { KeyUse::Read } else { KeyUse::Write }
 }

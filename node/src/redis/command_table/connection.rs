@@ -3,9 +3,11 @@
 use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNSTABLE, help};
 use super::cost;
 use crate::redis::command::category::CONNECTION;
-use crate::redis::command::flag::{ADMIN, FAST, LOADING, NO_MULTI, NOSCRIPT, PUBSUB, STALE};
+use crate::redis::command::flag::{ADMIN, FAST, LOADING, NO_MULTI, NOSCRIPT, STALE};
 use crate::redis::command::{Command, Control};
-use crate::redis::commands::connection::{auth, client, consistency, ping, quit, select, tracking, wait};
+use crate::redis::commands::connection::{
+    auth, client, consistency, ping, quit, route, select, tracking, wait,
+};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("auth", -2, GREETING, CONNECTION)
@@ -40,15 +42,17 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("rumour.consistency", -1, ANYWHERE | NO_MULTI, CONNECTION)
         .doc("connection", "7.4.0", cost::CONSTANT, "Shows or sets this connection's consistency levels.")
         .run(consistency::consistency),
+    Command::new("rumour.route", -1, ANYWHERE | NO_MULTI, CONNECTION)
+        .doc(
+            "connection",
+            "7.4.0",
+            cost::CONSTANT,
+            "Shows or sets which of this connection's commands are routed.",
+        )
+        .run(route::route),
     Command::new("select", 2, LOADING | STALE | FAST, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Switches to one of the 16 databases.")
         .run(select::select),
-    Command::new("subscribe", -2, PUBSUB | ANYWHERE, 0)
-        .doc("pubsub", "2.0.0", cost::ARGUMENTS, "Subscribes to __redis__:invalidate, the only channel.")
-        .run(tracking::subscribe),
-    Command::new("unsubscribe", -1, PUBSUB | ANYWHERE, 0)
-        .doc("pubsub", "2.0.0", cost::ARGUMENTS, "Stops receiving messages from __redis__:invalidate.")
-        .run(tracking::unsubscribe),
     Command::new("wait", 3, NOSCRIPT, CONNECTION)
         .doc(
             "generic",
@@ -88,6 +92,9 @@ const CLIENT: &[Command] = &[
         .doc("connection", "6.2.0", cost::CONSTANT, "Describes this connection in one line.")
         .tips(&[UNSTABLE])
         .run(client::info),
+    Command::new("client|unblock", -3, ADMIN | ANYWHERE, CONNECTION)
+        .doc("connection", "5.0.0", cost::CONSTANT, "Ends the wait of a client of this node for an element.")
+        .run(client::unblock),
     Command::new("client|kill", -3, ADMIN | ANYWHERE, CONNECTION)
         .doc("connection", "2.4.0", cost::CLIENTS, "Disconnects the clients that match the filters.")
         .run(client::kill),

@@ -1,17 +1,26 @@
 //! Commands for keys of any type.
 
-use super::common::{ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, help};
+use super::common::{
+    ALL_SHARDS, MULTI_SHARD, SUM, UNORDERED, UNSTABLE, has_expiry_condition, help, writes_later_keys,
+};
 use super::cost;
-use crate::redis::command::category::{DANGEROUS, KEYSPACE};
-use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
-use crate::redis::command::{Command, Keys};
-use crate::redis::commands::generic::{copy, del, exists, expire, key_type, object, randomkey, rename, scan};
+use crate::redis::command::category::{DANGEROUS, KEYSPACE, LIST, SET, SORTED_SET};
+use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
+use crate::redis::command::{Command, KeyUse, Keys};
+use crate::redis::commands::generic::sort::options::{destination_position, pattern_option};
+use crate::redis::commands::generic::{
+    copy, del, exists, expire, key_type, object, randomkey, rename, scan, sort,
+};
+
+const SORT: &str = "O(N log N + M * G) for N elements, M of them in the result, and G patterns.";
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("copy", -3, WRITE | DENYOOM, KEYSPACE)
         .doc("generic", "6.2.0", cost::COPY, "Duplicates a key with its expiry and tags.")
         .keys(Keys::TWO)
         .stores_result()
+        .key_use(writes_later_keys)
+        .decides()
         .run(copy::copy),
     Command::new("del", -2, WRITE, KEYSPACE)
         .doc("generic", "1.0.0", cost::DELETE, "Deletes keys and returns how many existed.")
@@ -23,14 +32,17 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "1.0.0", cost::KEYS, "Counts the given keys that exist, repeats included.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
+        .reads_metadata()
         .run(exists::exists),
     Command::new("expire", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Makes a key expire after a number of seconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::expire),
     Command::new("expireat", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "1.2.0", cost::CONSTANT, "Makes a key expire at a Unix time in seconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::expireat),
     Command::new("expiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix seconds.")
@@ -47,6 +59,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .rewritten_keys(Keys::TWO)
         .exclusive()
         .prepare(rename::build)
+        .returns_content()
+        .decides()
         .run(rename::move_key),
     Command::new("object", -2, 0, 0)
         .doc("generic", "2.2.3", cost::BY_SUBCOMMAND, "Inspects how a key is stored and used.")
@@ -58,10 +72,12 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("pexpire", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::pexpire),
     Command::new("pexpireat", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::pexpireat),
     Command::new("pexpiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix milliseconds.")
@@ -86,12 +102,16 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::TWO)
         .exclusive()
         .prepare(rename::build)
+        .key_use(|_, at| KeyUse::written(at == 0))
+        .decides()
         .run(rename::rename),
     Command::new("renamenx", 3, WRITE | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, unless that name is taken.")
         .keys(Keys::TWO)
         .exclusive()
         .prepare(rename::build)
+        .key_use(|_, at| KeyUse::written(at == 0))
+        .decides()
         .run(rename::renamenx),
     Command::new("scan", -2, READONLY, KEYSPACE)
         .doc(
@@ -102,10 +122,35 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .tips(&[UNSTABLE, "request_policy:special"])
         .run(scan::scan),
+    Command::new("sort", -2, WRITE | DENYOOM | MOVABLE_KEYS, SET | SORTED_SET | LIST | DANGEROUS)
+        .doc(
+            "generic",
+            "1.0.0",
+            SORT,
+            "Orders a collection by its elements or by other keys, and can store the result.",
+        )
+        .keys(Keys::ONE)
+        .extra_key_positions(destination_position)
+        .pattern_option(pattern_option)
+        .stores_result()
+        .reads_before(|_, _| 1)
+        .key_use(writes_later_keys)
+        // `STORE` writes a list.
+        .always_routed()
+        .run(sort::sort),
+    Command::new("sort_ro", -2, READONLY | MOVABLE_KEYS, SET | SORTED_SET | LIST | DANGEROUS)
+        .doc("generic", "7.0.0", SORT, "Orders a collection by its elements or by other keys.")
+        .keys(Keys::ONE)
+        .extra_key_positions(|_| 0..0)
+        .pattern_option(pattern_option)
+        // The primary holds the keys that share a hash tag with the sorted key, and this node may not.
+        .decides_if(|args| pattern_option(args).is_some())
+        .run(sort::sort_ro),
     Command::new("touch", -2, READONLY | FAST, KEYSPACE)
         .doc("generic", "3.2.1", cost::KEYS, "Marks keys as used and counts those that exist.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
+        .reads_metadata()
         .run(exists::exists),
     Command::new("ttl", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Returns the seconds left until a key expires.")
@@ -115,6 +160,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("type", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::CONSTANT, "Returns which data type a key holds.")
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(key_type::kind),
     Command::new("unlink", -2, WRITE | FAST, KEYSPACE)
         .doc("generic", "4.0.0", cost::DELETE, "Deletes keys exactly as DEL does.")
@@ -134,21 +180,25 @@ const OBJECT: &[Command] = &[
         )
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
+        .reads_metadata()
         .run(object::encoding),
     Command::new("object|freq", 3, READONLY, KEYSPACE)
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns a key's use count under allkeys-lfu.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
+        .reads_metadata()
         .run(object::freq),
     help("object|help", KEYSPACE),
     Command::new("object|idletime", 3, READONLY, KEYSPACE)
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns the seconds since this node last used a key.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
+        .reads_metadata()
         .run(object::idletime),
     Command::new("object|refcount", 3, READONLY, KEYSPACE)
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns 1 for any key that exists.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
+        .reads_metadata()
         .run(object::refcount),
 ];

@@ -1,6 +1,6 @@
 //! Commands about hashes.
 
-use super::common::{UNORDERED, UNSTABLE};
+use super::common::{UNORDERED, UNSTABLE, has_expiry_condition};
 use super::cost;
 use crate::redis::command::category::HASH;
 use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
@@ -15,14 +15,17 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hexists", 3, READONLY | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENT, "Checks whether a hash has a field.")
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(get::hexists),
     Command::new("hexpire", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of seconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::hexpire),
     Command::new("hexpireat", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in seconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::hexpireat),
     Command::new("hexpiretime", -5, READONLY | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix seconds.")
@@ -45,10 +48,14 @@ pub(super) static COMMANDS: &[Command] = &[
             "Adds an integer to a hash field. Concurrent additions are summed.",
         )
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(incr::hincrby),
     Command::new("hincrbyfloat", 4, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "2.6.0", cost::ELEMENT, "Adds a float to a hash field. Concurrent additions are summed.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(incr::hincrbyfloat),
     Command::new("hkeys", 2, READONLY, HASH)
         .doc("hash", "2.0.0", cost::COLLECTION, "Lists the field names of a hash.")
@@ -58,6 +65,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hlen", 2, READONLY | FAST, HASH)
         .doc("hash", "2.0.0", cost::CONSTANT, "Counts the fields of a hash.")
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(get::hlen),
     Command::new("hmget", -3, READONLY | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENTS, "Reads several hash fields.")
@@ -74,10 +82,12 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hpexpire", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of milliseconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::hpexpire),
     Command::new("hpexpireat", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
+        .decides_if(has_expiry_condition)
         .run(expire::hpexpireat),
     Command::new("hpexpiretime", -5, READONLY | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix milliseconds.")
@@ -105,10 +115,12 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hsetnx", 4, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENT, "Writes a hash field unless it exists.")
         .keys(Keys::ONE)
+        .decides()
         .run(set::hsetnx),
     Command::new("hstrlen", 3, READONLY | FAST, HASH)
         .doc("hash", "3.2.0", cost::ELEMENT, "Returns the size of a hash field's value in bytes.")
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(get::hstrlen),
     Command::new("httl", -5, READONLY | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Returns the seconds left until hash fields expire.")

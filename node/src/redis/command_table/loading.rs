@@ -3,7 +3,7 @@
 use super::cost;
 use crate::redis::command::category::{KEYSPACE, STRING};
 use crate::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
-use crate::redis::command::{Command, Keys};
+use crate::redis::command::{Command, KeyUse, Keys};
 use crate::redis::commands::{loading, set_clauses};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -37,6 +37,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "7.4.0", cost::VALUE, "Stores a value with tags, dependencies or a load token.")
         .keys(Keys::ONE)
         .extra_key_positions(set_clauses::parents)
+        .key_use(|_, at| if at == 0 { KeyUse::Write } else { KeyUse::Read })
         .run(loading::set),
     Command::new("rumour.tags", -2, READONLY, STRING)
         .doc("string", "7.4.0", cost::ARGUMENTS, "Checks which of the given tags a value has.")

@@ -3,69 +3,131 @@
 //! Arity, flags, keys, categories and tips match Redis, because clients act on them. Summaries and complexities describe rumour.
 
 mod administration;
+mod bitmaps;
 mod cluster;
 mod common;
 mod connection;
 mod cost;
 mod generic;
+mod geo;
 mod hashes;
+mod hyperloglog;
+mod lists;
 mod loading;
+mod pubsub;
 #[cfg(test)]
 mod reference;
+#[cfg(feature = "scripts")]
+mod scripts;
+mod serialization;
 mod server;
 mod sets;
 mod sorted_sets;
+mod streams;
 mod strings;
 mod transactions;
+mod unsupported;
 
 use std::sync::LazyLock;
 
 use crate::redis::command::{Command, CommandTable};
 
+pub(crate) use unsupported::unsupported_reason;
+
 /// The commands by group.
-static GROUPS: [&[Command]; 11] = [
+static GROUPS: &[&[Command]] = &[
     administration::COMMANDS,
+    bitmaps::COMMANDS,
     cluster::COMMANDS,
     connection::COMMANDS,
     generic::COMMANDS,
+    geo::COMMANDS,
     hashes::COMMANDS,
+    hyperloglog::COMMANDS,
+    lists::COMMANDS,
     loading::COMMANDS,
+    pubsub::COMMANDS,
+    #[cfg(feature = "scripts")]
+    scripts::COMMANDS,
+    serialization::COMMANDS,
     server::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
+    streams::COMMANDS,
     strings::COMMANDS,
     transactions::COMMANDS,
 ];
 
 /// Every command.
 pub(crate) static COMMANDS: LazyLock<CommandTable> =
-    LazyLock::new(|| CommandTable::new(GROUPS.into_iter().flatten()));
+    LazyLock::new(|| CommandTable::new(GROUPS.iter().copied().flatten()));
 
 /// A command lookup that caches its latest result, because most requests name the same command as the
 /// previous one.
 #[derive(Debug, Default)]
 pub(crate) struct CommandFinder {
-    /// The name as the client wrote it.
-    name: Vec<u8>,
-    latest: Option<&'static Command>,
+    latest: Option<(Spelling, &'static Command)>,
+}
+
+/// A name as the client wrote it: its length, and its first and last bytes, which together cover it. Comparing
+/// these is cheaper than a call of `memcmp`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Spelling(usize, (u64, u64));
+
+impl Spelling {
+    /// Returns `None` for the few names that are longer than 16 bytes.
+    #[inline(always)]
+    fn of(name: &[u8]) -> Option<Self> {
+        let ends = match name.len() {
+            ..4 => (
+                u16::from_ne_bytes(*name.first_chunk()?).into(),
+                u16::from_ne_bytes(*name.last_chunk()?).into(),
+            ),
+            4..8 => (
+                u32::from_ne_bytes(*name.first_chunk()?).into(),
+                u32::from_ne_bytes(*name.last_chunk()?).into(),
+            ),
+            8..=16 => (u64::from_ne_bytes(*name.first_chunk()?), u64::from_ne_bytes(*name.last_chunk()?)),
+            _ => return None,
+        };
+        Some(Self(name.len(), ends))
+    }
 }
 
 impl CommandFinder {
     /// Returns the command called `name`, ignoring case.
+    #[inline(always)]
     pub(crate) fn find(&mut self, name: &[u8]) -> Option<&'static Command> {
-        if self.name != name {
-            let found = COMMANDS.find(name)?;
-            self.name.clear();
-            self.name.extend_from_slice(name);
-            self.latest = Some(found);
+        match self.latest {
+            Some((spelling, command)) if Spelling::of(name) == Some(spelling) => Some(command),
+            _ => self.look_up(name),
         }
-        self.latest
+    }
+
+    #[inline(never)]
+    fn look_up(&mut self, name: &[u8]) -> Option<&'static Command> {
+        let command = COMMANDS.find(name)?;
+        self.latest = Spelling::of(name).zip(Some(command));
+        Some(command)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn finder_tells_apart_names_that_differ_in_one_byte() {
+        let mut finder = CommandFinder::default();
+        for command in COMMANDS.all() {
+            for at in 0..command.name.len() {
+                let mut name = command.name.as_bytes().to_vec();
+                assert_eq!(finder.find(&name).map(|found| found.name), Some(command.name));
+                name[at] = b'?';
+                assert!(finder.find(&name).is_none(), "{}", name.escape_ascii());
+            }
+        }
+    }
 
     #[test]
     fn rows_are_sorted_complete_and_found_in_any_case() {

@@ -1,12 +1,15 @@
-//! Generates `docs/reference/commands.md` from the command table and the handlers' doc comments.
+//! Generates `docs/reference/commands.md` from the command table, the handlers' doc comments and the list of
+//! unsupported commands.
 
 use std::fmt::Write as _;
 
 use super::COMMANDS;
+use super::unsupported::{UNSUPPORTED, Unsupported};
 
 /// The files with handlers of `RUMOUR.*` commands. A handler's doc comment begins with the syntax.
-const HANDLERS: [&str; 4] = [
+const HANDLERS: [&str; 5] = [
     include_str!("../commands/connection/consistency.rs"),
+    include_str!("../commands/connection/route.rs"),
     include_str!("../commands/loading/mod.rs"),
     include_str!("../commands/server/namespace.rs"),
     include_str!("../commands/strings/fence.rs"),
@@ -19,6 +22,15 @@ const HEAD: &str = "\
 
 These commands extend the [Redis commands](../redis.md). The guides to [caching](../caching.md), \
 [consistency](../consistency.md) and [namespaces](../running.md#namespaces) show how to use them.
+";
+
+const UNSUPPORTED_HEAD: &str = "
+# Unsupported Redis commands
+
+These commands fail with `unknown command` or `unknown subcommand`, followed by the reason.
+
+| commands | reason |
+| --- | --- |
 ";
 
 fn doc_comment(name: &str) -> String {
@@ -41,6 +53,11 @@ fn command_reference_is_current() {
         let categories: Vec<_> = command.category_names().map(|category| format!("`{category}`")).collect();
         writeln!(page, "\n## {name}\n\n{}\n\n{}\n", command.summary, doc_comment(&name)).unwrap();
         writeln!(page, "- Time: {}\n- ACL categories: {}", command.complexity, categories.join(" ")).unwrap();
+    }
+    page += UNSUPPORTED_HEAD;
+    for Unsupported { names, reason } in UNSUPPORTED {
+        let names: Vec<_> = names.split(' ').map(|name| format!("`{}`", name.replace('|', " "))).collect();
+        writeln!(page, "| {} | {reason} |", names.join(" ").to_uppercase()).unwrap();
     }
     expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md")]
         .assert_eq(&page);

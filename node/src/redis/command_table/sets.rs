@@ -4,7 +4,7 @@ use super::common::{UNORDERED, UNSTABLE};
 use super::cost;
 use crate::redis::command::category::SET;
 use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
-use crate::redis::command::{Command, Keys};
+use crate::redis::command::{Command, KeyUse, Keys};
 use crate::redis::commands::sets::{add, members, pop, random, scan, union_inter_diff};
 
 const GROUP: &str = "set";
@@ -17,6 +17,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("scard", 2, READONLY | FAST, SET)
         .doc(GROUP, "1.0.0", cost::CONSTANT, "Counts the members of a set.")
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(members::scard),
     Command::new("sdiff", -2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::DIFFERENCE, "Lists the members of the first set that no other set has.")
@@ -44,6 +45,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("sismember", 3, READONLY | FAST, SET)
         .doc(GROUP, "1.0.0", cost::ELEMENT, "Checks whether a set has a member.")
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(members::sismember),
     Command::new("smembers", 2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::COLLECTION, "Lists the members of a set.")
@@ -58,6 +60,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", cost::ELEMENT, "Transfers a member between two sets.")
         .keys(Keys { first: 1, last: 2, step: 1 })
         .exclusive()
+        .key_use(|_, at| KeyUse::written(at == 0))
+        .decides()
         .run(add::smove),
     Command::new("spop", -2, WRITE | FAST, SET)
         .doc(
@@ -68,6 +72,8 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
+        .returns_content()
+        .decides()
         .run(pop::spop),
     Command::new("srandmember", -2, READONLY, SET)
         .doc(GROUP, "1.0.0", cost::RANDOM, "Picks set members at random.")

@@ -1,24 +1,61 @@
 //! Commands about sorted sets.
 
-use super::common::UNSTABLE;
+use super::common::{UNSTABLE, is_any, is_condition};
 use super::cost;
 use crate::redis::command::category::SORTED_SET;
-use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
-use crate::redis::command::{Command, Keys};
+use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, NOSCRIPT, READONLY, WRITE};
+use crate::redis::command::{Command, KeyUse, Keys, counted_keys};
 use crate::redis::commands::sorted_sets::{
     add, pop, random, range, rank, remove, scan, score, union_inter_diff,
 };
 
 const GROUP: &str = "sorted-set";
+const POP_FIRST: &str = "O(K + M log N) for K keys, and M of N members removed.";
 
 pub(super) static COMMANDS: &[Command] = &[
+    Command::new("bzmpop", -5, WRITE | BLOCKING | MOVABLE_KEYS, SORTED_SET)
+        .doc(
+            GROUP,
+            "7.0.0",
+            POP_FIRST,
+            "Waits until one of the sorted sets has a member, then acts like ZMPOP.",
+        )
+        .extra_key_positions(|args| counted_keys(args, 2))
+        .returns_content()
+        .always_routed()
+        .run(pop::bzmpop),
+    Command::new("bzpopmax", -3, WRITE | NOSCRIPT | BLOCKING | FAST, SORTED_SET)
+        .doc(
+            GROUP,
+            "5.0.0",
+            POP_FIRST,
+            "Waits until one of the sorted sets has a member, and takes out its highest.",
+        )
+        .keys(Keys { first: 1, last: -2, step: 1 })
+        .returns_content()
+        .always_routed()
+        .run(pop::bzpopmax),
+    Command::new("bzpopmin", -3, WRITE | NOSCRIPT | BLOCKING | FAST, SORTED_SET)
+        .doc(
+            GROUP,
+            "5.0.0",
+            POP_FIRST,
+            "Waits until one of the sorted sets has a member, and takes out its lowest.",
+        )
+        .keys(Keys { first: 1, last: -2, step: 1 })
+        .returns_content()
+        .always_routed()
+        .run(pop::bzpopmin),
     Command::new("zadd", -4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENTS, "Sets the scores of members and returns how many are new.")
         .keys(Keys::ONE)
+        .key_use(|args, _| KeyUse::written(args.from(2).any(|word| is_any(word, &["incr"]))))
+        .decides_if(|args| args.from(2).take(2).any(is_condition))
         .run(add::zadd),
     Command::new("zcard", 2, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::CONSTANT, "Counts the members of a sorted set.")
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(score::zcard),
     Command::new("zcount", 4, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "2.0.0", cost::RANK, "Counts the members between two scores.")
@@ -35,6 +72,8 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("zincrby", 4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENT, "Adds to a member's score. Concurrent additions are summed.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(add::zincrby),
     Command::new("zinter", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::INTERSECTION, "Lists the members that all the sorted sets share.")
@@ -51,6 +90,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "2.8.9", cost::NAME_RANGE, "Counts the members between two names.")
         .keys(Keys::ONE)
         .run(range::zlexcount),
+    Command::new("zmpop", -4, WRITE | MOVABLE_KEYS, SORTED_SET)
+        .doc(GROUP, "7.0.0", POP_FIRST, "Takes members from one end of the first sorted set that exists.")
+        .returns_content()
+        .decides()
+        .reads_all(false)
+        .run(pop::zmpop),
     Command::new("zmscore", -3, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::ELEMENTS, "Reads the scores of several members.")
         .keys(Keys::ONE)
@@ -58,10 +103,14 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("zpopmax", -2, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the highest-scored members and returns them.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(pop::zpopmax),
     Command::new("zpopmin", -2, WRITE | FAST, SORTED_SET)
         .doc(GROUP, "5.0.0", cost::REMOVE_RANGE, "Takes out the lowest-scored members and returns them.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(pop::zpopmin),
     Command::new("zrandmember", -2, READONLY, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::RANDOM, "Picks members of a sorted set at random.")

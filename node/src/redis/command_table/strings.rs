@@ -1,12 +1,12 @@
 //! Commands about strings and numbers.
 
-use super::common::{ALL_SUCCEED, MULTI_SHARD};
+use super::common::{ALL_SUCCEED, MULTI_SHARD, is_any};
 use super::cost;
 use crate::redis::command::category::STRING;
 use crate::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
-use crate::redis::command::{Command, Keys};
+use crate::redis::command::{Command, KeyUse, Keys};
 use crate::redis::commands::generic::del;
-use crate::redis::commands::strings::{fence, get, incr, range, set};
+use crate::redis::commands::strings::{fence, get, incr, lcs, range, set, throttle};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("append", 3, WRITE | DENYOOM | FAST, STRING)
@@ -17,14 +17,30 @@ pub(super) static COMMANDS: &[Command] = &[
             "Adds bytes to the end of a string and returns its size.",
         )
         .keys(Keys::ONE)
+        .decides()
         .run(range::append),
+    Command::new("cl.throttle", -5, WRITE | DENYOOM | FAST, STRING)
+        .doc(
+            "string",
+            "4.0.0",
+            cost::CONSTANT,
+            "Takes units from a rate limit, and reports what remains and when to retry.",
+        )
+        .keys(Keys::ONE)
+        .returns_content()
+        .always_routed()
+        .run(throttle::throttle),
     Command::new("decr", 2, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::COUNTER, "Subtracts 1 from a counter.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(incr::decr),
     Command::new("decrby", 3, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::COUNTER, "Subtracts an integer from a counter.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(incr::decrby),
     Command::new("delex", -2, WRITE | FAST, STRING)
         .doc(
@@ -34,6 +50,8 @@ pub(super) static COMMANDS: &[Command] = &[
             "Deletes a key, optionally only if it has or lacks a given value.",
         )
         .keys(Keys::ONE)
+        .key_use(|args, _| KeyUse::written(args.len() > 2))
+        .decides_if(|args| args.len() > 2)
         .run(del::delex),
     Command::new("get", 2, READONLY | FAST, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Returns the value of a key.")
@@ -43,11 +61,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "6.2.0", cost::VALUE, "Reads a string and deletes its key.")
         .keys(Keys::ONE)
         .reads_before(|_, _| 1)
+        .returns_content()
+        .decides()
         .run(get::getdel),
     Command::new("getex", -2, WRITE | FAST, STRING)
         .doc("string", "6.2.0", cost::VALUE, "Reads a string and can change its expiry.")
         .keys(Keys::ONE)
         .reads_before(|_, _| 1)
+        .returns_content()
         .run(get::getex),
     Command::new("getrange", 4, READONLY, STRING)
         .doc("string", "2.4.0", cost::SUBSTRING, "Reads a byte range of a string.")
@@ -57,10 +78,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "1.0.0", cost::VALUE, "Writes a string and returns the one that it replaces.")
         .keys(Keys::ONE)
         .reads_before(|_, _| 1)
+        .returns_content()
+        .decides()
         .run(get::getset),
     Command::new("incr", 2, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::COUNTER, "Adds 1 to a counter. Concurrent additions are summed.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(incr::incr),
     Command::new("incrby", 3, WRITE | DENYOOM | FAST, STRING)
         .doc(
@@ -70,11 +95,24 @@ pub(super) static COMMANDS: &[Command] = &[
             "Adds an integer to a counter. Concurrent additions are summed.",
         )
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(incr::incrby),
     Command::new("incrbyfloat", 3, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "2.6.0", cost::COUNTER, "Adds a float to a counter. Concurrent additions are summed.")
         .keys(Keys::ONE)
+        .returns_content()
+        .decides()
         .run(incr::incrbyfloat),
+    Command::new("lcs", -3, READONLY, STRING)
+        .doc(
+            "string",
+            "7.0.0",
+            "O(A * B/64 + A + B) for strings of A and B bytes.",
+            "Compares two strings and returns their longest shared subsequence.",
+        )
+        .keys(Keys::TWO)
+        .run(lcs::lcs),
     Command::new("mget", -2, READONLY | FAST, STRING)
         .doc("string", "1.0.0", cost::VALUES, "Reads several strings.")
         .keys(Keys::ALL)
@@ -93,6 +131,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[MULTI_SHARD, "response_policy:agg_min"])
         .if_absent(|_| true)
         .exclusive()
+        .decides()
         .run(set::msetnx),
     Command::new("psetex", 4, WRITE | DENYOOM, STRING)
         .doc("string", "2.6.0", cost::VALUE, "Writes a string that expires after a number of milliseconds.")
@@ -114,6 +153,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .blind_write(set::is_blind_set)
         .if_absent(set::sets_if_absent)
         .reads_before(|_, args| usize::from(args.from(3).any(|option| option.eq_ignore_ascii_case(b"get"))))
+        .key_use(|args, _| KeyUse::written(args.from(3).any(|word| is_any(word, &["get", "ifeq", "ifne"]))))
+        .decides_if(|args| !set::is_blind_set(args))
         .run(set::set),
     Command::new("setex", 4, WRITE | DENYOOM, STRING)
         .doc("string", "2.0.0", cost::VALUE, "Writes a string that expires after a number of seconds.")
@@ -124,6 +165,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "1.0.0", cost::VALUE, "Writes a string unless the key exists.")
         .keys(Keys::ONE)
         .if_absent(|_| true)
+        .decides()
         .run(set::setnx),
     Command::new("setrange", 4, WRITE | DENYOOM, STRING)
         .doc(
@@ -133,6 +175,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Overwrites bytes of a string from an offset and returns its size.",
         )
         .keys(Keys::ONE)
+        .decides()
         .run(range::setrange),
     Command::new("strlen", 2, READONLY | FAST, STRING)
         .doc(
@@ -142,6 +185,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Returns the size of a string in bytes.",
         )
         .keys(Keys::ONE)
+        .reads_metadata()
         .run(range::strlen),
     Command::new("substr", 4, READONLY, STRING)
         .doc("string", "1.0.0", cost::SUBSTRING, "Reads a byte range of a string exactly as GETRANGE does.")

@@ -20,6 +20,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .never_queued()
         .exclusive()
+        .always_routed()
         .controls(Control::Exec),
     Command::new("multi", 1, ANYWHERE | FAST | ALLOW_BUSY, TRANSACTION)
         .doc(
@@ -42,5 +43,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .keys(Keys::ALL)
         .never_queued()
+        .reads_metadata()
+        .decides()
         .controls(Control::Watch),
 ];

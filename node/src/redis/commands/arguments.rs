@@ -1,10 +1,12 @@
 //! Argument parsing and validation shared by all command groups.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use crate::base::database::DATABASES;
 use crate::engine::{View, check_name};
-use crate::redis::protocol::{Args, CommandError, parse_i64};
+use crate::redis::protocol::{Args, CommandError, parse_f64, parse_i64};
 
 /// Parses an integer argument.
 pub(crate) fn integer(argument: &[u8]) -> Result<i64, CommandError> {
@@ -34,6 +36,16 @@ pub(crate) fn element_count(argument: &[u8]) -> Result<i64, CommandError> {
 /// Parses the number of elements to remove.
 pub(crate) fn positive_count(argument: &[u8]) -> Result<usize, CommandError> {
     parse_i64(argument).and_then(|count| usize::try_from(count).ok()).ok_or(CommandError::NotPositive)
+}
+
+/// Parses the timeout of a blocking command, in seconds. Zero means no limit.
+pub(crate) fn blocking_timeout(argument: &[u8]) -> Result<Option<Duration>, CommandError> {
+    let seconds = parse_f64(argument).ok_or(CommandError::TimeoutNotAFloat)?;
+    match (seconds * 1000.0).ceil() {
+        millis if millis < 0.0 => Err(CommandError::NegativeTimeout),
+        millis if millis >= i64::MAX as f64 => Err(CommandError::TimeoutOutOfRange),
+        millis => Ok((millis > 0.0).then(|| Duration::from_millis(millis as u64))),
+    }
 }
 
 /// Checks that the name of an element to be written is not too long.

@@ -20,6 +20,9 @@ pub(crate) fn encoding_of(view: View<'_>) -> &'static str {
     match view.kind() {
         Kind::String => encoding_of_string(&view.text().unwrap_or_default()),
         Kind::Map if view.map().is_some_and(|map| is_compact(map, now_ms, Bytes::len)) => "listpack",
+        Kind::Values if view.list().is_some() => "quicklist",
+        Kind::Values if view.stream().is_some() => "stream",
+        Kind::Values if view.hyperloglog().is_some() => "raw",
         Kind::Map | Kind::Values => "hashtable",
         Kind::SortedSet if view.sorted().is_some_and(|members| is_compact(members, now_ms, |_| 0)) => {
             "listpack"

@@ -1,4 +1,4 @@
-//! Executes read commands that other nodes forward for keys that this node owns.
+//! Executes the commands that other nodes forward: reads of keys that this node owns, and routed commands.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -7,12 +7,14 @@ use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::executor::Executor;
+use super::pipeline::Pipeline;
 use super::remote_read::single_key_read;
 use crate::base::worker;
 use crate::engine::{Engine, Outcome};
 use crate::redis::command_table::COMMANDS;
-use crate::redis::protocol::{Args, BufferShare, Parser, Protocol, Reply};
+use crate::redis::protocol::{Args, BufferShare, Parser, Protocol, Reply, UNCOUNTED_BYTES};
 use crate::redis::server_state::ServerState;
+use crate::services::routing::{Job, JobResult};
 
 /// The maximum total size of the replies to one message. The largest value fits. Beyond the limit, the other
 /// node fetches the keys instead.
@@ -78,6 +80,20 @@ impl QueryExecutor {
             outcomes.push(has_room.then(|| execute(&mut executor, args, Patience::Short, to)).flatten());
         }
         (outcomes, output.freeze())
+    }
+
+    /// Executes commands that were routed to this node.
+    pub(crate) async fn execute_job(&self, job: Job) -> JobResult {
+        let addr = self.server.local_addr;
+        let client = self.server.clients.unlisted(addr, addr, Instant::now());
+        let mut result = Box::pin(Pipeline::new(Arc::clone(&self.server), client).execute_job(job)).await;
+        if result.replies.len() > UNCOUNTED_BYTES {
+            // The outcome of a write must be sent in any case. Further large reads are refused meanwhile.
+            let mut share = BufferShare::of(&self.server.buffer_budget);
+            share.take(result.replies.len());
+            result.replies = Bytes::from_owner(Counted { message: result.replies, _share: share });
+        }
+        result
     }
 
     fn executor(&self, resp3: bool) -> Executor {

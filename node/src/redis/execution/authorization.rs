@@ -2,51 +2,10 @@
 
 use crate::base::database::name_of;
 use crate::redis::acl::{KeyAccess, Refusal, Request};
-use crate::redis::command::{Command, flag};
+use crate::redis::command::{Command, KeyUse, flag};
 use crate::redis::protocol::{Args, CommandError};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::Session;
-
-/// Commands that return a key's metadata but not its content. As in Redis, any permission for the key is
-/// enough.
-const METADATA_COMMANDS: [&str; 15] = [
-    "exists",
-    "hexists",
-    "hlen",
-    "hstrlen",
-    "memory|usage",
-    "object|encoding",
-    "object|freq",
-    "object|idletime",
-    "object|refcount",
-    "scard",
-    "sismember",
-    "strlen",
-    "touch",
-    "type",
-    "zcard",
-];
-/// Commands that write a key and also return or move its content.
-const READ_WRITE_COMMANDS: [&str; 18] = [
-    "decr",
-    "decrby",
-    "getdel",
-    "getex",
-    "getset",
-    "hincrby",
-    "hincrbyfloat",
-    "incr",
-    "incrby",
-    "incrbyfloat",
-    "move",
-    "rename",
-    "renamenx",
-    "smove",
-    "spop",
-    "zincrby",
-    "zpopmax",
-    "zpopmin",
-];
 
 /// Checks the user's permissions for a request. A denial is counted and added to the ACL log.
 pub(super) fn authorize(
@@ -57,7 +16,8 @@ pub(super) fn authorize(
     if command.has(flag::NO_AUTH) {
         return Ok(());
     }
-    let Err(refusal) = session.user.check(&Asked { command, args }) else { return Ok(()) };
+    let request = Asked { command, args };
+    let Err(refusal) = session.user.check(&request) else { return check_patterns(session, &request) };
     let (reason, object, error) = match &refusal {
         Refusal::Command => (
             "command",
@@ -72,31 +32,25 @@ pub(super) fn authorize(
     Err(error)
 }
 
+/// Like [`authorize`], without recording a denial.
+#[cfg(feature = "scripts")]
+pub(super) fn is_permitted(session: &Session, command: &'static Command, args: Args<'_>) -> bool {
+    session.user.check(&Asked { command, args }).is_ok()
+}
+
+/// Checks the key patterns of `SORT`. Its handler cannot, because it may run at a node that does not know the user.
+fn check_patterns(session: &Session, request: &Asked<'_>) -> Result<(), CommandError> {
+    match (request.command.pattern_option)(request.args) {
+        Some(option) if !session.user.may_read_all_keys(request) => Err(CommandError::Other(format!(
+            "{option} option of SORT denied due to insufficient ACL permissions."
+        ))),
+        _ => Ok(()),
+    }
+}
+
 struct Asked<'a> {
     command: &'static Command,
     args: Args<'a>,
-}
-
-impl Asked<'_> {
-    /// Returns the access that the request makes to its key with index `at`.
-    fn access(&self, at: usize) -> KeyAccess {
-        let (name, has) = (self.command.name, |from, word: &[u8]| {
-            self.args.from(from).any(|arg| arg.eq_ignore_ascii_case(word))
-        });
-        let (reads, writes) = match name {
-            _ if !self.command.has(flag::WRITE) => {
-                (name != "watch" && !METADATA_COMMANDS.contains(&name), false)
-            }
-            "copy" => (at == 0, at > 0),
-            _ if self.command.stores_result || name == "rumour.set" => (at > 0, at == 0),
-            "rename" | "renamenx" | "smove" if at > 0 => (false, true),
-            "set" => (has(3, b"get") || has(3, b"ifeq") || has(3, b"ifne"), true),
-            "delex" => (self.args.len() > 2, true),
-            "zadd" => (has(2, b"incr"), true),
-            _ => (READ_WRITE_COMMANDS.contains(&name), true),
-        };
-        KeyAccess { reads, writes }
-    }
 }
 
 impl Request for Asked<'_> {
@@ -116,7 +70,11 @@ impl Request for Asked<'_> {
         // The second key of `MOVE` is the same name in another database.
         let keys =
             self.command.key_args(self.args).take(if self.command.name == "move" { 1 } else { usize::MAX });
-        keys.enumerate().map(|(at, key)| (name_of(key), self.access(at)))
+        keys.enumerate().map(|(at, key)| {
+            let key_use = self.command.use_of_key(self.args, at);
+            let reads = matches!(key_use, KeyUse::Read | KeyUse::ReadWrite);
+            (name_of(key), KeyAccess { reads, writes: matches!(key_use, KeyUse::Write | KeyUse::ReadWrite) })
+        })
     }
 
     fn prefix(&self) -> Option<&[u8]> {
@@ -125,8 +83,14 @@ impl Request for Asked<'_> {
         (self.command.name == "rumour.invalidate").then(prefix)
     }
 
-    fn channels(&self) -> impl Iterator<Item = &[u8]> {
-        self.args.from(if self.command.name == "subscribe" { 1 } else { self.args.len() })
+    fn channels(&self) -> impl Iterator<Item = (&[u8], bool)> {
+        let (name, channels) = (self.command.name, self.args.from(1));
+        let count = match name {
+            "subscribe" | "psubscribe" | "ssubscribe" => usize::MAX,
+            "publish" | "spublish" => 1,
+            _ => 0,
+        };
+        channels.take(count).map(move |channel| (channel, name == "psubscribe"))
     }
 }
 

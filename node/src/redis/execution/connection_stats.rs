@@ -52,7 +52,7 @@ impl ConnectionStats {
     }
 
     /// Records the start of a command. Must be called before the command runs.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn begin(&mut self, engine: &Engine, command: &Command, args: Args<'_>) {
         self.lookups.count_next(command.keys_read(args));
         self.arrive(command.operation_group(), level_of(engine, command, args));
@@ -82,23 +82,35 @@ impl ConnectionStats {
         self.of(&session.server, command).rejected += 1;
     }
 
-    #[inline]
+    #[inline(always)]
     fn of(&mut self, server: &ServerState, command: &'static Command) -> &mut Calls {
-        let is_it = |counted: &Counted| std::ptr::eq(counted.command, command);
-        if !self.commands.get(self.latest).is_some_and(is_it) {
-            self.latest = self.commands.iter().position(is_it).unwrap_or(self.commands.len());
-            if self.latest == self.commands.len() {
-                let place = server.command_stats.place(command.name);
-                self.commands.push(Counted { command, place, calls: Calls::default() });
-            }
+        if !self.commands.get(self.latest).is_some_and(|counted| std::ptr::eq(counted.command, command)) {
+            self.switch_to(server, command);
         }
         &mut self.commands[self.latest].calls
     }
 
+    #[inline(never)]
+    fn switch_to(&mut self, server: &ServerState, command: &'static Command) {
+        let known = self.commands.iter().position(|counted| std::ptr::eq(counted.command, command));
+        self.latest = known.unwrap_or(self.commands.len());
+        if known.is_none() {
+            let place = server.command_stats.place(command.name);
+            self.commands.push(Counted { command, place, calls: Calls::default() });
+        }
+    }
+
     /// Counts an error reply, if there is one, by its code, which is its first word.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn error(&mut self, text: Option<&str>) {
-        if let Some((code, _)) = text.and_then(|text| text.split_once(' ')) {
+        if let Some(text) = text {
+            self.count_error(text);
+        }
+    }
+
+    #[cold]
+    fn count_error(&mut self, text: &str) {
+        if let Some((code, _)) = text.split_once(' ') {
             *self.errors.entry(code.to_owned()).or_default() += 1;
             self.faults.push((self.group, fault_of(code)));
         }

@@ -3,13 +3,14 @@
 use std::borrow::Cow;
 
 use crate::base::database::{NO_DATABASE, RESERVED, key_in};
+use crate::redis::command::flag;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::arguments::database_index;
 use crate::redis::commands::generic::copy::CopyOptions;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs};
 
 /// Returns the request rewritten for `database`, or `None` if it needs no rewriting.
-#[inline]
+#[inline(always)]
 pub(super) fn in_database(args: Args<'_>, database: u8) -> Result<Option<OwnedArgs>, CommandError> {
     let (name, first) = (args.at(0), Some(&RESERVED[0]));
     let may_name_another = name.len() == 4
@@ -21,7 +22,8 @@ pub(super) fn in_database(args: Args<'_>, database: u8) -> Result<Option<OwnedAr
 }
 
 fn rewrite(args: Args<'_>, database: u8) -> Result<Option<OwnedArgs>, CommandError> {
-    let Some(command) = COMMANDS.named(args).filter(|command| command.accepts(args.len())) else {
+    let Some(command) = COMMANDS.named(args).filter(|it| it.accepts(args.len()) && !it.has(flag::PUBSUB))
+    else {
         return Ok(None);
     };
     let places: Vec<usize> = command.key_positions(args).collect();

@@ -1,23 +1,23 @@
-//! Executes one request: checks whether it is allowed, calls the handler of its command, and completes the reply.
+//! Executes one request: calls the handler of its command and completes the reply.
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use tokio::time::Instant;
 
-use super::authorization::authorize;
 use super::connection_stats::ConnectionStats;
+use super::notifications::Before;
 use super::shown_request::for_display;
 use super::transaction::{Queued, Transaction, TransactionState};
-use super::unknown_command::{unknown_command, unknown_subcommand};
 use super::{sources, strong};
+use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
 use crate::engine::QueryAnswer;
 use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
 use crate::redis::protocol::{Args, BufferShare, CommandError, Reply, UNCOUNTED_BYTES};
-use crate::redis::server_state::{Client, ExecutionGuard, RedisStats, ServerState};
+use crate::redis::server_state::{Client, RedisStats, ServerState};
 use crate::redis::session::Session;
 
 /// The number of arguments above which a request may take a millisecond or more.
@@ -33,7 +33,9 @@ pub(crate) struct Executor {
     pub(crate) stats: ConnectionStats,
     /// An owner's reply to the current request. If set, the request is not executed locally.
     pub(crate) answer: Option<QueryAnswer>,
-    finder: CommandFinder,
+    /// Whether the current request is a further attempt of a blocked one, which is not counted or shown again.
+    pub(super) is_repeating: bool,
+    pub(super) finder: CommandFinder,
     /// The bytes of earlier replies that the client has not read yet.
     backlog: usize,
     /// The share of the global buffer budget used by the backlog and the current replies.
@@ -49,6 +51,7 @@ impl Executor {
             transaction: TransactionState::default(),
             stats,
             answer: None,
+            is_repeating: false,
             finder: CommandFinder::default(),
             backlog: 0,
         }
@@ -100,78 +103,6 @@ impl Executor {
         true
     }
 
-    /// Returns the request's command if it may be executed now, or `None` if the request gets no reply.
-    #[inline]
-    fn admit(&mut self, args: Args<'_>) -> Result<Option<&'static Command>, CommandError> {
-        let Some(mut command) = self.finder.find(args.at(0)) else {
-            return self.refuse_unknown(args).map(|()| None);
-        };
-        if !command.subcommands.is_empty()
-            && let Some(name) = args.get(1)
-        {
-            command = command.subcommand(name).ok_or_else(|| unknown_subcommand(command, name))?;
-        }
-        if command.action.is_none() || !command.accepts(args.len()) {
-            return Err(CommandError::Arity { command: command.name });
-        }
-        if !self.session.authenticated && !command.has(flag::NO_AUTH) {
-            return Err(CommandError::AuthRequired);
-        }
-        self.check_user(command, args)?;
-        if self.transaction.open().is_some() && command.has(flag::NO_MULTI) {
-            return Err(CommandError::InsideMulti);
-        }
-        self.check_mode(command)?;
-        self.check_loading(command)?;
-        if command.has(flag::DENYOOM)
-            && let Err(error) = self.session.engine.check_memory()
-            && !strong::is_strong(&self.session.engine, command, args)
-        {
-            return Err(error.into());
-        }
-        Ok(Some(command))
-    }
-
-    #[inline]
-    fn check_user(&self, command: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
-        if self.session.user.allows_all() { Ok(()) } else { authorize(&self.session, command, args) }
-    }
-
-    /// Refuses commands whose replies the client could mistake for the messages or monitor lines that it receives.
-    #[inline]
-    fn check_mode(&self, command: &Command) -> Result<(), CommandError> {
-        const WHILE_SUBSCRIBED: [&str; 5] = ["ping", "quit", "reset", "subscribe", "unsubscribe"];
-        if self.session.expects_messages() && !WHILE_SUBSCRIBED.contains(&command.name) {
-            return Err(CommandError::WhileSubscribed { command: command.name });
-        }
-        if self.session.is_monitor && command.has(flag::READONLY | flag::WRITE) {
-            return Err(CommandError::WhileMonitoring);
-        }
-        Ok(())
-    }
-
-    /// Refuses commands that read data while the node is still loading, because keys would appear to be
-    /// missing.
-    #[inline]
-    fn check_loading(&self, command: &Command) -> Result<(), CommandError> {
-        if !command.has(flag::LOADING) && !command.has(flag::STALE) {
-            self.session.engine.check_serving()?;
-        }
-        Ok(())
-    }
-
-    /// Counts a refused request. It makes an open transaction fail, and a refused `EXEC` discards the transaction.
-    pub(crate) fn refuse(&mut self, args: Args<'_>, error: CommandError) -> CommandError {
-        self.stats.reject(&self.session, COMMANDS.named(args), args);
-        if args.at(0).eq_ignore_ascii_case(b"exec") {
-            self.transaction.reset();
-            self.session.strong_watches.clear();
-            return CommandError::ExecRefused(Box::new(error));
-        }
-        self.transaction.fail();
-        error
-    }
-
     #[inline]
     fn dispatch(
         &mut self,
@@ -184,9 +115,12 @@ impl Executor {
             reply.simple("QUEUED");
             return Ok(());
         }
-        // Monitors see the true order only if no other command runs between a write and its monitor line.
-        let is_monitored_write = self.session.server.monitors.has_any() && command.has(flag::WRITE);
-        if !command.exclusive && !is_monitored_write {
+        // Monitors and subscribers see the true order only if no other command runs between a write and its report.
+        let is_monitored_write = command.has(flag::WRITE)
+            && (self.session.server.monitors.has_any() || self.session.engine.notifies());
+        // A primary shows several keys at one moment.
+        let is_routed_on_several = || self.session.is_routed && command.key_args(args).nth(1).is_some();
+        if !command.exclusive && !is_monitored_write && !is_routed_on_several() {
             return self.run(command, args, reply);
         }
         if (command.stores_result || command.prepare.is_some()) && self.takes_long(command, args) {
@@ -220,7 +154,25 @@ impl Executor {
     }
 
     #[inline]
-    fn run(
+    pub(super) fn run(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), CommandError> {
+        let before = self.session.engine.notifies().then(|| Before::of(&mut self.session, command, args));
+        let result = self.run_silently(command, args, reply);
+        if let Some(before) = before {
+            // The expiry of a value that the command has replaced is reported first.
+            self.session.engine.pubsub().submit_signals();
+            before.notify(&mut self.session, command, args);
+            self.session.send_messages();
+        }
+        result
+    }
+
+    #[inline]
+    fn run_silently(
         &mut self,
         command: &'static Command,
         args: Args<'_>,
@@ -250,8 +202,18 @@ impl Executor {
                 }),
             None => self.handle(command, takes_long, args, reply),
         };
+        self.finish(command, args, result.is_err());
+        result
+    }
+
+    /// Counts an executed command, and shows it to monitors.
+    #[inline(always)]
+    pub(super) fn finish(&mut self, command: &'static Command, args: Args<'_>, has_failed: bool) {
+        if self.is_repeating {
+            return;
+        }
         let Session { server, client, database, .. } = &self.session;
-        self.stats.end(server, command, result.is_err());
+        self.stats.end(server, command, has_failed);
         // Monitors are notified afterwards, so that `EXEC` follows its commands and `SELECT` shows the new
         // database.
         if server.monitors.has_any() && !command.has(flag::ADMIN) {
@@ -261,12 +223,11 @@ impl Executor {
                 server.engine.now_ms(),
             );
         }
-        result
     }
 
     /// Calls a command's handler. If `takes_long` is set, reads use snapshots, and the runtime moves other
     /// tasks off this thread.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn handle(
         &mut self,
         command: &Command,
@@ -293,6 +254,8 @@ impl Executor {
             Some(Action::Handler(run)) => run(&mut self.session, args, reply),
             Some(Action::Introspection(introspect)) => introspect(&COMMANDS, args, reply),
             Some(Action::Control(control)) => self.control(control, args, reply),
+            #[cfg(feature = "scripts")]
+            Some(Action::Script) => super::scripts::eval(self, command, args, reply),
             None => Err(CommandError::Arity { command: command.name }),
         }
     }
@@ -352,7 +315,10 @@ impl Executor {
                 self.transaction.discard()?;
                 self.session.strong_watches.clear();
             }
-            Control::Watch => self.transaction.watch(&self.session.engine, args.from(1))?,
+            Control::Watch => {
+                self.session.suggest_routing(args.at(1));
+                self.transaction.watch(&self.session.engine, args.from(1))?;
+            }
             Control::Unwatch => {
                 self.transaction.unwatch();
                 self.session.strong_watches.clear();
@@ -381,11 +347,12 @@ impl Executor {
         for queued in commands {
             self.run_queued(&queued, reply.nested());
         }
+        self.session.send_messages();
         Ok(())
     }
 
     /// Executes a command of the transaction, and replies.
-    fn run_queued(&mut self, queued: &Queued, reply: Reply<'_>) {
+    pub(super) fn run_queued(&mut self, queued: &Queued, reply: Reply<'_>) {
         self.session.in_transaction = true;
         let error = reply.in_protocol(self.session.protocol).complete(|reply| {
             // The user's permissions may have changed since the command was queued.
@@ -412,21 +379,5 @@ impl Executor {
     /// Updates the entry in the list of clients.
     pub(crate) fn publish(&self, now: Instant) {
         self.session.publish(now, self.transaction.open().map(Transaction::len));
-    }
-
-    fn refuse_unknown(&mut self, args: Args<'_>) -> Result<(), CommandError> {
-        let name = args.at(0);
-        if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
-            // A hostile web page may have pointed a browser at this port. Nothing that it sends may be
-            // executed.
-            RedisStats::add(&self.session.server.stats.protocol_errors, 1);
-            tracing::warn!(
-                client = self.session.client.id,
-                "closing a Redis connection that sent an HTTP request"
-            );
-            self.session.closing = true;
-            return Ok(());
-        }
-        Err(unknown_command(args))
     }
 }

@@ -1,7 +1,9 @@
-//! Executes requests: finds their commands, queues transactions, and fetches keys that this node does not hold.
+//! Executes requests: finds their commands, queues transactions, fetches keys that this node does not hold,
+//! and routes commands to their primary.
 //!
 //! A `Pipeline` holds the requests of one connection in order, and passes each to its `Executor`.
 
+mod admission;
 mod answerer;
 mod authorization;
 mod command_spans;
@@ -9,9 +11,14 @@ mod connection_stats;
 mod databases;
 mod executor;
 mod fetched_keys;
+mod notifications;
 mod pending_request;
 mod pipeline;
+mod relay;
 mod remote_read;
+mod route_choice;
+#[cfg(feature = "scripts")]
+mod scripts;
 mod shown_request;
 mod sources;
 mod strong;

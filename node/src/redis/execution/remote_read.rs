@@ -13,8 +13,11 @@ const QUERY_BYTES: usize = 64;
 /// Returns the command and the key if the request only reads one key.
 pub(super) fn single_key_read(args: Args<'_>) -> Option<(&'static Command, &[u8])> {
     // A command that no transaction accepts may wait or grant something, which only the client's node can do.
+    // A script needs the user's permissions, and may use further keys.
     let is_read = |command: &&Command| {
-        command.has(flag::READONLY) && !command.has(flag::NO_MULTI) && command.accepts(args.len())
+        command.has(flag::READONLY)
+            && !command.has(flag::NO_MULTI | flag::NOSCRIPT)
+            && command.accepts(args.len())
     };
     let command = COMMANDS.named(args).filter(is_read)?;
     let mut keys = command.key_args(args);

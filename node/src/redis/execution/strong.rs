@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use bytes::BytesMut;
 
 use super::authorization::authorize;
+#[cfg(feature = "scripts")]
+use super::scripts;
 use super::transaction::{Queued, TransactionState};
 use crate::engine::{Engine, StrongRequest};
-use crate::redis::command::{Action, Command, Keys, flag};
+use crate::redis::command::{Action, Command, Keys, category, flag};
 use crate::redis::commands::arguments::owned;
 use crate::redis::commands::strings::fence::fence;
 use crate::redis::protocol::{Args, CommandError, Reply};
@@ -23,7 +25,7 @@ const KEYLESS_COMMANDS: [&str; 4] = ["echo", "ping", "time", "unwatch"];
 const KEEP_EXPIRY: [&str; 7] = ["append", "decr", "decrby", "incr", "incrby", "incrbyfloat", "setrange"];
 
 /// Returns whether a request names a strong key.
-#[inline]
+#[inline(always)]
 pub(super) fn is_strong(engine: &Engine, command: &Command, args: Args<'_>) -> bool {
     engine.has_strong_keys() && command.key_args(args).any(|key| engine.is_strong(key))
 }
@@ -80,13 +82,16 @@ pub(super) fn exec(session: &mut Session, transaction: &mut TransactionState) ->
 
 fn is_supported(command: &Command) -> bool {
     let is_for_strings = matches!(command.group, "string" | "generic") && command.keys != Keys::NONE;
-    is_for_strings && !command.name.contains(['.', '|']) || KEYLESS_COMMANDS.contains(&command.name)
+    // `RESTORE` can create other types, which the lock group cannot store.
+    is_for_strings && !command.name.contains(['.', '|']) && command.name != "restore"
+        || KEYLESS_COMMANDS.contains(&command.name)
 }
 
 fn request_for(commands: &[Queued]) -> Result<StrongRequest, CommandError> {
     let mut request = StrongRequest::default();
     for Queued { command, args } in commands {
-        if !is_supported(command) {
+        let is_script = command.categories & category::SCRIPTING != 0 && command.has(flag::MOVABLE_KEYS);
+        if !is_supported(command) && !is_script {
             return Err(CommandError::NotForStrongKeys { command: command.name });
         }
         let (args, may_write) = (args.args(), command.has(flag::WRITE));
@@ -94,7 +99,7 @@ fn request_for(commands: &[Queued]) -> Result<StrongRequest, CommandError> {
             || command.name == "set" && args.from(3).any(|option| option.eq_ignore_ascii_case(b"keepttl"));
         request.keys.extend(command.key_args(args).map(owned));
         request.may_expire.extend(command.key_args(args).filter(|_| may_write && !keeps_expiry).map(owned));
-        request.may_write |= may_write;
+        request.may_write |= command.may_write();
     }
     Ok(request)
 }
@@ -109,13 +114,19 @@ fn run(session: &mut Session, request: StrongRequest, commands: Vec<Queued>, is_
             let (engine, mut output) = (session.engine.clone(), BytesMut::new());
             let attempt = |scratch: &Engine| {
                 output.clear();
+                session.outgoing.discard();
                 let own = std::mem::replace(&mut session.engine, scratch.clone());
                 session.in_transaction = true;
                 let result = call_all(session, &commands, is_transaction, &mut output);
                 (session.engine, session.in_transaction) = (own, false);
                 result
             };
-            match engine.run_strong(&request, attempt).await?.transpose()? {
+            let outcome = engine.run_strong(&request, attempt).await;
+            match outcome {
+                Ok(Some(Ok(()))) => session.send_messages(),
+                _ => session.outgoing.discard(),
+            }
+            match outcome?.transpose()? {
                 Some(()) => reply.written(&output),
                 None => reply.null_array(),
             }
@@ -133,6 +144,14 @@ fn call_all(
     let mut reply = Reply::new(output, session.protocol);
     let mut call = |Queued { command, args }: &Queued, reply: &mut Reply<'_>| match command.action {
         Some(Action::Handler(handler)) => handler(session, args.args(), reply),
+        #[cfg(feature = "scripts")]
+        Some(Action::Script) => {
+            // The writes before a script's error remain, so the error must not prevent the commit.
+            reply
+                .nested()
+                .complete(|reply| scripts::eval(&mut OnScratch(session), command, args.args(), reply));
+            Ok(())
+        }
         // `UNWATCH` is the only other command, and `EXEC` has already done its work.
         _ => {
             reply.ok();
@@ -147,6 +166,35 @@ fn call_all(
         reply.nested().complete(|reply| call(queued, reply));
     }
     Ok(())
+}
+
+/// Executes the commands of a script on the scratch engine, which holds only the declared keys.
+#[cfg(feature = "scripts")]
+struct OnScratch<'a>(&'a mut Session);
+
+#[cfg(feature = "scripts")]
+impl scripts::Target for OnScratch<'_> {
+    fn session(&mut self) -> &mut Session {
+        self.0
+    }
+
+    fn execute(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        declared: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), CommandError> {
+        if !command.key_args(args).all(|key| declared.from(0).any(|declared| declared == key)) {
+            return Err(CommandError::Other("a script on strong keys must declare all its keys".to_owned()));
+        }
+        match command.action {
+            Some(Action::Handler(handler)) if is_supported(command) || command.name.ends_with("publish") => {
+                handler(self.0, args, reply)
+            }
+            _ => Err(CommandError::NotForStrongKeys { command: command.name }),
+        }
+    }
 }
 
 fn watch(session: &mut Session, args: Args<'_>) -> Result<(), CommandError> {

@@ -37,6 +37,18 @@ impl TransactionState {
         self.watched.versions.keys()
     }
 
+    /// Returns the watched keys with their versions.
+    pub(crate) fn watched_versions(&self) -> Vec<(Bytes, Version)> {
+        self.watched.versions.iter().map(|(key, version)| (key.clone(), *version)).collect()
+    }
+
+    /// Watches keys whose versions another node has read. A key that is watched already keeps its version.
+    pub(crate) fn adopt_watched(&mut self, watched: Vec<(Bytes, Version)>) {
+        for (key, version) in watched {
+            self.watched.is_incomplete |= self.watched.watch(&key, || Ok(version)).is_err();
+        }
+    }
+
     /// Queues a command. Returns `false` if no transaction is open.
     #[inline]
     pub(crate) fn queue(&mut self, command: &'static Command, args: Args<'_>) -> Result<bool, CommandError> {
@@ -61,7 +73,7 @@ impl TransactionState {
         if self.open.is_some() {
             return Err(CommandError::NestedMulti);
         }
-        self.open = Some(Transaction::default());
+        self.open = Some(Transaction { failed: self.watched.is_incomplete, ..Transaction::default() });
         Ok(())
     }
 
@@ -97,7 +109,7 @@ impl TransactionState {
         if self.open.is_some() {
             return Err(CommandError::WatchInsideMulti);
         }
-        keys.try_for_each(|key| self.watched.watch(engine, key))
+        keys.try_for_each(|key| self.watched.watch(key, || engine.version(key)))
     }
 
     pub(crate) fn unwatch(&mut self) {
@@ -150,6 +162,10 @@ impl Transaction {
         self.queue.iter()
     }
 
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
@@ -164,11 +180,17 @@ impl Transaction {
 #[derive(Debug, Default)]
 struct Watched {
     versions: BTreeMap<Bytes, Version>,
+    /// Whether a key that a primary accepted exceeded the limit here, so that `EXEC` must fail.
+    is_incomplete: bool,
     bytes: usize,
 }
 
 impl Watched {
-    fn watch(&mut self, engine: &Engine, key: &[u8]) -> Result<(), CommandError> {
+    fn watch(
+        &mut self,
+        key: &[u8],
+        version: impl FnOnce() -> Result<Version, CacheError>,
+    ) -> Result<(), CommandError> {
         if self.versions.contains_key(key) {
             return Ok(());
         }
@@ -176,7 +198,7 @@ impl Watched {
         if bytes > BYTES_LIMIT {
             return Err(CommandError::WatchesTooMany { limit: BYTES_LIMIT });
         }
-        self.versions.insert(Bytes::copy_from_slice(key), engine.version(key)?);
+        self.versions.insert(Bytes::copy_from_slice(key), version()?);
         self.bytes = bytes;
         Ok(())
     }

@@ -1,6 +1,7 @@
-//! Errors for unknown commands. They quote the client's request.
+//! Errors for unknown commands. They quote the client's request, and say why a Redis command is missing.
 
 use crate::redis::command::Command;
+use crate::redis::command_table::unsupported_reason;
 use crate::redis::protocol::{Args, CommandError};
 
 /// The maximum number of bytes that an error quotes.
@@ -15,12 +16,24 @@ pub(super) fn unknown_command(args: Args<'_>) -> CommandError {
         let quoted = quote(argument, QUOTED_BYTES_LIMIT - arguments.len());
         arguments += &format!("'{quoted}' ");
     }
-    CommandError::UnknownCommand { name: quote(args.at(0), QUOTED_BYTES_LIMIT), arguments }
+    let name = quote(args.at(0), QUOTED_BYTES_LIMIT);
+    explained(unsupported_reason(&name), CommandError::UnknownCommand { name, arguments })
 }
 
 pub(super) fn unknown_subcommand(command: &Command, name: &[u8]) -> CommandError {
-    let container = command.name.to_uppercase();
-    CommandError::UnknownSubcommand { name: quote(name, QUOTED_BYTES_LIMIT), container }
+    let (container, name) = (command.name.to_uppercase(), quote(name, QUOTED_BYTES_LIMIT));
+    let reason = unsupported_reason(&format!("{container}|{name}"));
+    explained(reason, CommandError::UnknownSubcommand { name, container })
+}
+
+/// Appends the reason to an error. The beginning stays as in Redis, because libraries match it to detect features.
+fn explained(reason: Option<&str>, error: CommandError) -> CommandError {
+    match reason {
+        Some(reason) => {
+            CommandError::Answered(format!("{} (not supported: {reason})", error.to_string().trim_end()))
+        }
+        None => error,
+    }
 }
 
 /// Returns the client's text, truncated at `limit` and, as in Redis, at a zero byte.

@@ -1,5 +1,7 @@
 //! The arguments of a request, as spans of its bytes: nothing is copied or allocated per argument.
 
+use bytes::{Buf, BufMut, BytesMut};
+
 /// The byte range of an argument, relative to the start of its request. A request is shorter than 4 GiB.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Span {
@@ -57,6 +59,15 @@ impl<'a> Args<'a> {
         self.get(index).unwrap_or_default()
     }
 
+    /// Appends the request in the form that is sent to a primary: the number of arguments, then each with its length.
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        out.put_u32(self.len() as u32);
+        for word in self.from(0) {
+            out.put_u32(word.len() as u32);
+            out.put_slice(word);
+        }
+    }
+
     /// Returns the arguments before index `end`.
     pub(crate) fn until(&self, end: usize) -> Self {
         Self { request: self.request, spans: &self.spans[..end.min(self.spans.len())] }
@@ -86,6 +97,16 @@ impl OwnedArgs {
             spans.push(Span::new(start, request.len()));
         }
         Self { request: request.into(), spans: spans.into() }
+    }
+
+    /// Removes an [encoded](Args::encode) request from `rest`. Returns `None` if it is malformed.
+    pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
+        let mut words = Vec::new();
+        for _ in 0..rest.try_get_u32().ok()? {
+            let len = rest.try_get_u32().ok()? as usize;
+            words.push(rest.split_off(..len)?);
+        }
+        Some(Self::of(&words))
     }
 
     pub(crate) fn args(&self) -> Args<'_> {

@@ -57,6 +57,10 @@ pub(crate) enum CommandError {
     NegativeTimeout,
     #[error("ERR timeout is not an integer or out of range")]
     TimeoutNotAnInteger,
+    #[error("ERR timeout is not a float or out of range")]
+    TimeoutNotAFloat,
+    #[error("ERR timeout is out of range")]
+    TimeoutOutOfRange,
     #[error("ERR Invalid command specified")]
     GetKeysOfUnknown,
     #[error("ERR Invalid number of arguments specified for command")]
@@ -176,10 +180,11 @@ pub(crate) enum CommandError {
         "ERR Prefix '{prefix}' overlaps with {which} prefix '{other}'. Prefixes for a single client must not overlap."
     )]
     PrefixesOverlap { prefix: String, which: &'static str, other: String },
-    #[error(
-        "ERR publish/subscribe is supported only on __redis__:invalidate, for CLIENT TRACKING with REDIRECT"
-    )]
-    NoSuchChannel,
+    #[error("UNBLOCKED client unblocked via CLIENT UNBLOCK")]
+    Unblocked,
+    #[cfg(feature = "scripts")]
+    #[error("NOSCRIPT No matching script. Please use EVAL.")]
+    NoScript,
     #[error("ERR databases cannot be swapped: have clients SELECT the other one, or MOVE the keys")]
     SwapDatabases,
     #[error(
@@ -237,6 +242,11 @@ pub(crate) enum CommandError {
     /// one.
     #[error("{}", write_error(.0))]
     Write(#[from] CacheError),
+    #[error("TRYAGAIN the keys have had no primary for 10 s; the command was not executed")]
+    NoPrimary,
+    /// The command may have been executed.
+    #[error("UNCONFIRMED the primary did not reply; the command may have been executed")]
+    PrimaryLost,
     #[error("ERR strong and ordinary keys cannot be used in one command or transaction")]
     MixedKeys,
     #[error(
@@ -285,7 +295,9 @@ fn write_error(error: &CacheError) -> String {
         CacheError::Unconfirmed { .. } => format!("UNCONFIRMED {error}"),
         CacheError::Joining => format!("LOADING {error}"),
         CacheError::OutOfMemory => format!("OOM {error}"),
-        CacheError::WrongType { .. } => CommandError::WrongType.to_string(),
+        CacheError::WrongType { .. } | CacheError::WrongValueType { .. } => {
+            CommandError::WrongType.to_string()
+        }
         CacheError::NotAnInteger => CommandError::NotAnInteger.to_string(),
         CacheError::NotANumber => "ERR value is not a valid float".to_owned(),
         CacheError::Overflow => "ERR increment or decrement would overflow".to_owned(),

@@ -9,7 +9,10 @@ mod number;
 mod parser;
 mod protocol_error;
 mod reply;
+mod split;
 
+#[cfg(feature = "scripts")]
+pub(crate) use args::Span;
 pub(crate) use args::{Args, OwnedArgs};
 pub(crate) use buffer_budget::{BufferBudget, BufferShare, UNCOUNTED_BYTES};
 pub(crate) use command_error::CommandError;
@@ -17,3 +20,4 @@ pub(crate) use number::{format_f64, parse_f64, parse_i64, parse_score_bound};
 pub(crate) use parser::Parser;
 pub(crate) use protocol_error::{BULK_BYTES_LIMIT, ProtocolError, REQUEST_BYTES_LIMIT};
 pub(crate) use reply::{Protocol, REPLY_BYTES_LIMIT, Reply};
+pub(crate) use split::split_reply;

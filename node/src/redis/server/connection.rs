@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
@@ -206,10 +207,19 @@ impl Connection<'_> {
                 self.unsent.write_during(&self.stream, self.pipeline.confirm(&mut self.output)).await?;
                 continue;
             }
+            if self.pipeline.needs_barrier() {
+                self.unsent
+                    .write_during(&self.stream, Box::pin(self.pipeline.pass_barrier(&mut self.output)))
+                    .await?;
+            }
             self.pipeline.write_pushes(&mut self.output);
+            if batch == Batch::Closing {
+                // The connection outlives its last reply, and publishers must not count it meanwhile.
+                self.pipeline.unsubscribe();
+            }
             self.pipeline.flush_stats(self.output.len());
             self.send(false)?;
-            let Self { stream, pipeline, output, unsent, .. } = self;
+            let Self { admitted, stream, pipeline, output, unsent, .. } = self;
             while !pipeline.set_backlog(unsent.len()) || unsent.len() >= UNSENT_BYTES_LIMIT {
                 unsent.write(stream).await?;
             }
@@ -218,6 +228,26 @@ impl Connection<'_> {
                 Batch::Closing => return Ok(false),
                 Batch::Full | Batch::Unconfirmed => {}
                 Batch::LacksKeys => unsent.write_during(stream, pipeline.fetch()).await?,
+                Batch::Routed => {
+                    unsent.write_during(stream, Box::pin(pipeline.forward(output))).await?;
+                    // The client may have left while its pop was waiting for a primary.
+                    if pipeline.is_blocked() && gone(stream).now_or_never().is_some() {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
+                Batch::Blocked => {
+                    let has_left = tokio::select! {
+                        biased;
+                        () = &mut closed => return Ok(false),
+                        waited = unsent.write_during(stream, Box::pin(pipeline.unblock(output))) => waited.is_err(),
+                        () = admitted.client.inbox.news() => false,
+                        () = gone(stream) => true,
+                    };
+                    // An element that is popped for a client that has left would be lost.
+                    if has_left || pipeline.has_waited() && gone(stream).now_or_never().is_some() {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
+                }
                 // A client may have closed its sending side and still read replies.
                 Batch::Deferred if !pipeline.may_block() => {
                     unsent.write_during(stream, pipeline.finish_deferred(output)).await?;

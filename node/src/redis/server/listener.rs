@@ -175,6 +175,7 @@ impl RedisDoor {
         engine.announce_redis(local_addr, config.advertise);
         let mut server = ServerState::new(engine, local_addr, stats, COMMANDS.names());
         (server.users, server.admission, server.log_filter) = (users, admission, log_filter);
+        server.has_sockets = true;
         server.lists_own_keys = lists_own_keys;
         server.shutdown = shutdown;
         let server = Arc::new(server);

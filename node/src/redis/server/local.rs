@@ -10,7 +10,7 @@ use crate::engine::Engine;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::{Batch, Pipeline};
 use crate::redis::protocol::Parser;
-use crate::redis::server_state::ServerState;
+use crate::redis::server_state::{Client, ServerState};
 
 /// A Redis server whose clients are in the same process.
 #[derive(Debug, Clone)]
@@ -22,6 +22,7 @@ pub struct LocalConnection {
     pipeline: Pipeline,
     parser: Parser,
     input: BytesMut,
+    client: Arc<Client>,
 }
 
 impl LocalServer {
@@ -36,8 +37,9 @@ impl LocalServer {
     #[must_use]
     pub fn connect(&self) -> LocalConnection {
         let client = self.0.clients.unlisted(self.0.local_addr, self.0.local_addr, Instant::now());
-        let (pipeline, parser) = (Pipeline::new(self.0.clone(), client), Parser::new(&self.0.buffer_budget));
-        LocalConnection { pipeline, parser, input: BytesMut::new() }
+        let (pipeline, parser) =
+            (Pipeline::new(self.0.clone(), client.clone()), Parser::new(&self.0.buffer_budget));
+        LocalConnection { pipeline, parser, input: BytesMut::new(), client }
     }
 }
 
@@ -45,20 +47,38 @@ impl LocalConnection {
     /// Sends bytes of the Redis protocol, and returns the replies to all requests that they complete. Drop the
     /// connection if this future is dropped.
     pub async fn exchange(&mut self, requests: &[u8]) -> Bytes {
-        let Self { pipeline, parser, input } = self;
-        let mut output = BytesMut::new();
+        let Self { pipeline, parser, input, .. } = self;
+        let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
         input.extend_from_slice(requests);
         loop {
-            match pipeline.answer(parser, input, &mut output) {
+            let batch = pipeline.answer(parser, input, &mut output);
+            if batch != Batch::Unconfirmed && pipeline.needs_barrier() {
+                pipeline.pass_barrier(&mut output).await;
+            }
+            match batch {
                 Batch::Drained | Batch::Closing => break,
-                Batch::Full => {}
+                Batch::Full => replies.unsplit(output.split()),
+                Batch::Routed => pipeline.forward(&mut output).await,
+                Batch::Blocked => pipeline.unblock(&mut output).await,
                 Batch::LacksKeys => pipeline.fetch().await,
                 Batch::Unconfirmed => pipeline.confirm(&mut output).await,
                 Batch::Deferred => pipeline.finish_deferred(&mut output).await,
             }
         }
         pipeline.write_pushes(&mut output);
-        pipeline.flush_stats(output.len());
-        output.freeze()
+        replies.unsplit(output);
+        pipeline.flush_stats(replies.len());
+        replies.freeze()
+    }
+
+    /// Waits for messages that the server pushes, and returns their bytes. Returns `None` once the server has
+    /// disconnected the client. This future may be dropped.
+    pub async fn pushes(&mut self) -> Option<Bytes> {
+        let mut output = BytesMut::new();
+        while output.is_empty() {
+            self.client.closed.run_until_cancelled(self.client.inbox.news()).await?;
+            self.pipeline.write_pushes(&mut output);
+        }
+        Some(output.freeze())
     }
 }

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -41,6 +42,7 @@ impl Clients {
             inbox: Arc::default(),
             closed: CancellationToken::new(),
             task: OnceLock::new(),
+            unblocked: Notify::new(),
             details: Mutex::new(Details {
                 name: String::new(),
                 library: String::new(),
@@ -51,7 +53,9 @@ impl Clients {
                 database: 0,
                 protocol: Protocol::default(),
                 queued: None,
-                subscribed: false,
+                subscriptions: [0; 3],
+                is_blocked: false,
+                unblock: None,
                 is_monitor: false,
                 tracking: None,
                 last_command: "NULL",
@@ -86,7 +90,15 @@ pub(crate) struct Client {
     /// Cancelled to close the connection once its received requests are answered.
     pub(crate) closed: CancellationToken,
     pub(crate) task: OnceLock<AbortHandle>,
+    unblocked: Notify,
     details: Mutex<Details>,
+}
+
+/// How a blocked request ends without an element.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unblock {
+    Timeout,
+    Error,
 }
 
 /// The properties that a client has set, and its latest activity.
@@ -106,7 +118,11 @@ pub(crate) struct Details {
     pub(crate) protocol: Protocol,
     /// The number of commands in the open transaction, or `None` if there is none.
     pub(crate) queued: Option<usize>,
-    pub(crate) subscribed: bool,
+    /// The numbers of subscribed channels, patterns and shard channels.
+    pub(crate) subscriptions: [usize; 3],
+    pub(crate) is_blocked: bool,
+    /// The request of `CLIENT UNBLOCK`, until the connection sees it.
+    unblock: Option<Unblock>,
     pub(crate) is_monitor: bool,
     /// `None` unless `CLIENT TRACKING` is on.
     pub(crate) tracking: Option<TrackingDetails>,
@@ -122,6 +138,10 @@ pub(crate) struct TrackingDetails {
 }
 
 impl Details {
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.subscriptions != [0; 3]
+    }
+
     pub(crate) fn user_name(&self) -> &str {
         self.user.as_ref().map_or(DEFAULT_USER, |user| &user.name)
     }
@@ -136,6 +156,32 @@ impl Client {
     pub(crate) fn kill(&self) {
         self.closed.cancel();
         self.task.get().into_iter().for_each(AbortHandle::abort);
+    }
+
+    /// Marks the client as blocked, and waits until another client unblocks it.
+    pub(crate) async fn block(&self) -> Unblock {
+        loop {
+            let unblock = self.update(|details| {
+                details.is_blocked = true;
+                details.unblock.take()
+            });
+            match unblock {
+                Some(how) => return how,
+                None => self.unblocked.notified().await,
+            }
+        }
+    }
+
+    pub(crate) fn end_block(&self) {
+        self.update(|details| (details.is_blocked, details.unblock) = (false, None));
+    }
+
+    /// Ends the client's wait for an element. Returns whether it was blocked.
+    pub(crate) fn unblock(&self, how: Unblock) -> bool {
+        let mut details = self.details.lock();
+        details.unblock = details.is_blocked.then_some(how);
+        self.unblocked.notify_one();
+        details.is_blocked
     }
 
     /// Returns the server address that the client connected to.
@@ -162,8 +208,9 @@ impl Client {
         let idle = now.saturating_duration_since(details.last_at).as_secs();
         let flags = [
             (details.is_monitor, 'O'),
-            (details.subscribed, 'P'),
+            (details.is_subscribed(), 'P'),
             (details.queued.is_some(), 'x'),
+            (details.is_blocked, 'b'),
             (details.tracking.is_some(), 't'),
             (details.tracking.is_some_and(|tracking| tracking.is_broadcast), 'B'),
             (details.no_evict, 'e'),
@@ -172,13 +219,13 @@ impl Client {
         let flags: String = flags.into_iter().filter_map(|(holds, flag)| holds.then_some(flag)).collect();
         let flags = if flags.is_empty() { "N" } else { &flags };
         let queued = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
-        let channels = u8::from(details.subscribed);
+        let [channels, patterns, shard_channels] = details.subscriptions;
         let redirect = details.tracking.map_or(-1, |tracking| i128::from(tracking.redirect.unwrap_or(0)));
         // Writing into a String cannot fail.
         let _ = writeln!(
             text,
-            "id={} addr={} laddr={} name={} age={age} idle={idle} flags={flags} db={} sub={channels} psub=0 ssub=0 multi={queued} \
-             events=r cmd={} user={} redir={redirect} resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} name={} age={age} idle={idle} flags={flags} db={} sub={channels} psub={patterns} \
+             ssub={shard_channels} multi={queued} events=r cmd={} user={} redir={redirect} resp={} lib-name={} lib-ver={}",
             self.id,
             self.peer,
             self.local,

@@ -3,7 +3,6 @@
 
 mod clients;
 mod command_stats;
-mod execution_lock;
 mod load_turns;
 mod monitors;
 mod samples;
@@ -20,9 +19,8 @@ use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-pub(crate) use clients::{Client, Clients, TrackingDetails};
+pub(crate) use clients::{Client, Clients, TrackingDetails, Unblock};
 pub(crate) use command_stats::{Calls, Totals};
-pub(crate) use execution_lock::{ExecutionGuard, ExecutionLock};
 use load_turns::ClientLoadLeases;
 use monitors::Monitors;
 pub(crate) use samples::SAMPLE_INTERVAL;
@@ -30,11 +28,14 @@ use slow_log::SLOW;
 pub(crate) use slow_log::{ENTRIES_LIMIT, SlowLog};
 pub use stats::RedisStats;
 
+use crate::base::execution_lock::ExecutionLock;
 use crate::door::{Admission, ClientLimits};
 use crate::engine::Engine;
 use crate::redis::acl::{DenialLog, Users};
 use crate::redis::config::LogFilter;
 use crate::redis::protocol::BufferBudget;
+#[cfg(feature = "scripts")]
+use crate::redis::{protocol::CommandError, scripting::Interpreter};
 use crate::report::status::Status;
 use command_stats::CommandStats;
 use samples::{Flow, Samples};
@@ -68,6 +69,9 @@ pub(crate) struct ServerState {
     pub(crate) slow_us: AtomicI64,
     /// Whether `SCAN`, `KEYS` and `RANDOMKEY` return only the keys that this node holds.
     pub(crate) lists_own_keys: bool,
+    /// Whether the clients are connected through sockets, so that the server can send them to another node by
+    /// closing their connections.
+    pub(crate) has_sockets: bool,
     /// The channel on which `SHUTDOWN` requests are sent to the program that runs the node.
     pub(crate) shutdown: Option<mpsc::Sender<Shutdown>>,
     pub(crate) local_addr: SocketAddr,
@@ -75,11 +79,14 @@ pub(crate) struct ServerState {
     pub(crate) stats: Arc<RedisStats>,
     pub(crate) command_stats: CommandStats,
     pub(crate) clients: Clients,
-    pub(crate) execution_lock: ExecutionLock,
+    pub(crate) execution_lock: Arc<ExecutionLock>,
     pub(crate) load_turns: ClientLoadLeases,
     pub(crate) buffer_budget: Arc<BufferBudget>,
     /// The random generator for commands that choose at random.
     pub(crate) rng: Mutex<SmallRng>,
+    /// The Lua interpreter, which is created for the first script.
+    #[cfg(feature = "scripts")]
+    interpreter: Mutex<Option<Interpreter>>,
     samples: Mutex<Samples>,
     slow_log: Mutex<SlowLog>,
     /// The counter values at the latest `CONFIG RESETSTAT`.
@@ -96,6 +103,7 @@ impl ServerState {
         commands: impl Iterator<Item = &'static str>,
     ) -> Self {
         Self {
+            execution_lock: engine.execution_lock(),
             engine,
             users: Users::with_password(None),
             denials: Mutex::default(),
@@ -104,20 +112,37 @@ impl ServerState {
             monitors: Monitors::default(),
             slow_us: AtomicI64::new(SLOW.as_micros() as i64),
             lists_own_keys: false,
+            has_sockets: false,
             shutdown: None,
             local_addr,
             started: Instant::now(),
             stats,
             command_stats: CommandStats::new(commands),
             clients: Clients::default(),
-            execution_lock: ExecutionLock::default(),
             load_turns: ClientLoadLeases::default(),
             buffer_budget: Arc::default(),
             rng: Mutex::new(rand::make_rng()),
+            #[cfg(feature = "scripts")]
+            interpreter: Mutex::default(),
             samples: Mutex::default(),
             slow_log: Mutex::default(),
             discounted: Mutex::default(),
         }
+    }
+
+    /// Uses the Lua interpreter. The errors of `work` are complete error replies.
+    #[cfg(feature = "scripts")]
+    pub(crate) fn interpret(
+        &self,
+        work: impl FnOnce(&mut Interpreter) -> Result<(), String>,
+    ) -> Result<(), CommandError> {
+        let mut interpreter = crate::base::worker::lock(&self.interpreter);
+        let result = match &mut *interpreter {
+            Some(interpreter) => work(interpreter),
+            none => Interpreter::new(rand::RngExt::random(&mut *self.rng.lock()))
+                .and_then(|new| work(none.insert(new))),
+        };
+        result.map_err(CommandError::Answered)
     }
 
     /// Takes a sample of the totals so far, and of the memory in use.

@@ -41,6 +41,25 @@ impl fmt::Debug for DeferredReply {
 }
 
 impl Session {
+    /// Replies `OK` once `work` has finished. A transaction cannot wait, so there it continues in the background.
+    pub(crate) fn confirm_after(
+        &mut self,
+        work: impl Future<Output = ()> + Send + 'static,
+        reply: &mut Reply<'_>,
+    ) {
+        if self.in_transaction {
+            self.engine.spawn(work);
+            return reply.ok();
+        }
+        self.defer(move |_, reply| {
+            Box::pin(async move {
+                work.await;
+                reply.ok();
+                Ok(())
+            })
+        });
+    }
+
     /// Leaves the reply of the current command to `finish`, which may wait.
     pub(crate) fn defer(
         &mut self,

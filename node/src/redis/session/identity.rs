@@ -35,6 +35,10 @@ impl Session {
                 Some(user) => self.log_in(user),
                 None => self.closing = true,
             }
+            if !self.may_keep_subscriptions() {
+                self.subscriber = None;
+                self.client.kill();
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use crate::base::glob;
 use crate::base::worker;
 use crate::engine::Engine;
 use crate::redis::protocol::{CommandError, REPLY_BYTES_LIMIT, Reply};
-use rumour_crdt::Kind;
+use rumour_crdt::ValueType;
 
 /// The maximum number of keys that one `SCAN` examines, so that no call delays other clients for long.
 pub(crate) const SCAN_COUNT_LIMIT: usize = 10_000;
@@ -21,7 +21,7 @@ const FRAMING_BYTES: usize = 8;
 #[derive(Debug)]
 pub(crate) enum KeySearch {
     /// `SCAN`. `kind` is the type that keys must have; `Some(None)` is a type that does not exist.
-    Page { cursor: u64, count: usize, pattern: Option<Bytes>, kind: Option<Option<Kind>>, spans: bool },
+    Page { cursor: u64, count: usize, pattern: Option<Bytes>, kind: Option<Option<ValueType>>, spans: bool },
     /// `KEYS`. If `spans` is set, other nodes are searched as well.
     All { pattern: Option<Bytes>, spans: bool },
     /// `RANDOMKEY`.
@@ -44,7 +44,7 @@ impl KeySearch {
                     (next, looked) = (after, looked + found.len());
                     let wanted = found.into_iter().filter(|(key, of)| {
                         glob::fits(pattern.as_deref(), name_of(key))
-                            && kind.is_none_or(|kind| kind == Some(*of))
+                            && kind.is_none_or(|kind| kind == Some(redis_type(*of)))
                     });
                     keys.extend(wanted.map(|(key, _)| key));
                     if next == 0 || looked >= *count {
@@ -107,6 +107,11 @@ impl KeySearch {
     }
 }
 
+/// Returns the type that Redis would report. It stores a HyperLogLog as a string.
+pub(crate) fn redis_type(value_type: ValueType) -> ValueType {
+    if value_type == ValueType::HyperLogLog { ValueType::String } else { value_type }
+}
+
 /// Returns the next cursor and some keys of `database` with their types, from the whole cluster if `spans` is
 /// set, or else from this node.
 async fn list(
@@ -115,14 +120,14 @@ async fn list(
     cursor: u64,
     count: usize,
     spans: bool,
-) -> Result<(u64, Vec<(Bytes, Kind)>), CommandError> {
+) -> Result<(u64, Vec<(Bytes, ValueType)>), CommandError> {
     if spans {
-        return Ok(engine.scan_cluster(database, cursor, count).await?);
+        return Ok(engine.scan_cluster_with_types(database, cursor, count).await?);
     }
     worker::yield_between_steps().await;
     let (next, keys) = engine.scan_database(database, cursor, count);
     let typed =
-        |key: Bytes| engine.inspect(&key, |view| view.map(|view| view.kind())).map(|kind| (key, kind));
+        |key: Bytes| engine.inspect(&key, |view| view.map(|view| view.value_type())).map(|kind| (key, kind));
     Ok((next, keys.into_iter().filter_map(typed).collect()))
 }
 

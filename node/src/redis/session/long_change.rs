@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
+use crate::base::execution_lock::ExecutionLock;
 use crate::base::worker;
 use crate::engine::Engine;
 use crate::redis::protocol::{CommandError, Reply};
-use crate::redis::server_state::ExecutionLock;
 
 /// The maximum number of elements changed in the first step, which takes a millisecond or two. Most commands
 /// need no further step.

@@ -4,26 +4,33 @@ mod deferred;
 mod identity;
 mod key_search;
 mod long_change;
+mod messages;
 mod tracking;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use long_change::{FIRST_STEP_ELEMENTS, finish_long_change};
+use messages::Outgoing;
+use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use crate::base::counters::Lookups;
+use crate::base::route::Route;
 use crate::base::worker;
 use crate::engine::{Built, Engine, Levels};
 use crate::redis::acl::User;
 use crate::redis::protocol::{CommandError, Protocol, Reply};
 use crate::redis::server_state::{Client, ServerState, TrackingDetails};
+use crate::services::pubsub::Subscriber;
 
 pub(crate) use deferred::DeferredReply;
-pub(crate) use key_search::{KeySearch, Matches, SCAN_COUNT_LIMIT, keys_from, write_keys, write_page};
+pub(crate) use key_search::{
+    KeySearch, Matches, SCAN_COUNT_LIMIT, keys_from, redis_type, write_keys, write_page,
+};
 pub(crate) use long_change::{LongChange, RemovedElements};
-pub(crate) use tracking::{INVALIDATIONS, Tracking, TrackingMode};
+pub(crate) use tracking::{Tracking, TrackingMode};
 
 /// The value that `RENAME` has prepared for the target. It is used only if neither key has changed since the
 /// copy.
@@ -52,17 +59,25 @@ pub(crate) struct Session {
     pub(crate) is_monitor: bool,
     /// Whether the connection closes after the reply to the current request.
     pub(crate) closing: bool,
-    /// Whether the current command is being executed by `EXEC`.
+    /// Whether the current command is being executed by `EXEC` or by a script, so that it cannot wait.
     pub(crate) in_transaction: bool,
+    pub(crate) in_script: bool,
+    /// The route that the client has chosen. `None` uses that of the key's namespace, or of the node.
+    pub(crate) route: Option<Route>,
+    /// Whether this node executes the current command as its primary.
+    pub(crate) is_routed: bool,
+    /// The primaries that have executed forwarded writes of this connection.
+    pub(crate) written_at: BTreeSet<NodeId>,
     /// The watched strong keys, each with its version when it was first watched.
     pub(crate) strong_watches: BTreeMap<Bytes, u64>,
     /// The selected database. Handlers receive keys that already carry its prefix.
     pub(crate) database: u8,
     /// The client-side caching state, if `CLIENT TRACKING` is on.
     pub(crate) tracking: Option<Tracking>,
-    /// Whether the client has subscribed to the invalidation channel, so that it receives invalidations even
-    /// with RESP2.
-    pub(crate) subscribed: bool,
+    /// Whether the client has any subscription. It then receives invalidations even with RESP2.
+    subscribed: bool,
+    subscriber: Option<Box<Subscriber>>,
+    pub(crate) outgoing: Outgoing,
     /// Whether the latest `SELECT` was refused, in which case the client may assume that it is in another
     /// database.
     pub(crate) select_refused: bool,
@@ -87,10 +102,16 @@ impl Session {
             protocol: Protocol::default(),
             closing: false,
             in_transaction: false,
+            in_script: false,
+            route: None,
+            is_routed: false,
+            written_at: BTreeSet::new(),
             strong_watches: BTreeMap::new(),
             database: 0,
             tracking: None,
             subscribed: false,
+            subscriber: None,
+            outgoing: Outgoing::default(),
             select_refused: false,
             deferred: None,
             prepared_rename: None,
@@ -106,7 +127,8 @@ impl Session {
         self.select_refused = false;
         self.select(0);
         self.stop_tracking();
-        self.subscribed = false;
+        self.unsubscribe_all();
+        self.route = None;
         self.set_consistency(Levels::default());
         self.log_out();
         if std::mem::take(&mut self.is_monitor) {
@@ -147,6 +169,13 @@ impl Session {
         });
     }
 
+    /// Suggests routing in the log, unless the conditional command on `key` is routed or the client has chosen.
+    pub(crate) fn suggest_routing(&self, key: &[u8]) {
+        if !self.is_routed && self.route.is_none() {
+            self.engine.suggest_routing(key);
+        }
+    }
+
     pub(crate) fn select(&mut self, database: u8) {
         self.database = database;
         self.client.update(|details| details.database = database);
@@ -179,14 +208,14 @@ impl Session {
     }
 
     /// Runs the first step of a change and defers the rest, so that other connections are served in between.
-    /// In a transaction, all steps run immediately.
+    /// In a transaction, at a primary or with keyspace notifications, all steps run immediately.
     pub(crate) fn run_long_change(
         &mut self,
         mut change: impl LongChange + 'static,
         reply: &mut Reply<'_>,
     ) -> Result<(), CommandError> {
         while !change.step(&self.engine, FIRST_STEP_ELEMENTS)? {
-            if !self.in_transaction {
+            if !self.in_transaction && !self.is_routed && !self.engine.notifies() {
                 self.defer_long_change(Box::new(change));
                 return Ok(());
             }
@@ -200,7 +229,6 @@ impl Session {
         self.client.update(|details| {
             details.protocol = self.protocol;
             details.queued = queued;
-            details.subscribed = self.subscribed;
             details.is_monitor = self.is_monitor;
             details.tracking = self.tracking.as_ref().map(|tracking| TrackingDetails {
                 is_broadcast: tracking.mode == TrackingMode::Broadcast,

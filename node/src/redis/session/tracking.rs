@@ -6,12 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Session;
+use super::messages::PUSHED_BYTES_LIMIT;
 use crate::base::database::name_of;
 use crate::caching::tracked_keys::{Changed, Inbox, ListenerGuard};
 use crate::redis::protocol::{Protocol, Reply};
 
 /// The channel on which RESP2 clients receive invalidations.
-pub(crate) const INVALIDATIONS: &str = "__redis__:invalidate";
+const INVALIDATIONS: &str = "__redis__:invalidate";
 
 /// The mode that determines which keys are tracked for a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,7 +128,7 @@ impl Session {
         }
     }
 
-    /// Writes pending monitor lines, and pending invalidations if the client can receive them between
+    /// Writes pending messages and monitor lines, and pending invalidations if the client can receive them between
     /// replies.
     pub(crate) fn write_pushes(&mut self, reply: &mut Reply<'_>) {
         self.write_broken_redirection(reply);
@@ -135,6 +136,11 @@ impl Session {
         // Take the monitor lines after the inbox, so that any later line wakes the connection again.
         if self.is_monitor {
             reply.written(self.server.monitors.take(self.client.id).as_bytes());
+        }
+        if self.subscribed {
+            // The user may have lost a channel since the latest request.
+            self.refresh_user();
+            self.write_messages(reply, PUSHED_BYTES_LIMIT);
         }
         let Some(changed) = changed else { return };
         if self.protocol == Protocol::Resp3 {

@@ -187,6 +187,13 @@ impl AckTracker {
         self.state.lock().changes.values().all(held)
     }
 
+    /// Waits until `incarnation` has acknowledged all changes. Only one task may wait at a time.
+    pub(crate) async fn held_by(&self, incarnation: u64) {
+        while !self.is_held_by(incarnation) {
+            self.news().await;
+        }
+    }
+
     /// Waits until another acknowledgement may have arrived.
     pub(crate) async fn news(&self) {
         self.news.notified().await;

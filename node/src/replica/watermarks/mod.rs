@@ -17,7 +17,7 @@
 
 mod messages;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -467,9 +467,15 @@ impl Watermarks {
         writers.iter().all(held)
     }
 
-    /// Returns the owners that prevent the agreed time from advancing: those with a different owner set or,
-    /// if all sets match, those with the lowest watermark.
+    /// Returns the owners that prevent the agreed time from advancing: the unreachable ones, or else those with a
+    /// different owner set, or else those with the lowest watermark.
     pub(crate) fn waiting_for(&self) -> Vec<NodeId> {
+        // The others cannot sync with an unreachable owner, so their watermarks may be lower than its last one.
+        let away = self.owners.values().filter(|row| !self.is_owner_reachable(row.actor));
+        let away = BTreeSet::from_iter(away.map(|row| &row.node));
+        if !away.is_empty() {
+            return away.into_iter().cloned().collect();
+        }
         let owners = self.fingerprint();
         let own = [(&self.node, self.own.ripe, true)];
         let others = self.owners.values().map(|row| (&row.node, row.watermark, row.owners == owners));

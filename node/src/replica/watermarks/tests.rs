@@ -112,6 +112,22 @@ fn watermark_waits_for_the_maximum_message_delay() {
 }
 
 #[test]
+fn unreachable_member_is_reported_even_if_its_watermark_is_the_highest() {
+    let mut nodes = Nodes::new(2);
+    nodes.sync_all(&[0, 1]);
+    let clock = nodes.clock();
+    nodes.all[1].completed(actor(0), clock, &[]);
+    nodes.agreed(1);
+    nodes.pass(PUBLISH_DELAY);
+    let (now, clock) = (nodes.now, nodes.clock());
+    let told = nodes.all[1].tell(now, clock);
+    nodes.all[0].hear(&told, clock);
+    assert_eq!(nodes.all[0].waiting_for(), [name(0)]);
+    nodes.all[0].away(&name(1));
+    assert_eq!(nodes.all[0].waiting_for(), [name(1)]);
+}
+
+#[test]
 fn unreachable_member_blocks_the_watermark_until_forgotten() {
     let mut nodes = Nodes::new(3);
     nodes.sync_all(&[0, 1, 2]);

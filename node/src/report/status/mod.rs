@@ -1,6 +1,7 @@
 //! A node's status report, as also shown by the admin port and the command line.
 
 mod figures;
+pub(crate) mod routing;
 pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use crate::source::SourceStatus;
 use crate::store::disk::DiskStatus;
 pub use crate::store::{EvictionStatus, ExpiryStatus, MemoryStatus};
 pub(crate) use figures::Figures;
+pub use routing::RoutingStatus;
 pub use warnings::Warning;
 
 /// The status of a node and its view of the cluster, as returned by [`Node::status`](crate::Node::status).
@@ -104,6 +106,9 @@ pub struct Status {
     /// The counts of rate limiters; `None` until any node has used one.
     #[serde(default)]
     pub rate_limits: Option<RateLimitStatus>,
+    /// The routing of commands to primaries; `None` until any node has routed one.
+    #[serde(default)]
+    pub routing: Option<RoutingStatus>,
     /// Problems on this node that need an operator's attention.
     #[serde(default)]
     pub warnings: Vec<Warning>,

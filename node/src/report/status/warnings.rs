@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::Status;
+use super::{RoutingStatus, Status};
 use crate::base::certificate::NOTICE_MS;
 use crate::base::process;
 use crate::consensus::{LockStatus, STATE_BYTES_LIMIT};
@@ -104,6 +104,7 @@ impl Status {
             ));
         }
         warnings.extend(self.locks.iter().flat_map(lock_warnings));
+        warnings.extend(self.routing.iter().flat_map(RoutingStatus::warnings));
         warnings
     }
 }

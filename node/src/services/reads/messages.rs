@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Hlc, Kind, Stamp};
+use rumour_crdt::{Entry, Hlc, Kind, Stamp, ValueType};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::ConfigProgress;
@@ -104,18 +104,36 @@ impl Rpc for KeysRequest {
     const KIND: u8 = 11;
     const SINCE: u16 = 2;
     const NEEDS_DATA: bool = true;
+    type Reply = KeysReply<Kind>;
+}
+
+/// A [`KeysRequest`] whose reply tells lists, streams and HyperLogLogs from multi-value registers.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct TypedKeysRequest(pub(crate) KeysRequest);
+
+impl Rpc for TypedKeysRequest {
+    const KIND: u8 = 50;
+    const SINCE: u16 = VERSION_3;
+    const NEEDS_DATA: bool = true;
     type Reply = KeysReply;
 }
 
 /// The response to a [`KeysRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeysReply {
+pub(crate) struct KeysReply<T = ValueType> {
     /// The keys in scan order, each with its cursor and its type.
-    pub(crate) keys: Vec<(u64, Bytes, Kind)>,
+    pub(crate) keys: Vec<(u64, Bytes, T)>,
     /// The cursor at which to continue the scan.
     pub(crate) next: u64,
     /// Requested slots that the replier does not hold completely. The reply does not cover them.
     pub(crate) unserved: Vec<u16>,
+}
+
+impl<T> KeysReply<T> {
+    pub(crate) fn map_types<U>(self, convert: impl Fn(T) -> U) -> KeysReply<U> {
+        let keys = self.keys.into_iter().map(|(at, key, of)| (at, key, convert(of))).collect();
+        KeysReply { keys, next: self.next, unserved: self.unserved }
+    }
 }
 
 /// A request to run read-only, single-key commands on an owner that holds the keys completely.

@@ -50,7 +50,7 @@ use crate::store::{Delivery, Doubt};
 
 pub(crate) use messages::{
     Forward, ForwardReply, KeyState, KeysReply, KeysRequest, QueryReply, QueryRequest, ReadReply,
-    ReadRequest, Recall, RecallReply, RequestedKey, Wanted,
+    ReadRequest, Recall, RecallReply, RequestedKey, TypedKeysRequest, Wanted,
 };
 pub use outcome::Access;
 pub(crate) use outcome::{Listed, QuorumRead, Recalled};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use rumour_crdt::{Hlc, Kind};
+use rumour_crdt::{Hlc, ValueType};
 
 /// The purpose for which keys are recalled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,4 +48,4 @@ impl Recalled {
 pub(crate) type QuorumRead = (BTreeSet<Bytes>, Recalled);
 
 /// One page of a cluster-wide scan: the next cursor, which is 0 at the end, and the keys with their types.
-pub(crate) type Listed = (u64, Vec<(Bytes, Kind)>);
+pub(crate) type Listed<T = ValueType> = (u64, Vec<(Bytes, T)>);

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use rumour_crdt::Kind;
+use rumour_crdt::{Kind, ValueType};
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use tokio::time::Instant;
 
-use super::{KeysReply, KeysRequest, Listed, ReadService};
+use super::{KeysReply, KeysRequest, Listed, ReadService, TypedKeysRequest};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::error::CacheError;
@@ -115,14 +115,18 @@ impl ReadService {
         request: &KeysRequest,
         patience: Duration,
     ) -> Result<KeysReply, PeerError> {
-        request.send(&self.peers.by_name(source).ok_or(PeerError::Disconnected)?, patience).await
+        let peer = self.peers.by_name(source).ok_or(PeerError::Disconnected)?;
+        match TypedKeysRequest::is_supported_by(&peer) {
+            true => TypedKeysRequest(request.clone()).send(&peer, patience).await,
+            false => Ok(request.send(&peer, patience).await?.map_types(ValueType::from)),
+        }
     }
 }
 
 /// Merges the replies of several owners in scan order, up to the position that all of them reached.
 fn merge(parts: Vec<KeysReply>, count: usize) -> Listed {
     let end = parts.iter().map(|part| part.next).min().unwrap_or(CURSORS_END);
-    let mut kinds: BTreeMap<Bytes, Kind> = BTreeMap::new();
+    let mut kinds: BTreeMap<Bytes, ValueType> = BTreeMap::new();
     let mut keys = Vec::new();
     for (at, key, kind) in parts.into_iter().flat_map(|part| part.keys).filter(|(at, ..)| *at < end) {
         kinds.insert(key.clone(), kind);
@@ -155,7 +159,7 @@ fn list_local(
     if let Some(more) = cut(&mut keys, fitting) {
         next = more;
     }
-    let kind = |key: &Bytes| replica.store.peek(key, now_ms, |entry| entry.kind(now_ms)).flatten();
+    let kind = |key: &Bytes| replica.store.peek(key, now_ms, |entry| entry.value_type(now_ms)).flatten();
     let keys = keys.into_iter().filter_map(|(at, key)| kind(&key).map(|kind| (at, key, kind)));
     KeysReply { keys: keys.collect(), next, unserved: Vec::new() }
 }
@@ -187,6 +191,16 @@ impl Serve<KeysRequest> for ReadService {
         self: &Arc<Self>,
         _: &PeerInfo,
         request: KeysRequest,
+    ) -> Result<KeysReply<Kind>, RequestRefused> {
+        Ok(answer(&self.replica, &request).map_err(malformed)?.map_types(ValueType::kind))
+    }
+}
+
+impl Serve<TypedKeysRequest> for ReadService {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        TypedKeysRequest(request): TypedKeysRequest,
     ) -> Result<KeysReply, RequestRefused> {
         answer(&self.replica, &request).map_err(malformed)
     }

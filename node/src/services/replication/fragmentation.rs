@@ -14,6 +14,7 @@ use rumour_transport::codec;
 use rumour_transport::codec::{CodecError, Pieces};
 
 use super::messages::Batch;
+use crate::base::worker;
 use crate::replica::limits::PAYLOAD_BYTES_LIMIT;
 use crate::replica::outbox::Delta;
 
@@ -28,6 +29,13 @@ const PIECES_LIMIT: usize = TRANSFER_BYTES_LIMIT / 4096;
 
 /// The maximum size of a batch header in bytes: five numbers and the entry count.
 const HEAD_BYTES: usize = 6 * 9;
+
+/// Encodes, decodes or merges a batch of `bytes`. A large one takes so long that the thread's other tasks, such as
+/// failure detection, must move to another thread.
+pub(super) fn process<R>(bytes: usize, work: impl FnOnce() -> R) -> R {
+    const LARGE_BYTES: usize = 2 * 1024 * 1024;
+    if bytes > LARGE_BYTES { worker::occupy(work) } else { work() }
+}
 
 /// A [`Batch`] that is to be sent.
 #[derive(Debug)]
@@ -141,6 +149,11 @@ pub(crate) struct Reassembler {
 }
 
 impl Reassembler {
+    /// Returns the size of the buffered parts.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Buffers a part.
     ///
     /// # Errors

@@ -7,7 +7,7 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::codec::CodecError;
 use rumour_transport::{FrameReceiver, FrameSender, NodeId, codec};
 
-use super::fragmentation::{Incoming, JoinError, Reassembler};
+use super::fragmentation::{Incoming, JoinError, Reassembler, process};
 use super::messages::{Ack, ChannelError, kind};
 use crate::base::fault_points::FaultPoint;
 use crate::base::traces::SpanKind;
@@ -51,7 +51,9 @@ pub(crate) async fn receive(
             }
             kind::BATCH => {
                 replica.store.fault_points().pass(FaultPoint::Batch).await?;
-                let mut batch = joiner.last(frame.body).map_err(|error| refuse(replica, from, error))?;
+                let bytes = joiner.bytes();
+                let mut batch = process(bytes, || joiner.last(frame.body))
+                    .map_err(|error| refuse(replica, from, error))?;
                 let _pinned = match replica.store.disk() {
                     Some(_) => {
                         replica
@@ -63,8 +65,8 @@ pub(crate) async fn receive(
                     None => None,
                 };
                 check_age(replica, &batch)?;
-                let (ack, wanted) =
-                    apply(replica, source, batch).map_err(|error| refuse(replica, from, error.into()))?;
+                let (ack, wanted) = process(bytes, || apply(replica, source, batch))
+                    .map_err(|error| refuse(replica, from, error.into()))?;
                 replica.store.fault_points().pass(FaultPoint::Acknowledgement).await?;
                 if !wanted.is_empty() {
                     let wanted = codec::encode(&wanted)?;

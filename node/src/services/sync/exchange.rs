@@ -28,6 +28,10 @@ const QUICK: Duration = Duration::from_secs(1);
 /// Maximum number of entries merged per step, which bounds the time that other tasks are blocked to about 0.5
 /// ms.
 const MERGED_LIMIT: usize = 512;
+/// The average number of bytes that a session spends on one entry that keeps changing.
+const BUSY_ENTRY_BYTES: usize = 1024 * 1024;
+/// An entry that keeps changing is requested at least once in this many sessions, on average.
+const BUSY_SESSIONS_LIMIT: usize = 64;
 
 /// The pending work and the results of an exchange.
 pub(super) struct Exchange {
@@ -35,6 +39,8 @@ pub(super) struct Exchange {
     /// The peer's incarnation.
     actor: ActorId,
     skip_young: bool,
+    /// A random number that differs between sessions.
+    salt: u64,
     /// This node's clock when the session began.
     pub(super) began: Hlc,
     want: VecDeque<Position>,
@@ -76,11 +82,12 @@ struct Arrived {
 impl Exchange {
     /// Creates an exchange. With `skip_young`, it skips recent entries, which replication is already
     /// delivering.
-    pub(super) fn new((peer, actor): (NodeId, ActorId), skip_young: bool) -> Self {
+    pub(super) fn new((peer, actor): (NodeId, ActorId), salt: u64, skip_young: bool) -> Self {
         Self {
             peer,
             actor,
             skip_young,
+            salt,
             began: Hlc::ZERO,
             want: VecDeque::new(),
             give: VecDeque::new(),
@@ -134,7 +141,12 @@ impl Exchange {
             Some(stamp) => {
                 self.mine.leave_out(stamp);
                 self.report.left_out = true;
-                self.want(at);
+                if self.postpones(replica, at) {
+                    // The oldest part of the peer's entry may have any timestamp.
+                    self.theirs.leave_out(Hlc::ZERO);
+                } else {
+                    self.want(at);
+                }
             }
             None if newest.is_empty() && replica.store.on_disk_at(at, replica.clock.due_ms()).is_none() => {
                 return false;
@@ -142,6 +154,15 @@ impl Exchange {
             None => self.give.push_back(at),
         }
         true
+    }
+
+    /// Returns whether a recently changed entry is left to a later session because of its size. A long queue in
+    /// use differs in every session, nearly always by deltas that are in flight. It is still requested now and
+    /// then, because a delta is lost if its writer crashes.
+    fn postpones(&self, replica: &Replica, at: Position) -> bool {
+        let sessions =
+            replica.store.message_bytes_at(at).div_ceil(BUSY_ENTRY_BYTES).clamp(1, BUSY_SESSIONS_LIMIT);
+        !(self.salt ^ at.hash).is_multiple_of(sessions as u64) && replica.cluster.lock().has_caught_up()
     }
 
     /// Returns the number of keys waiting to be exchanged.

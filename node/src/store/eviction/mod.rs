@@ -125,14 +125,24 @@ impl Store {
     }
 
     /// Marks that a key is about to be changed and queued for peers, until the returned guard is dropped.
-    /// Returns `None` if nothing is ever evicted or released.
+    /// Returns `None` if nothing is ever evicted or released, and no command is routed.
     pub(crate) fn changing(&self, key: &[u8]) -> Option<Changing<'_>> {
-        if self.keeps_all() {
+        if self.keeps_all() && !self.memory.counts_unqueued.load(Relaxed) {
             return None;
         }
         let changes = &self.memory.unqueued[usize::from(slot_of(key)) / SLOTS_PER_SHARD];
         changes.fetch_add(1, SeqCst);
         Some(Changing(changes))
+    }
+
+    /// Makes [`has_unqueued_change`](Self::has_unqueued_change) reliable for all later changes.
+    pub(crate) fn count_unqueued_changes(&self) {
+        self.memory.counts_unqueued.store(true, SeqCst);
+    }
+
+    /// Returns whether `key` may show a change that is not in the peers' queues yet.
+    pub(crate) fn has_unqueued_change(&self, key: &[u8]) -> bool {
+        self.memory.is_changing(usize::from(slot_of(key)) / SLOTS_PER_SHARD)
     }
 
     /// Evicts until the store is within its limit or nothing evictable is left. Between a write and this

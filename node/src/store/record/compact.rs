@@ -210,7 +210,7 @@ impl Compact {
     }
 
     /// Returns the register, or `None` if it is deleted or marked as expired.
-    #[inline]
+    #[inline(always)]
     pub(super) fn register(&self, actors: &Actors) -> Option<Register<'_>> {
         let parts = self.parts();
         let (value, stamp) = (parts.value, stamp(&parts, actors));
@@ -281,7 +281,7 @@ impl Compact {
         self.0.len()
     }
 
-    #[inline]
+    #[inline(always)]
     fn parts(&self) -> Parts<'_> {
         let (flags, mut rest) = (self.0[0], self.split().1);
         let time = Hlc::from_bits(rest.get_u64_le());

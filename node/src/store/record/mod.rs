@@ -169,7 +169,7 @@ impl Record {
     }
 
     /// Calls `read` with a view of the record. Avoids building an `Entry` for a compact value.
-    #[inline]
+    #[inline(always)]
     pub(super) fn look<R>(&self, actors: &Actors, read: impl FnOnce(Held<'_>) -> R) -> R {
         let register = match self.form() {
             Form::Register(compact) => compact.register(actors),
@@ -255,7 +255,7 @@ impl Record {
     }
 
     /// Returns the expiry time, or `None` if there is none or the expiry has already been applied.
-    #[inline]
+    #[inline(always)]
     pub(super) fn ends_at_ms(&self) -> Option<u64> {
         match self.form() {
             Form::Register(compact) => compact.expires_at_ms().filter(|_| !compact.is_expired()),
@@ -270,6 +270,7 @@ impl Record {
     }
 
     /// Returns whether the expiry time has passed but the expiry has not been applied yet.
+    #[inline(always)]
     pub(super) fn is_due(&self, now_ms: u64) -> bool {
         self.ends_at_ms().is_some_and(|at_ms| at_ms <= now_ms)
     }

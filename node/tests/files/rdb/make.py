@@ -4,7 +4,7 @@
     micromamba create -y -p servers/7.4 -c conda-forge redis-server=7.4     # or valkey-server
     ./make.py servers/7.4/bin/redis-server ...
 
-Needs the package `redis`. What the files must hold is in `src/cli/import/rdb/tests.rs`.
+Needs the package `redis`. What the files must hold is in `src/rdb/tests/files.rs`.
 """
 
 import shutil

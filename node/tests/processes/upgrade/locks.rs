@@ -1,13 +1,8 @@
 //! The lock group starts only after the upgrade, and a reset allows the downgrade.
 
-use super::{start_released, start_released_cluster, wait_settled};
+use super::{start_released, start_released_cluster, stop, wait_settled};
 use crate::locks::{command, say, settings};
-use crate::support::{Node, PATIENCE, Reply, TempDir, wait_for};
-
-fn stop(node: &mut Node) {
-    node.signal("TERM");
-    node.wait_end(3 * PATIENCE);
-}
+use crate::support::{PATIENCE, Reply, TempDir, wait_for};
 
 #[test]
 #[ignore = "needs the binary of the previous release"]

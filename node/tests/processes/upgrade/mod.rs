@@ -4,6 +4,7 @@
 
 mod crash;
 mod full_cache;
+mod lists;
 mod locks;
 
 use std::path::PathBuf;
@@ -44,6 +45,11 @@ fn start_released_cluster(dir: &TempDir, (flag, value): (&str, &str)) -> (Vec<Sp
     specs[0] = specs[0].clone().seed(specs[1].peer());
     wait_settled(&nodes);
     (specs, nodes)
+}
+
+fn stop(node: &mut Node) {
+    node.signal("TERM");
+    node.wait_end(3 * PATIENCE);
 }
 
 fn quorum_client(port: u16) -> Client {

@@ -53,6 +53,26 @@ impl Beside {
         our
     }
 
+    /// Sends each line to both as an inline request, in RESP2 and in RESP3, and reports all differences
+    /// together. Arguments are quoted as in `redis-cli`, and lines that begin with `#` are comments.
+    pub(crate) fn replay(&mut self, requests: &str) {
+        let mut differences = String::new();
+        for protocol in ["2", "3"] {
+            self.restart(protocol);
+            for line in requests.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#')) {
+                let [our, their] = [&mut self.ours, &mut self.real].map(|client| {
+                    client.send(format!("{line}\r\n").as_bytes());
+                    with_short_numbers(client.reply())
+                });
+                if our != their {
+                    writeln!(differences, "RESP{protocol} {line}\n  ours   {our:?}\n  theirs {their:?}")
+                        .unwrap();
+                }
+            }
+        }
+        assert!(differences.is_empty(), "{differences}");
+    }
+
     /// Sends each line as one request. Spaces separate arguments, and `''` is an empty argument.
     pub(crate) fn script(&mut self, script: &str) {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {

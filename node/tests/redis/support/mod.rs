@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
 pub(crate) mod beside;
+pub(crate) mod cluster;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -15,7 +16,7 @@ use std::time::Duration;
 use rumour::redis::{RedisConfig, RedisDoor, RedisStats};
 use rumour::{ClusterKey, Node, NodeBuilder};
 use tokio::runtime::Runtime;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 /// Maximum time to wait for a reply before the test fails.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -24,8 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Door {
     pub(crate) addr: SocketAddr,
     pub(crate) stats: Arc<RedisStats>,
-    pub(crate) node: Node,
     stop: CancellationToken,
+    _stops_listener: DropGuard,
+    pub(crate) node: Node,
     task: Option<tokio::task::JoinHandle<()>>,
     pub(crate) runtime: Runtime,
 }
@@ -57,7 +59,15 @@ impl Door {
         let (addr, stop, stats) =
             (door.local_addr(), CancellationToken::new(), Arc::new(RedisStats::default()));
         let task = runtime.spawn(door.run(node.engine(), stop.clone(), Arc::clone(&stats)));
-        Self { addr, stats, node, stop, task: Some(task), runtime }
+        Self {
+            addr,
+            stats,
+            node,
+            _stops_listener: stop.clone().drop_guard(),
+            stop,
+            task: Some(task),
+            runtime,
+        }
     }
 
     pub(crate) fn client(&self) -> Client {
@@ -72,11 +82,11 @@ impl Door {
             self.runtime.block_on(ended).expect("the door did not close").unwrap();
         }
     }
-}
 
-impl Drop for Door {
-    fn drop(&mut self) {
-        self.stop.cancel();
+    /// Stops the listener, and then the node gracefully.
+    pub(crate) fn stop(mut self) {
+        self.close();
+        self.runtime.block_on(self.node.stop()).unwrap();
     }
 }
 
@@ -139,7 +149,7 @@ impl Reply {
         let kind = line.chars().next().expect("a type");
         let number = || line[1..].parse::<i64>().expect("a number");
         match kind {
-            '+' | '-' | '_' | ':' | ',' => Self::Line(line),
+            '+' | '-' | '_' | ':' | ',' | '#' | '(' => Self::Line(line),
             '$' | '*' if number() == -1 => Self::Line(line),
             '$' | '=' => {
                 let mut text = vec![0; usize::try_from(number()).unwrap() + 2];

@@ -20,7 +20,7 @@ use super::values::{Count, Label, Names, Parsed};
 use crate::study::plan::Node;
 
 /// The settings that have an effect in a simulation, apart from the namespaces.
-const SIMULATED: [&str; 18] = [
+const SIMULATED: [&str; 19] = [
     "accept_loss_after",
     "cluster",
     "disk",
@@ -32,6 +32,7 @@ const SIMULATED: [&str; 18] = [
     "near_memory",
     "rebalance_after",
     "replicas",
+    "route",
     "snapshot_at_stop",
     "snapshot_every",
     "snapshot_keep",

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::redis::commands::arguments::{integer, text};
 use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
-use crate::redis::server_state::Client;
+use crate::redis::server_state::{Client, Unblock};
 use crate::redis::session::Session;
 
 /// The maximum length of a connection name or client library name, in bytes.
@@ -136,8 +136,27 @@ fn of_type(mut clients: Vec<Arc<Client>>, kind: &[u8]) -> Result<Vec<Arc<Client>
         b"master" | b"slave" | b"replica" => return Ok(Vec::new()),
         _ => return Err(CommandError::ClientType(text(kind))),
     };
-    clients.retain(|client| client.update(|details| details.subscribed) == subscribed);
+    clients.retain(|client| client.update(|details| details.is_subscribed()) == subscribed);
     Ok(clients)
+}
+
+pub(crate) fn unblock(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let how = match args.get(3).map(<[u8]>::to_ascii_lowercase).as_deref() {
+        _ if args.len() > 4 => return Err(CommandError::Syntax),
+        None | Some(b"timeout") => Unblock::Timeout,
+        Some(b"error") => Unblock::Error,
+        Some(_) => {
+            return Err(CommandError::Other("CLIENT UNBLOCK reason should be TIMEOUT or ERROR".to_owned()));
+        }
+    };
+    let id = parse_i64(args.at(2)).ok_or(CommandError::NotAnInteger)?;
+    let client = u64::try_from(id).ok().and_then(|id| session.server.clients.get(id));
+    reply.integer(client.is_some_and(|client| client.unblock(how)).into());
+    Ok(())
 }
 
 /// Handles `CLIENT KILL address` and `CLIENT KILL filter value ...`. The second form replies with the number

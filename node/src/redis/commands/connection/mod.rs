@@ -5,6 +5,7 @@ pub(crate) mod client;
 pub(crate) mod consistency;
 pub(crate) mod ping;
 pub(crate) mod quit;
+pub(crate) mod route;
 pub(crate) mod select;
 pub(crate) mod tracking;
 pub(crate) mod wait;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::redis::commands::arguments::{integer, owned, text};
 use crate::redis::protocol::{Args, CommandError, Reply};
-use crate::redis::session::{INVALIDATIONS, Session, TrackingMode};
+use crate::redis::session::{Session, TrackingMode};
 
 /// The options of `CLIENT TRACKING`.
 #[derive(Default)]
@@ -198,41 +198,4 @@ pub(crate) fn get_redirection(
 fn redirection(session: &Session) -> i64 {
     let redirect = session.tracking.as_ref().map(|tracking| tracking.redirect.unwrap_or(0));
     redirect.map_or(-1, |id| i64::try_from(id).unwrap_or(i64::MAX))
-}
-
-/// Handles `SUBSCRIBE`. The only channel is the one on which RESP2 clients receive invalidations.
-pub(crate) fn subscribe(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
-    if args.from(1).any(|channel| channel != INVALIDATIONS.as_bytes()) {
-        return Err(CommandError::NoSuchChannel);
-    }
-    session.subscribed = true;
-    args.from(1).for_each(|channel| confirm(session, reply, "subscribe", Some(channel)));
-    Ok(())
-}
-
-pub(crate) fn unsubscribe(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
-    if args.len() == 1 {
-        let channel = std::mem::take(&mut session.subscribed).then_some(INVALIDATIONS.as_bytes());
-        confirm(session, reply, "unsubscribe", channel);
-    }
-    for channel in args.from(1) {
-        session.subscribed &= channel != INVALIDATIONS.as_bytes();
-        confirm(session, reply, "unsubscribe", Some(channel));
-    }
-    Ok(())
-}
-
-fn confirm(session: &Session, reply: &mut Reply<'_>, what: &str, channel: Option<&[u8]>) {
-    reply.push(3);
-    reply.bulk(what);
-    reply.bulk_or_null(channel);
-    reply.integer(session.subscribed.into());
 }

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use futures_util::future::{join, join_all};
+use tokio::time::Instant;
+
 use crate::redis::commands::arguments::integer;
 use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
 use crate::redis::session::{DeferredReply, Session};
@@ -20,7 +23,11 @@ pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms));
     let wait = DeferredReply::new(move |session, reply| {
         Box::pin(async move {
-            reply.count(session.engine.wait_for(members, timeout).await);
+            let (engine, deadline) = (&session.engine, timeout.and_then(|it| Instant::now().checked_add(it)));
+            let forwarded =
+                session.written_at.iter().map(|primary| engine.wait_at(primary, members, deadline));
+            let (own, forwarded) = join(engine.wait_for(members, timeout), join_all(forwarded)).await;
+            reply.count(forwarded.into_iter().flatten().fold(own, usize::min));
             Ok(())
         })
     });

@@ -9,3 +9,4 @@ pub(crate) mod object;
 pub(crate) mod randomkey;
 pub(crate) mod rename;
 pub(crate) mod scan;
+pub(crate) mod sort;

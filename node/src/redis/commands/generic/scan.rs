@@ -4,10 +4,10 @@ use crate::base::database::name_of;
 use crate::base::glob;
 use crate::redis::commands::arguments::owned;
 use crate::redis::commands::collection_scan::{ScanOptions, cursor};
-use crate::redis::commands::type_names::kind_of;
+use crate::redis::commands::type_names::type_called;
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::{
-    KeySearch, Matches, SCAN_COUNT_LIMIT, Session, keys_from, write_keys, write_page,
+    KeySearch, Matches, SCAN_COUNT_LIMIT, Session, keys_from, redis_type, write_keys, write_page,
 };
 use crate::store::CURSORS_END;
 
@@ -18,7 +18,7 @@ pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         return Err(CommandError::Cursor);
     }
     let options = ScanOptions::parse(args, 2)?.only(true, false)?;
-    let kind = options.kind.map(kind_of);
+    let kind = options.kind.map(type_called);
     let spans = session.spans_cluster()?;
     if spans || session.are_keys_scattered() {
         let (count, pattern) = (options.count, options.pattern.map(owned));
@@ -33,7 +33,7 @@ pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     };
     keys.retain(|key| glob::fits(options.pattern, name_of(key)));
     if let Some(kind) = kind {
-        keys.retain(|key| engine.inspect(key, |view| view.map(|view| view.kind())) == kind);
+        keys.retain(|key| engine.inspect(key, |view| view.map(|view| redis_type(view.value_type()))) == kind);
     }
     write_page(next, &keys, reply);
     Ok(())

@@ -50,6 +50,7 @@ pub(crate) fn hsetnx(
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     let field = name(args.at(2))?;
+    session.suggest_routing(args.at(1));
     let written = write(session, args.at(1), |key| {
         let absent = present(key, field).is_none();
         if absent {

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::base::database::DATABASES;
 use crate::base::glob;
+use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::process::{self, RESERVED_FILES};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::value_encoding::{COMPACT_BYTES_LIMIT, COMPACT_ELEMENTS_LIMIT, INTEGERS_LIMIT};
@@ -29,7 +30,7 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
         ("maxclients-per-address", limits.connections_per_address.map_or(0, NonZeroUsize::get).to_string()),
         ("maxmemory", memory.max_bytes.to_string()),
         ("maxmemory-policy", memory.policy.to_string()),
-        ("notify-keyspace-events", String::new()),
+        ("notify-keyspace-events", session.engine.pubsub().events().to_string()),
         ("port", addr.port().to_string()),
         ("proto-max-bulk-len", BULK_BYTES_LIMIT.to_string()),
         ("rate", limits.rate.map_or(0, NonZeroU32::get).to_string()),
@@ -48,7 +49,7 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
 }
 
 /// `CONFIG SET name value ...` applies all changes or none. They affect only this node, until it stops or
-/// reloads its settings.
+/// reloads its settings. The exception is `notify-keyspace-events`, which spreads to all nodes.
 pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let words: Vec<String> = args.from(2).map(|word| text(word).to_ascii_lowercase()).collect();
     let (pairs, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
@@ -58,7 +59,8 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let server = &session.server;
     let (mut limits, mut slow_us, mut filter) =
         (server.admission.limits(), server.slow_us.load(Relaxed), None);
-    for [name, value] in pairs {
+    let mut events = None;
+    for (at, [name, value]) in pairs.iter().enumerate() {
         let wrong = |_| failed(name, "argument couldn't be parsed into an integer");
         match name.as_str() {
             "maxclients" => {
@@ -80,6 +82,11 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
             "rate" => limits.rate = NonZeroU32::new(value.parse().map_err(wrong)?),
             "rate-per-address" => limits.rate_per_address = NonZeroU32::new(value.parse().map_err(wrong)?),
             "slowlog-log-slower-than" => slow_us = value.parse().map_err(wrong)?,
+            "notify-keyspace-events" => {
+                // The case of the letters matters.
+                let parsed = text(args.at(3 + 2 * at)).parse::<KeyspaceEvents>();
+                events = Some(parsed.map_err(|error| failed(name, &error.to_string()))?);
+            }
             "loglevel" if server.log_filter.is_some() => filter = Some(level_of(value)),
             _ if settings(session).iter().any(|(known, _)| known == name) => {
                 return Err(failed(
@@ -99,7 +106,10 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     server.admission.set_limits(limits);
     server.slow_us.store(slow_us, Relaxed);
-    reply.ok();
+    match events.map(|events| session.engine.pubsub().set_events(events)) {
+        Some(spread) => session.confirm_after(spread, reply),
+        None => reply.ok(),
+    }
     Ok(())
 }
 

@@ -8,6 +8,7 @@ use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::server_state::{Calls, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
 use crate::report::status::{NamespaceStats, Status, resident_bytes};
+use crate::services::pubsub::Topic;
 use crate::snapshot::Activity;
 
 /// The text of the reply: sections of `field:value` lines.
@@ -99,7 +100,16 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
 fn clients(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     text.field("connected_clients", RedisStats::read(&session.server.stats.connections_open));
     text.field("maxclients", session.server.admission.limits().connections);
-    text.field("blocked_clients", 0);
+    let states = session
+        .server
+        .clients
+        .list()
+        .into_iter()
+        .map(|it| it.update(|it| (it.is_blocked, it.is_subscribed())));
+    let (blocked, subscribed) =
+        states.fold((0, 0), |sums, state| (sums.0 + usize::from(state.0), sums.1 + usize::from(state.1)));
+    text.field("blocked_clients", blocked);
+    text.field("pubsub_clients", subscribed);
 }
 
 fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
@@ -112,6 +122,9 @@ fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
             text.field("mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / used as f64));
         }
     }
+    let (scripts, script_bytes) = session.engine.script_usage();
+    text.field("used_memory_scripts", script_bytes);
+    text.field("number_of_cached_scripts", scripts);
     text.field("maxmemory", status.memory.max_bytes);
     text.field("maxmemory_policy", status.memory.policy);
 }
@@ -138,6 +151,13 @@ fn stats(Facts { session, totals, .. }: &Facts<'_>, text: &mut Text) {
     for (name, count) in &totals.counts {
         text.field(name, count);
     }
+    let subscribers = &session.engine.pubsub().subscribers;
+    for (name, topic) in
+        ["pubsub_channels", "pubsub_patterns", "pubsubshard_channels"].into_iter().zip(Topic::ALL)
+    {
+        text.field(name, subscribers.count_names(topic));
+    }
+    text.field("pubsub_disconnections", subscribers.disconnected.get());
     let flow = session.server.flow();
     text.field("instantaneous_ops_per_sec", flow.commands);
     for (name, bytes) in

@@ -8,19 +8,19 @@ use crate::redis::commands::sorted_sets::members::{score, sorted};
 use crate::redis::protocol::{Args, CommandError, Reply, parse_f64};
 use crate::redis::session::Session;
 
-/// The options of `ZADD`.
+/// The options of `ZADD`, some of which `GEOADD` shares.
 #[derive(Debug, Clone, Copy, Default)]
-struct Options {
+pub(crate) struct Options {
     /// `NX`: only add members.
-    absent: bool,
+    pub(crate) absent: bool,
     /// `XX`: only change members that exist.
-    present: bool,
+    pub(crate) present: bool,
     /// `GT`: change a member that exists only to a higher score.
     higher: bool,
     /// `LT`: change a member that exists only to a lower score.
     lower: bool,
     /// `CH`: also count members whose scores change.
-    changed: bool,
+    pub(crate) changed: bool,
     /// `INCR`: add to the score.
     increment: bool,
 }
@@ -67,6 +67,26 @@ impl Options {
             return Err(CommandError::AddIncrOfSeveral);
         }
         Ok((options, at))
+    }
+
+    /// Writes pairs of score and member to a key, and replies.
+    pub(crate) fn add(
+        self,
+        session: &Session,
+        key: &[u8],
+        pairs: &[(f64, &[u8])],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), CommandError> {
+        let outcomes = session.engine.write(key, |key| self.apply(key, pairs))??;
+        if self.increment {
+            reply.double_or_null(outcomes.first().and_then(|outcome| outcome.score()));
+        } else {
+            let counted = |outcome: &&Outcome| {
+                matches!(outcome, Outcome::New(_)) || self.changed && matches!(outcome, Outcome::Moved(_))
+            };
+            reply.count(outcomes.iter().filter(counted).count());
+        }
+        Ok(())
     }
 
     /// Computes the outcome for one member. `given` is the new score or, with `INCR`, the increment.
@@ -153,16 +173,7 @@ pub(crate) fn zadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let (options, at) = Options::parse(args)?;
     let pair = |at| Ok((parse_f64(args.at(at)).ok_or(CommandError::NotAFloat)?, args.at(at + 1)));
     let pairs = (at..args.len()).step_by(2).map(pair).collect::<Result<Vec<_>, CommandError>>()?;
-    let outcomes = session.engine.write(args.at(1), |key| options.apply(key, &pairs))??;
-    if options.increment {
-        reply.double_or_null(outcomes.first().and_then(|outcome| outcome.score()));
-    } else {
-        let counted = |outcome: &&Outcome| {
-            matches!(outcome, Outcome::New(_)) || options.changed && matches!(outcome, Outcome::Moved(_))
-        };
-        reply.count(outcomes.iter().filter(counted).count());
-    }
-    Ok(())
+    options.add(session, args.at(1), &pairs, reply)
 }
 
 impl Outcome {

@@ -1,6 +1,6 @@
 //! `INCR`, `DECR` and their variants. Concurrent increments on several nodes add up.
 
-use crate::redis::commands::arguments::{float, integer};
+use crate::redis::commands::arguments::{float, integer, string};
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::Session;
 
@@ -41,7 +41,7 @@ pub(crate) fn incrbyfloat(
 ) -> Result<(), CommandError> {
     let total = session.engine.write(args.at(1), |key| {
         // Redis checks the type before the argument.
-        key.expect(rumour_crdt::Kind::String)?;
+        string(key.view())?;
         let by = float(args.at(2))?;
         Ok::<_, CommandError>(key.add_float(by)?)
     })??;

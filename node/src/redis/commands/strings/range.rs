@@ -22,14 +22,11 @@ fn check_length(bytes: usize) -> Result<(), CommandError> {
     if bytes > VALUE_BYTES_LIMIT { Err(CommandError::StringTooLong) } else { Ok(()) }
 }
 
-/// Returns the byte range from `start` to `end`, inclusive, in a value of `len` bytes. Negative positions
-/// count from the end. The range is empty if it selects no bytes.
-fn range(start: i64, end: i64, len: usize) -> std::ops::Range<usize> {
+/// Returns the positions from `start` to `end`, inclusive, in a value of length `len`. Negative positions
+/// count from the end, and those before the beginning stand for the first position.
+pub(crate) fn clamped(start: i64, end: i64, len: usize) -> std::ops::Range<usize> {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     let from_start = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
-    if start < 0 && end < 0 && start > end {
-        return 0..0;
-    }
     let (start, end) = (from_start(start), from_start(end).min(len - 1));
     if start > end || len == 0 {
         return 0..0;
@@ -46,7 +43,8 @@ pub(crate) fn getrange(
 ) -> Result<(), CommandError> {
     let (start, end) = (integer(args.at(2))?, integer(args.at(3))?);
     let value = session.engine.read(args.at(1), string)?.unwrap_or_default();
-    reply.bulk(&value[range(start, end, value.len())]);
+    let is_reversed = end < start && start < 0;
+    reply.bulk(&value[if is_reversed { 0..0 } else { clamped(start, end, value.len()) }]);
     Ok(())
 }
 

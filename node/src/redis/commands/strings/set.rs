@@ -18,6 +18,9 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     let options = Options::parse(args, 3, Verb::Set)?;
     let expiry = options.expiry(engine.now_ms(), "set")?;
+    if options.condition != Condition::Always || options.comparison.is_some() {
+        session.suggest_routing(args.at(1));
+    }
     if !options.get && options.comparison.is_none() {
         match engine.set(
             args.at(1),
@@ -64,6 +67,7 @@ pub(crate) fn setnx(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
+    session.suggest_routing(args.at(1));
     let options = SetOptions { condition: Condition::IfAbsent, ..SetOptions::default() };
     let written = session.engine.set(args.at(1), owned(args.at(2)), options)?;
     reply.integer(i64::from(written));
@@ -128,6 +132,7 @@ pub(crate) fn msetnx(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
+    session.suggest_routing(args.at(1));
     let engine = &session.engine;
     let free = !pairs(args, "msetnx")?.any(|(key, _)| engine.exists(key));
     if free {

@@ -284,7 +284,7 @@ impl Parser {
     }
 
     /// Parses `$<length>\r\n`. Returns `None` if the input is incomplete.
-    #[inline]
+    #[inline(always)]
     fn bulk_length(&mut self, request: &[u8]) -> Result<Option<usize>, ProtocolError> {
         match request.get(self.at) {
             None => return Ok(None),

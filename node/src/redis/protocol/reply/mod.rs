@@ -52,6 +52,15 @@ impl<'a> Reply<'a> {
         Self { limit: self.limit.min(room), ..self }
     }
 
+    pub(crate) fn protocol(&self) -> Protocol {
+        self.protocol
+    }
+
+    /// Returns the length of the buffer, including earlier replies.
+    pub(crate) fn position(&self) -> usize {
+        self.out.len()
+    }
+
     /// Writes a whole reply that another node has encoded.
     pub(crate) fn written(&mut self, reply: &[u8]) {
         self.out.put_slice(reply);
@@ -238,7 +247,9 @@ impl<'a> Reply<'a> {
             return;
         }
         self.length(kind, len);
-        self.out.put_slice(prefix);
+        if !prefix.is_empty() {
+            self.out.put_slice(prefix);
+        }
         self.out.put_slice(value);
         self.end_line();
     }
@@ -255,9 +266,18 @@ impl<'a> Reply<'a> {
     }
 
     fn header(&mut self, kind: u8, value: i64) {
-        self.out.put_u8(kind);
-        self.out.put_slice(itoa::Buffer::new().format(value).as_bytes());
-        self.end_line();
+        let digit = |place: i64| b'0' + (value / place % 10) as u8;
+        // Most numbers are short, and a copy of a known length needs no call of `memcpy`.
+        match value {
+            0..10 => self.out.extend_from_slice(&[kind, digit(1), b'\r', b'\n']),
+            10..100 => self.out.extend_from_slice(&[kind, digit(10), digit(1), b'\r', b'\n']),
+            100..1000 => self.out.extend_from_slice(&[kind, digit(100), digit(10), digit(1), b'\r', b'\n']),
+            _ => {
+                self.out.put_u8(kind);
+                self.out.put_slice(itoa::Buffer::new().format(value).as_bytes());
+                self.end_line();
+            }
+        }
     }
 
     fn end_line(&mut self) {

@@ -51,6 +51,13 @@ fn both_protocols_read_the_simple_types() {
 }
 
 #[test]
+fn integers_of_every_length_are_written_in_decimal() {
+    for value in -11..=1001 {
+        assert_eq!(write(Protocol::Resp2, |reply| reply.integer(value)), format!(":{value}\r\n"));
+    }
+}
+
+#[test]
 fn resp3_types_fall_back_to_resp2_encodings() {
     let map = |reply: &mut Reply<'_>| {
         reply.map(1);

@@ -198,6 +198,17 @@ impl Fanout {
         behind
     }
 
+    /// Returns a tracker for everything that is now queued for `peer`, or `None` if nothing is.
+    pub(crate) fn track_queued(&self, peer: &NodeId) -> Option<Arc<AckTracker>> {
+        let queues = self.queues.read();
+        let queue = queues.by_node.get(peer).filter(|queue| queue.outbox.lock().len() > 0)?;
+        let tracker = Arc::new(AckTracker::default());
+        tracker.add(AckTracker::EVERYTHING);
+        let behind = queue.outbox.lock().await_queued(&tracker);
+        queue.wake.notify_one();
+        (behind == Behind::Awaited).then_some(tracker)
+    }
+
     /// Queues a whole key for one peer that lacks it and cannot get it through sync. Returns whether the
     /// queue had room.
     ///

@@ -13,9 +13,11 @@ impl Outbox {
     /// Registers `tracker` to be acknowledged when the peer has acknowledged everything now queued or in
     /// flight.
     pub(crate) fn await_all(&mut self, tracker: &Arc<AckTracker>) -> Behind {
-        if !self.is_all_queued() {
-            return Behind::Unknown;
-        }
+        if self.is_all_queued() { self.await_queued(tracker) } else { Behind::Unknown }
+    }
+
+    /// Like `await_all`, but ignores the writes that only sync can deliver.
+    pub(crate) fn await_queued(&mut self, tracker: &Arc<AckTracker>) -> Behind {
         // Batches are acknowledged in order, so waiting for the last key is enough.
         if let Some(last) = self.waiting.last().cloned() {
             self.waiters.add(&last, None, AckTracker::EVERYTHING, tracker);

@@ -12,7 +12,7 @@ use rumour_transport::{FrameReceiver, FrameSender, Peer, codec};
 use tokio::time::{Instant, sleep_until};
 
 use super::ack_timeout::AckTimeout;
-use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT};
+use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT, process};
 use super::messages::{Ack, ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
@@ -100,7 +100,7 @@ impl SendLoop<'_> {
                 && let Some(batch) = next_batch(replica, queue, link, limit)
             {
                 self.left = Some(began);
-                let cut = cut(replica, batch, TRANSFER_BYTES_LIMIT)?;
+                let cut = process(batch.bytes, || cut(replica, batch, TRANSFER_BYTES_LIMIT))?;
                 // Allow for the maximum skew, because stamps can be ahead of real time and then stand still
                 // while it catches up.
                 let oldest = began.checked_sub(ENCODED_AGE_MAX + replica.clock.max_skew()).unwrap_or(began);

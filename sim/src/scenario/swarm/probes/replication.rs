@@ -99,7 +99,10 @@ pub(super) async fn probe_read_repair(stage: &mut Stage) -> Checked {
     let is_latest = read.as_ref() == Some(&written[0].value) || stage.was_evicted(&key);
     require(is_latest, "quorum reads return the latest copy", || format!("{key} at {}", node_name(reader)))?;
     let rule = "a quorum read repairs the replicas that it found behind";
-    stage.within(rule, stage.trips(4), || stage.undelivered(&written)).await?;
+    // An earlier partition may have shrunk the congestion window to one packet, whose acknowledgement QUIC
+    // delays by 25 ms. Only the largest value needs several packets.
+    let further_packets = (stage.trips(1) + Duration::from_millis(25)) * (value_bytes / 1_400) as u32;
+    stage.within(rule, stage.trips(4) + further_packets, || stage.undelivered(&written)).await?;
     stage.cluster.join_sides();
     stage.within("queues drain", Duration::from_secs(2), || undrained(stage)).await?;
 

@@ -1,0 +1,110 @@
+//! Merging and comparing two states of a collection.
+
+use smallvec::SmallVec;
+
+use super::positions::field_of;
+use super::{Field, FieldName, Fields, Met, Payload};
+use crate::{Counter, DotSet, Lattice};
+
+impl<P: Payload> Fields<P> {
+    /// Merges another state or delta, calling `meets` for each put that loses to a concurrent put. Returns
+    /// whether anything changed.
+    pub fn merge(&mut self, other: &Self, mut meets: impl FnMut(Met<P>)) -> bool {
+        let mut changed = false;
+        let seen = std::mem::take(&mut self.seen);
+        for (name, theirs) in other.fields.iter() {
+            changed |= self.merge_element(name, theirs, (&seen, &other.seen), &mut meets);
+        }
+        // Two states of a long list agree on most elements, which then need not be decoded.
+        let differing = other.sequence().paired(self.sequence()).filter_map(|(theirs, ours)| {
+            let is_same =
+                ours.is_some_and(|ours| ours.stamp == theirs.stamp) && !self.is_in_table(theirs.name);
+            (!is_same && !other.is_in_table(theirs.name)).then_some(theirs)
+        });
+        for theirs in differing.collect::<SmallVec<[_; 2]>>() {
+            changed |= self.merge_element(theirs.name, &field_of(theirs), (&seen, &other.seen), &mut meets);
+        }
+        if !other.delta {
+            changed |= self.drop_removed(other) | self.delta;
+            self.settle();
+        }
+        self.seen = seen;
+        self.seen.join(&other.seen) | changed
+    }
+
+    fn merge_element(
+        &mut self,
+        name: &[u8],
+        theirs: &Field<P>,
+        (seen, their_seen): (&DotSet, &DotSet),
+        meets: &mut impl FnMut(Met<P>),
+    ) -> bool {
+        if theirs.is_empty() && !self.delta && !self.lists(name) {
+            return false;
+        }
+        // A delta may list an element that it knows to be removed.
+        let is_new = self.delta && !self.lists(name);
+        is_new
+            | self.edit(name, |field| {
+                field.join(seen, theirs, their_seen, |losing, winning| {
+                    meets(Met {
+                        name: name.into(),
+                        losing: losing.stamp,
+                        losing_value: losing.value.clone(),
+                        winning: winning.stamp,
+                        winning_value: winning.value.clone(),
+                    });
+                })
+            })
+    }
+
+    /// Removes the elements that the full state `other` has seen but does not list.
+    fn drop_removed(&mut self, other: &Self) -> bool {
+        let in_table = self.fields.iter().filter(|(name, field)| {
+            !other.lists(name) && field.puts.iter().any(|put| other.seen.contains(put.stamp.dot()))
+        });
+        let only_ours = self.sequence().paired(other.sequence()).filter(|(_, theirs)| theirs.is_none());
+        let plain = only_ours.map(|(ours, _)| ours).filter(|ours| {
+            other.seen.contains(ours.stamp.dot())
+                && !self.is_in_table(ours.name)
+                && !other.is_in_table(ours.name)
+        });
+        let removed: Vec<FieldName> =
+            in_table.map(|(name, _)| name.clone()).chain(plain.map(|ours| ours.name.into())).collect();
+        for name in &removed {
+            self.edit(name, |field| field.puts.retain(|put| !other.seen.contains(put.stamp.dot())));
+        }
+        !removed.is_empty()
+    }
+}
+
+impl<P: Payload> PartialEq for Fields<P> {
+    /// Compares the elements and the seen dots, ignoring element order.
+    fn eq(&self, other: &Self) -> bool {
+        let same = |name: &[u8], field: &Field<P>| {
+            other.listed(name).is_some_and(|theirs| {
+                field.counter.as_deref().is_none_or(Counter::is_empty)
+                    == theirs.counter.as_deref().is_none_or(Counter::is_empty)
+                    && (field.counter.as_deref().is_none_or(Counter::is_empty)
+                        || field.counter == theirs.counter)
+                    && field.puts.len() == theirs.puts.len()
+                    && field.puts.iter().all(|put| theirs.puts.contains(put))
+            })
+        };
+        self.delta == other.delta
+            && self.seen == other.seen
+            && self.listed_len() == other.listed_len()
+            && self.fields.iter().all(|(name, field)| same(name, field))
+            && self.plain().all(|element| same(element.name, &field_of(element)))
+    }
+}
+
+impl<P: Payload> Lattice for Fields<P> {
+    fn join(&mut self, other: &Self) -> bool {
+        self.merge(other, |_| {})
+    }
+
+    fn equivalent(&self, other: &Self) -> bool {
+        self == other
+    }
+}

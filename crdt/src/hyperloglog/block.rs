@@ -1,0 +1,70 @@
+//! A block of registers, and its two encodings as the value of a field.
+//!
+//! | length in bytes | encoding |
+//! | --- | --- |
+//! | 192 | dense: six bits for each register, least significant bit first |
+//! | less | sparse: one byte for the index and one for the value of each register that is not zero |
+
+use bytes::Bytes;
+
+pub(super) const BLOCK_REGISTERS: usize = 256;
+/// The length of the dense encoding.
+pub(super) const DENSE_BYTES: usize = BLOCK_REGISTERS * REGISTER_BITS / 8;
+const REGISTER_BITS: usize = 6;
+const REGISTER_MASK: u8 = (1 << REGISTER_BITS) - 1;
+
+/// Consecutive registers, each of which fits in six bits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Block(pub(super) [u8; BLOCK_REGISTERS]);
+
+impl Block {
+    pub(super) const ZERO: Self = Self([0; BLOCK_REGISTERS]);
+
+    pub(super) fn raise(&mut self, register: usize, value: u8) {
+        self.0[register] = self.0[register].max(value & REGISTER_MASK);
+    }
+
+    /// Takes the maximum of each register, and returns whether any changed.
+    pub(super) fn join(&mut self, other: &Self) -> bool {
+        let before = self.clone();
+        self.0.iter_mut().zip(other.0).for_each(|(ours, theirs)| *ours = theirs.max(*ours));
+        *self != before
+    }
+
+    /// Joins a block in either encoding. Any bytes are accepted, because a merge cannot refuse a put.
+    pub(super) fn join_encoded(&mut self, encoded: &[u8]) {
+        if encoded.len() != DENSE_BYTES {
+            for [register, value] in encoded.as_chunks().0 {
+                self.raise(usize::from(*register), *value);
+            }
+            return;
+        }
+        // Three bytes hold four registers.
+        for (group, [low, middle, high]) in encoded.as_chunks().0.iter().enumerate() {
+            let bits = u32::from_le_bytes([*low, *middle, *high, 0]);
+            for at in 0..4 {
+                self.raise(group * 4 + at, (bits >> (at * REGISTER_BITS)) as u8);
+            }
+        }
+    }
+
+    /// Returns the shorter encoding.
+    pub(super) fn encode(&self) -> Bytes {
+        let used = || (0..=u8::MAX).zip(self.0).filter(|(_, value)| *value > 0);
+        let sparse_bytes = 2 * used().count();
+        let mut encoded = Vec::with_capacity(sparse_bytes.min(DENSE_BYTES));
+        if sparse_bytes < DENSE_BYTES {
+            encoded.extend(used().flat_map(<[u8; 2]>::from));
+        } else {
+            self.write_dense(&mut encoded);
+        }
+        encoded.into()
+    }
+
+    pub(super) fn write_dense(&self, out: &mut Vec<u8>) {
+        for group in self.0.as_chunks::<4>().0 {
+            let bits = group.iter().rev().fold(0, |bits, value| bits << REGISTER_BITS | u32::from(*value));
+            out.extend_from_slice(&bits.to_le_bytes()[..3]);
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Compact storage for the elements of lists and streams, in the order of their names.
+//!
+//! A sequence knows nothing about merging. [`Fields`](crate::Fields) decides what it holds.
+
+mod chunk;
+mod iter;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use chunk::{CHUNK_BYTES_LIMIT, Chunk, record_bytes};
+pub use iter::ElementRange;
+
+use crate::Stamp;
+
+/// An element of a list or an entry of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Element<'a> {
+    /// The position, which identifies the element and sorts bytewise.
+    pub name: &'a [u8],
+    /// The stamp of the write that put the value.
+    pub stamp: Stamp,
+    /// The value.
+    pub value: &'a [u8],
+}
+
+/// Elements sorted by name. Operations at either end take constant time. Finding a name takes logarithmic
+/// time, and finding a rank sums the lengths of the chunks from the nearer end.
+///
+/// Clones share each chunk until one of them modifies it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sequence {
+    /// No chunk is empty.
+    chunks: VecDeque<Shared>,
+    len: usize,
+    chunk_bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Shared {
+    /// The chunk's length, which can be read without a cache miss.
+    len: usize,
+    chunk: Arc<Chunk>,
+}
+
+/// The place of an element, or the end: the start of the chunk after the last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Place {
+    chunk: usize,
+    within: usize,
+}
+
+/// The sequence of a value that has no positions.
+pub(crate) static EMPTY: Sequence = Sequence { chunks: VecDeque::new(), len: 0, chunk_bytes: 0 };
+
+impl Sequence {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn heap_bytes(&self) -> usize {
+        size_of::<Self>() + self.chunk_bytes
+    }
+
+    fn end(&self) -> Place {
+        Place { chunk: self.chunks.len(), within: 0 }
+    }
+
+    fn chunk(&self, at: usize) -> &Chunk {
+        &self.chunks[at].chunk
+    }
+
+    pub(crate) fn at(&self, place: Place) -> Option<Element<'_>> {
+        self.chunks.get(place.chunk).map(|shared| shared.chunk.at(place.within))
+    }
+
+    /// Returns the place of the first element whose name does not satisfy `is_before`.
+    pub(crate) fn place(&self, is_before: impl Fn(&[u8]) -> bool) -> Place {
+        let (Some(first), Some(last)) = (self.chunks.front(), self.chunks.back()) else { return self.end() };
+        let ends_before = |shared: &Shared| is_before(shared.chunk.name(shared.len - 1));
+        if !is_before(first.chunk.name(0)) {
+            return Place::default();
+        } else if ends_before(last) {
+            return self.end();
+        }
+        let chunk = match is_before(last.chunk.name(0)) {
+            true => self.chunks.len() - 1,
+            false if !ends_before(first) => 0,
+            false => self.chunks.partition_point(ends_before),
+        };
+        Place { chunk, within: self.chunk(chunk).partition_point(is_before) }
+    }
+
+    /// Returns the place that `name` has or would get, and the element if it is present.
+    pub(crate) fn find(&self, name: &[u8]) -> (Place, Option<Element<'_>>) {
+        let place = self.place(|other| other < name);
+        (place, self.at(place).filter(|element| element.name == name))
+    }
+
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Element<'_>> {
+        self.find(name).1
+    }
+
+    /// Returns the place of the element with this rank, or the end if there is none.
+    pub(crate) fn place_of_rank(&self, rank: usize) -> Place {
+        let chunks = self.chunks.iter().enumerate();
+        if rank < self.len / 2 {
+            let mut within = rank;
+            for (chunk, shared) in chunks {
+                if within < shared.len {
+                    return Place { chunk, within };
+                }
+                within -= shared.len;
+            }
+        } else if rank < self.len {
+            let mut start = self.len;
+            for (chunk, shared) in chunks.rev() {
+                start -= shared.len;
+                if start <= rank {
+                    return Place { chunk, within: rank - start };
+                }
+            }
+        }
+        self.end()
+    }
+
+    /// Returns the number of elements before `place`.
+    pub(crate) fn rank(&self, place: Place) -> usize {
+        self.chunks.range(..place.chunk).map(|shared| shared.len).sum::<usize>() + place.within
+    }
+
+    pub(crate) fn between(&self, places: Range<Place>) -> ElementRange<'_> {
+        ElementRange::new(self, places)
+    }
+
+    pub(crate) fn iter(&self) -> ElementRange<'_> {
+        self.between(Place::default()..self.end())
+    }
+
+    /// Iterates over all elements, each with the element of the same name in `other`. A run of names that both
+    /// have is compared without searching.
+    pub(crate) fn paired<'a, 'b>(
+        &'a self,
+        other: &'b Self,
+    ) -> impl Iterator<Item = (Element<'a>, Option<Element<'b>>)> {
+        let mut ahead = other.iter();
+        self.iter().map(move |ours| {
+            let next = ahead.next().filter(|theirs| theirs.name == ours.name);
+            let search = || {
+                let (place, found) = other.find(ours.name);
+                ahead = other.between(place..other.end());
+                found.and_then(|_| ahead.next())
+            };
+            (ours, next.or_else(search))
+        })
+    }
+
+    /// Inserts an element at the place that [`find`](Self::find) returned for its name.
+    pub(crate) fn insert(&mut self, Place { chunk: at, within }: Place, element: Element<'_>) {
+        let bytes = record_bytes(element);
+        let is_push = within == 0 && (at == 0 || at == self.chunks.len());
+        let has_room = |at: usize| self.chunks.get(at).is_some_and(|shared| shared.chunk.has_room(bytes));
+        if within == 0 && at > 0 && has_room(at - 1) {
+            self.change(at - 1, |chunk| chunk.insert(chunk.len(), element, is_push));
+        } else if has_room(at) {
+            self.change(at, |chunk| chunk.insert(within, element, is_push));
+        } else if within == 0 {
+            for full in at.saturating_sub(1)..self.chunks.len().min(at + 1) {
+                // Shrinking a shared chunk would copy it, and it may hold a large value.
+                if Arc::strong_count(&self.chunks[full].chunk) == 1 {
+                    self.change(full, Chunk::shrink);
+                }
+            }
+            self.insert_chunk(at, Chunk::of([element].into_iter()));
+        } else {
+            let old = self.remove_chunk(at);
+            let (before, after) = (old.elements(0..within), old.elements(within..old.len()));
+            if old.live_bytes() + bytes <= CHUNK_BYTES_LIMIT {
+                self.insert_chunk(at, Chunk::of(before.chain([element]).chain(after)));
+            } else {
+                self.insert_chunk(at, Chunk::of(before));
+                self.insert_chunk(at + 1, Chunk::of(after));
+                self.insert(Place { chunk: at + 1, within: 0 }, element);
+                self.join_if_small(at + 1);
+                self.join_if_small(at.saturating_sub(1));
+            }
+        }
+    }
+
+    /// Removes the element at `place`.
+    pub(crate) fn remove(&mut self, Place { chunk: at, within }: Place) {
+        let is_inner = at > 0 && at + 1 < self.chunks.len();
+        if self.chunks[at].len == 1 {
+            self.remove_chunk(at);
+            if self.chunks.capacity() / 4 > self.chunks.len().max(4) {
+                self.chunks.shrink_to(2 * self.chunks.len());
+            }
+        } else {
+            self.change(at, |chunk| {
+                chunk.remove(within);
+                // A chunk at an end is usually about to be emptied, so it is compacted late.
+                let is_sparse = match is_inner {
+                    true => chunk.unused_bytes() > chunk.live_bytes() / 8,
+                    false => chunk.dead_bytes() > chunk.live_bytes().max(512),
+                };
+                if is_sparse {
+                    *chunk = chunk.compacted();
+                }
+            });
+        }
+        if is_inner {
+            self.join_if_small(at);
+            self.join_if_small(at - 1);
+        }
+    }
+
+    /// Joins chunk `at` with the next one if together they fill at most half a chunk.
+    fn join_if_small(&mut self, at: usize) {
+        if at + 1 < self.chunks.len()
+            && self.chunk(at).live_bytes() + self.chunk(at + 1).live_bytes() <= CHUNK_BYTES_LIMIT / 2
+        {
+            let next = self.remove_chunk(at + 1);
+            self.change(at, |chunk| {
+                *chunk = Chunk::of(chunk.elements(0..chunk.len()).chain(next.elements(0..next.len())));
+            });
+        }
+    }
+
+    /// Modifies a chunk, copying it first if it is shared.
+    fn change(&mut self, at: usize, change: impl FnOnce(&mut Chunk)) {
+        let shared = &mut self.chunks[at];
+        self.len -= shared.len;
+        self.chunk_bytes -= shared.chunk.heap_bytes();
+        change(Arc::make_mut(&mut shared.chunk));
+        shared.len = shared.chunk.len();
+        self.len += shared.len;
+        self.chunk_bytes += shared.chunk.heap_bytes();
+    }
+
+    fn insert_chunk(&mut self, at: usize, chunk: Chunk) {
+        self.len += chunk.len();
+        self.chunk_bytes += chunk.heap_bytes();
+        self.chunks.insert(at, Shared { len: chunk.len(), chunk: Arc::new(chunk) });
+    }
+
+    fn remove_chunk(&mut self, at: usize) -> Arc<Chunk> {
+        let Shared { len, chunk } =
+            self.chunks.remove(at).unwrap_or_else(|| unreachable!("the chunk exists"));
+        self.len -= len;
+        self.chunk_bytes -= chunk.heap_bytes();
+        chunk
+    }
+}

@@ -1,0 +1,55 @@
+use std::collections::BTreeMap;
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+
+type Model = BTreeMap<[u8; 4], Vec<u8>>;
+
+fn assert_holds(sequence: &Sequence, model: &Model) {
+    let expected = || model.iter().map(|(name, value)| Element { name, stamp: Stamp::ZERO, value });
+    assert!(sequence.iter().eq(expected()) && sequence.iter().rev().eq(expected().rev()));
+    assert_eq!((sequence.len(), sequence.iter().count()), (model.len(), model.len()));
+    for (rank, element) in expected().enumerate().step_by(7) {
+        let place = sequence.place_of_rank(rank);
+        assert_eq!((sequence.find(element.name), sequence.rank(place)), ((place, Some(element)), rank));
+        assert_eq!(sequence.between(place..sequence.end()).count(), model.len() - rank);
+    }
+    let chunks = || sequence.chunks.iter().map(|shared| &shared.chunk);
+    assert_eq!(sequence.chunk_bytes, chunks().map(|chunk| chunk.heap_bytes()).sum::<usize>());
+    assert!(chunks().all(|chunk| chunk.len() == 1 || chunk.len() > 1 && chunk.has_room(0)));
+}
+
+/// The sequence grows to many chunks and shrinks again, at its ends and in the middle.
+#[test]
+fn sequence_matches_btree_map_and_clones_stay_unchanged() {
+    const STEPS: u32 = 40_000;
+    let mut rng = SmallRng::seed_from_u64(1);
+    let (mut sequence, mut model, mut copies) = (Sequence::default(), Model::new(), Vec::new());
+    for step in 0..STEPS {
+        let name = match rng.random_range(0..4) {
+            0 => STEPS - step,
+            1 => 2 * STEPS + step,
+            _ => rng.random_range(0..3 * STEPS),
+        };
+        let name = name.to_be_bytes();
+        if rng.random_range(0..STEPS) < step {
+            let nearest = model.range(name..).next().or(model.last_key_value()).map(|(name, _)| *name);
+            if let Some(name) = nearest {
+                sequence.remove(sequence.find(&name).0);
+                model.remove(&name);
+            }
+        } else if let (place, None) = sequence.find(&name) {
+            let len = rng.random_range(0..if step % 100 == 0 { 70_000 } else { 200 });
+            let value = vec![step as u8; len];
+            sequence.insert(place, Element { name: &name, stamp: Stamp::ZERO, value: &value });
+            model.insert(name, value);
+        }
+        if step % 3_000 == 0 {
+            copies.push((sequence.clone(), model.clone()));
+        }
+    }
+    assert!(copies.iter().any(|(copy, _)| copy.chunks.len() > 100));
+    copies.iter().chain([&(sequence, model)]).for_each(|(copy, model)| assert_holds(copy, model));
+}

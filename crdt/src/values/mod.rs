@@ -1,0 +1,108 @@
+//! The types that are stored as [`Data::Values`](crate::Data::Values), and the names that tell them apart.
+//!
+//! | name | type |
+//! | --- | --- |
+//! | empty | multi-value register |
+//! | `l` and one or more pairs of a signed time and an actor | an element of a list |
+//! | `s`, an entry ID and an actor | an entry of a stream |
+//! | `m` | the metadata of a stream |
+//! | `h` and an index | a field of a HyperLogLog |
+//!
+//! The types share one variant so that a node that knows only registers can merge, sync and save them.
+
+mod hyperloglog;
+mod list;
+mod stream;
+
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{Fields, Kind};
+pub use hyperloglog::HyperLogLog;
+pub use list::{List, Position};
+pub use stream::{Stream, StreamId};
+
+/// The type of value that a key holds. Unlike [`Kind`], it distinguishes lists, streams and HyperLogLogs from
+/// multi-value registers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ValueType {
+    /// A byte string or a counter.
+    String,
+    /// A set.
+    Set,
+    /// A sorted set.
+    SortedSet,
+    /// A map of fields.
+    Map,
+    /// A multi-value register.
+    Values,
+    /// A list.
+    List,
+    /// A stream.
+    Stream,
+    /// A HyperLogLog.
+    HyperLogLog,
+}
+
+impl ValueType {
+    /// Returns the kind under which values of this type are stored and replicated.
+    pub const fn kind(self) -> Kind {
+        match self {
+            Self::String => Kind::String,
+            Self::Set => Kind::Set,
+            Self::SortedSet => Kind::SortedSet,
+            Self::Map => Kind::Map,
+            Self::Values | Self::List | Self::Stream | Self::HyperLogLog => Kind::Values,
+        }
+    }
+
+    /// Derives the type of [`Data::Values`](crate::Data::Values) from its names.
+    ///
+    /// If nodes wrote different types concurrently, the first of stream, list, HyperLogLog and register that
+    /// has an element is visible. The other elements are hidden until it is emptied.
+    pub fn of(fields: &Fields<Bytes>) -> Self {
+        let last = fields.sequence().iter().next_back();
+        if last.is_some_and(|last| stream::is_entry(last.name)) || fields.get(Stream::METADATA, 0).is_some() {
+            Self::Stream
+        } else if last.is_some() {
+            Self::List
+        } else if fields.iter(0).any(|(name, _)| hyperloglog::is_field(name)) {
+            Self::HyperLogLog
+        } else {
+            Self::Values
+        }
+    }
+}
+
+impl From<Kind> for ValueType {
+    /// [`Kind::Values`] stands for a multi-value register.
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::String => Self::String,
+            Kind::Values => Self::Values,
+            Kind::Set => Self::Set,
+            Kind::SortedSet => Self::SortedSet,
+            Kind::Map => Self::Map,
+        }
+    }
+}
+
+impl fmt::Display for ValueType {
+    /// Writes the name of the type in words.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::List => f.write_str("list"),
+            Self::Stream => f.write_str("stream"),
+            Self::HyperLogLog => f.write_str("HyperLogLog"),
+            _ => self.kind().fmt(f),
+        }
+    }
+}
+
+/// Returns whether a name belongs to an element of a list or to an entry of a stream.
+pub(crate) fn is_position(name: &[u8]) -> bool {
+    list::is_element(name) || stream::is_entry(name)
+}

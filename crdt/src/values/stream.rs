@@ -1,0 +1,92 @@
+//! Streams. The contents of their entries and of their metadata are opaque here.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+
+use super::ValueType;
+use crate::{ActorId, Element, ElementRange, Field, Fields, Put};
+
+const PREFIX: u8 = b's';
+/// The size of the prefix, an ID and an actor.
+const NAME_BYTES: usize = 25;
+
+/// A read-only view of a stream. Entries are ordered by ID. Entries that different nodes added concurrently may
+/// have the same ID, and are then ordered by actor.
+#[derive(Clone, Copy, Debug)]
+pub struct Stream<'a> {
+    fields: &'a Fields<Bytes>,
+}
+
+/// The ID of an entry of a stream.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct StreamId {
+    /// The first part, which is usually a time in Unix milliseconds.
+    pub ms: u64,
+    /// The second part, which orders entries with the same first part.
+    pub seq: u64,
+}
+
+impl<'a> Stream<'a> {
+    /// The name of the metadata field. A stream that has only this field exists and is empty.
+    pub const METADATA: &'static [u8] = b"m";
+
+    /// Returns the stream that `fields` holds, or `None` if it has another type.
+    pub fn of(fields: &'a Fields<Bytes>) -> Option<Self> {
+        (ValueType::of(fields) == ValueType::Stream).then_some(Self { fields })
+    }
+
+    /// Returns the number of entries.
+    pub fn len(self) -> usize {
+        // The hidden elements of a concurrently created list come first.
+        let sequence = self.fields.sequence();
+        sequence.len() - sequence.rank(sequence.place(|name| !is_entry(name)))
+    }
+
+    /// Returns whether there are no entries.
+    pub fn is_empty(self) -> bool {
+        self.len() == 0
+    }
+
+    /// Iterates over all entries. [`StreamId::of`] returns the ID of an entry.
+    pub fn iter(self) -> ElementRange<'a> {
+        self.range(StreamId::MIN..=StreamId::MAX)
+    }
+
+    /// Iterates over the entries with these IDs.
+    pub fn range(self, ids: RangeInclusive<StreamId>) -> ElementRange<'a> {
+        let (first, last) = (ids.start().name(ActorId::new(0)), ids.end().name(ActorId::new(u64::MAX)));
+        let sequence = self.fields.sequence();
+        sequence.between(sequence.place(|name| *name < first[..])..sequence.place(|name| *name <= last[..]))
+    }
+
+    /// Returns all concurrent puts of the metadata, in unspecified order.
+    pub fn metadata(self) -> &'a [Put<Bytes>] {
+        self.fields.get(Self::METADATA, 0).map_or(&[], Field::puts)
+    }
+}
+
+impl StreamId {
+    /// The lowest ID.
+    pub const MIN: Self = Self { ms: 0, seq: 0 };
+    /// The highest ID.
+    pub const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
+
+    /// Returns the ID of an entry of a stream.
+    pub fn of(entry: Element<'_>) -> Self {
+        let word =
+            |at: usize| entry.name.get(at..).and_then(<[u8]>::first_chunk).copied().unwrap_or_default();
+        Self { ms: u64::from_be_bytes(word(1)), seq: u64::from_be_bytes(word(9)) }
+    }
+
+    /// Returns the name of the entry that `actor` adds under this ID.
+    pub fn name(self, actor: ActorId) -> [u8; NAME_BYTES] {
+        let mut name = [PREFIX; NAME_BYTES];
+        name[1..].copy_from_slice([self.ms, self.seq, actor.get()].map(u64::to_be_bytes).as_flattened());
+        name
+    }
+}
+
+pub(super) fn is_entry(name: &[u8]) -> bool {
+    name.len() == NAME_BYTES && name[0] == PREFIX
+}

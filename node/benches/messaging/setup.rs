@@ -1,0 +1,146 @@
+//! Starts the two systems, applies a load to them in turn, and turns the rounds into rows.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use crate::Args;
+use crate::support::interrupt;
+use crate::support::load::Load;
+use crate::support::peers::{Fleet, Peer, Size};
+use crate::support::protocol::{Batch, Digits, Protocol, Request};
+use crate::support::report::{Goal, Pair, Row};
+
+pub(crate) const CONNECTIONS: usize = 50;
+pub(crate) const PIPELINE: usize = 16;
+
+/// Returns the content of every value, job and message.
+pub(crate) fn payload() -> String {
+    "v".repeat(100)
+}
+
+pub(crate) struct Setup<'a> {
+    pub(crate) args: &'a Args,
+    pub(crate) rumour: PathBuf,
+    valkey: Peer,
+    /// How long a rate is measured in each round.
+    pub(crate) window: Duration,
+}
+
+/// The running servers of rumour or of Valkey.
+pub(crate) struct System {
+    peer: Peer,
+    pub(crate) fleet: Fleet,
+}
+
+/// The number of nodes, and the number of copies that Valkey waits for after each pipeline. Rumour waits for
+/// all copies of a routed write without being asked.
+#[derive(Clone, Copy)]
+pub(crate) struct Layout {
+    pub(crate) nodes: usize,
+    pub(crate) awaited_copies: usize,
+    pub(crate) label: &'static str,
+}
+
+impl Layout {
+    pub(crate) const SINGLE: Self = Self { nodes: 1, awaited_copies: 1, label: "1 node" };
+    pub(crate) const REPLICATED: Self = Self { nodes: 3, awaited_copies: 1, label: "3 nodes" };
+    pub(crate) const AWAITED: Self = Self { nodes: 3, awaited_copies: 3, label: "3 nodes, WAIT 2" };
+    pub(crate) const ALL: [Self; 3] = [Self::SINGLE, Self::REPLICATED, Self::AWAITED];
+}
+
+impl<'a> Setup<'a> {
+    pub(crate) fn new(args: &'a Args, valkey: Peer) -> Result<Self> {
+        let rumour = args.rumour.canonicalize().with_context(|| args.rumour.display().to_string())?;
+        let window = Duration::try_from_secs_f64(args.seconds).context("--seconds is not a duration")?;
+        Ok(Self { args, rumour, valkey, window })
+    }
+
+    /// Starts rumour with `rumour_args`, and Valkey. Every server holds a copy of each key.
+    pub(crate) fn start(&self, layout: Layout, rumour_args: &[&str]) -> Result<[System; 2]> {
+        let size = Size { nodes: layout.nodes, replicas: layout.nodes, bytes: 0, limit_bytes: None };
+        Ok([
+            System { peer: Peer::Rumour, fleet: Fleet::start_rumour(&self.rumour, size, rumour_args)? },
+            System { peer: self.valkey, fleet: Fleet::start(self.valkey, size)? },
+        ])
+    }
+
+    /// Measures the systems in turn, so that background activity on the machine affects both alike. Returns
+    /// the rounds of each figure that `measure` returns.
+    pub(crate) fn alternate<const FIGURES: usize>(
+        &self,
+        [rumour, valkey]: &[System; 2],
+        measure: impl Fn(&System) -> Result<[f64; FIGURES]>,
+    ) -> Result<[Rounds; FIGURES]> {
+        let mut rounds = Vec::new();
+        for _ in 0..self.args.rounds {
+            rounds.push([measure(rumour)?, measure(valkey)?]);
+        }
+        let figure = |at: usize| rounds.iter().map(|round| round.map(|figures| figures[at])).collect();
+        Ok(std::array::from_fn(|at| Rounds(figure(at))))
+    }
+}
+
+impl System {
+    /// Encodes one pipeline, which for Valkey ends with `WAIT` if the layout requires it.
+    pub(crate) fn batch(&self, layout: Layout, requests: impl Iterator<Item = Request>) -> Batch {
+        Batch::new(Protocol::Redis, requests, self.peer.end(layout.awaited_copies).as_deref())
+    }
+
+    /// Repeats `batch` for the time `lasts`, or else until every key has been sent. Returns the requests per
+    /// second, once replication has finished and cannot slow down the next measurement.
+    pub(crate) fn rate(
+        &self,
+        addr: SocketAddr,
+        connections: usize,
+        batch: Batch,
+        keys: &[Digits],
+        lasts: Option<Duration>,
+    ) -> Result<f64> {
+        interrupt::check()?;
+        let (protocol, batches) = (Protocol::Redis, &[batch]);
+        let load = Load {
+            addr,
+            protocol,
+            may_miss: false,
+            prelude: None,
+            connections,
+            threads: 1,
+            batches,
+            keys,
+            lasts,
+        };
+        let outcome = load.run().with_context(|| self.peer.name())?;
+        self.fleet.settle()?;
+        Ok(outcome.requests as f64 / outcome.took.as_secs_f64())
+    }
+}
+
+/// One figure of rumour and of Valkey, for each round.
+pub(crate) struct Rounds(pub(crate) Vec<[f64; 2]>);
+
+impl Rounds {
+    pub(crate) fn medians(&self) -> Pair<f64> {
+        let [rumour, valkey] = [0, 1].map(|system| self.spread(|round| round[system])[1]);
+        Pair { rumour, valkey: Some(valkey) }
+    }
+
+    /// Returns a row with the medians, and a row with the median ratio, to which `goal` applies.
+    pub(crate) fn rows(&self, label: String, decimals: usize, goal: Goal) -> [Row; 2] {
+        let [lowest, median, highest] = self.spread(|[rumour, valkey]| rumour / valkey);
+        let ratio = format!("  ratio to Valkey ({lowest:.2} to {highest:.2})");
+        [
+            Row::new(label, self.medians(), decimals, Goal::None),
+            Row::new(ratio, Pair::rumour_only(median), 2, goal),
+        ]
+    }
+
+    /// Returns the minimum, median and maximum over the rounds.
+    fn spread(&self, figure: impl Fn([f64; 2]) -> f64) -> [f64; 3] {
+        let mut sorted: Vec<f64> = self.0.iter().copied().map(figure).collect();
+        sorted.sort_by(f64::total_cmp);
+        [0, sorted.len() / 2, sorted.len() - 1].map(|at| sorted[at])
+    }
+}

@@ -1,0 +1,128 @@
+//! The table of figures and goals.
+
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+use clap::ValueEnum;
+
+use super::interrupt;
+use super::table::print_aligned;
+
+/// A result for rumour, and for Valkey if it is installed and the measurement applies to it.
+pub(crate) struct Pair<T> {
+    pub(crate) rumour: T,
+    pub(crate) valkey: Option<T>,
+}
+
+impl<T> Pair<T> {
+    pub(crate) fn rumour_only(rumour: T) -> Self {
+        Self { rumour, valkey: None }
+    }
+
+    pub(crate) fn map<U>(&self, convert: impl Fn(&T) -> U) -> Pair<U> {
+        Pair { rumour: convert(&self.rumour), valkey: self.valkey.as_ref().map(convert) }
+    }
+}
+
+/// The target for rumour's figure.
+#[derive(Clone, Copy)]
+pub(crate) enum Goal {
+    /// The figure is only for information.
+    None,
+    Zero,
+    AtMost(f64),
+    AtLeast(f64),
+    AtLeastValkey,
+}
+
+pub(crate) struct Row {
+    label: String,
+    figures: Pair<f64>,
+    decimals: usize,
+    goal: Goal,
+}
+
+impl Row {
+    pub(crate) fn new(label: impl Into<String>, figures: Pair<f64>, decimals: usize, goal: Goal) -> Self {
+        Self { label: label.into(), figures, decimals, goal }
+    }
+
+    /// Creates a row for events that should never happen.
+    pub(crate) fn never(label: impl Into<String>, counts: &Pair<u64>) -> Self {
+        Self::new(label, counts.map(|count| *count as f64), 0, Goal::Zero)
+    }
+
+    fn is_met(&self) -> Option<bool> {
+        let Pair { rumour, valkey } = self.figures;
+        match self.goal {
+            Goal::None => None,
+            Goal::Zero => Some(rumour == 0.0),
+            Goal::AtMost(limit) => Some(rumour <= limit),
+            Goal::AtLeast(limit) => Some(rumour >= limit),
+            Goal::AtLeastValkey => valkey.map(|valkey| rumour >= valkey),
+        }
+    }
+
+    fn cells(&self, scenario: &str) -> Vec<String> {
+        let show = |figure: f64| format!("{figure:.*}", self.decimals);
+        let goal = match self.goal {
+            Goal::None => String::new(),
+            Goal::Zero => "0".to_owned(),
+            Goal::AtMost(limit) => format!("≤ {}", show(limit)),
+            Goal::AtLeast(limit) => format!("≥ {}", show(limit)),
+            Goal::AtLeastValkey => "≥ Valkey".to_owned(),
+        };
+        let met = self.is_met().map_or("", |is_met| if is_met { "yes" } else { "NO" });
+        let Pair { rumour, valkey } = self.figures.map(|figure| show(*figure));
+        vec![
+            scenario.to_owned(),
+            self.label.clone(),
+            rumour,
+            valkey.unwrap_or_default(),
+            goal,
+            met.to_owned(),
+        ]
+    }
+}
+
+/// The rows of each scenario that ran, and the names of those that failed.
+pub(crate) struct Results {
+    measured: Vec<(String, Vec<Row>)>,
+    failed: Vec<String>,
+}
+
+/// Runs the scenarios in `only`, or all if it is empty. A scenario that fails does not stop the others.
+pub(crate) fn measure<S: ValueEnum>(only: &[S], run: impl Fn(&S) -> Result<Vec<Row>>) -> Result<Results> {
+    let (mut measured, mut failed) = (Vec::new(), Vec::new());
+    for scenario in if only.is_empty() { S::value_variants() } else { only } {
+        let name = scenario.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
+        let started = Instant::now();
+        let outcome = run(scenario);
+        interrupt::check()?;
+        match outcome {
+            Ok(rows) => {
+                eprintln!("{name}: measured in {:.0?}", started.elapsed());
+                measured.push((name, rows));
+            }
+            Err(error) => {
+                eprintln!("{name}: {error:#}");
+                failed.push(name);
+            }
+        }
+    }
+    Ok(Results { measured, failed })
+}
+
+impl Results {
+    /// Prints the table, and then fails if a scenario did. `rumour` and `valkey` are the titles of their columns.
+    pub(crate) fn print(&self, rumour: &str, valkey: &str) -> Result<()> {
+        let Self { measured, failed } = self;
+        let mut lines = vec![["row", "figure", rumour, valkey, "goal", "met"].map(str::to_owned).to_vec()];
+        lines.extend(measured.iter().flat_map(|(name, rows)| rows.iter().map(|row| row.cells(name))));
+        print_aligned(&lines);
+        let goals: Vec<bool> = measured.iter().flat_map(|(_, rows)| rows).filter_map(Row::is_met).collect();
+        println!("\nGoals met: {} of {}.", goals.iter().filter(|is_met| **is_met).count(), goals.len());
+        ensure!(failed.is_empty(), "could not measure: {}", failed.join(", "));
+        Ok(())
+    }
+}

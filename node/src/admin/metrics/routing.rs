@@ -1,0 +1,36 @@
+//! Metrics for routing. They appear once any node has routed a command.
+
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::registry::Registry;
+
+use super::health::gauge;
+use crate::report::status::RoutingStatus;
+
+pub(super) fn register(registry: &mut Registry, status: &RoutingStatus) {
+    for (name, help, value) in [
+        ("routing_primary_slots", "Slots whose primary is this node", status.slots as f64),
+        (
+            "routing_one_primary",
+            "1 if one node is the primary of all keys, 0 if each slot has its own",
+            f64::from(status.has_one_primary),
+        ),
+        (
+            "routing_lagging_peers",
+            "Connected members that routed commands do not wait for",
+            status.lagging.len() as f64,
+        ),
+    ] {
+        gauge(registry, name, help, Some(value));
+    }
+    for (name, help, count) in [
+        ("routing_forwarded", "Requests of this node's clients that another node executed", status.forwarded),
+        (
+            "routing_unanswered",
+            "Batches of forwarded requests whose primary did not reply",
+            status.unanswered,
+        ),
+        ("routing_spanning", "Requests executed here whose keys have different primaries", status.spanning),
+    ] {
+        registry.register(name, help, ConstCounter::new(count));
+    }
+}

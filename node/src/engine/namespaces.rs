@@ -1,0 +1,110 @@
+//! The settings and statistics of namespaces.
+
+use std::sync::Arc;
+
+use super::Engine;
+use crate::caching::namespace::{Counted, NamespaceSettings, NamespaceStats};
+use crate::error::CacheError;
+
+impl Engine {
+    /// Counts a lookup of `key`, if this handle counts lookups.
+    pub(super) fn looked(&self, key: &[u8], is_there: impl FnOnce() -> bool) {
+        if let Some(is_there) = self.lookups.as_ref().and_then(|lookups| lookups.looked(is_there)) {
+            self.count_lookup(key, is_there);
+        }
+    }
+
+    /// Counts a lookup for the namespace of its key.
+    #[inline]
+    pub(crate) fn count_lookup(&self, key: &[u8], is_there: bool) {
+        self.inner.namespaces.now().count(key, if is_there { Counted::Hit } else { Counted::Miss });
+    }
+
+    /// Counts an event for the namespace of `key`.
+    pub(crate) fn count(&self, key: &[u8], what: Counted) {
+        self.inner.namespaces.now().count(key, what);
+    }
+
+    /// Counts a value that a typed cache has encoded, with its sizes before and after compression.
+    pub(crate) fn count_encoded(&self, key: &[u8], encoded_bytes: usize, stored_bytes: usize) {
+        self.inner.namespaces.now().count_encoded(key, encoded_bytes, stored_bytes);
+    }
+
+    /// Returns the name and statistics of the namespace of `key`.
+    pub(crate) fn namespace(&self, key: &[u8]) -> (Arc<str>, NamespaceStats) {
+        (self.inner.namespaces.now().of(key), self.inner.namespaces.now().stats(key))
+    }
+
+    /// Creates a namespace, or replaces the settings of the namespace with the same name.
+    ///
+    /// # Errors
+    /// [`CacheError::InvalidNamespace`]. On error, nothing changes.
+    pub(crate) fn set_namespace(&self, settings: NamespaceSettings) -> Result<(), CacheError> {
+        self.check_no_source(&settings.name, &settings.prefix)?;
+        self.change_namespaces(|all| match all.iter_mut().find(|one| one.name == settings.name) {
+            Some(present) => *present = settings,
+            None => all.push(settings),
+        })?;
+        self.inner.apply_namespace_limits();
+        Ok(())
+    }
+
+    /// Enables loading for the keys with this prefix, if necessary in a new namespace called `name`.
+    #[cfg(feature = "tower")]
+    pub(crate) fn enable_loading(&self, name: &str, prefix: &str) -> Result<(), CacheError> {
+        if self.load_within(prefix.as_bytes()).is_ok() {
+            return Ok(());
+        }
+        self.change_namespaces(|all| crate::caching::namespace::enable_loading(all, name, prefix))
+    }
+
+    /// Removes a namespace, so that its keys follow the same rules as other keys. Returns whether it existed.
+    ///
+    /// # Errors
+    /// [`CacheError::InvalidNamespace`] if it has a source.
+    pub(crate) fn remove_namespace(&self, name: &str) -> Result<bool, CacheError> {
+        self.check_no_source(name, "")?;
+        self.change_namespaces(|all| {
+            let before = all.len();
+            all.retain(|one| one.name != name);
+            all.len() < before
+        })
+    }
+
+    /// Fails if the namespace overlaps one with a source. A key must not gain or lose a source while the node
+    /// runs, because writes to the source may be in flight.
+    fn check_no_source(&self, name: &str, prefix: &str) -> Result<(), CacheError> {
+        let present =
+            self.inner.namespaces.settings().into_iter().find(|one| one.name == name).map(|one| one.prefix);
+        let prefixes = [prefix, &present.unwrap_or_default()];
+        match self
+            .inner
+            .attached
+            .iter()
+            .find(|source| prefixes.iter().any(|prefix| prefix.starts_with(&source.prefix)))
+        {
+            Some(source) => Err(CacheError::InvalidNamespace {
+                problem: format!(
+                    "the namespace {:?} has a source: changing the rules of its keys requires a restart",
+                    source.namespace
+                ),
+            }),
+            None => Ok(()),
+        }
+    }
+
+    fn change_namespaces<R>(
+        &self,
+        change: impl FnOnce(&mut Vec<NamespaceSettings>) -> R,
+    ) -> Result<R, CacheError> {
+        let changed = self.inner.namespaces.change(change);
+        // Keys that were evicted under a limit that no longer exists must be fetched again.
+        self.inner.request_repairs();
+        changed.map_err(|problem| CacheError::InvalidNamespace { problem })
+    }
+
+    /// Returns the settings of every namespace.
+    pub(crate) fn namespace_settings(&self) -> Vec<NamespaceSettings> {
+        self.inner.namespaces.settings()
+    }
+}

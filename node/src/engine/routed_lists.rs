@@ -1,0 +1,294 @@
+//! The list operations of the embedding API. Like the list commands of the Redis port, they are executed at most
+//! once, by the key's primary, between two replication barriers.
+
+use std::iter::once;
+use std::ops::Range;
+
+use bytes::Bytes;
+use rumour_crdt::{Selection, ValueType};
+use rumour_transport::{NodeId, Peer, codec};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{Access, End, Engine, Levels, check_value};
+use crate::base::consistency::{Consistency, Tally};
+use crate::base::worker;
+use crate::cluster::slot::slot_of;
+use crate::error::CacheError;
+use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ListOperation {
+    pub(crate) key: Bytes,
+    pub(crate) change: ListChange,
+    /// Whether the caller waits for the key's next change if the list is empty.
+    pub(crate) is_blocking: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ListChange {
+    PushFront(Bytes),
+    PushBack(Bytes),
+    PopFront,
+    PopBack,
+    /// Moves the first element to the back of the list under this key.
+    MoveTo(Bytes),
+    /// Removes the first `limit` elements that equal `value`.
+    Remove {
+        value: Bytes,
+        limit: u32,
+    },
+    /// Keeps only the elements with these ranks.
+    Trim(Range<u32>),
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ListReply {
+    /// The length after a push, or the number of elements that a removal or a trim has removed.
+    pub(crate) count: usize,
+    /// The element that was popped or moved.
+    pub(crate) element: Option<Bytes>,
+}
+
+type ListResult = Result<ListReply, CacheError>;
+
+impl ListOperation {
+    fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        let destination = if let ListChange::MoveTo(key) = &self.change { Some(&key[..]) } else { None };
+        once(&self.key[..]).chain(destination)
+    }
+}
+
+impl Engine {
+    /// Has an operation executed by the primary of its key.
+    pub(crate) async fn change_list(&self, operation: &ListOperation) -> ListResult {
+        let _span = self.span(&operation.key, Access::Write);
+        let (routing, deadline) = (self.routing(), Instant::now() + HOLD_LIMIT);
+        while Instant::now() < deadline {
+            self.check_list_operation(operation)?;
+            if let Some(result) = self.execute_as_primary(operation).await {
+                return result;
+            }
+            routing.barrier().await;
+            match routing.primary(slot_of(&operation.key)) {
+                Primary::Here(_) => continue,
+                Primary::Other(primary) => {
+                    if let Some(result) = self.forward_to(&primary, operation).await {
+                        return result;
+                    }
+                }
+                Primary::Undecided => {}
+            }
+            routing.await_change().await;
+        }
+        Err(CacheError::NoPrimary)
+    }
+
+    /// Executes an operation that another node has routed to this one.
+    pub(crate) async fn execute_list_job(self, job: Job) -> JobResult {
+        let Ok(operation) = codec::decode::<ListOperation>(&job.commands) else {
+            return JobResult::default();
+        };
+        let engine = self.at(Levels { read: job.read, write: job.write });
+        let deadline = Instant::now() + CLAIM_PATIENCE;
+        if operation.is_blocking {
+            self.pubsub().watch_for_peers(&operation.key);
+        }
+        // A node that refuses all writes resigns, so the sender should wait for the next primary.
+        while self.check_accepts_writes().is_ok() {
+            if let Some(result) = engine.execute_as_primary(&operation).await {
+                let replies = codec::encode(&result.map_err(Failure::from)).unwrap_or_default();
+                return JobResult { executed: 1, replies, ..JobResult::default() };
+            }
+            if !self.routing().await_claim(slot_of(&operation.key), deadline).await {
+                break;
+            }
+        }
+        JobResult::default()
+    }
+
+    /// Moves an element between two lists, unless `approve` refuses it. Returns the element, even if it was refused.
+    ///
+    /// The push comes first, so that a failure cannot lose the element. The caller must hold the execution lock
+    /// exclusively, or another caller could pop the element in between.
+    pub(crate) fn move_element(
+        &self,
+        (source, from): (&[u8], End),
+        (destination, to): (&[u8], End),
+        approve: impl FnOnce(&[u8]) -> bool,
+    ) -> Result<Option<Bytes>, CacheError> {
+        // Reading through `write` shows that the source can be changed, before the destination is.
+        let found = self.write(source, |key| {
+            let writer = key.list()?;
+            let element = writer.get().and_then(|list| match from {
+                End::Head => list.iter().next(),
+                End::Tail => list.iter().next_back(),
+            });
+            Ok::<_, CacheError>(
+                element.map(|it| (Bytes::copy_from_slice(it.value), Selection::from_iter([it]))),
+            )
+        })??;
+        let Some((value, selection)) = found else { return Ok(None) };
+        if approve(&value) {
+            self.write(destination, |key| key.list()?.push(to, once(&value[..])))??;
+            self.write(source, |key| key.list()?.remove(|_| selection))??;
+        }
+        Ok(Some(value))
+    }
+
+    fn check_list_operation(&self, operation: &ListOperation) -> Result<(), CacheError> {
+        operation.keys().try_for_each(|key| self.check_key(key))?;
+        match &operation.change {
+            ListChange::PushFront(value) | ListChange::PushBack(value) => {
+                check_value(value.len())?;
+                self.check_memory()
+            }
+            ListChange::MoveTo(_) => self.check_memory(),
+            ListChange::Remove { value, .. } => check_value(value.len()),
+            ListChange::PopFront | ListChange::PopBack | ListChange::Trim(_) => Ok(()),
+        }
+    }
+
+    /// Returns `None` if the operation was certainly not executed.
+    async fn forward_to(&self, primary: &Peer, operation: &ListOperation) -> Option<ListResult> {
+        let (Levels { read, write }, slot) = (self.levels, slot_of(&operation.key));
+        let commands = codec::encode(operation).ok()?;
+        let job = Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() };
+        let outcome = self.routing().forward(primary, job).await;
+        self.routing().count_forwarded(&outcome);
+        self.forget_copies(operation.keys());
+        let reply = match outcome {
+            Ok(JobResult { executed: 0, .. }) => return None,
+            Ok(JobResult { replies, .. }) => codec::decode::<Result<ListReply, Failure>>(&replies).ok(),
+            Err(_) => None,
+        };
+        Some(reply.unwrap_or(Err(Failure::Unknown)).map_err(CacheError::from))
+    }
+
+    /// Returns `None`, and changes nothing, if this node is not the primary.
+    async fn execute_as_primary(&self, operation: &ListOperation) -> Option<ListResult> {
+        let (routing, has_peers) = (self.routing(), self.has_peers());
+        let lead = || match has_peers.then(|| routing.primary(slot_of(&operation.key))) {
+            None => Some(None),
+            Some(Primary::Here(term)) => Some(Some(term)),
+            Some(Primary::Other(_) | Primary::Undecided) => None,
+        };
+        lead()?;
+        // A separate handle confirms only the writes of this operation.
+        let mut own = self.at(self.levels);
+        let level = operation.keys().map(|key| own.level(key, Access::Write)).max().unwrap_or_default();
+        let _pins = match own.prepare(operation.keys(), Access::Write, level).await {
+            Ok(pins) => pins,
+            Err(error) => return Some(Err(error)),
+        };
+        let result = {
+            let lock = self.execution_lock();
+            let mut guard = lock.shared();
+            // The primary may have changed during the fetch.
+            let _term = lead()?;
+            let result = match operation.change {
+                ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
+                _ => own.apply_list_operation(operation),
+            };
+            // The reply may show another caller's write, and the barrier waits only for writes that are queued.
+            if operation.keys().any(|key| self.has_unqueued_change(key)) {
+                guard.exclusive(|| ());
+            }
+            result
+        };
+        let confirmed = own.confirm().await;
+        if self.has_peers() {
+            routing.count_if_spanning(operation.keys().map(slot_of));
+            routing.count_writes();
+            routing.barrier().await;
+        }
+        Some(confirmed.and(result))
+    }
+
+    fn apply_list_operation(&self, operation: &ListOperation) -> ListResult {
+        self.check_list_operation(operation)?;
+        let (key, mut element) = (&operation.key[..], None);
+        let push = |end, value: &[u8]| self.write(key, |key| key.list()?.push(end, once(value)))?;
+        let mut pop = |end| {
+            self.write(key, |key| {
+                key.list()?.pop(end, 1, |value| element = Some(Bytes::copy_from_slice(value)))
+            })?
+        };
+        let count = match &operation.change {
+            ListChange::PushFront(value) => push(End::Head, value)?,
+            ListChange::PushBack(value) => push(End::Tail, value)?,
+            ListChange::PopFront => pop(End::Head)?,
+            ListChange::PopBack => pop(End::Tail)?,
+            ListChange::MoveTo(destination) => {
+                element = self.move_element((key, End::Head), (destination, End::Tail), |_| true)?;
+                0
+            }
+            ListChange::Remove { value, limit } => worker::occupy(|| {
+                self.write(key, |key| {
+                    key.list()?.remove(|list| {
+                        list.iter().filter(|it| it.value == &value[..]).take(*limit as usize).collect()
+                    })
+                })?
+            })?,
+            ListChange::Trim(kept) => worker::occupy(|| {
+                self.write(key, |key| key.list()?.trim(kept.start as usize..kept.end as usize))?
+            })?,
+        };
+        Ok(ListReply { count, element })
+    }
+}
+
+/// The wire form of the errors that a primary can find although the receiving node has checked the operation.
+#[derive(Debug, Serialize, Deserialize)]
+enum Failure {
+    WrongType,
+    KeyFull {
+        bytes: usize,
+        limit: usize,
+    },
+    OutOfMemory,
+    Evicted,
+    Outdated(NodeId),
+    Strong,
+    NotForSource,
+    NoQuorum(Consistency, [usize; 3]),
+    Unconfirmed(Consistency, [usize; 3]),
+    /// The primary ceased to accept writes during the operation, or its reply is missing.
+    Unknown,
+}
+
+impl From<CacheError> for Failure {
+    fn from(error: CacheError) -> Self {
+        let counts = |Tally { answered, needed, owners }| [answered, needed, owners];
+        match error {
+            CacheError::WrongValueType { .. } => Self::WrongType,
+            CacheError::KeyFull { bytes, limit } => Self::KeyFull { bytes, limit },
+            CacheError::OutOfMemory => Self::OutOfMemory,
+            CacheError::Evicted => Self::Evicted,
+            CacheError::Outdated { node } => Self::Outdated(node),
+            CacheError::Strong => Self::Strong,
+            CacheError::NotForSource => Self::NotForSource,
+            CacheError::NoQuorum { level, tally } => Self::NoQuorum(level, counts(tally)),
+            CacheError::Unconfirmed { level, tally } => Self::Unconfirmed(level, counts(tally)),
+            _ => Self::Unknown,
+        }
+    }
+}
+
+impl From<Failure> for CacheError {
+    fn from(failure: Failure) -> Self {
+        let tally = |[answered, needed, owners]: [usize; 3]| Tally { answered, needed, owners };
+        match failure {
+            Failure::WrongType => Self::wrong_type(ValueType::List),
+            Failure::KeyFull { bytes, limit } => Self::KeyFull { bytes, limit },
+            Failure::OutOfMemory => Self::OutOfMemory,
+            Failure::Evicted => Self::Evicted,
+            Failure::Outdated(node) => Self::Outdated { node },
+            Failure::Strong => Self::Strong,
+            Failure::NotForSource => Self::NotForSource,
+            Failure::NoQuorum(level, counts) => Self::NoQuorum { level, tally: tally(counts) },
+            Failure::Unconfirmed(level, counts) => Self::Unconfirmed { level, tally: tally(counts) },
+            Failure::Unknown => Self::PrimaryLost,
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The entry points for changing lists, streams and HyperLogLogs, and the checks that they share.
+//!
+//! | type | to read | to change |
+//! | --- | --- | --- |
+//! | list | [`View::list`](super::View::list) | [`Writer::list`] |
+//! | stream | [`View::stream`](super::View::stream) | [`Writer::stream`] |
+//! | HyperLogLog | [`View::hyperloglog`](super::View::hyperloglog) | [`Writer::hyperloglog`] |
+//!
+//! Unlike [`Elements`](super::Elements), these writers check the size limits themselves, and create the key only
+//! when they add something. The caller checks the [memory limit](super::Engine::check_memory).
+
+use rumour_crdt::{Selection, ValueType};
+
+use super::elements::Projection;
+use super::{HyperLogLogWriter, ListWriter, StreamWriter, Writer};
+use crate::error::CacheError;
+use crate::peers::{Peers, VERSION_3};
+
+impl<'a> Writer<'a> {
+    /// Returns a writer for the key's list. The key need not exist.
+    ///
+    /// # Errors
+    /// [`CacheError::WrongValueType`], and [`CacheError::Outdated`] while a node of an older release is connected.
+    pub fn list(&mut self) -> Result<ListWriter<'_, 'a>, CacheError> {
+        self.check_writable(ValueType::List).map(|()| ListWriter { key: self })
+    }
+
+    /// Returns a writer for the key's stream. The key need not exist.
+    ///
+    /// # Errors
+    /// See [`list`](Self::list).
+    pub fn stream(&mut self) -> Result<StreamWriter<'_, 'a>, CacheError> {
+        self.check_writable(ValueType::Stream).map(|()| StreamWriter { key: self })
+    }
+
+    /// Returns a writer for the key's HyperLogLog. The key need not exist.
+    ///
+    /// # Errors
+    /// See [`list`](Self::list).
+    pub fn hyperloglog(&mut self) -> Result<HyperLogLogWriter<'_, 'a>, CacheError> {
+        self.check_writable(ValueType::HyperLogLog).map(|()| HyperLogLogWriter { key: self })
+    }
+
+    /// Fails if the key has a value of another type.
+    ///
+    /// # Errors
+    /// [`CacheError::WrongValueType`] if a list, a stream or a HyperLogLog is wanted, and otherwise
+    /// [`CacheError::WrongType`].
+    pub fn expect_type(&self, wanted: ValueType) -> Result<(), CacheError> {
+        match self.value_type() {
+            Some(present) if present != wanted => Err(CacheError::wrong_type(wanted)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails while a node of an older release is connected. Such a node stores lists, streams and HyperLogLogs
+    /// intact, but shows them as empty multi-value registers, and would destroy them in `RENAME`. Call this before
+    /// [replacing](Self::replace) a key by one of these types.
+    ///
+    /// # Errors
+    /// [`CacheError::Outdated`].
+    pub fn check_peers_know_types(&self) -> Result<(), CacheError> {
+        let connected = self.peers.map(Peers::connected).unwrap_or_default();
+        let outdated = connected.iter().find(|peer| peer.protocol_version() < VERSION_3);
+        outdated.map_or(Ok(()), |peer| Err(CacheError::Outdated { node: peer.node().clone() }))
+    }
+
+    fn check_writable(&self, wanted: ValueType) -> Result<(), CacheError> {
+        self.expect_type(wanted)?;
+        self.check_peers_know_types()
+    }
+
+    /// Removes some of the `len` elements of a list or a stream, and returns their number.
+    pub(super) fn remove_selected(&mut self, selection: Selection, len: usize) -> Result<usize, CacheError> {
+        /// The number of removals whose delta is small whatever the size of the key.
+        const FEW: usize = 1_000;
+        let removed = selection.len();
+        if removed > FEW.max(len / 2) {
+            self.omit_delta();
+        }
+        if removed > 0 {
+            self.elements_unchecked(Projection::VALUES)?.remove_selected(selection);
+        }
+        Ok(removed)
+    }
+}
+
+/// Returns the approximate memory size of a new element of a list or entry of a stream, in bytes.
+pub(crate) fn positioned_bytes(value: &[u8]) -> usize {
+    /// The position, the stamp, two lengths, an offset and a share of the chunk.
+    const OVERHEAD_BYTES: usize = 48;
+    OVERHEAD_BYTES + value.len()
+}

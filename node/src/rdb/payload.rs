@@ -1,0 +1,121 @@
+//! The payloads of `DUMP` and `RESTORE`: a type code, a value, the RDB version and a checksum.
+//!
+//! A server refuses payloads with a version above its own, so each payload states the oldest version that has
+//! its layout.
+
+use rumour_crdt::StreamId;
+
+use super::input::{CRC, Input};
+use super::layout::{self, Dialect, Layout, Templates};
+use super::output::Output;
+use super::{Error, StreamHistory, Unsupported, Value, skip};
+
+/// The RDB versions of Redis 5, 7.0 and 7.4.
+const BASIC_VERSION: u16 = 9;
+const STREAM_VERSION: u16 = 10;
+const FIELD_EXPIRY_VERSION: u16 = 12;
+/// The RDB version of Valkey 9, which is the first with type codes of its own.
+const VALKEY_VERSION_MIN: u16 = 80;
+
+/// The reason why a payload cannot be restored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PayloadError {
+    Checksum,
+    Malformed,
+    Unsupported(Unsupported),
+}
+
+/// Decodes a payload. Collections other than streams are never empty, and have no name twice.
+pub(crate) fn decode(payload: &[u8]) -> Result<Value, PayloadError> {
+    let (checked, checksum) = payload.split_last_chunk().ok_or(PayloadError::Checksum)?;
+    let (body, version) = checked.split_last_chunk().ok_or(PayloadError::Checksum)?;
+    if CRC.checksum(checked) != u64::from_le_bytes(*checksum) {
+        return Err(PayloadError::Checksum);
+    }
+    let dialect =
+        if u16::from_le_bytes(*version) < VALKEY_VERSION_MIN { Dialect::Redis } else { Dialect::Valkey };
+    let value =
+        read(body, dialect).map_err(|_| PayloadError::Malformed)?.map_err(PayloadError::Unsupported)?;
+    let is_valid = match &value {
+        Value::String(_) | Value::Stream(_) => true,
+        Value::List(elements) => !elements.is_empty(),
+        Value::Collection(_, elements) => {
+            let mut names: Vec<&[u8]> = elements.iter().map(|element| &element.name[..]).collect();
+            names.sort_unstable();
+            !names.is_empty() && names.is_sorted_by(|earlier, later| earlier != later)
+        }
+    };
+    if is_valid { Ok(value) } else { Err(PayloadError::Malformed) }
+}
+
+fn read(body: &[u8], dialect: Dialect) -> layout::Read {
+    let mut input = Input::new(body);
+    let mut code = input.byte()?;
+    if (code, dialect) == (layout::KEY_METADATA, Dialect::Redis) {
+        skip::key_metadata(&mut input)?;
+        code = input.byte()?;
+    }
+    let value = Layout::of(code, dialect)?.read(&mut input, &Templates::default())?;
+    if input.offset() == body.len() as u64 { Ok(value) } else { Err(Error::Appended) }
+}
+
+/// Returns the payload of a string.
+#[must_use]
+pub fn string(string: &[u8]) -> Vec<u8> {
+    let mut out = Output::new(layout::STRING);
+    out.string(string);
+    out.finish(BASIC_VERSION)
+}
+
+/// Returns the payload of a list, which must not be empty.
+#[must_use]
+pub fn list(elements: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    counted(Output::new(layout::LIST), elements, |out, element| out.string(element.as_ref()))
+        .finish(BASIC_VERSION)
+}
+
+pub(crate) fn set(members: &[&[u8]]) -> Vec<u8> {
+    counted(Output::new(layout::SET), members, |out, member| out.string(member)).finish(BASIC_VERSION)
+}
+
+pub(crate) fn sorted_set(members: &[(&[u8], f64)]) -> Vec<u8> {
+    let out = counted(Output::new(layout::SORTED_SET), members, |out, (member, score)| {
+        out.string(member);
+        out.bytes(&score.to_le_bytes());
+    });
+    out.finish(BASIC_VERSION)
+}
+
+/// Returns the payload of a hash, given each field's name, value and expiry.
+pub(crate) fn hash(fields: &[(&[u8], impl AsRef<[u8]>, Option<u64>)]) -> Vec<u8> {
+    let earliest_ms = fields.iter().filter_map(|(_, _, at_ms)| *at_ms).min();
+    let mut out = Output::new(if earliest_ms.is_some() { layout::EXPIRING_HASH } else { layout::HASH });
+    if let Some(earliest_ms) = earliest_ms {
+        out.bytes(&earliest_ms.to_le_bytes());
+    }
+    let out = counted(out, fields, |out, (name, value, at_ms)| {
+        if let Some(earliest_ms) = earliest_ms {
+            out.length(at_ms.map_or(0, |at_ms| at_ms - earliest_ms + 1));
+        }
+        out.string(name);
+        out.string(value.as_ref());
+    });
+    out.finish(if earliest_ms.is_some() { FIELD_EXPIRY_VERSION } else { BASIC_VERSION })
+}
+
+/// Returns the payload of a stream. Each entry is an ID with its field names and values, alternating. The IDs
+/// must increase strictly.
+pub fn stream<'a>(
+    entries: impl Iterator<Item = (StreamId, Vec<&'a [u8]>)>,
+    history: StreamHistory,
+) -> Vec<u8> {
+    let mut out = Output::new(layout::STREAM);
+    super::stream::write(&mut out, entries, history);
+    out.finish(STREAM_VERSION)
+}
+
+fn counted<T>(mut out: Output, elements: &[T], write: impl Fn(&mut Output, &T)) -> Output {
+    out.length(elements.len() as u64);
+    elements.iter().for_each(|element| write(&mut out, element));
+    out
+}

@@ -1,0 +1,201 @@
+//! Builds the rows of the command table.
+
+use std::ops::Range;
+
+use super::{Action, Command, Control, Handler, Introspection, KeyUse, Keys, Routing};
+use crate::redis::protocol::Args;
+use crate::redis::session::Session;
+
+impl Command {
+    pub(crate) const fn new(name: &'static str, arity: i8, flags: u32, categories: u16) -> Self {
+        Self {
+            name,
+            arity,
+            flags,
+            categories,
+            keys: Keys::NONE,
+            rewritten_keys: None,
+            tips: &[],
+            group: "",
+            since: "",
+            complexity: "",
+            summary: "",
+            action: None,
+            subcommands: &[],
+            exclusive: false,
+            stores_result: false,
+            prepare: None,
+            never_queued: false,
+            deletes: false,
+            blind_write: None,
+            if_absent: None,
+            extra_key_positions: None,
+            reads_before: None,
+            key_use: None,
+            pattern_option: |_| None,
+            reads_all: None,
+            routing: Routing::WithAll,
+        }
+    }
+
+    pub(crate) const fn run(mut self, handler: Handler) -> Self {
+        self.action = Some(Action::Handler(handler));
+        self
+    }
+
+    pub(crate) const fn introspects(mut self, introspection: Introspection) -> Self {
+        self.action = Some(Action::Introspection(introspection));
+        self
+    }
+
+    /// Marks the command as implemented by the executor itself.
+    pub(crate) const fn controls(mut self, control: Control) -> Self {
+        self.action = Some(Action::Control(control));
+        self
+    }
+
+    #[cfg(feature = "scripts")]
+    pub(crate) const fn runs_script(mut self) -> Self {
+        self.action = Some(Action::Script);
+        self
+    }
+
+    pub(crate) const fn keys(mut self, keys: Keys) -> Self {
+        self.keys = keys;
+        self
+    }
+
+    /// Sets the function that finds additional keys in a request's arguments.
+    pub(crate) const fn extra_key_positions(mut self, places: fn(Args<'_>) -> Range<usize>) -> Self {
+        self.extra_key_positions = Some(places);
+        self
+    }
+
+    /// Sets the key positions at execution time, where they differ from those in the client's request.
+    pub(crate) const fn rewritten_keys(mut self, keys: Keys) -> Self {
+        self.rewritten_keys = Some(keys);
+        self
+    }
+
+    /// Sets the positions of shard channels. Clients treat them as keys, to choose a node.
+    pub(crate) const fn shard_channels(self, channels: Keys) -> Self {
+        self.keys(channels).rewritten_keys(Keys::NONE)
+    }
+
+    /// Marks the command as exclusive, so that other connections never see only some of its keys changed.
+    pub(crate) const fn exclusive(mut self) -> Self {
+        self.exclusive = true;
+        self
+    }
+
+    /// Marks the command as storing, under one key, a result computed from a consistent view of other keys.
+    pub(crate) const fn stores_result(mut self) -> Self {
+        self.stores_result = true;
+        self.exclusive().reads_before(Self::sources)
+    }
+
+    /// Sets a `prepare` step that works on large keys while other connections are still served.
+    pub(crate) const fn prepare(mut self, prepare: fn(&mut Session, Args<'_>)) -> Self {
+        self.prepare = Some(prepare);
+        self
+    }
+
+    /// Marks the command as executed immediately even in an open transaction.
+    pub(crate) const fn never_queued(mut self) -> Self {
+        self.never_queued = true;
+        self
+    }
+
+    /// Sets the test for requests that write only absent keys.
+    pub(crate) const fn if_absent(mut self, is_if_absent: fn(Args<'_>) -> bool) -> Self {
+        self.if_absent = Some(is_if_absent);
+        self
+    }
+
+    /// Marks the command as deleting its keys unconditionally.
+    pub(crate) const fn deletes(mut self) -> Self {
+        self.deletes = true;
+        self
+    }
+
+    /// Sets the test for requests that do not depend on the current values of their keys.
+    pub(crate) const fn blind_write(mut self, is_blind: fn(Args<'_>) -> bool) -> Self {
+        self.blind_write = Some(is_blind);
+        self
+    }
+
+    /// Sets how many keys this write command reads first. Hits and misses are counted for those keys.
+    pub(crate) const fn reads_before(mut self, reads: fn(&Self, Args<'_>) -> usize) -> Self {
+        self.reads_before = Some(reads);
+        self
+    }
+
+    /// Sets what a request does with each of its keys, for access control.
+    pub(crate) const fn key_use(mut self, key_use: fn(Args<'_>, usize) -> KeyUse) -> Self {
+        self.key_use = Some(key_use);
+        self
+    }
+
+    /// Sets the function that finds an option with a key pattern, which needs permission to read all keys.
+    pub(crate) const fn pattern_option(mut self, find: fn(Args<'_>) -> Option<&'static str>) -> Self {
+        self.pattern_option = find;
+        self
+    }
+
+    /// States whether the command may read every element of its keys, and so takes long on large ones.
+    pub(crate) const fn reads_all(mut self, reads_all: bool) -> Self {
+        self.reads_all = Some(reads_all);
+        self
+    }
+
+    /// Marks the command as returning only the metadata of its keys.
+    pub(crate) const fn reads_metadata(self) -> Self {
+        self.key_use(|_, _| KeyUse::Metadata)
+    }
+
+    /// Marks a write command as also returning or moving the content of its keys.
+    pub(crate) const fn returns_content(self) -> Self {
+        self.key_use(|_, _| KeyUse::ReadWrite)
+    }
+
+    /// Marks the command as one whose effect always depends on the current value.
+    pub(crate) const fn decides(self) -> Self {
+        self.decides_if(|_| true)
+    }
+
+    /// Sets the test for requests whose effect depends on the current value.
+    pub(crate) const fn decides_if(mut self, decides: fn(Args<'_>) -> bool) -> Self {
+        self.routing = Routing::Decides(decides);
+        self
+    }
+
+    /// Marks the command as executed by the primary under every `route` setting.
+    pub(crate) const fn always_routed(mut self) -> Self {
+        self.routing = Routing::Always;
+        self
+    }
+
+    pub(crate) const fn tips(mut self, tips: &'static [&'static str]) -> Self {
+        self.tips = tips;
+        self
+    }
+
+    pub(crate) const fn containing(mut self, subcommands: &'static [Command]) -> Self {
+        self.subcommands = subcommands;
+        self
+    }
+
+    pub(crate) const fn doc(
+        mut self,
+        group: &'static str,
+        since: &'static str,
+        complexity: &'static str,
+        summary: &'static str,
+    ) -> Self {
+        self.group = group;
+        self.since = since;
+        self.complexity = complexity;
+        self.summary = summary;
+        self
+    }
+}

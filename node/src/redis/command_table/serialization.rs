@@ -1,0 +1,24 @@
+//! Commands about serialized values.
+
+use super::common::UNSTABLE;
+use super::cost;
+use crate::redis::command::category::{DANGEROUS, KEYSPACE};
+use crate::redis::command::flag::{DENYOOM, READONLY, WRITE};
+use crate::redis::command::{Command, Keys};
+use crate::redis::commands::serialization::{dump, restore};
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command::new("dump", 2, READONLY, KEYSPACE)
+        .doc("generic", "2.6.0", cost::VALUE, "Encodes a value for RESTORE, in the format of Redis.")
+        .keys(Keys::ONE)
+        .tips(&[UNSTABLE])
+        .reads_all(true)
+        .reads_all(true)
+        .run(dump::dump),
+    // The payload may hold a list or a stream, whose writes are always routed.
+    Command::new("restore", -4, WRITE | DENYOOM, KEYSPACE | DANGEROUS)
+        .doc("generic", "2.6.0", cost::COPY, "Stores a value that DUMP encoded, here or in Redis.")
+        .keys(Keys::ONE)
+        .always_routed()
+        .run(restore::restore),
+];

@@ -1,0 +1,103 @@
+//! The Redis commands that are not in the command table, each with the reason and any alternative.
+
+/// Commands that are missing for the same reason.
+pub(super) struct Unsupported {
+    /// The names in lower case, separated by spaces. A subcommand is written as `container|name`, and `json.*`
+    /// stands for all commands of a module.
+    pub(super) names: &'static str,
+    pub(super) reason: &'static str,
+}
+
+const fn row(names: &'static str, reason: &'static str) -> Unsupported {
+    Unsupported { names, reason }
+}
+
+pub(super) static UNSUPPORTED: &[Unsupported] = &[
+    row(
+        "xack xackdel xautoclaim xclaim xgroup xpending xreadgroup xinfo|consumers",
+        "streams have no consumer groups; use XREAD, or a list with BLMOVE",
+    ),
+    row("xdelex", "its options concern consumer groups, which streams do not have; use XDEL"),
+    row("fcall fcall_ro function", "function libraries are not stored; use EVAL or EVALSHA"),
+    row("script|kill", "a script is stopped automatically at its instruction limit"),
+    row("script|debug", "there is no Lua debugger; use redis.log"),
+    #[cfg(not(feature = "scripts"))]
+    row("eval eval_ro evalsha evalsha_ro script", "this node was built without the scripts feature"),
+    row("delifeq", "only its Redis form is implemented; use DELEX with IFEQ"),
+    row("digest", "conditions compare values and not digests; use IFEQ or IFNE"),
+    row("hgetdel", "it is newer than the supported hash commands; use HMGET and HDEL in a transaction"),
+    row(
+        "hgetex hsetex",
+        "it is newer than the supported hash commands; use HMGET or HSET with HEXPIRE in a transaction",
+    ),
+    row("msetex", "it is newer than the supported string commands; use SET with EX in a transaction"),
+    row("sflush", "slots cannot be flushed separately; use FLUSHDB or RUMOUR.INVALIDATE"),
+    row("pfdebug pfselftest", "it tests the internals of the HyperLogLog in Redis"),
+    row(
+        "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
+        "there are no vector sets",
+    ),
+    row(
+        "migrate restore-asking",
+        "keys move between nodes automatically; use DUMP and RESTORE for another server",
+    ),
+    row(
+        "psync replconf replicaof slaveof sync client|import-source",
+        "nodes replicate only among themselves; copy data from Redis with rumour import",
+    ),
+    row(
+        "failover cluster|failover",
+        "primaries are chosen automatically, and a node that stops hands over first",
+    ),
+    row(
+        "role cluster|replicas cluster|replicate cluster|slaves",
+        "every node accepts writes; see CLUSTER SHARDS for the owners",
+    ),
+    row(
+        "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots cluster|delslotsrange \
+         cluster|flushslots cluster|migration cluster|saveconfig cluster|set-config-epoch cluster|setslot",
+        "slots are assigned and moved automatically",
+    ),
+    row("cluster|meet", "a node joins through its seeds; start it with --seed"),
+    row(
+        "cluster|forget cluster|reset",
+        "members are removed through the admin port; use rumour leave or rumour forget",
+    ),
+    row("cluster|count-failure-reports", "nodes do not exchange failure reports; use rumour members"),
+    row("cluster|slot-stats", "there are no statistics per slot; use CLUSTER COUNTKEYSINSLOT"),
+    row("bgrewriteaof", "there is no append-only file; use BGSAVE for a snapshot"),
+    row("waitaof", "there is no append-only file; use WAIT to wait for replicas"),
+    row("config|rewrite", "a node never writes its configuration file; edit the file instead"),
+    row("acl|dryrun", "permissions are checked only for real requests; see ACL GETUSER and ACL LOG"),
+    row("client|pause client|unpause", "failover is automatic and needs no pause"),
+    row("client|reply", "every request gets a reply; use pipelining instead"),
+    row("client|capa", "clients are never redirected, so there is no capability to announce"),
+    row("command|list", "commands cannot be filtered; use COMMAND"),
+    row("command|getkeysandflags", "commands have no key specifications; use COMMAND GETKEYS"),
+    row("commandlog", "only slow commands are logged; use SLOWLOG"),
+    row(
+        "latency|doctor latency|graph latency|history latency|reset",
+        "latency events are not recorded; use LATENCY HISTOGRAM or SLOWLOG",
+    ),
+    row(
+        "memory|doctor memory|malloc-stats memory|purge memory|stats",
+        "it concerns the allocator of Redis; use INFO memory or MEMORY USAGE",
+    ),
+    row("debug", "it exposes the internals of Redis; use INFO, OBJECT or rumour status"),
+    row("lolwut", "there is no artwork; INFO server shows the version"),
+    row("module", "modules cannot be loaded; CL.THROTTLE is built in"),
+    row("json.*", "there is no JSON module; store documents as strings or hashes"),
+    row("ft.*", "there is no search module; keep indexes in sets or sorted sets"),
+    row("ts.*", "there is no time series module; use sorted sets or streams"),
+    row("bf.* cf.*", "there are no Bloom or cuckoo filters; use sets or bitmaps"),
+    row("cms.* tdigest.* topk.*", "the only sketch is HyperLogLog; use sorted sets for exact counts"),
+];
+
+/// Returns why a command, or a subcommand written as `container|name`, is not supported. Returns `None` for a name
+/// that Redis does not know either.
+pub(crate) fn unsupported_reason(name: &str) -> Option<&'static str> {
+    let name = name.to_ascii_lowercase();
+    let is_named =
+        |listed: &str| listed.strip_suffix('*').map_or(listed == name, |module| name.starts_with(module));
+    UNSUPPORTED.iter().find(|row| row.names.split(' ').any(is_named)).map(|row| row.reason)
+}

@@ -1,0 +1,186 @@
+//! `SORT` and `SORT_RO`.
+
+pub(crate) mod options;
+mod pattern;
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use options::{Options, Output};
+use rumour_crdt::ValueType;
+
+use crate::base::database::database_of;
+use crate::base::worker;
+use crate::engine::{End, Engine, PAYLOAD_BYTES_LIMIT, View, Writer};
+use crate::redis::commands::arguments::owned;
+use crate::redis::protocol::{Args, CommandError, Reply, parse_f64};
+use crate::redis::session::Session;
+
+/// The number of values in a result above which finding them may take a millisecond or more.
+const MANY_VALUES: usize = 5_000;
+
+pub(crate) fn sort(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    Sorter::new(&session.engine, args, true)?.run(reply)
+}
+
+pub(crate) fn sort_ro(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    Sorter::new(&session.engine, args, false)?.run(reply)
+}
+
+/// The value by which an element is sorted. All elements of one request have the same variant.
+#[derive(Debug, PartialEq, PartialOrd)]
+enum Weight {
+    /// Equal numbers are ordered by their elements.
+    Number(f64, Bytes),
+    /// A missing value comes first.
+    Bytes(Option<Bytes>),
+}
+
+struct Sorter<'a> {
+    engine: &'a Engine,
+    key: &'a [u8],
+    options: Options<'a>,
+}
+
+impl<'a> Sorter<'a> {
+    fn new(engine: &'a Engine, args: Args<'a>, may_store: bool) -> Result<Self, CommandError> {
+        Ok(Self { engine, key: args.at(1), options: Options::parse(args, may_store)? })
+    }
+
+    fn run(&self, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+        let mut elements =
+            self.engine.read(self.key, |view| view.map_or(Ok(Vec::new()), |view| self.copy(view)))?;
+        if !self.options.keeps_order {
+            elements = self.sorted(elements)?;
+        }
+        let len = elements.len().saturating_mul(self.options.outputs.len());
+        let mut finish = || match self.options.destination {
+            Some(destination) => self.store(&elements, destination).map(|()| reply.count(len)),
+            None => {
+                reply.array(len);
+                let mut values = self.values(&elements);
+                while !reply.overflowed()
+                    && let Some(value) = values.next()
+                {
+                    reply.bulk_or_null(value?);
+                }
+                Ok(())
+            }
+        };
+        if len > MANY_VALUES { worker::occupy(finish) } else { finish() }
+    }
+
+    /// Copies the elements of a collection. If they need no sorting, only those within `LIMIT` are copied.
+    fn copy(&self, view: View<'_>) -> Result<Vec<Bytes>, CommandError> {
+        let copy = |elements: &mut dyn DoubleEndedIterator<Item = &[u8]>| match self.options {
+            Options { keeps_order: false, .. } => elements.map(owned).collect(),
+            Options { is_descending: false, .. } => self.limited(elements).map(owned).collect(),
+            Options { is_descending: true, .. } => self.limited(elements.rev()).map(owned).collect(),
+        };
+        let elements: Option<Vec<Bytes>> = match view.value_type() {
+            ValueType::List => view.list().map(|list| copy(&mut list.iter().map(|element| element.value))),
+            ValueType::SortedSet => {
+                view.sorted().map(|set| copy(&mut set.index().iter().map(|(_, name)| &name[..])))
+            }
+            ValueType::Set => view.members().map(|set| {
+                // A set has no order of its own, and all nodes must give the same result.
+                let mut members: Vec<&[u8]> = set.iter(view.now_ms()).map(|(name, _)| &name[..]).collect();
+                members.sort_unstable();
+                copy(&mut members.into_iter())
+            }),
+            _ => None,
+        };
+        elements.ok_or(CommandError::WrongType)
+    }
+
+    fn limited<T>(&self, elements: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+        elements.skip(self.options.skip).take(self.options.limit)
+    }
+
+    /// Sorts the elements, and returns those within `LIMIT`.
+    fn sorted(&self, elements: Vec<Bytes>) -> Result<Vec<Bytes>, CommandError> {
+        let (mut weighted, mut budget) = (Vec::with_capacity(elements.len()), Budget::default());
+        for element in elements {
+            let value = match self.options.by {
+                Some(pattern) => pattern.look_up(self.engine, database_of(self.key), &element)?,
+                None => Some(element.clone()),
+            };
+            let weight = if self.options.compares_bytes {
+                budget.take(value.as_ref().map_or(0, Bytes::len))?;
+                Weight::Bytes(value)
+            } else {
+                Weight::Number(number(&value.unwrap_or_default())?, element.clone())
+            };
+            weighted.push((weight, element));
+        }
+        weighted.sort_by(|(a, _), (b, _)| {
+            // No weight is NaN.
+            let order = a.partial_cmp(b).unwrap_or(Ordering::Equal);
+            if self.options.is_descending { order.reverse() } else { order }
+        });
+        Ok(self.limited(weighted.into_iter()).map(|(_, element)| element).collect())
+    }
+
+    /// Iterates over the values of the result.
+    fn values(&self, elements: &[Bytes]) -> impl Iterator<Item = Result<Option<Bytes>, CommandError>> {
+        elements.iter().flat_map(move |element| {
+            self.options.outputs.iter().map(move |output| match output {
+                Output::Element => Ok(Some(element.clone())),
+                Output::Lookup(Some(pattern)) => pattern.look_up(self.engine, database_of(self.key), element),
+                Output::Lookup(None) => Ok(None),
+            })
+        })
+    }
+
+    fn store(&self, elements: &[Bytes], destination: &[u8]) -> Result<(), CommandError> {
+        /// At least the memory that a list needs for an element, apart from its value.
+        const ELEMENT_BYTES: usize = 64;
+        let (mut values, mut budget) = (Vec::new(), Budget::default());
+        for value in self.values(elements) {
+            let value = value?.unwrap_or_default();
+            budget.take(ELEMENT_BYTES + value.len())?;
+            values.push(value);
+        }
+        self.engine.overwrite_on_copy(destination, values.len(), |key| replace(key, &values))?
+    }
+}
+
+/// Overwrites a key with a list, or deletes it if there are no values.
+fn replace(key: &mut Writer<'_>, values: &[Bytes]) -> Result<(), CommandError> {
+    if values.is_empty() {
+        key.delete();
+        return Ok(());
+    }
+    key.check_peers_know_types()?;
+    key.replace();
+    key.list()?.push(End::Tail, values.iter().map(|value| &value[..]))?;
+    Ok(())
+}
+
+/// Parses a numeric weight. As in Redis, an empty value is zero, and leading spaces are allowed.
+fn number(value: &[u8]) -> Result<f64, CommandError> {
+    let number = if value.is_empty() { Some(0.0) } else { parse_f64(value.trim_ascii_start()) };
+    number.ok_or_else(|| CommandError::Other("One or more scores can't be converted into double".to_owned()))
+}
+
+/// Counts the bytes of collected values. Patterns can name the same large value any number of times.
+#[derive(Debug, Default)]
+struct Budget {
+    taken: usize,
+}
+
+impl Budget {
+    fn take(&mut self, bytes: usize) -> Result<(), CommandError> {
+        self.taken += bytes;
+        if self.taken > PAYLOAD_BYTES_LIMIT {
+            return Err(CommandError::Other(format!(
+                "the values to sort or store take more than {PAYLOAD_BYTES_LIMIT} bytes"
+            )));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! `LMOVE`, `RPOPLPUSH` and their blocking forms.
+//!
+//! The handler of a blocking command makes one attempt, and replies with null if it finds nothing.
+
+use super::elements::end;
+use crate::engine::{End, Engine};
+use crate::redis::commands::arguments::blocking_timeout;
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::session::Session;
+
+pub(crate) fn lmove(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    move_element(&session.engine, args, reply, (end(args.at(3))?, end(args.at(4))?))
+}
+
+pub(crate) fn rpoplpush(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    move_element(&session.engine, args, reply, (End::Tail, End::Head))
+}
+
+pub(crate) fn blmove(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let ends = (end(args.at(3))?, end(args.at(4))?);
+    blocking_timeout(args.at(5))?;
+    move_element(&session.engine, args, reply, ends)
+}
+
+pub(crate) fn brpoplpush(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    blocking_timeout(args.at(3))?;
+    rpoplpush(session, args, reply)
+}
+
+fn move_element(
+    engine: &Engine,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    (from, to): (End, End),
+) -> Result<(), CommandError> {
+    let fits_reply = |value: &[u8]| {
+        reply.bulk(value);
+        !reply.overflowed()
+    };
+    if engine.move_element((args.at(1), from), (args.at(2), to), fits_reply)?.is_none() {
+        reply.null();
+    }
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! `LPOP`, `RPOP`, `LMPOP` and their blocking forms.
+//!
+//! The handler of a blocking command makes one attempt, and replies with null if it finds nothing.
+
+use super::elements::{end, from_end};
+use crate::base::database::name_of;
+use crate::engine::{End, Engine};
+use crate::redis::commands::arguments::{blocking_timeout, positive_count};
+use crate::redis::commands::multi_pop::MultiPop;
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::session::Session;
+
+pub(crate) fn lpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    pop(&session.engine, args, reply, End::Head, "lpop")
+}
+
+pub(crate) fn rpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    pop(&session.engine, args, reply, End::Tail, "rpop")
+}
+
+pub(crate) fn blpop(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    pop_first(&session.engine, args, reply, End::Head)
+}
+
+pub(crate) fn brpop(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    pop_first(&session.engine, args, reply, End::Tail)
+}
+
+pub(crate) fn lmpop(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    pop_many(&session.engine, MultiPop::parse(args, 1, end)?, reply)
+}
+
+pub(crate) fn blmpop(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let request = MultiPop::parse(args, 2, end)?;
+    blocking_timeout(args.at(1))?;
+    pop_many(&session.engine, request, reply)
+}
+
+fn pop(
+    engine: &Engine,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+    end: End,
+    command: &'static str,
+) -> Result<(), CommandError> {
+    if args.len() > 3 {
+        return Err(CommandError::Arity { command });
+    }
+    let count = args.get(2).map(positive_count).transpose()?;
+    match (Pop { end, count, names_key: false }.attempt(engine, args.at(1), reply)?, count) {
+        (true, _) => {}
+        (false, None) => reply.null(),
+        (false, Some(_)) => reply.null_array(),
+    }
+    Ok(())
+}
+
+fn pop_first(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Result<(), CommandError> {
+    let timeout_at = args.len() - 1;
+    blocking_timeout(args.at(timeout_at))?;
+    let pop = Pop { end, count: None, names_key: true };
+    pop.attempt_each(engine, args.until(timeout_at).without(1), reply)
+}
+
+fn pop_many(engine: &Engine, request: MultiPop<'_, End>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    Pop { end: request.end, count: Some(request.count), names_key: true }.attempt_each(
+        engine,
+        request.keys,
+        reply,
+    )
+}
+
+/// A removal from one end of a list, and the form of its reply.
+#[derive(Clone, Copy)]
+struct Pop {
+    end: End,
+    /// Without a count, the reply has a single element rather than an array.
+    count: Option<usize>,
+    /// Whether the reply is a pair of the key and the elements.
+    names_key: bool,
+}
+
+impl Pop {
+    /// Pops and replies if the key exists. Returns whether it did.
+    fn attempt(self, engine: &Engine, key: &[u8], reply: &mut Reply<'_>) -> Result<bool, CommandError> {
+        engine.write(key, |writer| {
+            let mut writer = writer.list()?;
+            let Some(list) = writer.get() else { return Ok(false) };
+            let count = self.count.unwrap_or(1).min(list.len());
+            if self.names_key {
+                reply.array(2);
+                reply.bulk(name_of(key));
+            }
+            if self.count.is_some() {
+                reply.array(count);
+            }
+            from_end(list, self.end).take(count).for_each(|element| reply.bulk(element.value));
+            // A reply that is too long is replaced by an error, so its elements must stay in the list.
+            if !reply.overflowed() {
+                writer.remove(|list| from_end(list, self.end).take(count).collect())?;
+            }
+            Ok(true)
+        })?
+    }
+
+    /// Pops from the first of `keys` that exists, or replies with null.
+    fn attempt_each(
+        self,
+        engine: &Engine,
+        keys: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), CommandError> {
+        for key in keys.from(0) {
+            if self.attempt(engine, key, reply)? {
+                return Ok(());
+            }
+        }
+        reply.null_array();
+        Ok(())
+    }
+}

@@ -1,0 +1,5 @@
+//! Publish/subscribe.
+
+pub(crate) mod census;
+pub(crate) mod publish;
+pub(crate) mod subscribe;

@@ -1,0 +1,20 @@
+//! `PUBLISH` and `SPUBLISH`.
+
+use crate::engine::{check_name, check_value};
+use crate::redis::commands::arguments::owned;
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::session::Session;
+use crate::services::pubsub::{Audience, Message};
+
+pub(crate) fn publish(
+    audience: Audience,
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let (channel, payload) = (args.at(1), args.at(2));
+    check_name(channel.len())?;
+    check_value(payload.len())?;
+    session.publish_message(Message { audience, channel: owned(channel), payload: owned(payload) }, reply);
+    Ok(())
+}

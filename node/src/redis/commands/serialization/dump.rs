@@ -1,0 +1,47 @@
+//! `DUMP`.
+
+use rumour_crdt::{Stream, StreamId};
+
+use super::error::SerializationError;
+use crate::engine::{StreamMetadata, View, stream_entry_words};
+use crate::rdb::{StreamHistory, payload};
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::session::Session;
+
+pub(crate) fn dump(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    reply.bulk_or_null(session.engine.read(args.at(1), |view| view.map(payload_of).transpose())?);
+    Ok(())
+}
+
+fn payload_of(view: View<'_>) -> Result<Vec<u8>, SerializationError> {
+    let now_ms = view.now_ms();
+    if let Some(text) = view.text() {
+        Ok(payload::string(&text))
+    } else if let Some(members) = view.members() {
+        Ok(payload::set(&Vec::from_iter(members.iter(now_ms).map(|(name, _)| &name[..]))))
+    } else if let Some(members) = view.sorted() {
+        Ok(payload::sorted_set(&Vec::from_iter(
+            members.iter(now_ms).map(|(name, field)| (&name[..], field.score())),
+        )))
+    } else if let Some(fields) = view.map() {
+        let fields =
+            fields.iter(now_ms).map(|(name, field)| (&name[..], field.text(), field.expires_at_ms()));
+        Ok(payload::hash(&Vec::from_iter(fields)))
+    } else if let Some(list) = view.list() {
+        Ok(payload::list(&Vec::from_iter(list.iter().map(|element| element.value))))
+    } else if let Some(stream) = view.stream() {
+        stream_payload(stream)
+    } else {
+        Err(SerializationError::NoFormat(view.value_type()))
+    }
+}
+
+fn stream_payload(stream: Stream<'_>) -> Result<Vec<u8>, SerializationError> {
+    let ids = || stream.iter().map(StreamId::of);
+    if let Some((StreamId { ms, seq }, _)) = ids().zip(ids().skip(1)).find(|(id, next)| id == next) {
+        return Err(SerializationError::RepeatedId { ms, seq });
+    }
+    let StreamMetadata { last_id, entries_added, max_deleted_id } = StreamMetadata::of(stream);
+    let entries = stream.iter().map(|entry| (StreamId::of(entry), stream_entry_words(entry).collect()));
+    Ok(payload::stream(entries, StreamHistory { last_id, max_deleted_id, entries_added }))
+}

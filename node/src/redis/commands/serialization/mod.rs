@@ -1,0 +1,5 @@
+//! Commands about serialized values. The format itself is in [`rdb::payload`](crate::rdb::payload).
+
+pub(crate) mod dump;
+mod error;
+pub(crate) mod restore;

@@ -1,0 +1,15 @@
+//! Commands about streams. Consumer groups are not supported.
+//!
+//! Both sides of a partition can add entries under the same ID. Such entries are all kept, and every command
+//! treats them as neighbours in one order.
+
+pub(crate) mod add;
+mod entries;
+mod error;
+mod id;
+pub(crate) mod info;
+pub(crate) mod range;
+pub(crate) mod read;
+pub(crate) mod remove;
+pub(crate) mod set_id;
+mod trim;

@@ -1,0 +1,152 @@
+//! Blocking commands. They wait at the client's node, which sends non-blocking attempts to the primary, so a
+//! failover has no waiters to recover.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_util::future::{Either, select};
+use tokio::time::Instant;
+
+use super::Pipeline;
+use crate::caching::waiters::{Interest, Waiter};
+use crate::cluster::slot::slot_of;
+use crate::engine::Access;
+use crate::redis::command::{Command, flag};
+use crate::redis::commands::arguments::owned;
+use crate::redis::commands::streams::read::resolve_last_ids;
+use crate::redis::execution::route_choice::time_to_block;
+use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
+use crate::redis::server_state::Unblock;
+
+/// A request that has found no element yet.
+#[derive(Debug)]
+pub(super) struct Blocked {
+    command: &'static Command,
+    request: OwnedArgs,
+    waiter: Waiter,
+    deadline: Option<Instant>,
+    /// The attempts that remain before the request waits again.
+    attempts: VecDeque<OwnedArgs>,
+    /// The number of times that all keys were tried, including the current one.
+    rounds: u64,
+}
+
+impl Blocked {
+    /// Returns whether the second key is a destination, and not a further source.
+    fn moves(&self) -> bool {
+        matches!(self.command.name, "blmove" | "brpoplpush")
+    }
+
+    /// Plans one attempt, or one for each key if the keys may have different primaries.
+    fn begin_round(&mut self, has_one_primary: bool) {
+        let args = self.request.args();
+        let places = Vec::from_iter(self.command.key_positions(args));
+        let shares_slot = || places.iter().all(|at| slot_of(args.at(*at)) == slot_of(args.at(places[0])));
+        self.rounds += 1;
+        if has_one_primary || self.moves() || self.command.has(flag::READONLY) || shares_slot() {
+            return self.attempts.push_back(args.to_owned());
+        }
+        for place in &places {
+            let mut words = Vec::from_iter(args.from(0));
+            if self.command.has(flag::MOVABLE_KEYS) {
+                words[places[0] - 1] = b"1";
+            }
+            words.splice(places[0]..places[0] + places.len(), [args.at(*place)]);
+            self.attempts.push_back(OwnedArgs::of(&words));
+        }
+    }
+}
+
+impl Pipeline {
+    /// Takes over a request if it may have to wait for an element. Returns whether it did.
+    pub(super) fn begin_blocking(&mut self, command: &'static Command, args: Args<'_>) -> bool {
+        let session = &self.executor.session;
+        let may_block = session.authenticated && self.executor.transaction.open().is_none();
+        let Some(timeout) = time_to_block(command, args).filter(|_| may_block) else { return false };
+        let interest = if command.has(flag::READONLY) { Interest::Read } else { Interest::Take };
+        let sources = if matches!(command.name, "blmove" | "brpoplpush") { 1 } else { usize::MAX };
+        let waiter =
+            session.engine.add_waiter(command.key_args(args).take(sources).map(owned).collect(), interest);
+        let deadline = timeout.and_then(|timeout: Duration| Instant::now().checked_add(timeout));
+        let (request, attempts) = (args.to_owned(), VecDeque::new());
+        self.blocked = Some(Box::new(Blocked { command, request, waiter, deadline, attempts, rounds: 0 }));
+        true
+    }
+
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
+    /// Ends a blocked request whose timeout has passed while its attempt was waiting for a primary.
+    pub(super) fn time_out_held_attempt(&mut self, output: &mut BytesMut) {
+        if self.blocked.as_ref().and_then(|blocked| blocked.deadline).is_some_and(|at| at <= Instant::now()) {
+            self.routing.drop_held();
+            Reply::new(output, self.executor.session.protocol).null_array();
+            self.end_blocking();
+        }
+    }
+
+    /// Returns whether the blocked request has found its keys empty before.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.blocked.as_ref().is_some_and(|blocked| blocked.rounds > 1)
+    }
+
+    /// Waits until the blocked request has another attempt, or replies that it has timed out. This may be
+    /// cancelled and called again.
+    pub(crate) async fn unblock(&mut self, output: &mut BytesMut) {
+        let (Some(blocked), session) = (&mut self.blocked, &mut self.executor.session) else { return };
+        if blocked.rounds == 0 && blocked.command.name == "xread" {
+            let _pins =
+                session.engine.recall(blocked.command.key_args(blocked.request.args()), Access::Read).await;
+            blocked.request = resolve_last_ids(session, blocked.request.args());
+        }
+        // A node that is about to stop lets the request wait. Once it has stopped, an attempt sends the client away.
+        let is_paused = !blocked.waiter.may_attempt() && session.engine.is_serving();
+        if is_paused || blocked.rounds > 0 && blocked.attempts.is_empty() {
+            let (element, unblocked) =
+                (session.engine.await_element(&blocked.waiter, blocked.deadline), session.client.block());
+            let ended = match select(std::pin::pin!(unblocked), std::pin::pin!(element)).await {
+                Either::Left((how, _)) => Some(how),
+                Either::Right((may_succeed, _)) => (!may_succeed).then_some(Unblock::Timeout),
+            };
+            // The time spent waiting is not latency.
+            self.executor.stats.received(0);
+            if let Some(how) = ended {
+                match how {
+                    Unblock::Timeout => Reply::new(output, session.protocol).null_array(),
+                    Unblock::Error => self.executor.reply_error(&CommandError::Unblocked.to_string(), output),
+                }
+                return self.end_blocking();
+            }
+        }
+        blocked.waiter.await_resumed().await;
+        if blocked.attempts.is_empty() {
+            blocked.begin_round(!session.engine.has_peers() || session.engine.routing().has_one_primary());
+        }
+        self.routing.held.extend(blocked.attempts.pop_front());
+    }
+
+    /// Ends the blocked request if the reply at `start` is its result. Otherwise takes the reply back.
+    #[cold]
+    pub(super) fn judge_attempt(&mut self, output: &mut BytesMut, start: usize) {
+        let Some(blocked) = &self.blocked else { return };
+        let is_empty = match &output[start..] {
+            b"*-1\r\n" | b"$-1\r\n" | b"_\r\n" => true,
+            // As in Redis, a value of another type that appears under the key does not end the wait.
+            reply => reply.starts_with(b"-WRONGTYPE") && blocked.rounds > 1 && !blocked.moves(),
+        };
+        if !is_empty {
+            return self.end_blocking();
+        }
+        output.truncate(start);
+        self.executor.is_repeating = true;
+    }
+
+    pub(super) fn end_blocking(&mut self) {
+        if self.blocked.take().is_some() {
+            self.executor.is_repeating = false;
+            self.executor.session.client.end_block();
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Executes the commands that another node has routed to this one.
+
+use bytes::BytesMut;
+use tokio::time::Instant;
+
+use super::{Batch, Pipeline};
+use crate::engine::Levels;
+use crate::redis::acl::User;
+use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::route_choice::runs_at_receiver;
+use crate::redis::protocol::{OwnedArgs, Parser, Protocol};
+use crate::services::routing::{CLAIM_PATIENCE, Job, JobResult};
+
+/// The size of the replies after which the remaining commands are left to the next job.
+const REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
+
+impl Pipeline {
+    /// Executes a job on a new pipeline, for as long as this node is the primary. The receiving node has
+    /// checked the user's permissions.
+    pub(in crate::redis::execution) async fn execute_job(mut self, job: Job) -> JobResult {
+        let Some(count) = self.load(&job).filter(|_| self.executor.session.engine.is_serving()) else {
+            return JobResult::default();
+        };
+        let (routing, deadline) =
+            (self.executor.session.engine.routing().clone(), Instant::now() + CLAIM_PATIENCE);
+        let (mut parser, mut input) = (Parser::default(), BytesMut::new());
+        let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
+        loop {
+            match self.answer(&mut parser, &mut input, &mut output) {
+                Batch::Drained | Batch::Closing => break,
+                // A job never waits for an element.
+                Batch::Blocked => break,
+                Batch::Full if replies.len() + output.len() >= REPLIES_BYTES_LIMIT => break,
+                Batch::Full => {
+                    self.executor.session.settle_messages(&mut output).await;
+                    replies.unsplit(output.split());
+                }
+                Batch::LacksKeys => self.fetch().await,
+                Batch::Unconfirmed => self.confirm(&mut output).await,
+                Batch::Deferred => self.finish_deferred(&mut output).await,
+                Batch::Routed => {
+                    if !routing.await_claim(job.slot, deadline).await {
+                        break;
+                    }
+                }
+            }
+        }
+        if self.needs_barrier() {
+            self.pass_barrier(&mut output).await;
+        }
+        replies.unsplit(output);
+        let executed = (count - self.routing.held.len()) as u32;
+        let (hits, misses) = self.executor.stats.lookups().take();
+        let watched =
+            if job.transaction.is_some() { Vec::new() } else { self.executor.transaction.watched_versions() };
+        JobResult { executed, watched, hits, misses, replies: replies.freeze() }
+    }
+
+    /// Takes on the state of the job's connection. Returns the number of requests, or `None` for a malformed job.
+    fn load(&mut self, job: &Job) -> Option<usize> {
+        let (session, transaction) = (&mut self.executor.session, &mut self.executor.transaction);
+        session.protocol = if job.resp3 { Protocol::Resp3 } else { Protocol::Resp2 };
+        session.select(Some(job.database).filter(|index| *index < crate::base::database::DATABASES)?);
+        session.set_consistency(Levels { read: job.read, write: job.write });
+        if let Some(user) = &job.user {
+            session.log_in(User::restored(user)?.into());
+        }
+        self.routing.forwarded_for = Some(job.slot);
+        if let Some(watched) = &job.transaction {
+            transaction.adopt_watched(watched.clone());
+            transaction.multi().ok()?;
+            self.routing.held.push_back(OwnedArgs::of(&["exec"]));
+        }
+        let mut rest = &job.commands[..];
+        while !rest.is_empty() {
+            let request = OwnedArgs::decode(&mut rest)?;
+            let args = request.args();
+            let command =
+                COMMANDS.named(args).filter(|it| it.accepts(args.len()) && !runs_at_receiver(it, args))?;
+            if !transaction.queue(command, args).ok()? {
+                self.routing.held.push_back(request);
+            }
+        }
+        Some(self.routing.held.len())
+    }
+}

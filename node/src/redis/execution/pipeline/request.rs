@@ -1,0 +1,120 @@
+//! Executes or refuses one request of a batch.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
+
+use super::{Pipeline, Unconfirmed};
+use crate::base::execution_lock::ExecutionGuard;
+use crate::error::CacheError;
+use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::pending_request::PendingRequest;
+use crate::redis::execution::shown_request::for_display;
+use crate::redis::protocol::{Args, CommandError, ProtocolError};
+use crate::redis::server_state::RedisStats;
+
+impl Pipeline {
+    /// Executes the request whose keys were [fetched](Self::fetch).
+    pub(super) fn execute_pending(
+        &mut self,
+        pending: PendingRequest,
+        output: &mut BytesMut,
+        guard: &mut ExecutionGuard<'_>,
+        began: Instant,
+    ) {
+        let PendingRequest { args, depends, fetched, .. } = pending;
+        let (args, engine) = (args.args(), &self.executor.session.server.engine);
+        let lacks = |key: &Bytes| engine.is_state_uncertain(key);
+        let is_state_uncertain = !fetched.failed() && depends.iter().any(lacks);
+        self.fetched = fetched;
+        if is_state_uncertain {
+            // The result would depend on keys that cannot be read.
+            self.refuse(args, CacheError::Evicted.into(), output);
+        } else {
+            self.execute(args, None, output, guard, false);
+            self.log_if_slow(args, began.elapsed());
+        }
+    }
+
+    /// Executes one request, unless it was `refused` or its keys could not be fetched. Returns whether it
+    /// was answered; see [`Executor::execute`].
+    pub(super) fn execute(
+        &mut self,
+        args: Args<'_>,
+        refused: Option<CommandError>,
+        output: &mut BytesMut,
+        guard: &mut ExecutionGuard<'_>,
+        may_postpone: bool,
+    ) -> bool {
+        if !self.executor.session.engine.is_unconfirmed() {
+            self.unconfirmed = Unconfirmed { start: output.len(), count: 0 };
+        }
+        self.unconfirmed.count += 1;
+        if !self.fetched.answers.is_empty() || self.executor.answer.is_some() {
+            self.executor.answer = self.fetched.answers.pop_front().flatten();
+        }
+        if self.executor.session.is_routed {
+            self.count_if_spanning(args);
+        }
+        let start = output.len();
+        let explained = |error| {
+            let is_quorum = matches!(error, CacheError::NoQuorum { .. });
+            match is_quorum.then(|| self.executor.session.engine.quorum_obstacle()).flatten() {
+                Some(obstacle) => CommandError::QuorumRefused(error, obstacle),
+                None => CommandError::from(error),
+            }
+        };
+        let fetched = || self.fetched.check(args, &self.executor.transaction).err().map(explained);
+        if let Some(error) = refused.or_else(fetched) {
+            self.refuse(args, error, output);
+        } else if !self.executor.execute(args, output, guard, may_postpone && !self.fetched.is_in_doubt()) {
+            return false;
+        }
+        if std::mem::take(&mut self.executor.session.is_routed) {
+            self.note_routed_read(args);
+        }
+        self.spans.execute(output, start);
+        if self.blocked.is_some() {
+            self.judge_attempt(output, start);
+        }
+        true
+    }
+
+    /// Answers a request that is not executed.
+    pub(super) fn refuse(&mut self, args: Args<'_>, error: CommandError, output: &mut BytesMut) {
+        let (start, error) = (output.len(), self.executor.refuse(args, error).to_string());
+        self.executor.reply_error(&error, output);
+        self.spans.execute(output, start);
+        self.end_blocking();
+    }
+
+    /// Replies with an error to a request that the parser skipped as too long.
+    pub(super) fn refuse_skipped(&mut self, error: ProtocolError, output: &mut BytesMut) {
+        self.executor.transaction.fail();
+        let code = match error {
+            ProtocolError::NoRoom => {
+                RedisStats::add(&self.executor.session.server.stats.refused_for_memory, 1);
+                "OOM"
+            }
+            _ => "ERR",
+        };
+        self.executor.reply_error(&format!("{code} {error}"), output);
+    }
+
+    /// Adds a slow request to the slow log, unless its arguments may contain a password.
+    pub(super) fn log_if_slow(&self, args: Args<'_>, took: Duration) {
+        let session = &self.executor.session;
+        if session.server.is_slow(took)
+            && let Some(command) = COMMANDS.named(args).filter(|command| !command.is_confidential())
+        {
+            let client = (session.client.peer, session.client.update(|details| details.name.clone()));
+            session.server.slow_log().add(
+                for_display(command, args).args(),
+                took,
+                session.engine.now_ms(),
+                client,
+            );
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! Requests that wait for a primary: holding them, forwarding them, and relaying their replies.
+
+use std::collections::VecDeque;
+
+use bytes::BytesMut;
+use rumour_transport::Peer;
+use tokio::time::Instant;
+
+use super::{Batch, Pipeline};
+use crate::base::execution_lock::ExecutionGuard;
+use crate::cluster::slot::slot_of;
+use crate::error::CacheError;
+use crate::redis::command::{Command, category, flag};
+use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::databases::in_database;
+use crate::redis::execution::executor::Executor;
+use crate::redis::execution::fetched_keys::FetchedKeys;
+use crate::redis::execution::pending_request::PendingRequest;
+use crate::redis::execution::route_choice::{routed_slot, runs_at_receiver};
+use crate::redis::execution::transaction::Transaction;
+use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
+use crate::redis::server_state::RedisStats;
+use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobKind, JobResult, Primary, TermGuard};
+#[cfg(feature = "scripts")]
+use crate::{redis::commands::scripts::compiled, services::scripts::Origin};
+
+/// The maximum number of requests that are forwarded together.
+const HELD_LIMIT: usize = 1024;
+
+/// The routing state of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Routing {
+    /// The requests that were read but not executed, oldest first. Their keys have the database's prefix.
+    pub(super) held: VecDeque<OwnedArgs>,
+    /// Since when the oldest request has waited for a primary.
+    held_since: Option<Instant>,
+    /// If another node forwarded the requests, the slot that this node must lead to execute them.
+    pub(super) forwarded_for: Option<u16>,
+    /// Delays a handover until the end of the batch, and until its messages are delivered.
+    pub(super) term: Option<TermGuard>,
+    /// Whether the replies must wait until the other nodes have what they show.
+    needs_barrier: bool,
+    has_written: bool,
+    /// Whether a reply of this batch may show another connection's write that is not queued for the peers yet.
+    pub(super) shows_unqueued: bool,
+}
+
+impl Routing {
+    pub(super) fn drop_held(&mut self) {
+        self.held.clear();
+        self.held_since = None;
+    }
+}
+
+impl Pipeline {
+    fn slot_of(&self, args: Args<'_>) -> Option<(&'static Command, u16)> {
+        let (command, executor) = (COMMANDS.named(args)?, &self.executor);
+        let slot = self.routing.forwarded_for;
+        Some((
+            command,
+            slot.or_else(|| routed_slot(&executor.session, &executor.transaction, command, args))?,
+        ))
+    }
+
+    /// Returns what a primary must be able to execute for a request, including the transaction that it ends.
+    fn capability_for(&self, command: &'static Command) -> Capability {
+        let queued = self.executor.transaction.open().into_iter().flat_map(Transaction::queued);
+        let mut commands = queued.map(|queued| queued.command).chain([command]);
+        let has_script = commands.any(|command| command.categories & category::SCRIPTING != 0);
+        if has_script { Capability::Scripts } else { Capability::Commands }
+    }
+
+    fn primary(&self, command: &'static Command, slot: u16) -> Primary {
+        self.executor.session.engine.routing().primary_for(slot, self.capability_for(command))
+    }
+
+    /// Returns whether this node may execute a request now. It must then do so within the current batch.
+    pub(super) fn runs_here(&mut self, args: Args<'_>) -> bool {
+        self.executor.session.is_routed = false;
+        if !self.executor.session.engine.has_peers() && self.routing.forwarded_for.is_none() {
+            return true;
+        }
+        let Some((command, slot)) = self.slot_of(args) else {
+            // Later commands may go to any primary, so all nodes must have a flush.
+            self.routing.needs_barrier |= COMMANDS.named(args).is_some_and(|it| it.name.starts_with("flush"));
+            return true;
+        };
+        let Primary::Here(term) = self.primary(command, slot) else { return false };
+        self.routing.term.get_or_insert(term);
+        let writes = command.may_write() || command.name == "exec";
+        self.routing.has_written |= writes;
+        self.routing.needs_barrier |= writes;
+        self.routing.held_since = None;
+        self.executor.session.is_routed = true;
+        true
+    }
+
+    /// Makes the reply to a routed request wait if it shows a write that a crash of this node could still lose.
+    pub(super) fn note_routed_read(&mut self, args: Args<'_>) {
+        let engine = &self.executor.session.engine;
+        let keys = || COMMANDS.named(args).into_iter().flat_map(|command| command.key_args(args));
+        let routing = &mut self.routing;
+        routing.shows_unqueued = routing.shows_unqueued || keys().any(|key| engine.has_unqueued_change(key));
+        routing.needs_barrier =
+            routing.needs_barrier || routing.shows_unqueued || keys().any(|key| engine.is_replicating(key));
+    }
+
+    /// Counts a routed request, before it is executed, if some of its keys have another primary.
+    pub(super) fn count_if_spanning(&self, args: Args<'_>) {
+        let Executor { session, transaction, .. } = &self.executor;
+        let queued = transaction.open().into_iter().flat_map(Transaction::queued);
+        let own = COMMANDS.named(args).map(|command| (command, args));
+        let requests = queued.map(|queued| (queued.command, queued.args.args())).chain(own);
+        let watched = transaction.watched_keys().filter(|_| transaction.open().is_some());
+        let slots = requests.flat_map(|(command, args)| command.key_args(args).map(slot_of));
+        session.engine.routing().count_if_spanning(slots.chain(watched.map(|key| slot_of(key))));
+    }
+
+    /// Holds a request for its primary.
+    pub(super) fn hold(&mut self, request: OwnedArgs) {
+        self.fetched = FetchedKeys::default();
+        self.routing.held.push_front(request);
+    }
+
+    /// Also holds the routed requests that follow, so that they share one round trip.
+    pub(super) fn hold_following(&mut self, parser: &mut Parser, input: &mut BytesMut) {
+        let may_follow = |args: Args<'_>| {
+            COMMANDS.named(args).is_some_and(|command| !command.never_queued && !command.has(flag::BLOCKING))
+        };
+        if !self.routing.held.iter().all(|held| may_follow(held.args())) {
+            return;
+        }
+        while self.routing.held.len() < HELD_LIMIT {
+            parser.look_ahead(input, true);
+            let Some(args) = parser.ahead(input).next().filter(|args| may_follow(*args)) else { return };
+            let Ok(rewritten) = in_database(args, self.executor.session.database) else { return };
+            let request = rewritten.unwrap_or_else(|| args.to_owned());
+            if self.slot_of(request.args()).is_none() {
+                return;
+            }
+            self.routing.held.push_back(request);
+            // The request was just read ahead, so this cannot fail.
+            let _ = parser.next(input, true);
+        }
+    }
+
+    /// Executes the oldest held request if this node has become its primary. Otherwise ends the batch.
+    pub(super) fn resume(
+        &mut self,
+        request: OwnedArgs,
+        output: &mut BytesMut,
+        guard: &mut ExecutionGuard<'_>,
+    ) -> Option<Batch> {
+        let args = request.args();
+        if !self.runs_here(args) {
+            self.hold(request);
+            return Some(Batch::Routed);
+        }
+        if self.seeks_scripts(args) {
+            self.hold(request);
+            return None;
+        }
+        if self.routing.forwarded_for.is_some()
+            && let Some(command) = COMMANDS.named(args).filter(|command| command.has(flag::BLOCKING))
+        {
+            command.key_args(args).for_each(|key| self.executor.session.engine.pubsub().watch_for_peers(key));
+        }
+        let pending =
+            |this: &Self| PendingRequest::of(args, &this.executor.session, &this.executor.transaction);
+        self.pending = pending(self);
+        if self.pending.is_none() && !self.execute(args, None, output, guard, true) {
+            self.pending = pending(self);
+            if self.pending.is_none() {
+                self.execute(args, None, output, guard, false);
+            }
+        }
+        self.pending.is_some().then_some(Batch::LacksKeys)
+    }
+
+    /// Returns whether the replies must not be sent before [`pass_barrier`](Self::pass_barrier).
+    #[inline]
+    pub(crate) fn needs_barrier(&self) -> bool {
+        self.routing.needs_barrier || self.executor.session.outgoing.is_awaited()
+    }
+
+    /// Waits until the other nodes have the writes and the messages that the replies in `output` show.
+    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) {
+        if self.executor.session.outgoing.is_awaited() {
+            self.executor.session.settle_messages(output).await;
+            self.routing.term = None;
+        }
+        if !self.routing.needs_barrier {
+            return;
+        }
+        let routing = self.executor.session.engine.routing();
+        if std::mem::take(&mut self.routing.has_written) {
+            routing.count_writes();
+        }
+        routing.barrier().await;
+        // A deferred reply may write too, so the barrier is passed again after it.
+        self.routing.needs_barrier = self.executor.session.deferred.is_some();
+    }
+
+    /// Makes one attempt to have the held requests executed by their primary.
+    pub(crate) async fn forward(&mut self, output: &mut BytesMut) {
+        let routing = self.executor.session.engine.routing().clone();
+        self.has_sought_scripts = false;
+        let Some(first) = self.routing.held.pop_front() else { return };
+        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT;
+        if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
+            return;
+        }
+        // A stopping node could not wait for the reply.
+        let is_stopping =
+            self.executor.session.engine.check_serving().err().filter(|it| *it == CacheError::Closed);
+        let refused = self.executor.admit(first.args()).err().or(is_stopping.map(CommandError::from));
+        if let Some(error) = refused.or(is_overdue.then_some(CommandError::NoPrimary)) {
+            self.routing.held_since.take_if(|_| self.routing.held.is_empty());
+            return self.refuse(first.args(), error, output);
+        }
+        let slot = self.slot_of(first.args());
+        self.routing.held.push_front(first);
+        let Some((command, slot)) = slot else { return };
+        routing.barrier().await;
+        let has_progressed = match self.primary(command, slot) {
+            Primary::Here(_) => true,
+            Primary::Other(primary) => self.forward_to(&primary, slot, output).await,
+            Primary::Undecided => false,
+        };
+        if !has_progressed {
+            routing.await_change().await;
+            self.time_out_held_attempt(output);
+        }
+    }
+
+    /// Forwards the leading requests that share a primary. Returns whether any was answered.
+    async fn forward_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
+        let (job, count, only_reads) = self.job(primary, slot);
+        let routing = self.executor.session.engine.routing().clone();
+        let began = Instant::now();
+        let outcome = routing.forward(primary, job).await;
+        routing.count_forwarded(&outcome);
+        let JobResult { executed, watched, hits, misses, replies } = match outcome {
+            Ok(result) => result,
+            Err(_) if only_reads => return false,
+            Err(_) => {
+                let replies = format!("-{}\r\n", CommandError::PrimaryLost).repeat(count).into();
+                JobResult { executed: count as u32, replies, ..JobResult::default() }
+            }
+        };
+        let stats = &self.executor.session.server.stats;
+        RedisStats::add(&stats.keyspace_hits, hits);
+        RedisStats::add(&stats.keyspace_misses, misses);
+        self.executor.transaction.adopt_watched(watched);
+        if !only_reads && executed > 0 {
+            self.executor.session.written_at.insert(primary.node().clone());
+            self.executor.session.engine.remember(|| slot);
+        }
+        let mut rest = &replies[..];
+        for _ in 0..count.min(executed as usize) {
+            let (reply, start) = (split_reply(&mut rest), output.len());
+            if let Some(request) = self.routing.held.pop_front() {
+                if count == 1 {
+                    self.log_if_slow(request.args(), began.elapsed());
+                }
+                self.executor.relay(
+                    request.args(),
+                    reply,
+                    &mut Reply::new(output, self.executor.session.protocol),
+                );
+                self.spans.execute(output, start);
+                self.judge_attempt(output, start);
+            }
+            self.routing.held_since = None;
+        }
+        executed > 0
+    }
+
+    /// Returns the job for the leading requests that share a primary, their number, and whether they only read.
+    fn job(&mut self, primary: &Peer, slot: u16) -> (Job, usize, bool) {
+        let (mut commands, mut count, mut only_reads) = (BytesMut::new(), 0, true);
+        let (held, mut transaction) = (std::mem::take(&mut self.routing.held), None);
+        // The commands of a transaction or a script are checked against the user's permissions as they run.
+        let mut needs_user = self.executor.transaction.open().is_some();
+        if let Some(open) = self.executor.transaction.open() {
+            for queued in open.queued().filter(|it| !runs_at_receiver(it.command, it.args.args())) {
+                queued.args.args().encode(&mut commands);
+                only_reads &= !queued.command.may_write();
+            }
+            #[cfg(feature = "scripts")]
+            for load in open.queued().filter(|it| it.command.name == "script|load") {
+                // A later `EVALSHA` of the transaction needs the source. `SCRIPT LOAD` reports errors when it runs.
+                let _ = compiled(&self.executor.session, load.args.args().at(2), Origin::Loaded);
+            }
+            (transaction, count) = (Some(self.executor.transaction.watched_versions()), 1);
+        }
+        for args in held.iter().skip(count).map(OwnedArgs::args) {
+            let Some((command, own)) = self.slot_of(args) else { break };
+            let shares_primary = own == slot && self.capability_for(command) == Capability::Commands
+                || matches!(self.primary(command, own), Primary::Other(other) if other.node() == primary.node());
+            if count > 0 && (!shares_primary || self.executor.admit(args).is_err()) {
+                break;
+            }
+            args.encode(&mut commands);
+            only_reads &= !command.may_write();
+            needs_user |= command.categories & category::SCRIPTING != 0;
+            count += 1;
+        }
+        self.routing.held = held;
+        let (session, levels) = (&self.executor.session, self.executor.session.engine.levels());
+        let job = Job {
+            kind: JobKind::Redis,
+            slot,
+            database: session.database,
+            resp3: session.protocol == Protocol::Resp3,
+            read: levels.read,
+            write: levels.write,
+            transaction,
+            user: (needs_user && !session.user.allows_all()).then(|| session.user.described()),
+            is_relayed: false,
+            commands: commands.freeze(),
+        };
+        (job, count, only_reads)
+    }
+}

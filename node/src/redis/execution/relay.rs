@@ -1,0 +1,64 @@
+//! Completes a request at the node that received it, after its primary has replied.
+
+use super::executor::Executor;
+use super::route_choice::runs_at_receiver;
+use crate::redis::command::{Command, category, flag};
+use crate::redis::command_table::COMMANDS;
+use crate::redis::commands::arguments::{database_index, owned};
+use crate::redis::protocol::{Args, Reply, split_reply};
+
+impl Executor {
+    /// Passes the primary's `answer` to the client.
+    pub(super) fn relay(&mut self, args: Args<'_>, answer: &[u8], reply: &mut Reply<'_>) {
+        let Some(command) = COMMANDS.named(args) else { return };
+        match self.transaction.open().is_some() {
+            true => self.relay_transaction(answer, reply),
+            false => reply.written(answer),
+        }
+        self.record_relayed(command, args, answer);
+        self.session.tracking.iter_mut().for_each(|tracking| tracking.caching = false);
+    }
+
+    /// Ends the transaction, and executes its commands that concern this connection or this node.
+    fn relay_transaction(&mut self, answer: &[u8], reply: &mut Reply<'_>) {
+        let commands = self.transaction.take_commands().unwrap_or_default();
+        let was_executed = answer.starts_with(b"*") && !answer.starts_with(b"*-");
+        let Some(header_end) = memchr::memchr(b'\n', answer).filter(|_| was_executed) else {
+            return reply.written(answer);
+        };
+        let (mut rest, lock) = (&answer[header_end + 1..], self.session.engine.execution_lock());
+        let _guard = lock.shared();
+        reply.array(commands.len());
+        for queued in commands {
+            let args = queued.args.args();
+            if runs_at_receiver(queued.command, args) {
+                self.run_queued(&queued, reply.nested());
+                continue;
+            }
+            let answer = split_reply(&mut rest);
+            reply.written(answer);
+            if queued.command.name == "select" {
+                let database = database_index(args.at(1));
+                self.session.select_refused = database.is_err();
+                database.into_iter().for_each(|database| self.session.select(database));
+            }
+            self.record_relayed(queued.command, args, answer);
+        }
+    }
+
+    fn record_relayed(&mut self, command: &'static Command, args: Args<'_>, answer: &[u8]) {
+        let error = answer.strip_prefix(b"-").map(String::from_utf8_lossy);
+        self.session.last_command = command.name;
+        self.stats.begin(&self.session.engine, command, args);
+        self.finish(command, args, error.is_some());
+        self.stats.error(error.as_deref());
+        if command.may_write() {
+            self.session.engine.forget_copies(command.key_args(args));
+        }
+        let may_read = command.has(flag::READONLY) || command.categories & category::SCRIPTING != 0;
+        if self.session.tracking.is_some() && may_read {
+            // This node may already have the next change of the key, and would not report it.
+            command.key_args(args).for_each(|key| self.session.invalidate_now(&owned(key)));
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Decides which requests are routed, and by which key.
+
+use std::time::Duration;
+
+use super::strong::{is_strong, is_strong_transaction};
+use super::transaction::{Queued, TransactionState};
+use crate::base::route::Route;
+use crate::cluster::slot::slot_of;
+use crate::redis::command::{Command, Routing, flag};
+use crate::redis::commands::arguments::blocking_timeout;
+use crate::redis::commands::streams::read::block_timeout;
+use crate::redis::protocol::Args;
+use crate::redis::session::Session;
+
+/// Returns the slot whose primary must execute a request, or `None` if this node executes it. Scripts without
+/// keys go to the primary of slot 0.
+pub(super) fn routed_slot(
+    session: &Session,
+    transaction: &TransactionState,
+    command: &Command,
+    args: Args<'_>,
+) -> Option<u16> {
+    if !session.authenticated || !command.accepts(args.len()) {
+        return None;
+    }
+    let route_of = |key: &[u8]| session.route.unwrap_or_else(|| session.engine.route_of(key));
+    let is_watching = || transaction.watched_keys().any(|key| route_of(key) >= Route::Decisions);
+    let is_routed = |command: &Command, args: Args<'_>, decides: bool| {
+        let needed = if decides { Route::Decisions } else { Route::All };
+        matches!(command.routing, Routing::Always)
+            || time_to_block(command, args).is_some()
+            || routing_keys(command, args).any(|key| route_of(key) >= needed)
+    };
+    let Some(open) = transaction.open() else {
+        let may_route = !runs_at_receiver(command, args) && !is_strong(&session.engine, command, args);
+        let key = routing_keys(command, args).next();
+        let is_routed =
+            || is_routed(command, args, is_decision(command, args)) || key.is_some() && is_watching();
+        return (may_route && is_routed()).then(|| key.map_or(0, slot_of));
+    };
+    if command.name != "exec" || open.has_failed() || is_strong_transaction(session, transaction) {
+        return None;
+    }
+    let commands = || open.queued().filter(|it| !runs_at_receiver(it.command, it.args.args()));
+    let writes = |queued: &&Queued| queued.command.may_write();
+    if !commands().any(|it| is_routed(it.command, it.args.args(), writes(&it))) && !is_watching() {
+        return None;
+    }
+    let keys = commands().filter(writes).chain(commands()).flat_map(|it| it.command.key_args(it.args.args()));
+    let channels = commands().flat_map(|it| routing_keys(it.command, it.args.args()));
+    Some(keys.chain(transaction.watched_keys().map(|key| &key[..])).chain(channels).next().map_or(0, slot_of))
+}
+
+/// Returns whether a command concerns its connection or its node, so that no primary can execute it.
+pub(super) fn runs_at_receiver(command: &Command, args: Args<'_>) -> bool {
+    let uses_data =
+        command.may_write() || command.has(flag::READONLY) || command.key_args(args).next().is_some();
+    command.name.starts_with("rumour.") || !uses_data && command.name != "select"
+}
+
+/// Returns how long a request may wait for an element, where `Some(None)` means without a limit. Returns `None`
+/// if the request does not block, or is invalid.
+pub(super) fn time_to_block(command: &Command, args: Args<'_>) -> Option<Option<Duration>> {
+    match command.name {
+        _ if !command.has(flag::BLOCKING) || !command.accepts(args.len()) => None,
+        "xread" => block_timeout(args),
+        _ if command.has(flag::MOVABLE_KEYS) => blocking_timeout(args.at(1)).ok(),
+        _ => blocking_timeout(args.at(args.len() - 1)).ok(),
+    }
+}
+
+/// Returns the keys of a request, or the channel to which it publishes.
+fn routing_keys<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    let channel = args.get(1).filter(|_| command.has(flag::PUBSUB) && command.may_write());
+    command.key_args(args).chain(channel)
+}
+
+fn is_decision(command: &Command, args: Args<'_>) -> bool {
+    matches!(command.routing, Routing::Decides(decides) if decides(args))
+}

@@ -1,0 +1,221 @@
+//! Runs scripts. Their commands take the path of a transaction's, so none of them blocks or defers its reply.
+
+use bytes::BytesMut;
+
+use super::authorization::{authorize, is_permitted};
+use super::databases::in_database;
+use super::executor::Executor;
+use crate::base::database::name_of;
+use crate::base::worker;
+use crate::error::CacheError;
+use crate::redis::command::{Command, flag};
+use crate::redis::command_table::COMMANDS;
+use crate::redis::commands::scripts::{cached, compiled, key_count, script_id};
+use crate::redis::protocol::{Args, CommandError, OwnedArgs, Protocol, Reply};
+use crate::redis::scripting::{Flags, Host};
+use crate::redis::session::Session;
+use crate::services::scripts::Origin;
+
+/// What executes the commands of a script.
+pub(super) trait Target {
+    fn session(&mut self) -> &mut Session;
+
+    /// Executes a permitted command. `declared` holds the keys that the script has declared.
+    fn execute(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        declared: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), CommandError>;
+}
+
+/// Executes a request like `EVAL`.
+pub(super) fn eval(
+    target: &mut impl Target,
+    command: &Command,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let (session, keys) = (target.session(), key_count(args)?);
+    let script = match is_by_sha(command) {
+        true => cached(session, args.at(1))?,
+        false => compiled(session, args.at(1), Origin::Evaluated)?,
+    };
+    let flags = Flags::of(&script.source).map_err(CommandError::Answered)?;
+    if flags.declared && !flags.no_writes {
+        if command.has(flag::READONLY) {
+            return Err(other("Can not execute a script with write flag using *_ro command."));
+        }
+        if !flags.allow_oom {
+            session.engine.check_memory()?;
+        }
+    }
+    session.engine.check_serving()?;
+    // No key expires while the script runs.
+    session.engine.freeze_time();
+    let server = session.server.clone();
+    let before = (session.in_transaction, session.protocol, session.database, session.select_refused);
+    (session.in_transaction, session.in_script) = (true, true);
+    let declared = args.until(3 + keys).without(3);
+    let is_read_only = flags.no_writes || command.has(flag::READONLY);
+    let mut host = Calls { target, declared, is_read_only, is_admitted: flags.declared, has_written: false };
+    let result = server.interpret(|interpreter| {
+        interpreter.run(&script, declared.from(0).map(name_of), args.from(3 + keys), &mut host, reply)
+    });
+    let session = target.session();
+    if session.database != before.2 {
+        session.select(before.2);
+    }
+    (session.in_transaction, session.protocol, _, session.select_refused) = before;
+    (session.in_script, session.last_command) = (false, command.name);
+    session.engine.unfreeze_time();
+    session.send_messages();
+    result
+}
+
+fn is_by_sha(command: &Command) -> bool {
+    command.name.starts_with("evalsha")
+}
+
+fn other(problem: &str) -> CommandError {
+    CommandError::Other(problem.to_owned())
+}
+
+/// The commands of one run of a script.
+struct Calls<'a, T> {
+    target: &'a mut T,
+    declared: Args<'a>,
+    is_read_only: bool,
+    /// Whether the script's flags have already decided that it may run on a full node.
+    is_admitted: bool,
+    has_written: bool,
+}
+
+impl<T: Target> Calls<'_, T> {
+    /// Returns the command of a call, and its arguments for the selected database if they differ.
+    fn resolve(&mut self, args: Args<'_>) -> Result<(&'static Command, Option<OwnedArgs>), CommandError> {
+        let command =
+            COMMANDS.named(args).ok_or_else(|| other("Unknown Redis command called from script"))?;
+        if command.action.is_none() || !command.accepts(args.len()) {
+            return Err(other("Wrong number of args calling Redis command from script"));
+        }
+        Ok((command, in_database(args, self.target.session().database)?))
+    }
+
+    fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+        let (command, rewritten) = self.resolve(args)?;
+        let (args, session) = (rewritten.as_ref().map_or(args, OwnedArgs::args), self.target.session());
+        if command.has(flag::NOSCRIPT | flag::NO_MULTI) {
+            return Err(other("This Redis command is not allowed from script"));
+        }
+        if !session.user.allows_all()
+            && let Err(error) = authorize(session, command, args)
+        {
+            let reason = error.to_string();
+            return Err(other(&format!("ACL failure in script: {}", reason.trim_start_matches("NOPERM "))));
+        }
+        if self.is_read_only && command.may_write() {
+            return Err(other("Write commands are not allowed from read-only scripts."));
+        }
+        if command.has(flag::DENYOOM) {
+            match self.is_admitted || self.has_written {
+                true => session.engine.check_overdraft()?,
+                false => session.engine.check_memory()?,
+            }
+        }
+        match self.target.execute(command, args, self.declared, reply) {
+            // Clients repeat a request that gets `-TRYAGAIN`, which would repeat the earlier writes.
+            Err(CommandError::Write(CacheError::Evicted)) if self.has_written => {
+                Err(other("a key of the script has been evicted. The script's earlier writes remain"))
+            }
+            result => {
+                self.has_written |= command.has(flag::WRITE);
+                result
+            }
+        }
+    }
+}
+
+impl<T: Target> Host for Calls<'_, T> {
+    fn call(&mut self, args: Args<'_>, protocol: Protocol, output: &mut BytesMut) {
+        self.target.session().protocol = protocol;
+        Reply::new(output, protocol).complete(|reply| self.execute(args, reply));
+    }
+
+    fn is_permitted(&mut self, args: Args<'_>) -> Result<bool, String> {
+        if COMMANDS.named(args).is_none() {
+            return Err("ERR Invalid command passed to redis.acl_check_cmd()".to_owned());
+        }
+        let (command, rewritten) = self.resolve(args).map_err(|error| error.to_string())?;
+        Ok(is_permitted(self.target.session(), command, rewritten.as_ref().map_or(args, OwnedArgs::args)))
+    }
+
+    fn runs_long(&mut self) {
+        worker::hand_off();
+    }
+}
+
+impl Target for Executor {
+    fn session(&mut self) -> &mut Session {
+        &mut self.session
+    }
+
+    fn execute(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        declared: Args<'_>,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), CommandError> {
+        let engine = &self.session.engine;
+        let may_lack = engine.has_evicted_keys() || !engine.serves_all();
+        let mut pins = Vec::new();
+        for key in may_lack.then(|| command.key_args(args)).into_iter().flatten() {
+            if engine.serves(key) {
+                pins.push(engine.adopt_undeclared(key, command.is_update(args))?);
+            } else if !declared.from(0).any(|declared| declared == key) && !engine.is_strong(key) {
+                return Err(other(
+                    "the script used an undeclared key that this node does not own: declare it, give it the \
+                     hash tag of the first declared key, or found the cluster with --replicas all",
+                ));
+            }
+        }
+        self.run(command, args, reply)
+    }
+}
+
+impl Executor {
+    /// Defers a search among the peers for the scripts of a request that this node lacks. Returns whether
+    /// there are any.
+    pub(super) fn seek_scripts(&mut self, args: Args<'_>) -> bool {
+        let Self { session, transaction, .. } = self;
+        if !session.engine.has_peers() || !session.authenticated {
+            return false;
+        }
+        let lacking = |args: Args<'_>| {
+            let is_by_sha = args.at(0).get(..7).is_some_and(|name| name.eq_ignore_ascii_case(b"evalsha"));
+            script_id(args.get(1).filter(|_| is_by_sha)?)
+                .filter(|id| session.engine.scripts().get(id).is_none())
+        };
+        let mut ids = match transaction.open() {
+            None => Vec::from_iter(lacking(args)),
+            Some(_) if !args.at(0).eq_ignore_ascii_case(b"exec") => return false,
+            Some(open) => open.queued().filter_map(|queued| lacking(queued.args.args())).collect(),
+        };
+        if ids.is_empty() {
+            return false;
+        }
+        ids.sort_unstable();
+        ids.dedup();
+        session.defer(move |session, _| {
+            Box::pin(async move {
+                for id in ids {
+                    session.engine.scripts().find(id).await;
+                }
+                Ok(())
+            })
+        });
+        true
+    }
+}

@@ -1,0 +1,65 @@
+//! The status of routing, and its warnings.
+
+use rumour_transport::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::Warning;
+
+/// How long a warning lasts after its cause.
+const WARNING_S: f64 = 3_600.0;
+
+/// The state of routing on one node.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RoutingStatus {
+    /// The node's route, which namespaces and connections may override: `local`, `decisions` or `all`.
+    pub route: String,
+    /// Whether every member owns every key, so that one node is the primary of all keys.
+    pub has_one_primary: bool,
+    /// The primary of all keys; `None` if each slot has its own, during a handover, and while a member that
+    /// cannot route is connected.
+    pub primary: Option<NodeId>,
+    /// The number of slots whose primary is this node.
+    pub slots: u64,
+    /// Requests of this node's clients that another node executed. A transaction counts as one.
+    pub forwarded: u64,
+    /// Batches of forwarded requests whose primary did not reply, so that their outcome is unknown.
+    pub unanswered: u64,
+    /// Requests that this node executed as a primary, although some of their keys have another primary.
+    pub spanning: u64,
+    /// Seconds since the latest of those requests; `None` before the first.
+    pub spanning_last_s: Option<f64>,
+    /// Seconds since the cluster outgrew having one primary; `None` unless this node saw that happen.
+    pub outgrown_s: Option<f64>,
+    /// The connected members that may lack answered writes, because routed commands do not wait for them.
+    pub lagging: Vec<NodeId>,
+}
+
+/// Returns the warning for a cluster that no longer has one primary for all keys.
+pub(crate) fn outgrown() -> Warning {
+    Warning::new(
+        "the cluster has grown beyond its number of replicas, so routed keys now have different primaries",
+        "Give keys that are used together one hash tag, or choose --replicas all, which is possible only when \
+         a cluster is founded.",
+    )
+}
+
+impl RoutingStatus {
+    pub(super) fn warnings(&self) -> Vec<Warning> {
+        let is_recent = |since_s: Option<f64>| since_s.is_some_and(|since_s| since_s < WARNING_S);
+        let mut warnings = Vec::from_iter(is_recent(self.outgrown_s).then(outgrown));
+        if is_recent(self.spanning_last_s) {
+            warnings.push(Warning::new(
+                "routed commands have used keys with different primaries, and were not atomic for all of them",
+                "Give those keys one hash tag, as in {jobs}:waiting, or found the cluster with --replicas all.",
+            ));
+        }
+        warnings.extend(self.lagging.iter().map(|node| {
+            Warning::new(
+                format!("routed commands do not wait for {node}, which lags and may lack answered writes"),
+                "Check that node's load and network. Commands wait for it again once it has caught up.",
+            )
+        }));
+        warnings
+    }
+}

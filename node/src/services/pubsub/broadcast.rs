@@ -1,0 +1,249 @@
+//! Sends this node's messages to all peers in one order, and delivers the messages of peers.
+//!
+//! Each peer has one batch in flight. The numbers of the messages let it skip repeated ones and notice gaps.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::time::Duration;
+
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::log::{Batch, Published};
+use super::senders::Progress;
+use super::{Audience, Message, PubSubService};
+use crate::peers::{Rpc, Serve, VERSION_3};
+
+/// How long a peer may take to acknowledge, besides three round trips, before it counts as lagging.
+const LAG_LIMIT: Duration = Duration::from_millis(250);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The interval at which idle tasks look for closed connections and ended interests.
+const TICK: Duration = Duration::from_secs(1);
+/// The size of the incomplete messages above which even notifications make their writers wait.
+#[cfg(feature = "redis")]
+const OPEN_BYTES_LIMIT: usize = 4 * 1024 * 1024;
+
+/// Consecutive messages of one node. The reply has the number of receivers of each.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Broadcast {
+    first: u64,
+    /// How long ago the message before the first was published, at least.
+    previous_age_ms: u64,
+    messages: Vec<Message>,
+}
+
+impl Rpc for Broadcast {
+    const KIND: u8 = 43;
+    const SINCE: u16 = VERSION_3;
+    type Reply = Vec<u32>;
+}
+
+/// How far the sender has received the messages of nodes that are no longer connected to it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Received(Vec<Progress>);
+
+impl Rpc for Received {
+    const KIND: u8 = 46;
+    const SINCE: u16 = VERSION_3;
+    type Reply = ();
+}
+
+/// A receipt for a submitted message.
+#[derive(Debug)]
+pub(crate) enum Receipt {
+    /// The node has no peers, and this many subscribers have the message.
+    Delivered(usize),
+    Queued {
+        number: u64,
+        published: Arc<Published>,
+    },
+}
+
+impl PubSubService {
+    /// Publishes a message after all earlier ones of this node, once the peers have this node's writes so far.
+    pub(crate) fn submit(self: &Arc<Self>, message: Message) -> Receipt {
+        let (message, mut log) = (Arc::new(message), self.log.lock());
+        if !self.peers.replica.fanout.has_peers() && log.is_idle() {
+            log.skip(Instant::now());
+            // The lock keeps all subscribers to one order.
+            return Receipt::Delivered(self.deliver(&message));
+        }
+        let receipt = Receipt::Queued { number: log.end(), published: log.append(message) };
+        drop(log);
+        self.start();
+        self.peers.replica.signals.arrived.notify_one();
+        receipt
+    }
+
+    /// Waits until the peers that do not lag have a message, and returns the number of its receivers.
+    pub(crate) async fn settle(&self, receipt: &Receipt) -> usize {
+        match receipt {
+            Receipt::Delivered(receivers) => *receivers,
+            Receipt::Queued { number, published } => {
+                let mut complete = self.complete.subscribe();
+                self.peers.stop.run_until_cancelled(complete.wait_for(|next| next > number)).await;
+                published.receivers.load(Relaxed)
+            }
+        }
+    }
+
+    /// Returns whether callers that need no count must also [settle](Self::settle), to keep the queue bounded.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_congested(&self) -> bool {
+        self.log.lock().open_bytes() > OPEN_BYTES_LIMIT
+    }
+
+    /// Starts the task that broadcasts, unless it runs.
+    pub(super) fn start(self: &Arc<Self>) {
+        if !self.is_started.load(SeqCst) && !self.is_started.swap(true, SeqCst) {
+            self.peers.spawn(self.clone().run());
+        }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let (replica, mut next_tick) = (&self.peers.replica, Instant::now());
+        loop {
+            self.retry_undecided();
+            self.submit_signals();
+            let end = Some(self.log.lock()).filter(|log| !log.is_idle()).map(|log| log.end());
+            match end {
+                Some(end) => self.broadcast_until(end).await,
+                None => drop(timeout(TICK, replica.signals.arrived.notified()).await),
+            }
+            if Instant::now() >= next_tick {
+                replica.waiters.forget_peers(Instant::now());
+                next_tick = Instant::now() + TICK;
+            }
+        }
+    }
+
+    async fn broadcast_until(self: &Arc<Self>, end: u64) {
+        // A subscriber must be able to read what was written before a message, at any node.
+        self.routing.barrier().await;
+        let peers = self.peers.met();
+        peers.iter().for_each(|peer| self.link_to(peer));
+        let released = self.log.lock().release(end);
+        let mut progress = self.progress.subscribe();
+        self.progress.send_replace(());
+        for published in released {
+            published.receivers.fetch_add(self.deliver(&published.message), Relaxed);
+        }
+        let deadline = Instant::now() + LAG_LIMIT + 3 * peers.iter().map(Peer::rtt).max().unwrap_or_default();
+        while self.log.lock().awaits_peers() && timeout_at(deadline, progress.changed()).await.is_ok() {}
+        let next = self.log.lock().complete(Instant::now());
+        self.complete.send_replace(next);
+    }
+
+    /// Starts sending to a peer, unless its connection is served already.
+    pub(super) fn link_to(self: &Arc<Self>, peer: &Peer) {
+        if Broadcast::is_supported_by(peer)
+            && peer.is_open()
+            && self.log.lock().connect(peer.node(), peer.since())
+        {
+            self.peers.spawn(self.clone().send_loop(peer.clone()));
+        }
+    }
+
+    async fn send_loop(self: Arc<Self>, peer: Peer) {
+        let mut progress = self.progress.subscribe();
+        while peer.is_open() {
+            progress.mark_unchanged();
+            let batch = self.log.lock().next_batch(peer.node(), peer.since());
+            match batch {
+                Some(batch) => self.send(&peer, batch).await,
+                None => drop(timeout(TICK, progress.changed()).await),
+            }
+        }
+        self.log.lock().disconnect(peer.node(), peer.since());
+        self.progress.send_replace(());
+    }
+
+    async fn send(&self, peer: &Peer, Batch { first, previous_at, messages }: Batch) {
+        let request = Broadcast {
+            first,
+            previous_age_ms: previous_at.map_or(0, |at| at.elapsed().as_millis() as u64),
+            messages: messages.iter().map(|published| Message::clone(&published.message)).collect(),
+        };
+        match request.send(peer, SEND_TIMEOUT).await {
+            Ok(counts) => {
+                for (published, count) in messages.iter().zip(counts) {
+                    published.receivers.fetch_add(count as usize, Relaxed);
+                }
+                self.log.lock().acknowledge(peer.node(), peer.since(), first + messages.len() as u64);
+                self.progress.send_replace(());
+            }
+            Err(_) if !peer.is_open() => {}
+            Err(error) => {
+                tracing::debug!(peer = %peer.node(), %error, "a member did not accept published messages");
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Tells `peers` how far this node has received the messages of the incarnations that `is_reported` selects.
+    pub(super) fn report_progress(&self, peers: Vec<Peer>, is_reported: impl Fn(u64) -> bool) {
+        let mut progress = Vec::from_iter(self.senders.lock().progress(Instant::now()));
+        progress.retain(|progress| is_reported(progress.incarnation));
+        for peer in peers.into_iter().filter(|peer| !progress.is_empty() && Received::is_supported_by(peer)) {
+            let request = Received(progress.clone());
+            // A peer that misses the report gets another one when it reconnects.
+            self.peers.spawn(async move { drop(request.send(&peer, SEND_TIMEOUT).await) });
+        }
+    }
+
+    /// Disconnects the subscribers that lack messages of a sender, unless it is connected and can deliver them.
+    pub(super) fn give_up_on(&self, incarnation: u64) {
+        if self.peers.by_incarnation(incarnation).is_none_or(|peer| !peer.is_open())
+            && let Some(missed_at) = self.senders.lock().give_up(incarnation)
+        {
+            self.subscribers.disconnect_older(missed_at);
+        }
+    }
+
+    /// Passes a message to its audience at this node, and returns the number of subscribers among it.
+    fn deliver(&self, message: &Arc<Message>) -> usize {
+        let replica = &self.peers.replica;
+        match message.audience {
+            Audience::Channel | Audience::ShardChannel => self.subscribers.deliver(message),
+            // An owner wakes its waiters when the change arrives.
+            Audience::Waiters if replica.store.serves(&message.channel) => 0,
+            Audience::Waiters => {
+                replica.waiters.wake(&message.channel);
+                0
+            }
+        }
+    }
+}
+
+impl Serve<Broadcast> for PubSubService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        Broadcast { first, previous_age_ms, messages }: Broadcast,
+    ) -> Result<Vec<u32>, RequestRefused> {
+        // The lock keeps the batches of one sender in order.
+        let mut senders = self.senders.lock();
+        let next =
+            senders.receive(from.incarnation, first.saturating_add(messages.len() as u64), Instant::now());
+        if first > next
+            && let Some(missed_at) = Instant::now().checked_sub(Duration::from_millis(previous_age_ms))
+        {
+            self.subscribers.disconnect_older(missed_at);
+        }
+        let repeated = next.saturating_sub(first);
+        let count = |(at, message)| if at < repeated { 0 } else { self.deliver(&Arc::new(message)) as u32 };
+        Ok((0..).zip(messages).map(count).collect())
+    }
+}
+
+impl Serve<Received> for PubSubService {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, Received(theirs): Received) -> Result<(), RequestRefused> {
+        for progress in theirs.into_iter().filter(|it| it.incarnation != self.peers.me.incarnation) {
+            self.senders.lock().compare(progress, Instant::now());
+            self.give_up_on(progress.incarnation);
+        }
+        Ok(())
+    }
+}

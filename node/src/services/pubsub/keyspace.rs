@@ -1,0 +1,147 @@
+//! Keyspace notifications: the setting that all nodes share, and the events that no command causes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+#[cfg(feature = "redis")]
+use futures_util::future::join_all;
+use rumour_crdt::Stamp;
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+
+use super::{Audience, Message, PubSubService};
+use crate::base::database::{DATABASES, database_of, name_of};
+use crate::base::keyspace_events::KeyspaceEvents;
+use crate::caching::key_signals::Signal;
+use crate::cluster::slot::slot_of;
+use crate::peers::{Rpc, Serve, VERSION_3};
+use crate::services::routing::Primary;
+
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of expiries that may wait for a primary. Further ones are not reported.
+const UNDECIDED_LIMIT: usize = 100_000;
+
+/// Returns the messages for an event of a class, as far as the setting asks for them.
+pub(crate) fn notifications<'a>(
+    setting: KeyspaceEvents,
+    class: char,
+    event: &'a str,
+    key: &'a [u8],
+) -> impl Iterator<Item = Message> {
+    let (database, name) = (database_of(key), name_of(key));
+    let forms = [('K', "keyspace", name, event.as_bytes()), ('E', "keyevent", event.as_bytes(), name)];
+    let is_wanted = setting.has(class) && database < DATABASES;
+    forms.into_iter().filter(move |(form, ..)| is_wanted && setting.has(*form)).map(
+        move |(_, kind, end, payload)| {
+            let channel = [format!("__{kind}@{database}__:").as_bytes(), end].concat().into();
+            Message { audience: Audience::Channel, channel, payload: Bytes::copy_from_slice(payload) }
+        },
+    )
+}
+
+/// The setting with the time of its change. The latest change wins.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct EventSetting {
+    pub(super) stamp: Stamp,
+    pub(super) events: KeyspaceEvents,
+}
+
+impl Rpc for EventSetting {
+    const KIND: u8 = 45;
+    const SINCE: u16 = VERSION_3;
+    type Reply = ();
+}
+
+impl Serve<EventSetting> for PubSubService {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, setting: EventSetting) -> Result<(), RequestRefused> {
+        self.adopt(setting);
+        Ok(())
+    }
+}
+
+impl PubSubService {
+    pub(crate) fn events(&self) -> KeyspaceEvents {
+        self.setting.lock().events
+    }
+
+    /// Applies the setting that the node starts with. Any change through a client replaces it.
+    pub(crate) fn start_with_events(self: &Arc<Self>, events: KeyspaceEvents) {
+        self.adopt(EventSetting { stamp: Stamp::ZERO, events });
+    }
+
+    /// Changes the setting here at once. The returned future ends when the connected members have it.
+    #[cfg(feature = "redis")]
+    pub(crate) fn set_events(self: &Arc<Self>, events: KeyspaceEvents) -> impl Future<Output = ()> + use<> {
+        let before = self.setting.lock().stamp;
+        self.adopt(EventSetting { stamp: self.peers.replica.clock.mint(Some(before)), events });
+        let service = self.clone();
+        async move { drop(join_all(service.peers.met().iter().map(|peer| service.send_setting(peer))).await) }
+    }
+
+    pub(super) async fn send_setting(&self, peer: &Peer) {
+        let setting = *self.setting.lock();
+        if setting.stamp > Stamp::ZERO
+            && let Err(error) = setting.send(peer, SPREAD_TIMEOUT).await
+        {
+            tracing::debug!(peer = %peer.node(), %error, "a member did not accept notify-keyspace-events");
+        }
+    }
+
+    fn adopt(self: &Arc<Self>, theirs: EventSetting) {
+        let mut setting = self.setting.lock();
+        if theirs.stamp >= setting.stamp {
+            *setting = theirs;
+            let is_active = theirs.events.has('K') || theirs.events.has('E');
+            self.peers.replica.signals.set_notifying(is_active);
+            drop(setting);
+            if is_active {
+                // The election must be over before the first key expires.
+                self.routing.primary(0);
+                self.start();
+            }
+        }
+    }
+
+    /// Publishes what the store has signalled.
+    pub(crate) fn submit_signals(self: &Arc<Self>) {
+        let mut undecided = self.undecided.lock();
+        self.submit_or_hold(self.peers.replica.signals.take(), &mut undecided);
+    }
+
+    pub(super) fn retry_undecided(self: &Arc<Self>) {
+        let mut undecided = self.undecided.lock();
+        self.submit_or_hold(std::mem::take(&mut undecided), &mut undecided);
+    }
+
+    /// Every owner sees a key expire, so only its primary reports that.
+    fn submit_or_hold(self: &Arc<Self>, signals: Vec<(Bytes, Signal)>, undecided: &mut Vec<(Bytes, Signal)>) {
+        for (key, signal) in signals {
+            let (replica, events) = (&self.peers.replica, self.events());
+            if signal != Signal::Awaited {
+                match replica.store.serves(&key).then(|| self.routing.primary(slot_of(&key))) {
+                    Some(Primary::Here(_)) => {}
+                    Some(Primary::Undecided) if undecided.len() < UNDECIDED_LIMIT => {
+                        undecided.push((key, signal));
+                        continue;
+                    }
+                    _ => continue,
+                }
+            }
+            let submit =
+                |class, event| notifications(events, class, event, &key).for_each(|it| drop(self.submit(it)));
+            match signal {
+                Signal::Awaited => {
+                    self.submit(Message { audience: Audience::Waiters, channel: key, payload: Bytes::new() });
+                }
+                Signal::Expired => submit('x', "expired"),
+                Signal::FieldsExpired => {
+                    submit('h', "hexpired");
+                    if replica.store.key_use(&key, replica.clock.now_ms()).is_none() {
+                        submit('g', "del");
+                    }
+                }
+            }
+        }
+    }
+}

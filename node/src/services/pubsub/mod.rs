@@ -1,0 +1,91 @@
+//! Publish/subscribe. Subscriptions stay at their node, and every message is broadcast to all nodes.
+
+mod broadcast;
+mod census;
+mod keyspace;
+mod log;
+mod senders;
+mod subscribers;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rumour_crdt::Stamp;
+use rumour_transport::Peer;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::routing::RoutingService;
+use crate::base::keyspace_events::KeyspaceEvents;
+use crate::caching::key_signals::Signal;
+use crate::peers::Peers;
+#[cfg(feature = "redis")]
+pub(crate) use broadcast::Receipt;
+pub(crate) use broadcast::{Broadcast, Received};
+pub(crate) use census::Census;
+pub(crate) use keyspace::EventSetting;
+#[cfg(feature = "redis")]
+pub(crate) use keyspace::notifications;
+pub(crate) use subscribers::{Audience, Delivery, Loss, Message, Subscriber, Subscribers, Topic};
+
+pub(crate) struct PubSubService {
+    peers: Arc<Peers>,
+    routing: Arc<RoutingService>,
+    pub(crate) subscribers: Arc<Subscribers>,
+    log: Mutex<log::Log>,
+    is_started: AtomicBool,
+    /// Changes when messages are released or acknowledged.
+    progress: watch::Sender<()>,
+    /// The number of the first message that is not complete.
+    complete: watch::Sender<u64>,
+    senders: Mutex<senders::Senders>,
+    /// The expiries that wait until their keys have a primary. The lock also keeps signals in order.
+    undecided: Mutex<Vec<(Bytes, Signal)>>,
+    setting: Mutex<EventSetting>,
+}
+
+impl PubSubService {
+    pub(super) fn new(peers: &Arc<Peers>, routing: Arc<RoutingService>) -> Self {
+        Self {
+            peers: peers.clone(),
+            routing,
+            subscribers: Arc::default(),
+            log: Mutex::default(),
+            is_started: AtomicBool::new(false),
+            progress: watch::Sender::new(()),
+            complete: watch::Sender::new(0),
+            senders: Mutex::default(),
+            undecided: Mutex::default(),
+            setting: Mutex::new(EventSetting { stamp: Stamp::ZERO, events: KeyspaceEvents::default() }),
+        }
+    }
+
+    /// Tells a member that has connected of the messages that it has missed, and of the notification setting.
+    pub(crate) fn handle_connected(self: &Arc<Self>, peer: &Peer) {
+        if self.log.lock().end() > 0 {
+            self.link_to(peer);
+        }
+        self.report_progress(vec![peer.clone()], |sender| self.peers.by_incarnation(sender).is_none());
+        if self.setting.lock().stamp > Stamp::ZERO {
+            let (service, peer) = (self.clone(), peer.clone());
+            self.peers.spawn(async move { service.send_setting(&peer).await });
+        }
+    }
+
+    /// Compares with the other members which messages of a disconnected one have arrived.
+    pub(crate) fn handle_disconnected(&self, incarnation: u64) {
+        self.give_up_on(incarnation);
+        self.report_progress(self.peers.met(), |sender| sender == incarnation);
+    }
+
+    /// Broadcasts the next change of a key, for the waiters at nodes that do not own it.
+    pub(crate) fn watch_for_peers(self: &Arc<Self>, key: &[u8]) {
+        // One node may hold every slot while others do not.
+        if !self.peers.replica.store.holds_all() || !self.routing.has_one_primary() {
+            self.peers.replica.waiters.watch_for_peer(key, Instant::now());
+            self.start();
+        }
+    }
+}

@@ -1,0 +1,318 @@
+//! Sends commands to their primary. Connections share requests, because a peer allows only so many streams.
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{Either, join_all, select};
+use parking_lot::Mutex;
+use rumour_crdt::{Hlc, Stamp};
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::payload::Payload;
+use super::primaries::Choice;
+use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
+use crate::base::consistency::Consistency;
+use crate::peers::{PeerError, Probe, Rpc, VERSION_3, malformed, unavailable};
+use crate::replica::Version;
+
+/// How long a request waits for a primary.
+pub(crate) const HOLD_LIMIT: Duration = Duration::from_secs(10);
+/// How long a job waits for its recipient's claim. After that, its sender chooses a primary again.
+pub(crate) const CLAIM_PATIENCE: Duration = Duration::from_secs(1);
+const REQUESTS_IN_FLIGHT: usize = 32;
+const JOBS_LIMIT: usize = 256;
+/// The maximum size of the payloads that one message carries inline.
+const INLINE_BYTES_LIMIT: usize = 8 * 1024 * 1024;
+/// The time without a reply after which the primary is probed, and new commands are held.
+const QUIET_LIMIT: Duration = Duration::from_millis(500);
+/// The time limit for a primary that answers probes but not the request.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The age at which a request is refused, besides the clock skew. Its sender may have given up on it.
+const REQUEST_AGE_LIMIT: Duration = Duration::from_secs(3);
+/// The longest pause between two attempts to find a primary.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// Where the commands of a slot are executed.
+pub(crate) enum Primary {
+    Here(TermGuard),
+    Other(Peer),
+    /// A handover is in progress.
+    Undecided,
+}
+
+/// How the commands of a job and their replies are encoded.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub(crate) enum JobKind {
+    /// Consecutive Redis commands of one connection.
+    #[default]
+    Redis,
+    /// One list operation of the embedding API. Of a connection's state, only the consistency levels apply.
+    List,
+}
+
+/// Commands for a primary, with the state of their connection.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Job {
+    pub(crate) kind: JobKind,
+    /// The slot whose primary must execute the job.
+    pub(crate) slot: u16,
+    pub(crate) database: u8,
+    pub(crate) resp3: bool,
+    pub(crate) read: Option<Consistency>,
+    pub(crate) write: Option<Consistency>,
+    /// If the commands are a transaction, its watched keys.
+    pub(crate) transaction: Option<Vec<(Bytes, Version)>>,
+    /// The user's name and rules, if the user is restricted and the job has a transaction or a script.
+    pub(crate) user: Option<(String, String)>,
+    /// Whether a node has passed the job on already.
+    pub(crate) is_relayed: bool,
+    #[serde(skip)]
+    pub(crate) commands: Bytes,
+}
+
+/// The result of a job. A primary that hands over executes only some of the commands, or none.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct JobResult {
+    pub(crate) executed: u32,
+    /// The versions of the keys that the commands began to watch.
+    pub(crate) watched: Vec<(Bytes, Version)>,
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
+    #[serde(skip)]
+    pub(crate) replies: Bytes,
+}
+
+/// The primary did not reply, and may have executed the job.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct ForwardError;
+
+pub(super) type Outcome = Result<JobResult, ForwardError>;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RoutedRequest {
+    clock: Hlc,
+    flushed: Stamp,
+    jobs: Vec<(Job, Payload)>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RoutedReply {
+    clock: Hlc,
+    results: Vec<Result<(JobResult, Payload), ForwardError>>,
+}
+
+impl Rpc for RoutedRequest {
+    const KIND: u8 = 40;
+    const SINCE: u16 = VERSION_3;
+    const NEEDS_DATA: bool = true;
+    type Reply = RoutedReply;
+}
+
+type Submitted = (Job, oneshot::Sender<Outcome>);
+
+/// The queue of jobs for one connection to a primary. Each client has at most one job in it.
+struct Link {
+    since: Instant,
+    queue: mpsc::UnboundedSender<Submitted>,
+}
+
+/// The link to each primary. A job holds a reference to its link until it is answered.
+#[derive(Default)]
+pub(super) struct Links(Mutex<BTreeMap<NodeId, Arc<Link>>>);
+
+impl Links {
+    /// Returns whether any job waits for a reply from `peer`.
+    pub(super) fn awaits(&self, peer: &Peer) -> bool {
+        self.0.lock().get(peer.node()).is_some_and(|link| Arc::strong_count(link) > 1)
+    }
+}
+
+impl RoutingService {
+    /// Returns where the commands of a slot are executed now.
+    pub(crate) fn primary(self: &Arc<Self>, slot: u16) -> Primary {
+        self.primary_for(slot, Capability::Lists)
+    }
+
+    /// Like [`primary`](Self::primary), for a command that this node executes itself if the primary lacks the
+    /// `needed` capability.
+    pub(crate) fn primary_for(self: &Arc<Self>, slot: u16, needed: Capability) -> Primary {
+        self.activate();
+        let state = self.state.read();
+        match state.primaries.choose_for(slot, needed) {
+            Choice::Here => Primary::Here(state.term.clone()),
+            Choice::Other(node) => {
+                let peer = state.connected.iter().find(|peer| peer.node() == node && peer.is_open());
+                peer.cloned().map_or(Primary::Undecided, Primary::Other)
+            }
+            Choice::Undecided => Primary::Undecided,
+        }
+    }
+
+    #[cfg(feature = "redis")]
+    pub(crate) fn member(&self, node: &NodeId) -> Option<Peer> {
+        self.peers.by_name(node)
+    }
+
+    /// Returns whether every member owns every key, so that all keys share one primary.
+    pub(crate) fn has_one_primary(self: &Arc<Self>) -> bool {
+        self.activate();
+        self.state.read().primaries.has_one_primary()
+    }
+
+    /// Waits until a primary may have changed, or for a moment.
+    pub(crate) async fn await_change(&self) {
+        let _ = timeout(RETRY_PAUSE, self.changed.notified()).await;
+    }
+
+    /// Waits a moment for this node to become a slot's primary. Returns `false` if a job for that slot should go
+    /// back to its sender instead.
+    pub(crate) async fn await_claim(self: &Arc<Self>, slot: u16, deadline: Instant) -> bool {
+        let may_lead = !matches!(self.primary(slot), Primary::Other(_)) && Instant::now() < deadline;
+        if may_lead {
+            self.await_change().await;
+        }
+        may_lead
+    }
+
+    /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
+    pub(crate) async fn forward(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
+        let (link, (done, outcome)) = (self.link(primary), oneshot::channel());
+        if link.queue.send((job, done)).is_err() {
+            return Ok(JobResult::default());
+        }
+        outcome.await.unwrap_or(Err(ForwardError))
+    }
+
+    fn link(self: &Arc<Self>, peer: &Peer) -> Arc<Link> {
+        let mut links = self.links.0.lock();
+        if let Some(link) = links.get(peer.node()).filter(|link| link.since == peer.since()) {
+            return link.clone();
+        }
+        let (queue, submitted) = mpsc::unbounded_channel();
+        let link = Arc::new(Link { since: peer.since(), queue });
+        links.insert(peer.node().clone(), link.clone());
+        self.peers.spawn(self.clone().send_loop(peer.clone(), submitted));
+        link
+    }
+
+    async fn send_loop(self: Arc<Self>, peer: Peer, mut submitted: mpsc::UnboundedReceiver<Submitted>) {
+        let (requests, probing) = (Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT)), Arc::new(Semaphore::new(1)));
+        let answered_at = Arc::new(Mutex::new(None::<Instant>));
+        while let Some(first) = submitted.recv().await {
+            let Ok(permit) = requests.clone().acquire_owned().await else { return };
+            // Commands that are held during a probe can still go to the next primary.
+            drop(probing.acquire().await);
+            // A primary may have crashed while the link was idle, and a command sent to it would stay in doubt.
+            if requests.available_permits() + 1 == REQUESTS_IN_FLIGHT
+                && answered_at.lock().is_none_or(|at| at.elapsed() > QUIET_LIMIT)
+            {
+                close_unless_answered(&peer, SILENCE_LIMIT).await;
+            }
+            let rest = std::iter::from_fn(|| submitted.try_recv().ok());
+            let (jobs, waiting): (Vec<_>, Vec<_>) = [first].into_iter().chain(rest).take(JOBS_LIMIT).unzip();
+            let (service, peer, probing) = (self.clone(), peer.clone(), probing.clone());
+            let answered_at = answered_at.clone();
+            self.peers.spawn(async move {
+                let (exchange, probe) =
+                    (pin!(service.exchange(&peer, jobs)), pin!(close_if_silent(&peer, &probing)));
+                let outcomes = match select(exchange, probe).await {
+                    Either::Left((outcomes, _)) => outcomes,
+                    Either::Right(((), exchange)) => exchange.await,
+                };
+                *answered_at.lock() = Some(Instant::now());
+                drop(permit);
+                // A job without an outcome fails when its sender is dropped.
+                waiting.into_iter().zip(outcomes).for_each(|(done, outcome)| drop(done.send(outcome)));
+            });
+        }
+    }
+
+    async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<Job>) -> Vec<Outcome> {
+        let (replica, count, mut room) = (&self.peers.replica, jobs.len(), INLINE_BYTES_LIMIT);
+        let packed = |mut job: Job| {
+            let commands = self.pack(std::mem::take(&mut job.commands), &mut room);
+            (job, commands)
+        };
+        let jobs = jobs.into_iter().map(packed).collect();
+        let request =
+            RoutedRequest { clock: replica.clock.send_time(), flushed: replica.store.flushed(), jobs };
+        let reply = match request.send(peer, REPLY_TIMEOUT).await {
+            Ok(reply) => reply,
+            Err(PeerError::Request(error)) if error.may_have_run() => return Vec::new(),
+            Err(PeerError::Request(_)) => return (0..count).map(|_| Ok(JobResult::default())).collect(),
+            Err(_) => return Vec::new(),
+        };
+        replica.follow(reply.clock, Stamp::ZERO);
+        join_all(reply.results.into_iter().map(|result| async move {
+            let (result, replies) = result?;
+            Ok(JobResult { replies: replies.fetch(peer).await.map_err(|_| ForwardError)?, ..result })
+        }))
+        .await
+    }
+
+    /// Answers a request by passing each job to `execute`. A refusal means that nothing was executed.
+    pub(crate) async fn answer<F: Future<Output = JobResult>>(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        RoutedRequest { clock, flushed, jobs }: RoutedRequest,
+        execute: impl Fn(Job) -> F,
+    ) -> Result<RoutedReply, RequestRefused> {
+        let (replica, peer) = (&self.peers.replica, &self.peers.sender(from).map_err(unavailable)?);
+        if jobs.len() > JOBS_LIMIT
+            || jobs.iter().any(|(job, _)| usize::from(job.slot) >= crate::cluster::slot::SLOTS)
+        {
+            return Err(malformed("the request has too many jobs, or a slot that does not exist"));
+        }
+        let age = Duration::from_millis(replica.clock.now_ms().saturating_sub(clock.millis()));
+        if age > REQUEST_AGE_LIMIT + replica.clock.max_skew() {
+            return Err(unavailable("the request was sent too long ago"));
+        }
+        replica.follow(clock, flushed);
+        let execute = &execute;
+        let outcomes = join_all(jobs.into_iter().map(|(job, commands)| async move {
+            let Ok(commands) = commands.fetch(peer).await else { return Ok(JobResult::default()) };
+            match self.primary(job.slot) {
+                // The sender may be unable to reach the earlier candidate.
+                Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
+                    self.forward(&earlier, Job { commands, is_relayed: true, ..job }).await
+                }
+                _ => Ok(execute(Job { commands, ..job }).await),
+            }
+        }))
+        .await;
+        let mut room = INLINE_BYTES_LIMIT;
+        let mut packed = |mut result: JobResult| {
+            let replies = self.pack(std::mem::take(&mut result.replies), &mut room);
+            (result, replies)
+        };
+        let results = outcomes.into_iter().map(|outcome| outcome.map(&mut packed)).collect();
+        Ok(RoutedReply { clock: replica.clock.send_time(), results })
+    }
+}
+
+/// Probes a primary that is slow to reply. Returns once it has closed the connection to a silent one.
+async fn close_if_silent(peer: &Peer, probing: &Semaphore) {
+    loop {
+        sleep(QUIET_LIMIT).await;
+        let Ok(_turn) = probing.try_acquire() else { continue };
+        if close_unless_answered(peer, SILENCE_LIMIT.saturating_sub(QUIET_LIMIT)).await {
+            return;
+        }
+    }
+}
+
+/// Probes a primary. Returns whether it was silent, in which case its connection is now closed.
+async fn close_unless_answered(peer: &Peer, limit: Duration) -> bool {
+    let is_silent = Probe.send(peer, limit).await.is_err();
+    if is_silent && peer.is_open() {
+        tracing::warn!(peer = %peer.node(), "the primary is silent: failing over to the next candidate");
+        peer.close("the primary is silent");
+    }
+    is_silent
+}

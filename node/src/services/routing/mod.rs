@@ -1,0 +1,110 @@
+//! Routing: chooses a primary for each slot, forwards commands to it, and waits for their writes to replicate.
+//!
+//! A node sends no message of this service until it, or a peer, has a command to route.
+
+mod barrier;
+mod capability;
+mod election;
+mod forward;
+mod holders;
+mod payload;
+mod primaries;
+mod report;
+
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::{Mutex, RwLock};
+use rumour_transport::Peer;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
+
+use super::invalidation::InvalidationService;
+use super::sync::SyncService;
+use crate::peers::{Jobs, Peers};
+pub(crate) use capability::Capability;
+pub(crate) use election::Announcement;
+pub(crate) use forward::{
+    CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
+};
+pub(crate) use holders::Holders;
+pub(crate) use payload::PayloadPart;
+use primaries::Primaries;
+
+/// How long a member may be silent before it is disconnected, so that the next candidate takes over.
+const SILENCE_LIMIT: Duration = Duration::from_secs(3);
+
+/// A guard for commands that execute under one choice of primaries. A handover waits until it is dropped.
+pub(crate) type TermGuard = Arc<()>;
+
+pub(crate) struct RoutingService {
+    peers: Arc<Peers>,
+    sync: Arc<SyncService>,
+    is_active: AtomicBool,
+    has_resigned: AtomicBool,
+    state: RwLock<State>,
+    /// Held while the surroundings are read and applied, so that older ones never replace newer ones.
+    refreshing: Mutex<()>,
+    /// Wakes the election task.
+    wake: Notify,
+    /// Notified when a primary may have changed.
+    changed: Notify,
+    /// The running sync sessions, by the peer's incarnation.
+    sessions: Jobs<u64>,
+    /// The number of batches of routed writes that this node has executed.
+    writes: AtomicU64,
+    counts: report::Counts,
+    invalidation: Arc<InvalidationService>,
+    barrier: barrier::BarrierState,
+    links: forward::Links,
+    payloads: payload::Payloads,
+}
+
+struct State {
+    primaries: Primaries,
+    /// The connected members.
+    connected: Arc<[Peer]>,
+    term: TermGuard,
+    /// The earlier terms whose commands may still be running.
+    ending: Vec<Weak<()>>,
+}
+
+impl RoutingService {
+    pub(super) fn new(
+        peers: &Arc<Peers>,
+        sync: Arc<SyncService>,
+        invalidation: Arc<InvalidationService>,
+    ) -> Self {
+        let primaries = Primaries::new(peers.me.node.clone(), Capability::OWN);
+        Self {
+            peers: peers.clone(),
+            sync,
+            is_active: AtomicBool::new(false),
+            has_resigned: AtomicBool::new(false),
+            state: RwLock::new(State {
+                primaries,
+                connected: Arc::default(),
+                term: Arc::default(),
+                ending: Vec::new(),
+            }),
+            refreshing: Mutex::default(),
+            wake: Notify::new(),
+            changed: Notify::new(),
+            sessions: Jobs::default(),
+            writes: AtomicU64::new(0),
+            counts: report::Counts::default(),
+            invalidation,
+            barrier: barrier::BarrierState::default(),
+            links: forward::Links::default(),
+            payloads: payload::Payloads::default(),
+        }
+    }
+}
+
+/// Polls for a condition that holds after a moment, and gives up at the deadline.
+async fn poll_until(deadline: Instant, holds: impl Fn() -> bool) {
+    while !holds() && Instant::now() < deadline {
+        sleep(Duration::from_millis(1)).await;
+    }
+}

@@ -1,0 +1,176 @@
+//! The sources of the scripts that clients have sent. A node that lacks one asks its peers for it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use parking_lot::Mutex;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use rumour_transport::{PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+
+use crate::peers::{Peers, Rpc, Serve, VERSION_3};
+
+/// The size of the cached sources at which the least recently used ones are dropped.
+const CACHE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
+/// The memory that a cached script takes besides its source.
+const SCRIPT_OVERHEAD_BYTES: usize = 128;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The SHA-1 digest of a script's source.
+pub(crate) type ScriptId = [u8; 20];
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ScriptRequest {
+    /// Asks for a source.
+    Find(ScriptId),
+    /// Empties the cache.
+    Flush,
+}
+
+impl Rpc for ScriptRequest {
+    const KIND: u8 = 42;
+    const SINCE: u16 = VERSION_3;
+    type Reply = Option<Bytes>;
+}
+
+/// How a script entered the cache. Applications that load a script may never send it again, so such scripts
+/// are dropped last.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Origin {
+    Evaluated,
+    Loaded,
+}
+
+#[derive(Default)]
+struct Sources {
+    /// Each source with its origin and the number of its latest use.
+    scripts: BTreeMap<ScriptId, (Bytes, Origin, u64)>,
+    bytes: usize,
+    uses: u64,
+}
+
+impl Sources {
+    fn get(&mut self, id: &ScriptId) -> Option<Bytes> {
+        let (source, _, used) = self.scripts.get_mut(id)?;
+        self.uses += 1;
+        *used = self.uses;
+        Some(source.clone())
+    }
+
+    fn insert(&mut self, id: ScriptId, source: &Bytes, origin: Origin) {
+        if let Some((_, known, _)) = self.scripts.get_mut(&id) {
+            *known = origin.max(*known);
+            return;
+        }
+        let bytes = source.len() + SCRIPT_OVERHEAD_BYTES;
+        if self.bytes + bytes > CACHE_BYTES_LIMIT {
+            // Free a quarter of the cache, so that the sorting is rare.
+            self.shrink_to((CACHE_BYTES_LIMIT / 4 * 3).saturating_sub(bytes));
+        }
+        self.bytes += bytes;
+        self.uses += 1;
+        self.scripts.insert(id, (source.clone(), origin, self.uses));
+    }
+
+    fn shrink_to(&mut self, bytes: usize) {
+        let mut order =
+            Vec::from_iter(self.scripts.iter().map(|(id, (_, origin, used))| (*origin, *used, *id)));
+        order.sort_unstable();
+        for (.., id) in order {
+            if self.bytes > bytes
+                && let Some((source, ..)) = self.scripts.remove(&id)
+            {
+                self.bytes -= source.len() + SCRIPT_OVERHEAD_BYTES;
+            }
+        }
+    }
+}
+
+pub(crate) struct ScriptService {
+    peers: Arc<Peers>,
+    sources: Mutex<Sources>,
+}
+
+impl ScriptService {
+    pub(super) fn new(peers: &Arc<Peers>) -> Self {
+        Self { peers: peers.clone(), sources: Mutex::default() }
+    }
+
+    pub(crate) fn get(&self, id: &ScriptId) -> Option<Bytes> {
+        self.sources.lock().get(id)
+    }
+
+    pub(crate) fn insert(&self, id: ScriptId, source: &Bytes, origin: Origin) {
+        self.sources.lock().insert(id, source, origin);
+    }
+
+    /// Returns the number of cached scripts, and their size in bytes.
+    pub(crate) fn usage(&self) -> (usize, usize) {
+        let sources = self.sources.lock();
+        (sources.scripts.len(), sources.bytes)
+    }
+
+    /// Returns a source, which is copied from a connected member if this node lacks it.
+    pub(crate) async fn find(&self, id: ScriptId) -> Option<Bytes> {
+        if let Some(source) = self.get(&id) {
+            return Some(source);
+        }
+        let (peers, request) = (self.peers.met(), ScriptRequest::Find(id));
+        let mut replies =
+            FuturesUnordered::from_iter(peers.iter().map(|peer| request.send(peer, REQUEST_TIMEOUT)));
+        while let Some(reply) = replies.next().await {
+            if let Ok(Some(source)) = reply
+                && digest(&SHA1_FOR_LEGACY_USE_ONLY, &source).as_ref() == id
+            {
+                self.insert(id, &source, Origin::Loaded);
+                return Some(source);
+            }
+        }
+        None
+    }
+
+    /// Empties this node's cache at once. The returned future ends when the connected members have done so.
+    pub(crate) fn flush(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
+        *self.sources.lock() = Sources::default();
+        let peers = self.peers.met();
+        async move {
+            drop(join_all(peers.iter().map(|peer| ScriptRequest::Flush.send(peer, REQUEST_TIMEOUT))).await);
+        }
+    }
+}
+
+impl Serve<ScriptRequest> for ScriptService {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        request: ScriptRequest,
+    ) -> Result<Option<Bytes>, RequestRefused> {
+        match request {
+            ScriptRequest::Find(id) => Ok(self.get(&id)),
+            ScriptRequest::Flush => {
+                *self.sources.lock() = Sources::default();
+                Ok(None)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn evaluated_scripts_are_dropped_before_loaded_ones_and_in_the_order_of_their_use() {
+        let (mut sources, source) = (Sources::default(), Bytes::from(vec![b' '; 1 << 20]));
+        sources.insert([0; 20], &source, Origin::Loaded);
+        for script in 1..40 {
+            sources.insert([script; 20], &source, Origin::Evaluated);
+            assert!(sources.get(&[1; 20]).is_some() && sources.bytes <= CACHE_BYTES_LIMIT);
+        }
+        assert!(sources.get(&[0; 20]).is_some() && sources.get(&[2; 20]).is_none());
+    }
+}

@@ -1,0 +1,150 @@
+//! Tests of lists in a cluster, in snapshots, on disk and under eviction.
+
+use std::ops::Range;
+
+use crate::support::{
+    Client, Node, PATIENCE, Reply, Spec, TempDir, cluster, cluster_with, keygen, local, wait_for,
+};
+
+fn job(number: usize) -> String {
+    format!("{number:0100}")
+}
+
+pub(crate) fn push_jobs(node: &Node, key: &str, numbers: Range<usize>) {
+    let mut client = node.client();
+    for jobs in Vec::from_iter(numbers.map(job)).chunks(500) {
+        let reply = client.say(&format!("RPUSH {key} {}", jobs.join(" ")));
+        assert!(matches!(reply, Reply::Number(_)), "{reply:?}");
+    }
+}
+
+fn jobs(numbers: Range<usize>) -> Reply {
+    Reply::Many(numbers.map(|number| Reply::bulk(&job(number))).collect())
+}
+
+#[track_caller]
+pub(crate) fn wait_jobs(node: &Node, key: &str, numbers: Range<usize>) {
+    let (mut client, expected) = (node.client(), jobs(numbers));
+    wait_for(&format!("{} has the jobs of {key}", node.spec.name), PATIENCE, || {
+        match client.say(&format!("LRANGE {key} 0 -1")) == expected {
+            true => Ok(()),
+            false => Err(format!("{:?}", client.say(&format!("LLEN {key}")))),
+        }
+    });
+}
+
+fn alone(dir: &TempDir) -> Spec {
+    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+}
+
+#[test]
+fn list_survives_a_snapshot_and_a_restart() {
+    let dir = TempDir::new();
+    let mut node = alone(&dir).with("--snapshots", "saved").serve();
+    push_jobs(&node, "queue", 0..5_000);
+    let mut client = node.client();
+    assert_eq!(client.say("LPOP queue 10"), jobs(0..10));
+    assert_eq!(client.say("SAVE"), Reply::ok());
+    node.kill();
+    let node = node.spec.serve();
+    push_jobs(&node, "queue", 5_000..5_010);
+    wait_jobs(&node, "queue", 10..5_010);
+}
+
+#[test]
+fn evicted_lists_return_from_disk() {
+    let dir = TempDir::new();
+    let node =
+        alone(&dir).with("--max-memory", "2mb").with("--disk", "evicted").with("--max-disk", "100mb").serve();
+    let keys = || (0..100).map(|number| format!("queue{number}"));
+    keys().for_each(|key| push_jobs(&node, &key, 0..400));
+    let mut client = node.client();
+    for key in keys() {
+        assert_eq!(client.say(&format!("LPOP {key} 2")), jobs(0..2));
+        push_jobs(&node, &key, 400..401);
+    }
+    keys().for_each(|key| wait_jobs(&node, &key, 2..401));
+}
+
+#[test]
+fn lists_are_evicted_whole() {
+    let dir = TempDir::new();
+    let node = alone(&dir).with("--max-memory", "2mb").serve();
+    let keys = || (0..100).map(|number| format!("queue{number}"));
+    keys().for_each(|key| push_jobs(&node, &key, 0..400));
+    let mut client = node.client();
+    let kept = keys().map(|key| client.say(&format!("LRANGE {key} 0 -1"))).filter(|kept| *kept != jobs(0..0));
+    assert!((10..40).contains(&kept.inspect(|kept| assert!(*kept == jobs(0..400))).count()));
+}
+
+#[test]
+fn every_job_is_popped_once_in_a_cluster() {
+    let dir = TempDir::new();
+    let nodes = cluster(&dir, 3);
+    nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
+    nodes
+        .iter()
+        .zip([0..200, 200..400, 400..600])
+        .for_each(|(node, numbers)| push_jobs(node, "queue", numbers));
+    let drain = |port| {
+        let mut client = Client::connect(local(port));
+        let moved = std::iter::repeat_with(|| client.say("LMOVE queue done LEFT RIGHT"));
+        moved.take_while(|moved| *moved != Reply::Nil).map(Reply::bytes).count()
+    };
+    let workers =
+        nodes.iter().map(|node| node.spec.redis()).map(|port| std::thread::spawn(move || drain(port)));
+    assert_eq!(Vec::from_iter(workers).into_iter().map(|worker| worker.join().unwrap()).sum::<usize>(), 600);
+    for node in &nodes {
+        wait_jobs(node, "done", 0..600);
+        wait_jobs(node, "queue", 0..0);
+    }
+}
+
+#[test]
+fn scan_finds_the_lists_of_other_nodes_by_type() {
+    let dir = TempDir::new();
+    let nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));
+    nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
+    let mut client = nodes[0].client();
+    for number in 0..20 {
+        push_jobs(&nodes[0], &format!("queue{number}"), 0..1);
+        client.say(&format!("SADD set{number} member"));
+    }
+    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    loop {
+        let Reply::Many(page) = client.say(&format!("SCAN {cursor} TYPE list")) else { panic!("no page") };
+        let [next, Reply::Many(keys)] = &page[..] else { panic!("{page:?}") };
+        found.extend(keys.iter().cloned().map(Reply::bytes));
+        cursor = String::from_utf8(next.clone().bytes()).unwrap();
+        if cursor == "0" {
+            break;
+        }
+    }
+    assert!(found.len() == 20 && found.iter().all(|key| key.starts_with(b"queue")), "{found:?}");
+}
+
+#[test]
+fn long_list_reaches_a_joining_node_in_parts_and_then_only_its_changes_do() {
+    const LEN: usize = 80_000;
+    let dir = TempDir::new();
+    let first = cluster(&dir, 1).remove(0);
+    push_jobs(&first, "queue", 0..LEN);
+    let late = Spec::new(&dir, "b", &dir.path().join("cluster.key")).seed(first.spec.peer()).serve();
+    wait_for("the late node has caught up", PATIENCE, || match &late.try_status()?["configuration"] {
+        known if known["caught_up"] == true => Ok(()),
+        other => Err(other.to_string()),
+    });
+    wait_jobs(&late, "queue", 0..LEN);
+    let parts =
+        || [&first, &late].map(|node| node.status()["replication"]["parts_received"].as_u64().unwrap());
+    let before = parts();
+    assert!(before[1] > 0);
+    let mut client = first.client();
+    for number in (0..4_000).step_by(20) {
+        push_jobs(&first, "queue", LEN + number..LEN + number + 20);
+        assert_eq!(client.say("LPOP queue 20"), jobs(number..number + 20));
+    }
+    wait_jobs(&late, "queue", 4_000..LEN + 4_000);
+    // A batch of joined deltas may take a part or two. The whole list takes more than forty.
+    assert!(parts().iter().sum::<u64>() < before.iter().sum::<u64>() + 10, "{before:?} {:?}", parts());
+}

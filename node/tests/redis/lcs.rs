@@ -1,0 +1,55 @@
+//! Tests `LCS`.
+
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
+
+use crate::support::beside::Beside;
+use crate::support::{Door, Reply};
+
+#[test]
+#[ignore = "needs redis-server"]
+fn options_and_errors_get_the_replies_of_redis() {
+    Beside::open().replay(
+        "MSET a gossiping b glossaries
+         SADD set x
+         INCRBY n 1234
+         SET m 2143
+         LCS a b
+         LCS n m IDX
+         LCS a b len
+         LCS a b IDX WITHMATCHLEN MINMATCHLEN 2
+         LCS a b IDX MINMATCHLEN -1
+         LCS a b WITHMATCHLEN MINMATCHLEN 9
+         LCS a none
+         LCS none b IDX
+         LCS a set BOGUS
+         LCS a b IDX LEN
+         LCS a b MINMATCHLEN
+         LCS a b MINMATCHLEN x
+         LCS a b BOGUS",
+    );
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn ties_are_broken_as_in_redis() {
+    let (mut both, mut rng) = (Beside::open(), SmallRng::seed_from_u64(1));
+    for last in ['b', 'd', 'z'].repeat(100) {
+        for key in ["a", "b"] {
+            let value: String = (0..rng.random_range(0..200)).map(|_| rng.random_range('a'..=last)).collect();
+            both.ask(&["SET", key, &value]);
+        }
+        both.script("LCS a b\nLCS a b IDX WITHMATCHLEN");
+    }
+}
+
+#[test]
+fn product_of_the_lengths_is_limited() {
+    let door = Door::open();
+    let mut client = door.client();
+    client.call(&["MSET", "a", &"ab".repeat(4_096), "b", &"ba".repeat(8_192)]);
+    assert_eq!(client.say("LCS a b LEN").number(), Some(8_192));
+    client.say("APPEND a x");
+    let reply = client.say("LCS a b LEN");
+    assert!(matches!(&reply, Reply::Line(line) if line.starts_with("-ERR Insufficient memory")), "{reply:?}");
+}

@@ -1,0 +1,51 @@
+//! Tests the errors for Redis commands that are not supported.
+
+use crate::support::{Client, Door, RealRedis, Reply};
+
+fn error(client: &mut Client, request: &str) -> String {
+    match client.say(request) {
+        Reply::Line(line) => line,
+        other => panic!("{request}: {other:?}"),
+    }
+}
+
+/// Asserts that each command, or subcommand written as `container|name`, is in the table or has a reason.
+fn assert_explained<'a>(names: impl Iterator<Item = &'a str>) {
+    let door = Door::open();
+    let mut client = door.client();
+    let is_unexplained = |name: &&str| {
+        let is_missing = matches!(client.call(&["COMMAND", "INFO", name]).items(), [Reply::Line(_)]);
+        is_missing && !error(&mut client, &name.replace('|', " ")).contains(" (not supported: ")
+    };
+    let unexplained: Vec<_> = names.filter(is_unexplained).collect();
+    assert!(unexplained.is_empty(), "{}", unexplained.join(" "));
+}
+
+#[test]
+fn every_listed_command_is_implemented_or_has_a_reason() {
+    assert_explained(include_str!("../../src/redis/acl/redis_commands.txt").split_ascii_whitespace());
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn every_command_of_a_real_redis_is_implemented_or_has_a_reason() {
+    let redis = RealRedis::start(&[]);
+    assert_explained(redis.client().say("COMMAND LIST").items().iter().map(Reply::text));
+}
+
+#[test]
+fn reason_follows_the_error_of_redis() {
+    let door = Door::open();
+    let mut client = door.client();
+    assert_eq!(
+        error(&mut client, "Json.Get k"),
+        "-ERR unknown command 'Json.Get', with args beginning with: 'k' (not supported: there is no JSON module; \
+         store documents as strings or hashes)"
+    );
+    assert_eq!(
+        error(&mut client, "client REPLY off"),
+        "-ERR unknown subcommand 'REPLY'. Try CLIENT HELP. (not supported: every request gets a reply; use \
+         pipelining instead)"
+    );
+    assert_eq!(error(&mut client, "JSON"), "-ERR unknown command 'JSON', with args beginning with: ");
+}

@@ -1,0 +1,153 @@
+//! Scenarios in which Redis clients at every node rely on routing, while the primary restarts, crashes and is
+//! partitioned.
+//!
+//! All keys start with [`SEQUENTIAL_MARK`], so the ledger ignores them and the scripts check their values.
+
+mod counters;
+mod faults;
+mod hyperloglogs;
+mod interleavings;
+mod messages;
+mod queues;
+mod registers;
+mod scripts;
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::Tuning;
+
+use self::faults::Fault;
+use super::common::{all_settled, skew_clocks};
+use super::{Figures, Scenario};
+use crate::check::SEQUENTIAL_MARK;
+use crate::cluster::{Cluster, Writers};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::workload::Failed;
+
+const SECOND: Duration = Duration::from_secs(1);
+const CONVERGENCE_BOUND: Duration = Duration::from_secs(90);
+/// A link on which a reply often overtakes the write that was sent before it.
+const SHUFFLING: LinkFaults = LinkFaults { reorder_share: 0.3, hold_back_ms_max: 50, ..LinkFaults::NONE };
+/// A link that messages through a third node overtake. It stays below the limit at which a member lags.
+const SLOW: LinkFaults = LinkFaults { latency_ms: 90, ..LinkFaults::NONE };
+/// A link that is too slow for the replication barrier, but fast enough for the failure detector.
+const LAGGING: LinkFaults = LinkFaults { latency_ms: 700, ..LinkFaults::NONE };
+
+pub(super) const ROUTING: Scenario = Scenario {
+    name: "routing",
+    summary: "routed commands take effect in one order, and continue when their primary fails",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: &[],
+    script: |world, nodes| Box::pin(run(world, nodes, check_routing)),
+};
+
+pub(super) const QUEUES: Scenario = Scenario {
+    name: "queues",
+    summary: "a list delivers each element once, unless its primary crashes or is partitioned",
+    script: |world, nodes| Box::pin(run(world, nodes, queues::check)),
+    ..ROUTING
+};
+
+pub(super) const SCRIPTS: Scenario = Scenario {
+    name: "scripts",
+    summary: "scripts are atomic, run at most once, and are found through every node",
+    script: |world, nodes| Box::pin(run(world, nodes, scripts::check)),
+    ..ROUTING
+};
+
+pub(super) const MESSAGES: Scenario = Scenario {
+    name: "messages",
+    summary: "subscribers receive each message once and in order, or are disconnected",
+    script: |world, nodes| Box::pin(run(world, nodes, messages::check)),
+    ..ROUTING
+};
+
+pub(super) const HYPERLOGLOGS: Scenario = Scenario {
+    name: "hyperloglogs",
+    summary: "additions to a HyperLogLog at all nodes count, also across a partition",
+    script: |world, nodes| Box::pin(run(world, nodes, hyperloglogs::check)),
+    ..ROUTING
+};
+
+async fn check_routing(cluster: &Cluster) -> Result<(), Failed> {
+    interleavings::check_races(cluster, "race").await?;
+    interleavings::check_release(cluster).await?;
+    interleavings::check_jobs(cluster).await?;
+    interleavings::check_transactions(cluster).await?;
+    if cluster.owners() > 1 {
+        counters::check_returning_primary(cluster).await?;
+    }
+    let has_bad_network = cluster.world().rng("last fault").random();
+    let last = if has_bad_network { Fault::BadNetwork } else { Fault::WrongClock };
+    for fault in Fault::draw(cluster).into_iter().chain((cluster.owners() > 1).then_some(last)) {
+        let counters = counters::Counters::new(cluster, fault, counters::Via::Commands);
+        let registers = registers::Registers::new(cluster, fault);
+        let step = async |client: &mut _| {
+            registers.step(client).await?;
+            counters.step(client).await
+        };
+        faults::repeat_during(cluster, fault, "all", step).await?;
+        registers.check();
+        counters.check().await?;
+    }
+    interleavings::check_races(cluster, "healed-race").await?;
+    if cluster.owners() == cluster.len() {
+        interleavings::check_wait(cluster).await?;
+    }
+    counters::check_stopping_receiver(cluster).await
+}
+
+/// Starts a cluster whose size, links and clocks are drawn from the seed, and runs `check` on it.
+async fn run(world: World, nodes: usize, check: impl AsyncFnOnce(&Cluster) -> Result<(), Failed>) -> Figures {
+    let world = world.with_replicas(NonZeroU16::MIN.saturating_add(2));
+    let mut rng = world.rng("routing");
+    // With more nodes than replicas, each slot has its own primary.
+    let nodes = if nodes == 3 && rng.random_ratio(1, 3) { rng.random_range(4..=5) } else { nodes };
+    world.parameter("cluster_nodes", nodes);
+    let cluster = Cluster::new(world.clone(), nodes, Tuning::default(), Writers::Anyone);
+    let links = LinkFaults {
+        latency_ms: rng.random_range(1..=10),
+        jitter_ms: rng.random_range(0..=3),
+        reorder_share: if rng.random() { 0.1 } else { 0.0 },
+        hold_back_ms_max: 30,
+        ..LinkFaults::NONE
+    };
+    world.parameter("links", links);
+    world.network().set_faults(links);
+    if rng.random() {
+        skew_clocks(&cluster, &mut rng);
+    }
+    cluster.start_all().await;
+    if all_settled(&cluster, &cluster.running()).await
+        && let Err(error) = check(&cluster).await
+    {
+        world.violation("commands succeed in a healthy cluster", error.to_string());
+    }
+    let converged = cluster.converge(CONVERGENCE_BOUND).await;
+    cluster.end().await;
+    Figures { converged_after_s: converged.map(|took| took.as_secs_f64()), ..Figures::default() }
+}
+
+/// Returns a key in the slot whose primary the faults strike.
+fn key_named(name: impl std::fmt::Display) -> String {
+    format!("{SEQUENTIAL_MARK}{{routed}}{name}")
+}
+
+/// Runs `work` while `links`, each from one node to another, have `faults`.
+async fn with_links<T>(
+    cluster: &Cluster,
+    links: &[(usize, usize)],
+    faults: LinkFaults,
+    work: impl Future<Output = T>,
+) -> T {
+    links.iter().for_each(|(from, to)| cluster.slow_down(*from, *to, Some(faults)));
+    let result = work.await;
+    links.iter().for_each(|(from, to)| cluster.slow_down(*from, *to, None));
+    // Later datagrams queue behind the slow ones.
+    tokio::time::sleep(Duration::from_millis(faults.latency_ms)).await;
+    result
+}

@@ -1,0 +1,200 @@
+//! Uses a list as a queue of unique elements, and explains every loss and duplicate by the fault.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use rand::Rng;
+use rand::rngs::SmallRng;
+use tokio::time::{Instant, sleep};
+
+use super::faults::{Fault, repeat_during};
+use super::key_named;
+use crate::check::SEQUENTIAL_MARK;
+use crate::cluster::{Cluster, node_name};
+use crate::scenario::common::require;
+use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::{Failed, Reply};
+
+/// How long waiters sleep before elements arrive.
+const WAITERS_HEAD_START: Duration = Duration::from_millis(200);
+/// Maximum time from a push until all waiters have an element. It ends before their retry after one second.
+const WAKE_BOUND: Duration = Duration::from_millis(700);
+
+/// When a command was sent, and when it was answered, if it was.
+#[derive(Debug, Clone, Copy)]
+struct Call {
+    sent: Instant,
+    answered: Option<Instant>,
+}
+
+#[derive(Default)]
+struct History {
+    /// The push of each element, which is its index.
+    pushes: Vec<Call>,
+    /// The pops that returned each element.
+    deliveries: BTreeMap<usize, Vec<Call>>,
+    /// The elements that were moved to the second list.
+    moved: Vec<usize>,
+    unanswered_pops: usize,
+}
+
+struct Queue<'a> {
+    cluster: &'a Cluster,
+    fault: Fault,
+    key: String,
+    moved_key: String,
+    rng: RefCell<SmallRng>,
+    history: RefCell<History>,
+}
+
+pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
+    check_waiters(cluster, "first").await?;
+    for fault in Fault::draw(cluster) {
+        let [key, moved_key] = ["queue", "moved"].map(|name| key_named(format_args!("{name}-{fault:?}")));
+        let rng = RefCell::new(cluster.world().rng(&key));
+        let queue = Queue { cluster, fault, key, moved_key, rng, history: RefCell::default() };
+        // Lists are routed under every setting.
+        let period = repeat_during(cluster, fault, "local", async |client| queue.step(client).await).await?;
+        queue.drain().await?;
+        queue.check_losses();
+        queue.check_duplicates(period);
+        if fault.is_graceful() {
+            queue.check_order().await?;
+        }
+    }
+    check_waiters(cluster, "last").await
+}
+
+impl Queue<'_> {
+    async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+        let (key, sent, kind) = (self.key.as_str(), Instant::now(), self.rng.borrow_mut().random_range(0..7));
+        let pop: &[&str] = match kind {
+            0 => &["RPOP", key],
+            1 => &["BRPOP", key, "0.2"],
+            2 => &["BLMOVE", key, &self.moved_key, "RIGHT", "LEFT", "0.2"],
+            _ => {
+                let element = self.history.borrow().pushes.len();
+                self.history.borrow_mut().pushes.push(Call { sent, answered: None });
+                client.call(&["LPUSH", key, &element.to_string()]).await?;
+                self.history.borrow_mut().pushes[element].answered = Some(Instant::now());
+                return Ok(());
+            }
+        };
+        let outcome = client.call(pop).await;
+        let mut history = self.history.borrow_mut();
+        history.unanswered_pops += usize::from(matches!(outcome, Err(Failed::Unconfirmed(_))));
+        if let Some(element) = popped(outcome?)? {
+            history
+                .deliveries
+                .entry(element)
+                .or_default()
+                .push(Call { sent, answered: Some(Instant::now()) });
+            history.moved.extend((kind == 2).then_some(element));
+        }
+        Ok(())
+    }
+
+    async fn elements(&self, key: &str) -> Result<Vec<usize>, Failed> {
+        let elements = call_once(self.cluster, 0, "all", &["LRANGE", key, "0", "-1"]).await?.items()?;
+        elements.into_iter().map(|element| Ok(element.number()? as usize)).collect()
+    }
+
+    /// Counts the remaining elements as delivered.
+    async fn drain(&self) -> Result<(), Failed> {
+        for element in self.elements(&self.key).await? {
+            let call = Call { sent: Instant::now(), answered: Some(Instant::now()) };
+            self.history.borrow_mut().deliveries.entry(element).or_default().push(call);
+        }
+        Ok(())
+    }
+
+    fn check_losses(&self) {
+        let History { pushes, deliveries, unanswered_pops, .. } = &*self.history.borrow();
+        let is_lost =
+            |element: &usize| pushes[*element].answered.is_some() && !deliveries.contains_key(element);
+        let lost = Vec::from_iter((0..pushes.len()).filter(is_lost));
+        require(
+            self.cluster,
+            lost.len() <= *unanswered_pops,
+            "only an unanswered pop loses an element",
+            || format!("{:?}: {lost:?} after {unanswered_pops} unanswered pops", self.fault),
+        );
+    }
+
+    /// Each side of a split may deliver an element that both have, until they have merged their states.
+    fn check_duplicates(&self, (began, ended): (Instant, Instant)) {
+        let History { pushes, deliveries, .. } = &*self.history.borrow();
+        for (element, pops) in deliveries {
+            let is_explained = match (pushes.get(*element), &pops[..]) {
+                (Some(_), [_]) => true,
+                (Some(push), [first, second]) => {
+                    let both_had_it = push.sent <= began || second.answered >= Some(ended);
+                    self.fault.splits() && first.answered >= Some(began) && both_had_it
+                }
+                _ => false,
+            };
+            require(self.cluster, is_explained, "only a split delivers an element twice", || {
+                let push = pushes.get(*element);
+                format!(
+                    "{:?} from {began:?} to {ended:?}: {element} of {push:?} went to {pops:?}",
+                    self.fault
+                )
+            });
+        }
+    }
+
+    async fn check_order(&self) -> Result<(), Failed> {
+        let mut shown = self.elements(&self.moved_key).await?;
+        let History { pushes, deliveries, moved, .. } = &mut *self.history.borrow_mut();
+        shown.sort_unstable();
+        moved.sort_unstable();
+        require(self.cluster, shown == *moved, "a moved element is in its destination", || {
+            format!("{shown:?} instead of {moved:?}")
+        });
+        let calls = deliveries.iter().filter_map(|(element, pops)| Some((pushes.get(*element)?, pops[0])));
+        let precedes = |one: &Call, other: &Call| one.answered.is_some_and(|answered| answered < other.sent);
+        for (push, pop) in calls.clone() {
+            let later =
+                calls.clone().find(|(other, its_pop)| precedes(push, other) && precedes(its_pop, &pop));
+            require(self.cluster, later.is_none(), "a queue delivers in order", || {
+                format!("{later:?} overtook {:?}", (push, pop))
+            });
+        }
+        Ok(())
+    }
+}
+
+/// Returns the element in the reply to a pop or a move.
+fn popped(reply: Reply) -> Result<Option<usize>, Failed> {
+    let element = match reply {
+        Reply::Array(mut key_and_element) => key_and_element.pop(),
+        Reply::Bulk(None) => None,
+        element => Some(element),
+    };
+    element.map(|element| Ok(element.number()? as usize)).transpose()
+}
+
+/// Blocks two clients of one node on two lists, and pushes an element for each through another node.
+async fn check_waiters(cluster: &Cluster, name: &str) -> Result<(), Failed> {
+    for node in 0..cluster.len() {
+        let [idle, key] = ["idle", "awaited"].map(|it| format!("{SEQUENTIAL_MARK}{it}-{name}-{node}"));
+        let wait = async |_| popped(call_once(cluster, node, "local", &["BLPOP", &idle, &key, "5"]).await?);
+        let push = async {
+            sleep(WAITERS_HEAD_START).await;
+            call_once(cluster, (node + 1) % cluster.len(), "local", &["RPUSH", &key, "0", "1"]).await
+        };
+        let pushed_at = Instant::now() + WAITERS_HEAD_START;
+        let (elements, pushed) = join(join_all([0, 1].map(wait)), push).await;
+        let (mut elements, took) =
+            (elements.into_iter().collect::<Result<Vec<_>, _>>()?, pushed_at.elapsed());
+        pushed?;
+        elements.sort_unstable();
+        let is_served = elements == [Some(0), Some(1)] && took <= WAKE_BOUND;
+        require(cluster, is_served, "no waiter sleeps beside a list with elements", || {
+            format!("{key} at {}: {elements:?} after {took:?}", node_name(node))
+        });
+    }
+    Ok(())
+}

@@ -1,0 +1,60 @@
+//! Redis connections that select a route with `RUMOUR.ROUTE`, and whose commands have a timeout.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rumour::Consistency;
+use tokio::time::timeout;
+
+use super::Failed;
+use super::redis::{RedisClient, Reply};
+use crate::cluster::{Cluster, node_name};
+
+/// Maximum time for any reply, and maximum time without a successful command in a partition.
+pub(crate) const REPLY_BOUND: Duration = Duration::from_secs(15);
+
+pub(crate) struct RoutedClient(RedisClient);
+
+impl RoutedClient {
+    pub(crate) async fn connect(cluster: &Cluster, node: usize, route: &str) -> Result<Self, Failed> {
+        let down = || Failed::Other(format!("{} is down", node_name(node)));
+        let mut client =
+            Self(RedisClient::connect(&cluster.engine(node).ok_or_else(down)?, Consistency::One));
+        client.call(&["RUMOUR.ROUTE", route]).await?;
+        Ok(client)
+    }
+
+    /// Sends a command. A timeout returns [`Failed::Other`], after which the caller must drop the client.
+    pub(crate) async fn call(&mut self, command: &[&str]) -> Result<Reply, Failed> {
+        let reply = timeout(REPLY_BOUND, self.0.call(command)).await;
+        reply.map_err(|_| Failed::Other(format!("no reply to {command:?} within {REPLY_BOUND:?}")))?
+    }
+
+    /// Waits for messages on the subscribed channels. Returns `None` once the node has closed the connection.
+    pub(crate) async fn messages(&mut self) -> Result<Option<Vec<String>>, Failed> {
+        let payload = |push: Reply| {
+            let payload = push.items()?.pop().map(Reply::value).transpose()?.flatten();
+            Ok(String::from_utf8_lossy(&payload.unwrap_or_default()).into_owned())
+        };
+        self.0.pushes().await?.map(|pushes| pushes.into_iter().map(payload).collect()).transpose()
+    }
+}
+
+pub(crate) async fn call_once(
+    cluster: &Cluster,
+    node: usize,
+    route: &str,
+    command: &[&str],
+) -> Result<Reply, Failed> {
+    RoutedClient::connect(cluster, node, route).await?.call(command).await
+}
+
+/// Sends a command to all nodes at once, and returns their replies as numbers.
+pub(crate) async fn read_everywhere(
+    cluster: &Cluster,
+    route: &str,
+    command: &[&str],
+) -> Result<Vec<i64>, Failed> {
+    let replies = join_all((0..cluster.len()).map(|node| call_once(cluster, node, route, command))).await;
+    replies.into_iter().map(|reply| reply.and_then(Reply::number)).collect()
+}
