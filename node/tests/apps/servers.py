@@ -1,0 +1,134 @@
+"""The servers under test: three rumour nodes on loopback, or one Redis in place of all three."""
+
+import contextlib
+import http.client
+import random
+import signal
+import socket
+import subprocess
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from pathlib import Path
+
+import redis
+
+NODES = 3
+READY_SECONDS_LIMIT = 60
+
+
+class Servers(ABC):
+    """Processes that serve three Redis ports. Node 0 is the first by name, and so the primary."""
+
+    def __init__(self, folder: Path, ports: list[int]) -> None:
+        self.folder, self.ports = folder, ports
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+
+    @abstractmethod
+    def command(self, node: int) -> list[str]: ...
+
+    @abstractmethod
+    def is_ready(self, node: int) -> bool: ...
+
+    def start(self, node: int) -> None:
+        """Starts a node unless its port already has a process."""
+        port = self.ports[node]
+        if port not in self.processes:
+            with (self.folder / f"node{node}.log").open("a") as log:
+                self.processes[port] = subprocess.Popen(self.command(node), cwd=self.folder, stdout=log, stderr=log)
+
+    def wait_until_ready(self, node: int) -> None:
+        deadline = time.monotonic() + READY_SECONDS_LIMIT
+        while not self.is_ready(node):
+            assert self.processes[self.ports[node]].poll() is None, f"node {node} has exited; its log is in {self.folder}"
+            assert time.monotonic() < deadline, f"node {node} is not ready; its log is in {self.folder}"
+            time.sleep(0.1)
+
+    def stop(self, node: int, how: signal.Signals) -> int:
+        """Sends a signal to a node, and returns its exit status."""
+        self.processes[self.ports[node]].send_signal(how)
+        status = self.processes[self.ports[node]].wait(30)
+        del self.processes[self.ports[node]]
+        return status
+
+    def crash_primary(self) -> None:
+        self.stop(0, signal.SIGKILL)
+
+
+class Cluster(Servers):
+    def __init__(self, binary: str, folder: Path) -> None:
+        ports = free_ports(3 * NODES)
+        super().__init__(folder, ports[:NODES])
+        self.binary, self.peer_ports, self.admin_ports = binary, ports[NODES : 2 * NODES], ports[2 * NODES :]
+        subprocess.run([binary, "keygen", "--out", "cluster.key"], cwd=folder, check=True, capture_output=True)
+
+    def command(self, node: int) -> list[str]:
+        return [
+            self.binary,
+            "run",
+            f"--name=n{node}",
+            "--route=all",
+            "--key-file=cluster.key",
+            f"--bootstrap-expect={NODES}",
+            f"--listen=127.0.0.1:{self.peer_ports[node]}",
+            f"--redis=127.0.0.1:{self.ports[node]}",
+            f"--admin=127.0.0.1:{self.admin_ports[node]}",
+            *(f"--seed=127.0.0.1:{port}" for port in self.peer_ports),
+        ]
+
+    def is_ready(self, node: int) -> bool:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.admin_ports[node], timeout=5)) as admin:
+            try:
+                admin.request("GET", "/readyz?caught-up")
+                return admin.getresponse().status == 200
+            except OSError:
+                return False
+
+
+class OneRedis(Servers):
+    """Shows that the scenarios themselves are sound. Its append-only file preserves the data across restarts."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder, free_ports(1) * NODES)
+
+    def command(self, node: int) -> list[str]:
+        return ["redis-server", "--bind", "127.0.0.1", "--port", str(self.ports[node]), "--save", "", "--appendonly", "yes"]
+
+    def is_ready(self, node: int) -> bool:
+        try:
+            return bool(redis.Redis("127.0.0.1", self.ports[node]).ping())
+        except redis.ConnectionError:
+            return False
+
+    def crash_primary(self) -> None:
+        super().crash_primary()
+        # There is no other server to take over.
+        self.start(0)
+
+
+@contextlib.contextmanager
+def start_servers(server: str, folder: Path) -> Iterator[Servers]:
+    """Runs the servers. `server` is the path of rumour, or the word `redis`."""
+    servers = OneRedis(folder) if server == "redis" else Cluster(server, folder)
+    try:
+        for node in range(NODES):
+            servers.start(node)
+        for node in range(NODES):
+            servers.wait_until_ready(node)
+        yield servers
+    finally:
+        for process in servers.processes.values():
+            process.kill()
+            process.wait()
+
+
+def free_ports(count: int) -> list[int]:
+    """Returns ports below the ephemeral range, so that no client takes one while its server restarts."""
+    ports: set[int] = set()
+    while len(ports) < count:
+        port = random.randrange(20_000, 30_000)
+        with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp, contextlib.suppress(OSError):
+            tcp.bind(("127.0.0.1", port))
+            udp.bind(("127.0.0.1", port))
+            ports.add(port)
+    return sorted(ports)
