@@ -135,16 +135,24 @@ fn long_list_reaches_a_joining_node_in_parts_and_then_only_its_changes_do() {
         other => Err(other.to_string()),
     });
     wait_jobs(&late, "queue", 0..LEN);
-    let parts =
-        || [&first, &late].map(|node| node.status()["replication"]["parts_received"].as_u64().unwrap());
-    let before = parts();
-    assert!(before[1] > 0);
-    let mut client = first.client();
-    for number in (0..4_000).step_by(20) {
-        push_jobs(&first, "queue", LEN + number..LEN + number + 20);
-        assert_eq!(client.say("LPOP queue 20"), jobs(number..number + 20));
+    let parts_of = |node: &Node| node.status()["replication"]["parts_received"].as_u64().unwrap();
+    assert!(parts_of(&late) > 0);
+    let (mut client, mut popped) = (first.client(), 0);
+    let mut parts_of_a_round = || {
+        let before = parts_of(&first) + parts_of(&late);
+        for _ in 0..200 {
+            push_jobs(&first, "queue", LEN + popped..LEN + popped + 20);
+            assert_eq!(client.say("LPOP queue 20"), jobs(popped..popped + 20));
+            popped += 20;
+        }
+        wait_jobs(&late, "queue", popped..LEN + popped);
+        parts_of(&first) + parts_of(&late) - before
+    };
+    // A batch of joined deltas may take a part or two. The whole list takes more than forty. Anti-entropy fetches
+    // a busy list in one of about ten sessions, chosen at random, so a round can include that transfer.
+    let mut rounds = Vec::new();
+    while rounds.last().is_none_or(|parts| *parts >= 10) {
+        assert!(rounds.len() < 8, "every round sent the whole list: {rounds:?} parts");
+        rounds.push(parts_of_a_round());
     }
-    wait_jobs(&late, "queue", 4_000..LEN + 4_000);
-    // A batch of joined deltas may take a part or two. The whole list takes more than forty.
-    assert!(parts().iter().sum::<u64>() < before.iter().sum::<u64>() + 10, "{before:?} {:?}", parts());
 }
