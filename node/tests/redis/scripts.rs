@@ -242,6 +242,8 @@ fn scripts_run_on_strong_keys() {
     ] {
         assert!(is_error(&eval(&mut client, script, keys), "ERR"), "{script} {keys:?}");
     }
+    assert!(is_error(&eval(&mut client, "while true do end", &["lock:a"]), "ERR"));
+    eventually("a runaway script leaves the key usable", || client.say("SET lock:a next") == line("+OK"));
     let restore = client.say("RESTORE lock:a 0 payload REPLACE");
     assert!(matches!(&restore, Reply::Line(error) if error.contains("strong")), "{restore:?}");
 }

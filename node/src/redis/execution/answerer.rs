@@ -247,6 +247,17 @@ mod tests {
     }
 
     #[test]
+    fn unsent_replies_to_peers_are_limited_by_the_buffer_budget() {
+        let answerer = QueryExecutor::new(Engine::offline(engine_at(1, 1_000_000)));
+        let long = Bytes::from(vec![0; 8 << 20]);
+        let mut unsent = Vec::from_iter((0..100).map_while(|_| answerer.count(long.clone())));
+        assert_eq!(unsent.len(), 64);
+        assert!(answerer.count(long.slice(..UNCOUNTED_BYTES)).is_some(), "short replies are always sent");
+        unsent.pop();
+        assert!(answerer.count(long).is_some());
+    }
+
+    #[test]
     fn owner_answers_a_miss_for_an_evicted_key_and_limits_the_length_of_replies() {
         let engine = Engine::offline(engine_within(1, 1_000_000, 60_000));
         put(&engine, b"a");
