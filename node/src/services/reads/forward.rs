@@ -128,10 +128,12 @@ impl ReadService {
         protocol: Protocol,
     ) -> Vec<Option<QueryAnswer>> {
         let asked_at = Instant::now();
+        // An owner that lacks invalidations gets them first. That round trip does not make it late.
+        let trips = if self.invalidation.has_acked_all(&peer) { 1 } else { 2 };
         let mut asked = pin!(self.send_batched(&peer, commands, protocol, asked_at + ANSWER_TIMEOUT));
         self.paces.lock().asks();
         loop {
-            let late_after = self.paces.lock().late_after(peer.node());
+            let late_after = self.paces.lock().late_after(peer.node()) * trips;
             match timeout(late_after, &mut asked).await {
                 Ok(Ok(answers)) => {
                     self.paces.lock().answered(peer.node(), asked_at.elapsed());
