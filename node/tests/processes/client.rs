@@ -189,7 +189,15 @@ fn prompt_completes_hides_passwords_and_restores_state_on_reconnect() {
     let dir = TempDir::new();
     dir.write("users.acl", "user default on nopass ~* +@all\nuser app on >sesame ~* +@all\n");
     let node = spec(&dir).with("--redis-users-file", "users.acl").serve();
-    let disconnect = || assert_eq!(node.client().say("CLIENT KILL USER app"), Reply::Number(1));
+    let disconnect = || {
+        let mut operator = node.client();
+        assert_eq!(operator.say("CLIENT KILL USER app"), Reply::Number(1));
+        // The socket closes after that reply, and the prompt reconnects only if it is closed before a command.
+        wait_for("only the operator is connected", PATIENCE, || match operator.say("INFO clients") {
+            Reply::Bulk(info) if String::from_utf8_lossy(&info).contains("connected_clients:1\r") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    };
     let mut terminal = Terminal::open(&dir, node.spec.redis());
     terminal.press("AUHT app sesame\r", &["(error)", "> "]);
     terminal.press("AUTH app sesame\rPING\r", &["OK", "PONG", "app@localhost", "> "]);
