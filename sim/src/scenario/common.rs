@@ -126,6 +126,12 @@ pub(super) async fn all_settled(cluster: &Cluster, nodes: &[usize]) -> bool {
         .await
 }
 
+/// Like `all_count`, but also waits until no slot is suspended, which takes one more configuration.
+pub(super) async fn all_resumed(cluster: &Cluster, nodes: &[usize]) -> bool {
+    let is_suspended = |engine: &Engine| engine.status().membership.suspended.is_some();
+    await_members(cluster, nodes, |engine| engine.check_caught_up().is_ok() && !is_suspended(engine)).await
+}
+
 async fn await_members(cluster: &Cluster, nodes: &[usize], test: impl Fn(&Engine) -> bool) -> bool {
     let deadline = Instant::now() + READY_BOUND;
     let counts = |node: &usize| cluster.engine(*node).is_some_and(|engine| test(&engine));

@@ -12,7 +12,7 @@ use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, draw_cluster, draw_cluster_tuned, start};
+use super::common::{all_count, all_resumed, draw_cluster, draw_cluster_tuned, start};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::net::LinkFaults;
@@ -100,7 +100,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         sleep(Duration::from_secs(1)).await;
     }
     cluster.join_sides();
-    all_count(&cluster, &cluster.running()).await;
+    all_resumed(&cluster, &cluster.running()).await;
     let refused = tally.refused;
     check(&cluster, &written, &mut tally).await;
     if tally.refused > refused {
