@@ -147,6 +147,8 @@ pub struct Figures {
     pub collected_again: u64,
     /// The number of the latest configuration, or 0 if it was not measured.
     pub configurations: u64,
+    /// New nodes that became members of a running cluster, or 0 if it was not measured.
+    pub admissions: u64,
     /// How often surviving nodes recovered the cluster.
     pub recoveries: u64,
     /// Quorum writes that nodes repeated with a later stamp because they found a later write. Counted by the

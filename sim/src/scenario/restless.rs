@@ -23,7 +23,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_min: 4,
     evidence: &[
         Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a new node that was admitted", met: |report| report.figures.configurations > 2 },
+        Evidence { what: "a new node that was admitted", met: |report| report.figures.admissions > 0 },
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
@@ -59,13 +59,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     for newcomer in &newcomers {
         start(&cluster, *newcomer).await;
     }
-    all_count(&cluster, &newcomers).await;
+    let admissions = if all_count(&cluster, &newcomers).await { newcomers.len() as u64 } else { 0 };
     writer.abort();
     cluster.inspect();
     let configurations = cluster.latest_epoch().map_or(0, |latest| latest.number);
     let quorum = *tally.lock();
     cluster.end().await;
-    Figures { quorum, configurations, ..Figures::default() }
+    Figures { quorum, configurations, admissions, ..Figures::default() }
 }
 
 /// Writes with a quorum on each stable node in turn. Every write must reach a quorum.
