@@ -49,7 +49,10 @@ pub(super) async fn probe_hot_keys(stage: &mut Stage) -> Checked {
     let (cache, meter, mut hot) = (stage.cache(reader)?, stage.cluster.meter(), Vec::new());
     for _ in 0..HOT_KEYS {
         let key = stage.key_of("hot", &[reader])?;
-        hot.push(stage.write(reader, key, FILLER_BYTES)?.key);
+        let key = stage.write(reader, key, FILLER_BYTES)?.key;
+        // A full node evicts new keys that nobody has read first, so the next write could displace this one.
+        cache.get_many([&key, &key]).await?;
+        hot.push(key);
     }
     let mut cold = Vec::new();
     for _ in 0..rounds_per_turnover(stage) * 2 {
