@@ -1,6 +1,7 @@
 //! Tests commands that wait for an element, on one node and across nodes.
 
 use std::collections::BTreeSet;
+use std::io::BufRead;
 use std::num::NonZeroU16;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -177,6 +178,23 @@ fn a_pop_that_waits_for_a_primary_takes_nothing_once_its_client_has_left_or_time
 }
 
 #[test]
+fn a_pop_that_the_primary_leaves_unanswered_closes_its_connection() {
+    let mut nodes = Nodes::start(3, |node| node);
+    let mut worker = nodes[2].client();
+    assert_eq!(worker.say("LPOP k"), line("$-1"));
+    eventually("the first node is the primary", || {
+        nodes[0].node.status().routing.is_some_and(|it| it.slots > 0)
+    });
+    // The worker polls without a break, so one of its pops is sent to the crashed primary.
+    worker.send(&b"BRPOP k 0.001\r\n".repeat(5_000));
+    assert_eq!(worker.reply(), line("*-1"));
+    nodes.crash(0);
+    for reply in worker.stream.lines() {
+        assert_eq!(reply.unwrap(), "*-1");
+    }
+}
+
+#[test]
 fn all_nodes_delay_blocking_pops_while_one_stops() {
     let mut nodes = Nodes::start(2, |node| node);
     let mut producer = nodes[0].client();
@@ -213,5 +231,5 @@ fn a_stopping_node_hands_out_no_job_but_lets_workers_record_theirs() {
     assert_eq!(worker.say("LLEN k"), line(":1"));
     door.runtime.block_on(stopping).unwrap();
     waiter.stream.get_ref().set_nonblocking(true).unwrap();
-    assert!(std::io::BufRead::fill_buf(&mut waiter.stream).is_err(), "the waiter has received a reply");
+    assert!(waiter.stream.fill_buf().is_err(), "the waiter has received a reply");
 }

@@ -243,6 +243,12 @@ impl Pipeline {
         let JobResult { executed, watched, hits, misses, replies } = match outcome {
             Ok(result) => result,
             Err(_) if only_reads => return false,
+            // Workers reconnect after a closed connection, as after a crash of Redis, but some exit on an error.
+            Err(_) if self.is_blocked() && self.executor.session.server.has_sockets => {
+                self.end_blocking();
+                self.executor.session.closing = true;
+                return true;
+            }
             Err(_) => {
                 let replies = format!("-{}\r\n", CommandError::PrimaryLost).repeat(count).into();
                 JobResult { executed: count as u32, replies, ..JobResult::default() }
