@@ -49,3 +49,21 @@ fn reason_follows_the_error_of_redis() {
     );
     assert_eq!(error(&mut client, "JSON"), "-ERR unknown command 'JSON', with args beginning with: ");
 }
+
+#[test]
+#[cfg(feature = "scripts")]
+fn script_gets_the_reason_too() {
+    let door = Door::open();
+    let mut client = door.client();
+    let mut error_of = |words: &str| {
+        let script = "return redis.pcall(unpack(ARGV)).err";
+        let request = Vec::from_iter(["EVAL", script, "0"].into_iter().chain(words.split(' ')));
+        client.call(&request).text().to_owned()
+    };
+    let unknown = "ERR Unknown Redis command called from script";
+    assert_eq!(error_of("NOSUCH k"), unknown);
+    for words in ["xgroup create k g $", "XINFO CONSUMERS k g"] {
+        let error = error_of(words);
+        assert!(error.starts_with(&format!("{unknown} (not supported: streams have no consumer")), "{error}");
+    }
+}

@@ -21,6 +21,7 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     row("fcall fcall_ro function", "function libraries are not stored; use EVAL or EVALSHA"),
     row("script|kill", "a script is stopped automatically at its instruction limit"),
     row("script|debug", "there is no Lua debugger; use redis.log"),
+    row("script|show", "sources are not returned to clients; use SCRIPT EXISTS"),
     #[cfg(not(feature = "scripts"))]
     row("eval eval_ro evalsha evalsha_ro script", "this node was built without the scripts feature"),
     row("delifeq", "only its Redis form is implemented; use DELEX with IFEQ"),
@@ -31,7 +32,8 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
         "it is newer than the supported hash commands; use HMGET or HSET with HEXPIRE in a transaction",
     ),
     row("msetex", "it is newer than the supported string commands; use SET with EX in a transaction"),
-    row("sflush", "slots cannot be flushed separately; use FLUSHDB or RUMOUR.INVALIDATE"),
+    row("clusterscan", "SCAN already covers the whole cluster"),
+    row("sflush cluster|flushslot", "slots cannot be flushed separately; use FLUSHDB or RUMOUR.INVALIDATE"),
     row("pfdebug pfselftest", "it tests the internals of the HyperLogLog in Redis"),
     row(
         "vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim",
@@ -54,8 +56,9 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
         "every node accepts writes; see CLUSTER SHARDS for the owners",
     ),
     row(
-        "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|delslots cluster|delslotsrange \
-         cluster|flushslots cluster|migration cluster|saveconfig cluster|set-config-epoch cluster|setslot",
+        "cluster|addslots cluster|addslotsrange cluster|bumpepoch cluster|cancelslotmigrations \
+         cluster|delslots cluster|delslotsrange cluster|flushslots cluster|getslotmigrations cluster|migrateslots \
+         cluster|migration cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|syncslots",
         "slots are assigned and moved automatically",
     ),
     row("cluster|meet", "a node joins through its seeds; start it with --seed"),

@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use super::authorization::{authorize, is_permitted};
 use super::databases::in_database;
 use super::executor::Executor;
+use super::unknown_command::unknown_in_script;
 use crate::base::database::name_of;
 use crate::base::worker;
 use crate::error::CacheError;
@@ -95,8 +96,7 @@ struct Calls<'a, T> {
 impl<T: Target> Calls<'_, T> {
     /// Returns the command of a call, and its arguments for the selected database if they differ.
     fn resolve(&mut self, args: Args<'_>) -> Result<(&'static Command, Option<OwnedArgs>), CommandError> {
-        let command =
-            COMMANDS.named(args).ok_or_else(|| other("Unknown Redis command called from script"))?;
+        let command = COMMANDS.named(args).ok_or_else(|| unknown_in_script(args))?;
         if command.action.is_none() || !command.accepts(args.len()) {
             return Err(other("Wrong number of args calling Redis command from script"));
         }

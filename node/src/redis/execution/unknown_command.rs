@@ -26,6 +26,13 @@ pub(super) fn unknown_subcommand(command: &Command, name: &[u8]) -> CommandError
     explained(reason, CommandError::UnknownSubcommand { name, container })
 }
 
+#[cfg(feature = "scripts")]
+pub(super) fn unknown_in_script(args: Args<'_>) -> CommandError {
+    let [name, next] = [0, 1].map(|at| quote(args.get(at).unwrap_or_default(), QUOTED_BYTES_LIMIT));
+    let reason = unsupported_reason(&name).or_else(|| unsupported_reason(&format!("{name}|{next}")));
+    explained(reason, CommandError::Other("Unknown Redis command called from script".to_owned()))
+}
+
 /// Appends the reason to an error. The beginning stays as in Redis, because libraries match it to detect features.
 fn explained(reason: Option<&str>, error: CommandError) -> CommandError {
     match reason {
