@@ -150,7 +150,13 @@ impl Cluster {
             let mut lacking = owners.filter(|owner| !owner.entries.contains_key(key));
             let lacking =
                 lacking.find(|owner| is_shown && !owner.may_lack(&ledger, key, writer_kept_it, is_partial));
-            let differs = copies.windows(2).any(|pair| pair[0].1.version() != pair[1].1.version());
+            // An invalidation makes no tombstone of a copy that has just expired, and evicting owners do not compare
+            // their entries, so such dead copies differ until they are collected.
+            let may_differ = !is_shown
+                && holders.iter().any(|holder| holder.has_evicted)
+                && copies.iter().any(|(owner, entry)| entry.is_due(owner.engine.now_ms()));
+            let differs =
+                !may_differ && copies.windows(2).any(|pair| pair[0].1.version() != pair[1].1.version());
             (differs || lacking.is_some()).then(|| {
                 let versions: BTreeMap<_, _> =
                     copies.iter().map(|(owner, entry)| (owner.watch.label(), entry.version())).collect();
