@@ -50,6 +50,10 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster) -> Checked {
 /// Idle nodes keep comparing digests at the configured rate, and send little else.
 pub(super) async fn probe(stage: &mut Stage) -> Checked {
     const ROUNDS: u32 = 4;
+    if stage.has_had_faults {
+        // The first sessions of each pair after a fault still pass on retired invalidations and debts.
+        sleep(stage.setup.nodes as u32 * stage.cluster.tuning().sync_interval).await;
+    }
     let (cluster, meter, began) = (&stage.cluster, stage.cluster.meter(), Instant::now());
     sleep((ROUNDS - 2) * cluster.tuning().sync_interval).await;
     check_quiet(cluster).await?;

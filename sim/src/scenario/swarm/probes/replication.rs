@@ -17,6 +17,9 @@ use crate::cluster::{Count, Cut, node_name};
 const ENTRY_BYTES_MAX: u64 = 120;
 /// The bytes of acknowledgements and of the background traffic that may fall into a short measurement.
 const NOISE_BYTES_MAX: u64 = 20_000;
+/// How long QUIC delays the acknowledgement of a single packet. An earlier partition may have shrunk the congestion
+/// window to that size.
+const LONE_PACKET_DELAY: Duration = Duration::from_millis(25);
 
 /// Returns the number of copies that a node must send for its writes.
 fn copies_owed(stage: &Stage, writer: usize, written: &[Written]) -> u64 {
@@ -39,7 +42,8 @@ pub(super) async fn probe_delivery(stage: &mut Stage) -> Checked {
     let value_bytes = stage.rng.random_range(1..=30_000 / count);
     let meter = stage.cluster.meter();
     let written = stage.write_burst(writer, count, value_bytes)?;
-    stage.within("writes are replicated promptly", stage.trips(8), || stage.undelivered(&written)).await?;
+    let bound = stage.trips(8) + if stage.has_had_faults { LONE_PACKET_DELAY } else { Duration::ZERO };
+    stage.within("writes are replicated promptly", bound, || stage.undelivered(&written)).await?;
     stage.within("queues drain", stage.trips(3), || undrained(stage)).await?;
     let (work, copies) = (meter.read(), copies_owed(stage, writer, &written));
     work.require(RULE, Count::Replicated, copies..=copies)?;
@@ -99,9 +103,8 @@ pub(super) async fn probe_read_repair(stage: &mut Stage) -> Checked {
     let is_latest = read.as_ref() == Some(&written[0].value) || stage.was_evicted(&key);
     require(is_latest, "quorum reads return the latest copy", || format!("{key} at {}", node_name(reader)))?;
     let rule = "a quorum read repairs the replicas that it found behind";
-    // An earlier partition may have shrunk the congestion window to one packet, whose acknowledgement QUIC
-    // delays by 25 ms. Only the largest value needs several packets.
-    let further_packets = (stage.trips(1) + Duration::from_millis(25)) * (value_bytes / 1_400) as u32;
+    // Only the largest value needs several packets.
+    let further_packets = (stage.trips(1) + LONE_PACKET_DELAY) * (value_bytes / 1_400) as u32;
     stage.within(rule, stage.trips(4) + further_packets, || stage.undelivered(&written)).await?;
     stage.cluster.join_sides();
     stage.within("queues drain", Duration::from_secs(2), || undrained(stage)).await?;
