@@ -24,7 +24,7 @@ const BYTES_PER_SECOND: u64 = 2_600;
 
 /// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
 pub(in super::super) async fn check_quiet(cluster: &Cluster) -> Checked {
-    const WORK: [Count; 8] = [
+    const WORK: [Count; 7] = [
         Count::Replicated,
         Count::FailedSessions,
         Count::Refusals,
@@ -32,7 +32,6 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster) -> Checked {
         Count::Evicted,
         Count::Purges,
         Count::Repairs,
-        Count::INVALIDATION_REQUESTS,
     ];
     // The last writes of the caller's checks must be acknowledged first.
     sleep(Duration::from_secs(1)).await;
@@ -44,14 +43,22 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster) -> Checked {
     if work.get(Count::Collected) == 0 {
         work.require_none(QUIET, &[Count::SyncSent, Count::ListedSlots])?;
     }
+    work.require(QUIET, Count::INVALIDATION_REQUESTS, 0..=late_invalidation_requests(cluster))?;
     work.require_none(QUIET, &WORK)
+}
+
+/// Returns how many invalidation requests idle nodes may still send. A node that learns the retired invalidations
+/// after it has connected sends them to each peer once, in its first session with that randomly chosen peer.
+fn late_invalidation_requests(cluster: &Cluster) -> u64 {
+    let nodes = cluster.running().len() as u64;
+    nodes * nodes.saturating_sub(1)
 }
 
 /// Idle nodes keep comparing digests at the configured rate, and send little else.
 pub(super) async fn probe(stage: &mut Stage) -> Checked {
     const ROUNDS: u32 = 4;
     if stage.has_had_faults {
-        // The first sessions of each pair after a fault still pass on retired invalidations and debts.
+        // The first sessions of each pair after a fault still pass on debts.
         sleep(stage.setup.nodes as u32 * stage.cluster.tuning().sync_interval).await;
     }
     let (cluster, meter, began) = (&stage.cluster, stage.cluster.meter(), Instant::now());
@@ -69,7 +76,11 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     )?;
     for kind in work.request_kinds().filter(|kind| Count::Requests(*kind) != Count::SYNC_REQUESTS) {
         let rate = REQUESTS_PER_MINUTE.iter().find(|(known, _)| *known == kind).map_or(0, |(_, rate)| *rate);
-        work.require(QUIET, Count::Requests(kind), 0..=links * (rate * seconds).div_ceil(60))?;
+        let allowed = match Count::Requests(kind) == Count::INVALIDATION_REQUESTS && stage.has_had_faults {
+            true => late_invalidation_requests(cluster),
+            false => links * (rate * seconds).div_ceil(60),
+        };
+        work.require(QUIET, Count::Requests(kind), 0..=allowed)?;
     }
     if work.get(Count::Collected) == 0 {
         work.require(QUIET, Count::SYNC_REQUESTS, 0..=2 * work.get(Count::Sessions) + links)?;
