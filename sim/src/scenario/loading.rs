@@ -116,6 +116,8 @@ async fn script(world: World, nodes: usize) -> Figures {
         eventually(&cluster, rule, SPREAD_BOUND, || client.old_value()).await;
     }
     eventually(&cluster, "loaded values are cached", SPREAD_BOUND, || client.not_kept()).await;
+    // A node that has not reconnected yet would lose its only reachable owner in the next partition.
+    pass(&cluster, SPREAD_BOUND).await;
     client.ask_while_views_differ().await;
     let (loads, loads_overtaken) = {
         let source = client.source.lock();
