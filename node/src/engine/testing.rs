@@ -12,11 +12,26 @@ use crate::replica::Replica;
 use crate::store::{Delivery, EvictionPolicy, MemoryLimit, Sender};
 
 /// A wall clock that is stopped at a fixed time.
-struct At(u64);
+struct At {
+    now_ms: u64,
+    steady_ms: Option<u64>,
+}
+
+impl At {
+    /// Steady time stands still too, unless a runtime lets the test control it. Otherwise an engine would be ahead of
+    /// those that were created later, and on a busy machine they would refuse its writes.
+    fn new(now_ms: u64) -> Self {
+        Self { now_ms, steady_ms: tokio::runtime::Handle::try_current().is_err().then_some(0) }
+    }
+}
 
 impl WallClock for At {
     fn now_ms(&self) -> u64 {
-        self.0
+        self.now_ms
+    }
+
+    fn steady_ms(&self) -> Option<u64> {
+        self.steady_ms
     }
 }
 
@@ -45,7 +60,11 @@ pub(crate) fn engine_with(actor: u64, now_ms: u64, whole_entry_bytes: usize) -> 
 }
 
 fn engine_of(actor: u64, now_ms: u64, settings: OfflineSettings<'_>) -> Arc<Replica> {
-    offline_replica((format!("n{actor}").parse().expect("a name"), actor), Arc::new(At(now_ms)), settings)
+    offline_replica(
+        (format!("n{actor}").parse().expect("a name"), actor),
+        Arc::new(At::new(now_ms)),
+        settings,
+    )
 }
 
 /// The origin of an entry that arrived by replication, with no eviction since it was sent.
