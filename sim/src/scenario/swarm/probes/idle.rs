@@ -58,7 +58,7 @@ fn late_invalidation_requests(cluster: &Cluster) -> u64 {
 pub(super) async fn probe(stage: &mut Stage) -> Checked {
     const ROUNDS: u32 = 4;
     if stage.has_had_faults {
-        // The first sessions of each pair after a fault still pass on debts.
+        // After a fault, sync sessions keep sending purges of evicted keys for a few rounds.
         sleep(stage.setup.nodes as u32 * stage.cluster.tuning().sync_interval).await;
     }
     let (cluster, meter, began) = (&stage.cluster, stage.cluster.meter(), Instant::now());
