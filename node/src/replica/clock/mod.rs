@@ -282,13 +282,20 @@ impl NodeClock {
     }
 
     /// Returns the offset from steady time to the wall clock, and the steady time of the reading.
+    ///
+    /// The clocks are read one after the other and in whole milliseconds, so readings of the same offset
+    /// differ. The offset in use is kept while it fits the reading, and is otherwise replaced by a low
+    /// estimate. The current time therefore steps back only if the wall clock does.
     fn wall_offset(&self) -> (i64, u64) {
+        let current_ms = self.offset_ms.load(Ordering::Acquire);
         let mut reading = (0, 0);
         for _ in 0..READINGS_MAX {
             let before_ms = self.steady_ms();
             let wall_ms = self.wall.now_ms();
             let after_ms = self.steady_ms();
-            reading = (signed(wall_ms) - signed(before_ms), before_ms);
+            let (low_ms, high_ms) = (signed(wall_ms) - signed(after_ms), signed(wall_ms) - signed(before_ms));
+            let fits = (low_ms.saturating_sub(1)..=high_ms.saturating_add(1)).contains(&current_ms);
+            reading = (if fits { current_ms } else { low_ms }, before_ms);
             if after_ms - before_ms <= READING_MS_MAX {
                 break;
             }

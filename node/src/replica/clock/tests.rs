@@ -128,6 +128,46 @@ async fn stamps_are_current_right_after_a_suspend() {
     assert!(!clock.is_in_doubt());
 }
 
+/// Clocks whose milliseconds begin at different moments, as those of a real machine do. Each reading takes
+/// `reading_us`.
+struct Unaligned {
+    elapsed_us: AtomicU64,
+    reading_us: u64,
+}
+
+impl Unaligned {
+    fn read_us(&self) -> u64 {
+        self.elapsed_us.fetch_add(self.reading_us, Ordering::Relaxed)
+    }
+}
+
+impl WallClock for Unaligned {
+    fn now_ms(&self) -> u64 {
+        BEGIN_MS + (self.read_us() + 400) / 1_000
+    }
+
+    fn steady_ms(&self) -> Option<u64> {
+        Some(self.read_us() / 1_000)
+    }
+}
+
+#[test]
+fn time_does_not_step_back_while_the_wall_clock_is_left_alone() {
+    for reading_us in [1, 30, 700, 2_100, 9_000] {
+        let wall = Arc::new(Unaligned { elapsed_us: AtomicU64::new(0), reading_us });
+        let clock = NodeClock::new(wall.clone(), ActorId::new(1), 500);
+        clock.settle();
+        for _ in 0..2_000 {
+            let before_ms = clock.now_ms();
+            clock.judge();
+            let after_ms = clock.now_ms();
+            assert!(after_ms >= before_ms, "{after_ms} after {before_ms}, with readings of {reading_us} µs");
+            let off_ms = wall.now_ms().abs_diff(after_ms);
+            assert!(off_ms <= 2 + 2 * reading_us / 1_000, "{off_ms} ms from the wall clock");
+        }
+    }
+}
+
 #[test]
 fn clock_fault_message_distinguishes_a_single_peer() {
     let alone = CacheError::ClockFault { off_ms: -900, limit_ms: 500, peers: 1 }.to_string();
