@@ -134,7 +134,7 @@ async fn finish(
     tags: &TagClients,
 ) -> Figures {
     let check_at_rest = async || {
-        if let Err(Broken { rule, detail }) = probes::check_quiet(cluster).await {
+        if let Err(Broken { rule, detail }) = probes::check_quiet(cluster, true).await {
             cluster.world().violation(rule, detail);
         }
         tags.check_all().await;

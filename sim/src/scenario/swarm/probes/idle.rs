@@ -23,7 +23,7 @@ const REQUESTS_PER_MINUTE: [(u8, u64); 5] = [
 const BYTES_PER_SECOND: u64 = 2_600;
 
 /// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
-pub(in super::super) async fn check_quiet(cluster: &Cluster) -> Checked {
+pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: bool) -> Checked {
     const WORK: [Count; 7] = [
         Count::Replicated,
         Count::FailedSessions,
@@ -43,7 +43,8 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster) -> Checked {
     if work.get(Count::Collected) == 0 {
         work.require_none(QUIET, &[Count::SyncSent, Count::ListedSlots])?;
     }
-    work.require(QUIET, Count::INVALIDATION_REQUESTS, 0..=late_invalidation_requests(cluster))?;
+    let late = if has_had_faults { late_invalidation_requests(cluster) } else { 0 };
+    work.require(QUIET, Count::INVALIDATION_REQUESTS, 0..=late)?;
     work.require_none(QUIET, &WORK)
 }
 
@@ -63,7 +64,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     }
     let (cluster, meter, began) = (&stage.cluster, stage.cluster.meter(), Instant::now());
     sleep((ROUNDS - 2) * cluster.tuning().sync_interval).await;
-    check_quiet(cluster).await?;
+    check_quiet(cluster, stage.has_had_faults).await?;
     let (work, seconds) = (meter.read(), began.elapsed().as_secs());
     let (nodes, rounds) = (stage.setup.nodes as u64, u64::from(ROUNDS));
     let links = nodes * (nodes - 1);
