@@ -113,13 +113,19 @@ local function gsub(text, pattern, replacement, count)
 end
 
 for name, search in { find = raw_find, gmatch = raw_gmatch, gsub = gsub, match = raw_match } do
+    local takes_start = name == "find" or name == "match"
     string[name] = function(text, pattern, third, fourth)
         if type(text) ~= "string" or type(pattern) ~= "string" then
             text, pattern = operand(text), operand(pattern)
         elseif #text * #pattern > LARGE_SEARCH_WORK then
             natives.admit_search(#text * #pattern)
         end
-        return search(text, pattern, if type(third) == "number" then operand(third) else third, fourth)
+        if type(third) == "number" then
+            -- Lua 5.1 moves a start beyond the text to its end, where Luau finds nothing.
+            local is_beyond = takes_start and type(text) == "string" and third > #text
+            third = if is_beyond then #text + 1 else operand(third)
+        end
+        return search(text, pattern, third, fourth)
     end
 end
 
