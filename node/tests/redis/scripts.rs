@@ -190,7 +190,7 @@ fn a_script_reads_undeclared_keys_from_disk() {
 fn a_node_without_room_refuses_a_script_only_before_its_first_write() {
     let door = Door::open_on(|node| node.max_memory(2 << 20).eviction("noeviction".parse().unwrap()), |_| {});
     let mut client = door.client();
-    let fill = "for i = 1, 3000 do redis.call('set', 'k' .. i, string.rep('x', 1000)) end return 1";
+    let fill = "for i = 1, 100 do redis.call('set', 'k' .. i, string.rep('x', 30000)) end return 1";
     assert_eq!(eval(&mut client, fill, &[]), line(":1"));
     assert!(is_error(&eval(&mut client, "return redis.call('set', 'more', 1)", &[]), "OOM"));
     assert_eq!(
