@@ -27,6 +27,10 @@ fn commit_of_package() -> Option<String> {
 }
 
 fn commit_of_checkout() -> Option<String> {
+    // Watching the checkout recompiles the library after every commit, which only a build for others is worth.
+    if env::var("OPT_LEVEL").ok()? != "3" {
+        return None;
+    }
     // A copy inside another project's repository must not report that project's commit.
     if git(&["rev-parse", "--show-prefix"])? != "node/" {
         return None;
