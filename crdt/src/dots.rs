@@ -85,6 +85,21 @@ impl DotSet {
         grew
     }
 
+    /// Adds an actor's dots from `first` to `last`, inclusive. Sequence number 0 is ignored.
+    pub fn insert_range(&mut self, actor: ActorId, first: u64, last: u64) {
+        if first.max(1) <= last {
+            self.insert_run(Run { actor, first: first.max(1), last });
+        }
+    }
+
+    /// Returns whether some dot is in both sets.
+    pub(crate) fn intersects(&self, other: &Self) -> bool {
+        other.runs.iter().any(|theirs| {
+            let at = self.runs.partition_point(|run| (run.actor, run.last) < (theirs.actor, theirs.first));
+            self.runs.get(at).is_some_and(|run| run.actor == theirs.actor && run.first <= theirs.last)
+        })
+    }
+
     /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.runs.is_empty()

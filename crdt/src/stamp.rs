@@ -42,6 +42,15 @@ impl Stamp {
         Self { actor: self.writer(), seq: self.number() | Self::DERIVED | Self::SUCCESSOR, ..self }
     }
 
+    /// Returns the [successor](Self::successor) of a write. A derived stamp already lies between two writes.
+    pub(crate) const fn just_after(self) -> Self {
+        if self.is_derived() { self } else { self.successor() }
+    }
+
+    pub(crate) const fn is_derived_seq(seq: u64) -> bool {
+        seq & Self::DERIVED != 0
+    }
+
     /// Returns the sequence number without its flags.
     const fn number(self) -> u64 {
         self.seq & !(Self::DERIVED | Self::SUCCESSOR)
@@ -49,7 +58,7 @@ impl Stamp {
 
     /// Returns whether this stamp was derived from another stamp, and so belongs to no write.
     pub const fn is_derived(self) -> bool {
-        self.seq & Self::DERIVED != 0
+        Self::is_derived_seq(self.seq)
     }
 
     /// Returns the actor that made the write, or the write that this stamp was derived from.

@@ -1,6 +1,7 @@
 //! The contributions (counter and collection updates) made to a key since it was last overwritten.
 
 mod packed;
+mod removal;
 
 use std::fmt;
 
@@ -13,8 +14,8 @@ use crate::{ActorId, Counter, Dot, Fields, Hlc, Lattice, Met, Score, Stamp, defe
 
 /// The type of value that a key holds.
 ///
-/// Two nodes may concurrently create a key with different types. The greater type then wins with all its
-/// contributions. The contributions of the other type are lost and reported as a conflict.
+/// Two nodes may concurrently create a key with different types. The type that was written last then wins. The
+/// contributions of the other type are lost and reported as a conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Kind {
     /// A byte string or a counter.
@@ -72,6 +73,9 @@ pub struct Contents {
     /// See [`doubted_since`](Self::doubted_since). Local to this node and never replicated.
     #[serde(skip)]
     doubted_since: Option<Hlc>,
+    /// Whether these are increments of a value that has expired. The entry encodes this.
+    #[serde(skip)]
+    on_value: bool,
 }
 
 impl<'de> Deserialize<'de> for Contents {
@@ -87,7 +91,7 @@ impl<'de> Deserialize<'de> for Contents {
         if partial && data.kind() != Kind::String {
             return Err(D::Error::custom("a collection is marked as a partial counter"));
         }
-        Ok(Self { latest, partial, data, unbroken_since: 0, doubted_since: None })
+        Ok(Self { latest, partial, data, unbroken_since: 0, doubted_since: None, on_value: false })
     }
 }
 
@@ -208,6 +212,7 @@ impl Contents {
             data: Data::new(kind),
             unbroken_since: 0,
             doubted_since: None,
+            on_value: false,
         }
     }
 
@@ -219,6 +224,7 @@ impl Contents {
             data: Data::delta(kind),
             unbroken_since: 0,
             doubted_since: None,
+            on_value: false,
         }
     }
 
@@ -242,6 +248,14 @@ impl Contents {
     /// Sets the time since which contributions may be missing, or clears it with `None`.
     pub fn set_doubted_since(&mut self, since: Option<Hlc>) {
         self.doubted_since = since;
+    }
+
+    pub(crate) fn is_on_value(&self) -> bool {
+        self.on_value
+    }
+
+    pub(crate) fn set_on_value(&mut self, on_value: bool) {
+        self.on_value = on_value && self.kind() == Kind::String;
     }
 
     /// Returns the highest stamp of any contribution, or [`Stamp::ZERO`] if there are none.
@@ -268,6 +282,14 @@ impl Contents {
     /// Returns whether there are no elements. Metadata of removed elements may remain.
     pub fn is_empty(&self) -> bool {
         self.data.is_empty()
+    }
+
+    /// Returns whether there are no elements that have not expired by `now_ms` (Unix milliseconds).
+    pub(crate) fn is_empty_at(&self, now_ms: u64) -> bool {
+        match &self.data {
+            Data::Map(fields) => fields.count(now_ms) == 0,
+            data => data.is_empty(),
+        }
     }
 
     /// Removes the elements that have expired by `now_ms` (Unix milliseconds). Returns whether there were
@@ -340,7 +362,8 @@ impl Contents {
     }
 
     /// Merges another state of the same epoch, calling `lost` for each loss. Returns whether anything
-    /// changed.
+    /// changed. Of two types, the greater [`Kind`] stays. [`Entry::merge`](crate::Entry::merge) decides between types
+    /// by time instead, which needs the epoch.
     pub fn merge(&mut self, other: &Self, mut lost: impl FnMut(Lost)) -> bool {
         let (our_latest, later) = (self.latest, other.latest > self.latest);
         self.latest = self.latest.max(other.latest);

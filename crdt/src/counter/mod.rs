@@ -111,6 +111,11 @@ fn finite(float: f64) -> f64 {
 }
 
 impl ActorSum {
+    /// Returns the stamp of the share's first contribution.
+    fn start(&self) -> Stamp {
+        Stamp { time: self.born, actor: self.actor, seq: self.birth }
+    }
+
     fn is_active(&self) -> bool {
         self.cleared.as_ref().is_none_or(|cleared| cleared.last < self.last)
     }
@@ -182,6 +187,33 @@ impl Counter {
     /// that time: shares started afterwards, by a node that had already dropped the counter, must survive.
     pub(crate) fn clear_started_before(&mut self, at_ms: u64) -> Option<Self> {
         self.clear_if(|share| share.born.millis() < at_ms)
+    }
+
+    /// Returns whether every share started after `stamp`.
+    pub(crate) fn began_after(&self, stamp: Stamp) -> bool {
+        self.shares.iter().all(|share| share.start() > stamp)
+    }
+
+    /// Returns a copy with only the shares that started after `epoch`, and calls `dropped` for the other active ones.
+    pub(crate) fn started_after(&self, epoch: Stamp, dropped: &mut dyn FnMut(Dot)) -> Self {
+        let ended = self.shares.iter().filter(|share| share.start() <= epoch && share.is_active());
+        ended.for_each(|share| dropped(Dot { actor: share.actor, seq: share.last }));
+        Self { shares: self.shares.iter().filter(|share| share.start() > epoch).cloned().collect() }
+    }
+
+    /// Returns a copy in which the shares that `held` lacks are reset if their start `is_dead`, or `None` if there
+    /// are none.
+    pub(crate) fn without(&self, held: Option<&Self>, is_dead: &dyn Fn(Stamp) -> bool) -> Option<Self> {
+        let held = held.map_or(&[][..], |held| &held.shares);
+        let goes = |share: &ActorSum| {
+            held.binary_search_by_key(&(share.actor, share.birth), |held| (held.actor, held.birth)).is_err()
+                && is_dead(share.start())
+        };
+        self.shares.iter().any(|share| goes(share) && share.is_active()).then(|| {
+            let mut kept = self.clone();
+            kept.clear_if(goes);
+            kept
+        })
     }
 
     fn clear_if(&mut self, clears: impl Fn(&ActorSum) -> bool) -> Option<Self> {

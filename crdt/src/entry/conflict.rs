@@ -15,7 +15,8 @@ pub struct Merged {
     /// Whether the entry changed at all, even if only in its version vector. Use [`Entry::version`] to find
     /// out whether the digest needs updating.
     pub changed: bool,
-    /// Whether the merged state was superseded by a later write of the whole key, and so is not visible.
+    /// Whether the merged state was superseded by a later write of the whole key, or met later contributions
+    /// to another epoch.
     pub overtaken: bool,
     /// The number of writes that lost to a concurrent write.
     pub conflicts: usize,

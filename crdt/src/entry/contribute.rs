@@ -1,72 +1,51 @@
 //! Prepares a key for contributions and chooses the epoch that they belong to.
 
-use super::{Body, ENTRY_DOTS_LIMIT, Entry, ExpiryPolicy, NEVER};
-use crate::{Contents, Hlc, Kind, Stamp, VersionVector};
+use super::{Body, ENTRY_DOTS_LIMIT, Entry, NEVER};
+use crate::{Contents, Kind, Stamp};
 
 impl Entry {
-    /// Returns the state of a key, prepared to take contributions of type `kind`.
+    /// Returns the state of a key, prepared to take contributions of type `kind`. All nodes that hold the same
+    /// state get the same result.
     ///
-    /// A value, a tombstone or a collection of that type, even an emptied one, keeps its epoch. An expired
-    /// entry gets an epoch derived from its expiry, so nodes that saw the same expiry agree on the epoch. An
-    /// absent key gets the epoch `nothing`, which is the stamp of the last flush or [`Stamp::ZERO`]. Only an
-    /// emptied collection that changes its type gets a newly minted epoch.
+    /// A value, a tombstone or a collection of that type keeps its epoch, but an emptied collection loses its
+    /// expiry. An expired entry gets an epoch derived from its expiry, and an emptied collection of another type
+    /// the epoch just after its last write. An absent key gets the epoch `nothing`, which is the stamp of the last
+    /// flush or [`Stamp::ZERO`].
     ///
-    /// `mint` must return a stamp later than its argument. The caller must already have applied any due
-    /// expiry ([`expire`](Self::expire)), and any visible data must be of type `kind`.
+    /// The caller must already have applied any due expiry ([`expire`](Self::expire), [`purge`](Self::purge)), and
+    /// any visible data must be of type `kind`.
+    pub fn grounded(present: Option<Self>, kind: Kind, nothing: Stamp) -> Self {
+        let mut entry = present.unwrap_or_else(|| Self::of_epoch(nothing));
+        if !entry.is_visible() && entry.expires_at_ms != NEVER {
+            entry.end_life(0);
+            // A node whose clock was behind may have stamped contributions after the expiry. They have expired too.
+            entry.clear();
+        }
+        if matches!(entry.body, Body::Tombstone)
+            && entry.contents().is_some_and(|contents| contents.kind() != kind)
+        {
+            let seen = entry.seen_with_contents();
+            entry = Self::of_epoch(entry.newest().just_after());
+            entry.seen.join(&seen);
+            entry.seen.prune(ENTRY_DOTS_LIMIT);
+        }
+        entry.contents.get_or_insert_with(|| Box::new(Contents::new(kind)));
+        entry
+    }
+
+    /// Like [`grounded`](Self::grounded). It never calls `mint`.
+    #[deprecated(since = "0.4.0", note = "use `Entry::grounded`, which needs no stamp")]
     pub fn ground(
         present: Option<Self>,
         kind: Kind,
         nothing: Stamp,
-        mint: impl FnOnce(Stamp) -> Stamp,
+        _mint: impl FnOnce(Stamp) -> Stamp,
     ) -> Self {
-        let Some(mut entry) = present else { return Self::of_nothing(kind, nothing) };
-        match (&entry.body, entry.contents.as_deref()) {
-            (Body::Expired, _) => entry.after_expiry(kind),
-            (Body::Value(_) | Body::Tombstone, None) => {
-                entry.contents = Some(Box::new(Contents::new(kind)));
-                entry
-            }
-            (_, Some(contents)) if contents.kind() == kind => {
-                if !entry.is_visible() && entry.expires_at_ms != NEVER {
-                    // The emptied collection's expiry must not apply to new contributions.
-                    let stamp = mint(entry.newest());
-                    entry.put_expiry(ExpiryPolicy::LastWriter, None, stamp);
-                }
-                entry
-            }
-            (_, Some(_)) => {
-                let mut fresh = Self::tombstone(mint(entry.newest()), Some(&entry));
-                fresh.contents = Some(Box::new(Contents::new(kind)));
-                fresh
-            }
-        }
-    }
-
-    fn of_nothing(kind: Kind, stamp: Stamp) -> Self {
-        Self {
-            stamp,
-            seen: VersionVector::from(stamp.dot()),
-            body: Body::Tombstone,
-            expires_at_ms: NEVER,
-            expiry_register: None,
-            contents: Some(Box::new(Contents::new(kind))),
-            marks: None,
-        }
-    }
-
-    /// Starts the epoch that follows an expiry, just after both the expiry time and the expiry's stamp.
-    fn after_expiry(self, kind: Kind) -> Self {
-        let expiry = self.expiry_stamp();
-        let time = Hlc::from_parts(self.expires_at_ms, 0).max(expiry.time);
-        let stamp = expiry.derive(Hlc::from_bits(time.bits().saturating_add(1)));
-        let mut seen = VersionVector::from(stamp.dot());
-        seen.join(&self.seen_with_contents());
-        seen.prune(ENTRY_DOTS_LIMIT);
-        Self { seen, ..Self::of_nothing(kind, stamp) }
+        Self::grounded(present, kind, nothing)
     }
 
     /// Returns the contents for modification. They exist once the entry was prepared by
-    /// [`ground`](Self::ground).
+    /// [`grounded`](Self::grounded).
     pub fn contents_mut(&mut self) -> Option<&mut Contents> {
         self.contents.as_deref_mut()
     }
@@ -74,7 +53,7 @@ impl Entry {
     /// Returns a delta with this entry's header and only the given contributions, for replicas that have the
     /// rest.
     pub fn with_contents(&self, contents: Contents) -> Self {
-        Self {
+        let mut entry = Self {
             stamp: self.stamp,
             seen: self.seen.clone(),
             body: self.body.clone(),
@@ -82,7 +61,11 @@ impl Entry {
             expiry_register: self.expiry_register.clone(),
             contents: Some(Box::new(contents)),
             marks: self.marks.clone(),
+        };
+        if matches!(self.body, Body::Expired) && self.is_value() {
+            entry.note_value();
         }
+        entry
     }
 
     /// Turns a delta into a full state, for use when nothing else is known about the key.

@@ -194,6 +194,20 @@ impl ExpiryRegister {
         }
     }
 
+    /// Returns whether a value was kept when an expiry was applied.
+    pub(super) fn hides_value(&self) -> bool {
+        matches!(self, Self::Rivals(Rivals { hidden: Some(Body::Value(_)), .. }))
+    }
+
+    /// Returns the stamps of all expiries that may still win.
+    pub(super) fn stamps(&self) -> impl Iterator<Item = Stamp> {
+        let (last, others) = match self {
+            Self::LastWriter(stamp) => (*stamp, &[][..]),
+            Self::Rivals(rivals) => (rivals.last.stamp, &rivals.others[..]),
+        };
+        others.iter().map(|(_, end)| end.stamp).chain([last])
+    }
+
     /// Returns the stamp of the winning expiry.
     pub(super) fn stamp(&self) -> Stamp {
         match self {
@@ -258,6 +272,27 @@ impl Entry {
         self.resolve(rivals);
     }
 
+    /// Adopts the expiries of `earlier`, a counter or collection of a lower epoch, that were set after this epoch.
+    pub(super) fn inherit_expiry(&mut self, earlier: &Self) {
+        match earlier.expiry_register.as_deref().filter(|register| register.newest() > self.stamp) {
+            None => {}
+            Some(ExpiryRegister::LastWriter(_)) => {
+                (self.body, self.expires_at_ms) = (earlier.body.clone(), earlier.expires_at_ms);
+                self.expiry_register.clone_from(&earlier.expiry_register);
+            }
+            Some(ExpiryRegister::Rivals(rivals)) => {
+                let mut rivals = rivals.clone();
+                rivals.others.retain(|(_, end)| end.stamp > self.stamp);
+                if rivals.last.stamp <= self.stamp {
+                    // The epoch's own lack of an expiry is not a candidate.
+                    rivals.last = End { stamp: self.stamp, at_ms: NEVER, applied: false };
+                    rivals.seen.insert(self.stamp.dot());
+                }
+                self.resolve(rivals);
+            }
+        }
+    }
+
     /// Returns the expiries as `Rivals`, even if there is only a last-writer-wins expiry.
     fn rivals(&self) -> Rivals {
         match self.expiry_register.as_deref() {
@@ -308,9 +343,7 @@ impl Entry {
     /// competing expiries. Unlike the order of the winning expiries, this order cannot reverse when the
     /// states merge.
     pub(super) fn expiry_join_order(&self, other: &Self) -> Option<Ordering> {
-        let newest =
-            |entry: &Self| entry.expiry_register.as_ref().map_or(entry.stamp, |register| register.newest());
-        self.has_competing_expiries(other).then(|| newest(self).cmp(&newest(other)))
+        self.has_competing_expiries(other).then(|| self.last_expiry().cmp(&other.last_expiry()))
     }
 
     /// Returns whether both states have the same epoch and at least one has competing expiries.

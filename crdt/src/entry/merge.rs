@@ -6,7 +6,7 @@ use std::mem;
 use crdts::CvRDT;
 
 use super::{Body, Conflict, ENTRY_DOTS_LIMIT, Entry, Merged};
-use crate::{Lattice, Stamp, VersionVector};
+use crate::{Lattice, Stamp};
 
 /// A contradiction between two states, which correct nodes never produce. Neither state was changed. Merging
 /// them anyway is safe and all replicas converge, but a write may be lost.
@@ -45,14 +45,28 @@ impl Entry {
             *self = ours;
             return Self::merge(self, &theirs);
         }
+        if self.overlaps(other) {
+            return self.merge_across_epochs(other);
+        }
         let mut merged = Merged { overtaken: self.stamp > other.stamp, ..Merged::default() };
+        self.merge_in_order(other, &mut merged);
+        merged
+    }
+
+    /// Merges a state that has the same epoch and type, or of which one replaces the other entirely.
+    #[inline]
+    pub(super) fn merge_in_order(&mut self, other: &Self, merged: &mut Merged) {
+        let is_expired = |entry: &Self| matches!(entry.body, Body::Expired);
+        let is_expired_value = (is_expired(self) || is_expired(other))
+            && self.stamp == other.stamp
+            && (self.is_value() || other.is_value());
         let order = self.order(other);
         let (winner, loser) = if order.is_lt() { (other, &*self) } else { (&*self, other) };
         if winner.has_unseen_write(loser) {
             merged.report(|| Conflict { element: None, losing: loser.side(), winning: winner.side() });
         }
         merged.changed = self.merge_seen(other, self.expiry_join_order(other).unwrap_or(order));
-        merged.changed |= self.merge_contents(other, &mut merged);
+        merged.changed |= self.merge_contents(other, merged);
         if let Some(changed) = self.merge_competing_expiries(other) {
             merged.changed |= changed;
         } else if order.is_lt() {
@@ -63,7 +77,9 @@ impl Entry {
             self.expiry_register.clone_from(&other.expiry_register);
             self.marks.clone_from(&other.marks);
         }
-        merged
+        if is_expired_value {
+            self.note_value();
+        }
     }
 
     /// Orders two states. The greater state wins entirely, except that contributions are joined if the stamps
@@ -128,24 +144,7 @@ impl Entry {
                     true
                 }
                 (_, None) => false,
-                (Some(ours), Some(theirs)) => {
-                    let mut losing = VersionVector::new();
-                    if ours.kind() != theirs.kind() {
-                        let lower = if ours.kind() < theirs.kind() { &*ours } else { theirs };
-                        lower.tops().for_each(|dot| losing.insert(dot));
-                    }
-                    // Do not report the same loss again when the losing state is redelivered.
-                    let reported = !losing.is_empty() && losing.iter().all(|dot| self.seen.covers(dot));
-                    let changed = ours.merge(theirs, |lost| {
-                        if !reported {
-                            merged.report(|| lost.into());
-                        }
-                    });
-                    let mut seen = self.seen.clone();
-                    seen.join(&losing);
-                    seen.prune(ENTRY_DOTS_LIMIT);
-                    changed | (mem::replace(&mut self.seen, seen) != self.seen)
-                }
+                (Some(ours), Some(theirs)) => ours.merge(theirs, |lost| merged.report(|| lost.into())),
                 (ours, Some(theirs)) => {
                     *ours = Some(theirs.clone());
                     self.settle();

@@ -6,7 +6,9 @@
 mod compression;
 mod conflict;
 mod contribute;
+mod epochs;
 mod expiry;
+mod lives;
 mod merge;
 mod packed;
 mod parts;
@@ -57,18 +59,19 @@ pub struct Expiry {
 
 /// The complete state of a key on one node, or a delta that carries only the contributions of one write.
 ///
-/// The *epoch* is the stamp of the write that last replaced the whole key. The entry with the higher epoch
-/// wins entirely, including its expiry and contributions. With equal epochs, the contributions are joined and
-/// the higher expiry stamp decides the rest, unless a policy says otherwise
-/// ([`set_expiry_by`](Self::set_expiry_by)). A value with a newer expiry thus beats an expired body with an
-/// older expiry. If both stamps are equal, the expired body wins. Version vectors are always joined.
+/// The *epoch* is the stamp of the write that last replaced the whole key. A merge takes the higher epoch with
+/// its value, and keeps the other side's contributions that started after it: a put by its stamp, and a share of
+/// a counter by its first increment. Contributions apply to a numeric value, a tombstone or an absent key, which
+/// has epoch [`Stamp::ZERO`].
 ///
-/// Contributions apply to a numeric value, a tombstone or an absent key, which has epoch [`Stamp::ZERO`]. Two
-/// nodes that increment an absent key share that epoch, so their increments add up. So do increments after a
-/// delete that both nodes have seen. The contributions of an expired entry are hidden rather than dropped,
-/// because a newer expiry may revive them.
+/// - Of two types, the one written last wins, and the epoch rises to just after the other's last write.
+/// - An expiry that was set on a value ends with that value. Any other expiry counts by its stamp. Such an expiry,
+///   or a collection, replaces an earlier concurrent value.
+/// - Of two expiries in one epoch the higher stamp wins, unless a policy says otherwise
+///   ([`set_expiry_by`](Self::set_expiry_by)). If both stamps are equal, the expired body wins. The contributions
+///   of an expired entry are hidden rather than dropped, because a newer expiry may revive them.
 ///
-/// The version vector tracks value writes and deletes, but not expiry changes. It always covers the entry's
+/// The version vector tracks value writes and deletes, and the writes that they replaced. It always covers the entry's
 /// own stamp, because the most recent writer is never pruned. Stamp order extends causal order, so pruning
 /// other writers can at worst report a false conflict. It never changes which write wins.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
@@ -165,11 +168,14 @@ impl Entry {
         clone
     }
 
-    /// Returns the writes that this entry has seen, including contributions.
+    /// Returns the writes that this entry has seen, including contributions and changes of the expiry.
     fn seen_with_contents(&self) -> VersionVector {
         let mut seen = self.seen.clone();
         for dot in self.contents.iter().flat_map(|contents| contents.tops()) {
             seen.insert_after_front(dot);
+        }
+        for stamp in self.expiry_stamps().filter(|stamp| !stamp.is_derived()) {
+            seen.insert_after_front(stamp.dot());
         }
         seen
     }
@@ -213,7 +219,17 @@ impl Entry {
     /// Returns the newest stamp in the entry. A write that replaces the entry must have a later stamp.
     pub fn newest(&self) -> Stamp {
         let contributed = self.contents.as_ref().map_or(Stamp::ZERO, |contents| contents.latest());
-        self.expiry_register.as_ref().map_or(self.stamp, |register| register.newest()).max(contributed)
+        self.last_expiry().max(contributed)
+    }
+
+    /// Returns the stamp of the latest expiry, which under some policies is not the winning one.
+    fn last_expiry(&self) -> Stamp {
+        self.expiry_register.as_ref().map_or(self.stamp, |register| register.newest())
+    }
+
+    /// Returns the stamps of the expiries that were set separately from the value.
+    fn expiry_stamps(&self) -> impl Iterator<Item = Stamp> {
+        self.expiry_register.iter().flat_map(|register| register.stamps()).filter(|stamp| *stamp > self.stamp)
     }
 
     /// Returns the contributions made in this epoch, including the hidden contributions of an expired entry.
@@ -228,9 +244,10 @@ impl Entry {
     }
 
     /// Returns whether the value's expiry has been reached at `now_ms` (Unix milliseconds) or was already
-    /// applied.
+    /// applied. An empty collection never expires.
     pub fn is_due(&self, now_ms: u64) -> bool {
-        self.expires_at_ms != NEVER && self.expires_at_ms <= now_ms || matches!(self.body, Body::Expired)
+        self.expires_at_ms != NEVER && self.expires_at_ms <= now_ms && self.is_visible()
+            || matches!(self.body, Body::Expired)
     }
 
     /// Permanently drops the value if it has expired, and returns whether the entry changed. Copies of the
@@ -238,8 +255,14 @@ impl Entry {
     /// so that replicas with different clocks still agree.
     pub fn expire(&mut self, now_ms: u64) -> bool {
         let drops = !matches!(self.body, Body::Expired) && self.is_due(now_ms);
-        if drops && !self.apply_competing_expiries() {
-            self.body = Body::Expired;
+        if drops {
+            let is_value = self.is_value();
+            if !self.apply_competing_expiries() {
+                self.body = Body::Expired;
+            }
+            if is_value {
+                self.note_value();
+            }
         }
         drops
     }

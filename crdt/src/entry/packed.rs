@@ -33,6 +33,7 @@ const VALUE: u64 = 1 << 7;
 const EXPIRED: u64 = 1 << 8;
 const INVISIBLE: u64 = 1 << 9;
 const HAS_VECTOR: u64 = 1 << 10;
+const ON_VALUE: u64 = 1 << 11;
 
 /// A read-only view of an [`Entry`] that [`Entry::pack`] has encoded into a compact byte string.
 ///
@@ -94,6 +95,7 @@ impl Entry {
             | flag(EXPIRED, matches!(self.body, Body::Expired))
             | flag(INVISIBLE, !self.is_visible())
             | flag(HAS_VECTOR, !self.seen.is_only(self.stamp.dot()))
+            | flag(ON_VALUE, self.contents().is_some_and(Contents::is_on_value))
     }
 
     fn try_pack(&self, out: &mut Vec<u8>, intern: &mut dyn FnMut(ActorId) -> Option<u16>) -> Option<()> {
@@ -198,6 +200,7 @@ impl<'a> PackedEntry<'a> {
             let mut contents = Box::new(Contents::unpack(KINDS[kind as usize], &mut from));
             contents.set_unbroken_since(unbroken_since);
             contents.set_doubted_since(doubted_since);
+            contents.set_on_value(self.has(ON_VALUE));
             contents
         });
         Entry { stamp, seen, body, expires_at_ms: self.expires_at_ms, expiry_register, contents, marks: None }

@@ -30,11 +30,7 @@ impl Entry {
         }
         match (&self.body, self.contents.as_deref()) {
             (Body::Value(_), _) => Some(Kind::String),
-            (Body::Tombstone, Some(contents)) => match contents.data() {
-                // The map's remaining fields may all have expired by now.
-                Data::Map(fields) => (fields.count(now_ms) > 0).then_some(Kind::Map),
-                data => (!data.is_empty()).then(|| data.kind()),
-            },
+            (Body::Tombstone, Some(contents)) => (!contents.is_empty_at(now_ms)).then(|| contents.kind()),
             _ => None,
         }
     }

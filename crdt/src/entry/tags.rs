@@ -113,14 +113,14 @@ impl Entry {
         self.marks.as_ref().map_or(Tags::none(), |marks| &marks.tags)
     }
 
-    /// Returns the tombstone that replaces this entry when one of its tags is invalidated. The tombstone is
-    /// ordered after this value and before any write that overwrote the value on any node. Every node
-    /// computes the same tombstone.
+    /// Returns the dead state that replaces this entry when one of its tags is invalidated. It is ordered after
+    /// this value and before any write that overwrote the value on any node, and removes the contributions in this
+    /// entry. Every node computes the same state.
     #[must_use]
     pub fn invalidated(&self) -> Self {
-        let mut tombstone = Self::tombstone(self.stamp.successor(), None);
-        // Losing the value is intended, so the conflict is ignored.
-        let _ = tombstone.merge(self);
-        tombstone
+        let mut dead = self.without_value();
+        dead.clear();
+        dead.settle();
+        dead
     }
 }

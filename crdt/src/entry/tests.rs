@@ -220,7 +220,7 @@ fn versions_are_the_same_in_every_build() {
 
 /// Returns the entry after incrementing the present state, or an absent key.
 fn counted(present: Option<Entry>, by: i64, at: Stamp) -> Entry {
-    let mut entry = Entry::ground(present, Kind::String, Stamp::ZERO, |_| unreachable!("no epoch is minted"));
+    let mut entry = Entry::grounded(present, Kind::String, Stamp::ZERO);
     if let Some(Data::Counter(counter)) = entry.contents_mut().map(|contents| contents.data_mut(at)) {
         counter.add(Amount::Integer(by), Origin { stamp: at, unbroken_since: 0 });
     }
@@ -228,7 +228,7 @@ fn counted(present: Option<Entry>, by: i64, at: Stamp) -> Entry {
 }
 
 fn with_member(present: Option<Entry>, name: &[u8], at: Stamp) -> Entry {
-    let mut entry = Entry::ground(present, Kind::Set, Stamp::ZERO, |_| unreachable!("no epoch is minted"));
+    let mut entry = Entry::grounded(present, Kind::Set, Stamp::ZERO);
     if let Some(Data::Set(fields)) = entry.contents_mut().map(|contents| contents.data_mut(at)) {
         fields.put(name, (), None, Origin { stamp: at, unbroken_since: 0 }, &mut crate::Fields::delta());
     }
@@ -386,7 +386,7 @@ fn value_returns_when_applied_expiry_loses() {
 fn post_expiry_epoch_lists_only_real_writers() {
     let mut entry = Entry::value(Bytes::from_static(b"v"), Some(10), stamp(1, 1, 1), None);
     assert!(entry.expire(10));
-    let grounded = Entry::ground(Some(entry), Kind::Set, Stamp::ZERO, |above| above);
+    let grounded = Entry::grounded(Some(entry), Kind::Set, Stamp::ZERO);
     assert!(grounded.stamp().is_derived());
     assert!(grounded.writers().all(|writer| writer == ActorId::new(1)), "{:?}", grounded.stamp());
 }
@@ -443,9 +443,7 @@ fn invalidation_tombstone_loses_to_later_writes() {
         assert_eq!(merged(&later, &gone), both);
     }
     // Later contributions use the same epoch on every node.
-    let ground = |entry: &Entry| {
-        Entry::ground(Some(entry.clone()), Kind::String, Stamp::ZERO, |_| unreachable!("it goes on")).stamp()
-    };
+    let ground = |entry: &Entry| Entry::grounded(Some(entry.clone()), Kind::String, Stamp::ZERO).stamp();
     assert_eq!(ground(&gone), ground(&merged(&gone, &tagged)));
 }
 

@@ -2,6 +2,9 @@
 //!
 //! The dot implied by the stamp is omitted, so an entry with one writer and an unchanged expiry carries no
 //! extra dots.
+//!
+//! Increments of an expired value look like those of an expired counter. The first kind lists the dot of its epoch's
+//! successor, which ends the value, among the others. Earlier releases accept that dot and ignore it.
 
 use bytes::Bytes;
 use serde::ser::SerializeTupleVariant;
@@ -136,9 +139,16 @@ impl Serialize for Entry {
 
 impl Entry {
     fn view<B>(&self, body: B) -> WireView<'_, B> {
+        let mut others = self.seen.without(self.stamp.dot());
+        if matches!(self.body, Body::Expired) && self.contents().is_some_and(Contents::is_on_value) {
+            let marker = self.stamp.successor().dot();
+            others = VersionVector::from_list(
+                others.iter().filter(|dot| dot.actor != marker.actor).chain([marker]).collect(),
+            );
+        }
         WireView {
             stamp: self.stamp,
-            others: self.seen.without(self.stamp.dot()),
+            others,
             body,
             expires_at_ms: self.expiry().at_ms,
             expiry_register: &self.expiry_register,
@@ -180,7 +190,7 @@ impl TryFrom<EntryRef<'_>> for Entry {
 impl TryFrom<WireEntry> for Entry {
     type Error = MalformedEntry;
 
-    fn try_from(wire: WireEntry) -> Result<Self, MalformedEntry> {
+    fn try_from(mut wire: WireEntry) -> Result<Self, MalformedEntry> {
         let stamp = wire.stamp;
         let is_compressed = matches!(wire.body, AnyBody::Compressed(..));
         let (marks, body) = match wire.body {
@@ -221,6 +231,11 @@ impl TryFrom<WireEntry> for Entry {
         let is_value = matches!(body, Body::Value(_));
         if is_value && wire.contents.as_ref().is_some_and(|contents| contents.kind() != Kind::String) {
             return Err(MalformedEntry::TwoTypes);
+        }
+        if let (Body::Expired, Some(contents)) = (&body, &mut wire.contents) {
+            let marker = stamp.successor().dot();
+            contents.set_on_value(!stamp.is_derived() && wire.others.get(marker.actor) == marker.seq);
+            wire.others = wire.others.without(marker);
         }
         let mut seen = VersionVector::from(stamp.dot());
         seen.join(&wire.others);

@@ -12,6 +12,7 @@ mod merge;
 mod packed;
 mod parts;
 mod positions;
+mod removal;
 mod small;
 mod sorted;
 mod table;

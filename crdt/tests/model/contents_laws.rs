@@ -29,8 +29,7 @@ fn settled(mut entry: Entry) -> Entry {
 }
 
 fn settled_contents(contents: Contents) -> Contents {
-    let mut entry =
-        Entry::ground(None, contents.kind(), rumour_crdt::Stamp::ZERO, |stamp| stamp).with_contents(contents);
+    let mut entry = Entry::grounded(None, contents.kind(), rumour_crdt::Stamp::ZERO).with_contents(contents);
     entry.settle();
     entry.contents().expect("they were put in").clone()
 }

@@ -52,7 +52,7 @@ fn write(entry: &mut Entry, minter: &mut Minter, change: impl FnOnce(&mut Data, 
 }
 
 fn empty(kind: Kind) -> Entry {
-    Entry::ground(None, kind, Stamp::ZERO, |stamp| stamp)
+    Entry::grounded(None, kind, Stamp::ZERO)
 }
 
 proptest! {

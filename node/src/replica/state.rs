@@ -147,7 +147,7 @@ impl Replica {
                 self.conflicts.record(key, merged);
             }
             Applied::Collected(_) => self.counters.collected_again.add(1),
-            Applied::Merged(_) | Applied::Flushed | Applied::Discarded => {}
+            Applied::Merged(_) | Applied::Flushed | Applied::Discarded | Applied::NeedsWhole => {}
         }
         applied
     }

@@ -48,6 +48,9 @@ pub(crate) enum Applied {
     /// The entry may be older than an evicted entry, or only part of one. It counts as merged and immediately
     /// evicted.
     Discarded,
+    /// The entry is a delta for a key that is absent or has ended here. Only the whole key shows whether it
+    /// belongs to the same life.
+    NeedsWhole,
     /// The entry was merged, with this effect.
     Merged(Merged),
 }
@@ -139,10 +142,11 @@ impl Store {
             && !self.held.contains(slot)
             && shard.slot(index).find(hash, key).is_none();
         let applied = if is_stray_delta || is_absent && !self.is_current(&shard, at, &incoming, brought) {
-            self.discard(&mut shard, at, incoming, brought);
+            self.discard(&mut shard, at, incoming, now_ms, brought);
             Applied::Discarded
         } else {
-            let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, is_collected);
+            let may_ask = matches!(brought, Delivery::ByReplication(_)) && self.held.contains(slot);
+            let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, may_ask, is_collected);
             if is_absent && matches!(applied, Applied::Merged(_)) {
                 // Deltas may have arrived before this entry.
                 self.admit_unproven(&mut shard, at, now_ms, |_| true);
@@ -242,11 +246,21 @@ impl Store {
 
     /// Treats an entry as merged and immediately evicted. The entry is kept for a running recall of the key,
     /// if there is one.
-    fn discard(&self, shard: &mut Shard, (slot, hash, key): Located<'_>, entry: Entry, brought: Delivery) {
+    fn discard(
+        &self,
+        shard: &mut Shard,
+        (slot, hash, key): Located<'_>,
+        entry: Entry,
+        now_ms: u64,
+        brought: Delivery,
+    ) {
         if brought != Delivery::AsHeld {
             let (stamp, time) = (entry.stamp(), entry.newest().time);
             let writer = if time == stamp.time { stamp.writer() } else { brought.writer_of(&entry) };
             let version = if entry.is_delta() { 0 } else { entry.version() };
+            if self.held.contains(slot) {
+                shard.recent.raise_horizon(slot, time);
+            }
             if time > self.floor_time() {
                 shard.recent.push((slot, hash), writer, EvictedWrite { time, version }, entry.is_delta());
                 self.memory.note_recent();
@@ -267,7 +281,7 @@ impl Store {
                 observer.discarded(&self.node, key, &entry);
             }
         }
-        self.pins.with(hash, |pin| pin.keep(entry));
+        self.pins.with(hash, |pin| pin.keep(entry, now_ms));
     }
 
     /// Merges the unproven entry of a pinned key if it is `wanted`, and drops it otherwise.
@@ -285,7 +299,7 @@ impl Store {
         entry.expire(now_ms);
         self.hide_incoming(key, &mut entry, true);
         if entry.stamp() >= shard.flushed() || database_of(key) != 0 {
-            self.merge(shard, at, (entry, ANY_WRITER), now_ms, |_| false);
+            self.merge(shard, at, (entry, ANY_WRITER), now_ms, false, |_| false);
         }
     }
 
@@ -295,6 +309,7 @@ impl Store {
         (slot, hash, key): Located<'_>,
         (mut incoming, writer): (Entry, ActorId),
         now_ms: u64,
+        may_ask: bool,
         is_collected: impl FnOnce(&Entry) -> bool,
     ) -> Applied {
         // Do this under the lock, so that contributions evicted later are not part of the incoming entry.
@@ -307,6 +322,10 @@ impl Store {
         slot.change = Some((writer, self.floor_time()));
         slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
+            let has_ended = |entry: &Entry| entry.expiry().at_ms.is_some() && entry.is_dead(now_ms);
+            if may_ask && incoming.is_delta() && present.as_ref().is_none_or(has_ended) {
+                return Applied::NeedsWhole;
+            }
             // Contributions with a lower epoch were made after the key had been removed.
             let outlived = |entry: &Entry| entry.contents().is_some() && entry.stamp() < incoming.stamp();
             if present.as_ref().is_none_or(outlived) && is_collected(&incoming) {
@@ -326,7 +345,7 @@ impl Store {
                 self.notify_ended(key, tracked_keys::Cause::Expired, Some((entry, entry.newest())));
             }
             let before = self.observer.is_some().then(|| entry.clone());
-            let merged = entry.merge(&incoming);
+            let merged = entry.receive(&incoming, now_ms);
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }

@@ -96,13 +96,17 @@ impl Pin {
         self.removed.push(version);
     }
 
-    pub(super) fn keep(&mut self, incoming: Entry) {
+    pub(super) fn keep(&mut self, mut incoming: Entry, now_ms: u64) {
         self.removed.retain(|version| incoming.is_delta() || *version != incoming.version());
-        match &mut self.unproven {
-            // A delta of a later epoch would look complete if it were merged into a complete state.
-            Some(kept) if kept.stamp() >= incoming.stamp() => drop(kept.merge(&incoming)),
-            kept => *kept = Some(incoming),
+        let Some(kept) = &mut self.unproven else {
+            self.unproven = Some(incoming);
+            return;
+        };
+        // A delta of a later epoch would look complete if it were merged into a complete state.
+        if kept.stamp() < incoming.stamp() {
+            std::mem::swap(kept, &mut incoming);
         }
+        let _ = kept.receive(&incoming, now_ms);
     }
 }
 

@@ -21,7 +21,7 @@ fn value(text: &'static str, expires_at_ms: Option<u64>, stamp: Stamp) -> Entry 
 
 /// Returns the set that results from adding a member to `before`.
 fn set(before: Option<&Entry>, added: &[u8], stamp: Stamp) -> Entry {
-    let mut entry = Entry::ground(before.cloned(), Kind::Set, Stamp::ZERO, |_| stamp);
+    let mut entry = Entry::grounded(before.cloned(), Kind::Set, Stamp::ZERO);
     let members = entry.contents_mut().expect("it takes members").data_mut(stamp);
     let mut delta = Contents::delta(Kind::Set);
     if let (Data::Set(members), Data::Set(delta)) = (members, delta.data_mut(stamp)) {

@@ -327,13 +327,7 @@ impl World {
         let wall_ms = self.wall_ms(at);
         let replica = &mut self.replicas[at];
         let mut minted = None;
-        let entry =
-            Entry::ground(present.as_ref().map(|state| state.entry.clone()), kind, nothing, |above| {
-                let stamp = replica.minter.mint(wall_ms, Some(above));
-                replica.seq = stamp.seq;
-                minted = Some(stamp);
-                stamp
-            });
+        let entry = Entry::grounded(present.as_ref().map(|state| state.entry.clone()), kind, nothing);
         let (mut ids, known) = present.map_or_else(Default::default, |state| (state.ids, state.known));
         let Some((before, old)) = before else {
             assert_eq!((entry.stamp(), minted), (nothing, None));

@@ -61,8 +61,9 @@ impl<'a> Writer<'a> {
         let fresh = state.is_none();
         let needs_end =
             rules.ttl_ms.is_some() && state.as_ref().is_none_or(|entry| entry.kind(now_ms).is_none());
-        // A new key is sent whole, because a peer that evicts discards a delta of an absent key.
-        let (whole, omits_delta, delta, peers) = (false, fresh, None, None);
+        // A key that begins a life is sent whole, because a peer does not merge a delta into a dead key.
+        let omits_delta = state.as_ref().is_none_or(|entry| !entry.is_visible());
+        let (whole, delta, peers) = (false, None, None);
         Self {
             key,
             state,
@@ -372,7 +373,7 @@ impl<'a> Writer<'a> {
         if self.state.as_ref().is_some_and(is_ready) {
             return;
         }
-        let (clock, epoch) = (self.clock, self.state.as_ref().map(Entry::stamp));
+        let epoch = self.state.as_ref().map(Entry::stamp);
         let contributed =
             epoch.filter(|_| self.state.as_ref().is_some_and(|entry| entry.contents().is_some()));
         let (invalidated, mut present) = (self.store.invalidations().floor(self.key), self.state.take());
@@ -384,7 +385,7 @@ impl<'a> Writer<'a> {
             let _ = entry.merge(&Entry::tombstone(invalidated, None));
         }
         let floor = self.store.flush_watermark_for(self.key).max(invalidated);
-        let mut grounded = Entry::ground(present, kind, floor, |above| clock.mint(Some(above)));
+        let mut grounded = Entry::grounded(present, kind, floor);
         // Contributions made in this operation to an epoch that has ended are dropped with that epoch.
         if epoch.is_some_and(|epoch| epoch != grounded.stamp()) {
             self.delta = None;

@@ -155,7 +155,7 @@ mod tests {
 
     fn contributed(epoch: u64) -> Change {
         let stamp = Stamp { time: Hlc::from_parts(epoch, 0), actor: ActorId::new(1), seq: epoch };
-        let entry = Entry::ground(None, Kind::Set, stamp, |above| above);
+        let entry = Entry::grounded(None, Kind::Set, stamp);
         Change::contributed(entry.with_contents(Contents::delta(Kind::Set)), 0)
     }
 
@@ -177,7 +177,7 @@ mod tests {
             let origin = Origin { stamp, unbroken_since: 0 };
             fields.put(&seq.to_le_bytes(), (), None, origin, &mut Fields::delta());
         }
-        let entry = Entry::ground(None, Kind::Set, Stamp::ZERO, |above| above);
+        let entry = Entry::grounded(None, Kind::Set, Stamp::ZERO);
         Change::contributed(entry.with_contents(delta), whole_bytes)
     }
 

@@ -138,8 +138,7 @@ pub(super) fn apply(
             }
             // The sender's own write may have lost to this entry before it was sent. That counts as overtaken
             // even if the entry is already stored here.
-            let has_won = entry.contents().is_none()
-                && newest.actor != from
+            let has_won = newest.actor != from
                 && replica.store.newest_at(replica.store.position(&key)).contains(&newest);
             let evicts = replica.store.has_evicted_keys();
             let is_start = evicts && whole && entry.contents().is_some() && is_written_only_by(&entry, from);
@@ -148,6 +147,10 @@ pub(super) fn apply(
                 Some(due_ms) => Some(replica.apply_observed(&key, entry, due_ms, brought)),
                 None => replica.apply(&key, entry, brought),
             };
+            if applied == Some(Applied::NeedsWhole) {
+                wanted.push(key);
+                continue;
+            }
             let is_above = matches!(&applied, Some(Applied::Merged(merged)) if !merged.overtaken && !has_won);
             if !is_above {
                 overtaken.insert(slot_of(&key));
@@ -159,7 +162,7 @@ pub(super) fn apply(
                 replica.fanout.enqueue(&key, &Change::Whole, Priority::Normal, None);
             }
             match applied {
-                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded) => {
+                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded | Applied::NeedsWhole) => {
                     replica.counters.replication_applied.add(1);
                 }
                 Some(Applied::Collected(dead)) => gone.extend(replica.gone(key.clone(), &dead)),

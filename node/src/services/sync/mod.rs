@@ -181,7 +181,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
                     }
                 }
                 Some(Applied::Collected(dead)) => taken.gone.extend(replica.gone(key, &dead)),
-                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded) => {}
+                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded | Applied::NeedsWhole) => {}
                 None => {
                     taken.refused = Some(taken.refused.map_or(newest.time, |lowest| lowest.min(newest.time)));
                 }

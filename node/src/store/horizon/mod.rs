@@ -285,7 +285,8 @@ impl Store {
         let (version, writes) = contributed
             .unwrap_or_else(|| (Entry::version_written(stamp), smallvec![(stamp.writer(), stamp.time)]));
         self.note_evictions();
-        shard.recent.raise_horizon(at.0, stamp.time);
+        // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
+        shard.recent.raise_horizon(at.0, record.look(shard.actors(), |held| held.newest().time));
         // Without other owners there is no confirmation to wait for.
         let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
         let mut remember = |(writer, time): (_, Hlc)| {

@@ -137,8 +137,7 @@ fn foreign_write_in_a_gained_slot_is_not_confirmed_by_earlier_repairs() {
 fn delta_of_an_absent_key_is_never_shown() {
     let store = after_eviction();
     confirm(&store, 250, 300);
-    let delta =
-        Entry::ground(None, Kind::Set, Stamp::ZERO, |above| above).with_contents(Contents::delta(Kind::Set));
+    let delta = Entry::grounded(None, Kind::Set, Stamp::ZERO).with_contents(Contents::delta(Kind::Set));
     assert_eq!(send(&store, delta, WRITER, 400), Applied::Discarded);
     assert!(store.may_be_evicted(KEY));
 }
@@ -148,8 +147,7 @@ fn delta_that_arrives_during_a_fruitless_recall_does_not_become_the_key() {
     let store = after_eviction();
     store.pin(&[Bytes::from_static(KEY)]);
     let stamp = Stamp { time: at(150), actor: WRITER, seq: 1 };
-    let delta =
-        Entry::ground(None, Kind::Set, stamp, |above| above).with_contents(Contents::delta(Kind::Set));
+    let delta = Entry::grounded(None, Kind::Set, stamp).with_contents(Contents::delta(Kind::Set));
     assert_eq!(send(&store, delta, WRITER, 400), Applied::Discarded);
     store.note_absent(KEY, at(100), 0);
     assert_eq!(store.version(KEY), None);

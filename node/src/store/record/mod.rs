@@ -6,7 +6,7 @@ mod packed;
 use std::ops::Range;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Body, Contents, Entry, Stamp, Tags};
+use rumour_crdt::{ActorId, Contents, Entry, Stamp, Tags};
 
 use super::actors::Actors;
 use super::last_writes::LastWrites;
@@ -254,18 +254,16 @@ impl Record {
         }
     }
 
-    /// Returns the expiry time, or `None` if there is none or the expiry has already been applied.
+    /// Returns the expiry time, or `None` if there is none or the record is dead.
     #[inline(always)]
     pub(super) fn ends_at_ms(&self) -> Option<u64> {
         match self.form() {
             Form::Register(compact) => compact.expires_at_ms().filter(|_| !compact.is_expired()),
             Form::Packed(compact) => {
                 let entry = compact.packed().entry;
-                entry.expires_at_ms().filter(|_| !entry.is_expired())
+                entry.expires_at_ms().filter(|_| entry.is_visible())
             }
-            Form::Whole(whole) => {
-                whole.entry.expiry().at_ms.filter(|_| !matches!(whole.entry.body(), Body::Expired))
-            }
+            Form::Whole(whole) => whole.entry.expiry().at_ms.filter(|_| whole.entry.is_visible()),
         }
     }
 

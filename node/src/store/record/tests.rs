@@ -2,6 +2,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use rumour_crdt::{ActorId, Dot, Hlc, Stamp};
 
+use rumour_crdt::Body;
+
 use super::*;
 
 fn stamp() -> impl Strategy<Value = Stamp> {

@@ -209,7 +209,7 @@ impl Store {
         for (key, entry) in removed.iter().filter(|_| why == Removal::Forced && self.has_evicted_keys()) {
             let (slot, stamp) = (usize::from(slot_of(key)), entry.newest());
             if self.has_horizon(shard, slot, key) {
-                shard.recent.raise_horizon(slot, entry.stamp().time);
+                shard.recent.raise_horizon(slot, stamp.time);
                 shard.recent.push(
                     (slot, hash),
                     stamp.writer(),

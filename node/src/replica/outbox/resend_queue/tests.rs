@@ -85,7 +85,7 @@ fn deltas_are_joined_when_queued_or_requeued() {
             let origin = Origin { stamp, unbroken_since: 0 };
             fields.put(&seq.to_le_bytes(), (), None, origin, &mut Fields::delta());
         }
-        let entry = Entry::ground(None, Kind::Set, Stamp::ZERO, |above| above);
+        let entry = Entry::grounded(None, Kind::Set, Stamp::ZERO);
         Change::contributed(entry.with_contents(delta), 0)
     };
     let members = |change: &Change| match change {

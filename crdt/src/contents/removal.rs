@@ -1,0 +1,72 @@
+//! Removes the contributions that an epoch has ended, or that a replica knows to be dead.
+
+use super::{Contents, Data};
+use crate::{Dot, DotSet, Stamp};
+
+impl Data {
+    fn seen(&self) -> Option<&DotSet> {
+        match self {
+            Self::Counter(_) => None,
+            Self::Values(fields) | Self::Map(fields) => Some(fields.seen()),
+            Self::Set(fields) => Some(fields.seen()),
+            Self::SortedSet(fields) => Some(fields.seen()),
+        }
+    }
+}
+
+impl Contents {
+    /// Returns whether every put, and every share of a counter, started after `stamp`.
+    pub(crate) fn began_after(&self, stamp: Stamp) -> bool {
+        match &self.data {
+            Data::Counter(counter) => counter.began_after(stamp),
+            Data::Values(fields) | Data::Map(fields) => fields.began_after(stamp),
+            Data::Set(fields) => fields.began_after(stamp),
+            Data::SortedSet(fields) => fields.began_after(stamp),
+        }
+    }
+
+    /// Returns whether some put was seen by both.
+    pub(crate) fn shares_a_dot(&self, other: &Self) -> bool {
+        self.data.seen().zip(other.data.seen()).is_some_and(|(ours, theirs)| ours.intersects(theirs))
+    }
+
+    /// Returns a copy with only the contributions that started after `epoch`, and calls `dropped` for each
+    /// visible one that it leaves out.
+    pub(crate) fn started_after(&self, epoch: Stamp, dropped: &mut dyn FnMut(Dot)) -> Self {
+        self.with_data(match &self.data {
+            Data::Counter(counter) => Data::Counter(counter.started_after(epoch, dropped)),
+            Data::Values(fields) => Data::Values(fields.started_after(epoch, dropped)),
+            Data::Set(fields) => Data::Set(fields.started_after(epoch, dropped)),
+            Data::SortedSet(fields) => Data::SortedSet(fields.started_after(epoch, dropped)),
+            Data::Map(fields) => Data::Map(fields.started_after(epoch, dropped)),
+        })
+    }
+
+    /// Returns a copy in which the contributions that `held` has not seen are removed if they `is_dead`, or
+    /// `None` if there are none. Merging the copy removes them from other replicas too.
+    pub(crate) fn without(&self, held: Option<&Self>, is_dead: &dyn Fn(Stamp) -> bool) -> Option<Self> {
+        let data = match (&self.data, held.map(Self::data)) {
+            (Data::Counter(ours), Some(Data::Counter(held))) => {
+                Data::Counter(ours.without(Some(held), is_dead)?)
+            }
+            (Data::Counter(ours), _) => Data::Counter(ours.without(None, is_dead)?),
+            (Data::Values(ours), Some(Data::Values(held))) => {
+                Data::Values(ours.without(Some(held), is_dead)?)
+            }
+            (Data::Values(ours), _) => Data::Values(ours.without(None, is_dead)?),
+            (Data::Set(ours), Some(Data::Set(held))) => Data::Set(ours.without(Some(held), is_dead)?),
+            (Data::Set(ours), _) => Data::Set(ours.without(None, is_dead)?),
+            (Data::SortedSet(ours), Some(Data::SortedSet(held))) => {
+                Data::SortedSet(ours.without(Some(held), is_dead)?)
+            }
+            (Data::SortedSet(ours), _) => Data::SortedSet(ours.without(None, is_dead)?),
+            (Data::Map(ours), Some(Data::Map(held))) => Data::Map(ours.without(Some(held), is_dead)?),
+            (Data::Map(ours), _) => Data::Map(ours.without(None, is_dead)?),
+        };
+        Some(self.with_data(data))
+    }
+
+    fn with_data(&self, data: Data) -> Self {
+        Self { data, ..*self }
+    }
+}

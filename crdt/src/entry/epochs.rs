@@ -1,0 +1,155 @@
+//! Merges states whose epochs or types differ, when one has contributions that are later than the other's epoch.
+//!
+//! The epoch is a threshold: a contribution survives if it started after it.
+
+use super::{Body, Conflict, ENTRY_DOTS_LIMIT, Entry, Merged, NEVER};
+use crate::{Contents, Dot, Kind, Stamp, VersionVector};
+
+impl Entry {
+    /// Returns whether the epoch's write stored a value, even if that has expired since.
+    pub(super) fn is_value(&self) -> bool {
+        match (&self.body, self.contents()) {
+            (Body::Value(_), _) | (Body::Expired, None) => true,
+            (Body::Tombstone, _) => false,
+            (Body::Expired, Some(contents)) => {
+                contents.is_on_value()
+                    || self.expiry_register.as_ref().is_none_or(|register| register.hides_value())
+            }
+        }
+    }
+
+    /// Records that an expired entry held a value, which its contents alone do not show.
+    pub(super) fn note_value(&mut self) {
+        if let (Body::Expired, Some(contents)) = (&self.body, &mut self.contents) {
+            contents.set_on_value(true);
+        }
+    }
+
+    /// Returns the latest write that can outlive the epoch: a contribution, or an expiry that was not set on a value.
+    pub(super) fn last_contribution(&self) -> Stamp {
+        match (&self.contents, &self.expiry_register) {
+            (None, _) => Stamp::ZERO,
+            (Some(contents), Some(register)) if !self.is_value() => contents.latest().max(register.newest()),
+            (Some(contents), _) => contents.latest(),
+        }
+    }
+
+    /// Returns whether the states need [`merge_across_epochs`](Self::merge_across_epochs). Otherwise they have one
+    /// epoch and one type, or the higher epoch replaces the other state entirely.
+    #[inline]
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        if self.stamp == other.stamp {
+            return self
+                .contents()
+                .zip(other.contents())
+                .is_some_and(|(ours, theirs)| ours.kind() != theirs.kind());
+        }
+        let (low, high) = if self.stamp < other.stamp { (self, other) } else { (other, self) };
+        low.last_contribution() > high.stamp
+    }
+
+    /// Raises both states to their common epoch and merges them.
+    #[cold]
+    pub(super) fn merge_across_epochs(&mut self, other: &Self) -> Merged {
+        let (epoch, kind) = self.common_epoch(other);
+        let stays_delta = self.is_delta() && (other.is_delta() || other.stamp < self.stamp);
+        let mut merged = Merged {
+            overtaken: self.stamp.max(self.last_contribution()) > other.stamp.max(other.last_contribution()),
+            ..Merged::default()
+        };
+        let mut seen = VersionVector::from(epoch.dot());
+        let mut sides = [(&*self, other), (other, &*self)];
+        sides.sort_by_key(|(side, _)| std::cmp::Reverse((side.stamp, side.last_contribution())));
+        let [mut high, mut low] = sides.map(|(side, rival)| {
+            let mut is_lost = side.stamp < epoch
+                && (side.stamp < rival.stamp || side.is_value())
+                && !side.stamp.is_derived()
+                && !rival.seen.covers(side.stamp.dot());
+            let raised = side.raised(epoch, kind, &mut |dot| {
+                is_lost |= !rival.seen.covers(dot);
+                // A loss must not be reported again when its state is redelivered.
+                seen.insert_after_front(dot);
+            });
+            if is_lost {
+                merged.report(|| Conflict { element: None, losing: side.side(), winning: rival.side() });
+                seen.insert_after_front(side.stamp.dot());
+            }
+            raised
+        });
+        sides.iter().for_each(|(side, _)| _ = seen.join(&side.seen));
+        seen.prune(ENTRY_DOTS_LIMIT);
+        if high.is_value() {
+            low = high.with_contents(low.contents.map_or_else(|| Contents::new(Kind::String), |kept| *kept));
+        }
+        let unbroken_since = [&high, &low].map(|side| side.contents().map_or(0, Contents::unbroken_since));
+        high.merge_in_order(&low, &mut merged);
+        high.seen = seen;
+        high.contents
+            .iter_mut()
+            .for_each(|kept| kept.set_unbroken_since(unbroken_since[0].max(unbroken_since[1])));
+        if stays_delta {
+            high.unsettle()
+        } else {
+            high.settle()
+        }
+        merged.changed = high != *self;
+        *self = high;
+        merged
+    }
+
+    /// Returns the epoch of the merged state, and the type that was written last.
+    fn common_epoch(&self, other: &Self) -> (Stamp, Option<Kind>) {
+        let rank = |side: &Self| (side.last_contribution(), side.stamp, side.contents().map(Contents::kind));
+        let ((earlier, _, earlier_kind), (later, _, kind)) =
+            (rank(self).min(rank(other)), rank(self).max(rank(other)));
+        let high = if self.stamp < other.stamp { other } else { self };
+        if earlier_kind != kind && high.stamp < earlier && earlier < later {
+            return (earlier.just_after(), kind);
+        }
+        let replaces_value = |side: &Self| {
+            !side.is_value()
+                && side.last_contribution() > high.stamp
+                && (kind != Some(Kind::String)
+                    || side.expiry_register.as_ref().is_some_and(|register| register.newest() > high.stamp))
+        };
+        let is_replaced = high.is_value() && (replaces_value(self) || replaces_value(other));
+        (if is_replaced { high.stamp.successor() } else { high.stamp }, kind)
+    }
+
+    /// Returns what is left of this state in `epoch`, in which contributions have the type `kind`. Calls `dropped`
+    /// for the visible contributions that end.
+    pub(super) fn raised(&self, epoch: Stamp, kind: Option<Kind>, dropped: &mut dyn FnMut(Dot)) -> Self {
+        let has_kind = self.contents().is_none_or(|contents| Some(contents.kind()) == kind);
+        if self.stamp == epoch && has_kind {
+            return self.clone();
+        }
+        let mut raised = Self::of_epoch(epoch);
+        raised.seen.join(&self.seen);
+        raised.seen.prune(ENTRY_DOTS_LIMIT);
+        let Some(contents) = self.contents() else { return raised };
+        if !has_kind || self.last_contribution() <= epoch {
+            contents.tops().filter(|_| !contents.is_empty()).for_each(dropped);
+            return raised;
+        }
+        let mut kept = contents.started_after(epoch, dropped);
+        kept.set_on_value(false);
+        raised.contents = Some(Box::new(kept));
+        if !self.is_value() {
+            raised.inherit_expiry(self);
+        }
+        raised
+    }
+
+    /// Returns a tombstone at `epoch`, which need not be the stamp of a write.
+    pub(super) fn of_epoch(epoch: Stamp) -> Self {
+        Self {
+            stamp: epoch,
+            seen: VersionVector::from(epoch.dot()),
+            body: Body::Tombstone,
+            expires_at_ms: NEVER,
+            expiry_register: None,
+            contents: None,
+            marks: None,
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! The end of a key's life, and the local steps that keep it ended while replicas remove its record at different times.
+
+use super::{Body, Entry, ExpiryPolicy, Merged, NEVER};
+use crate::{Contents, Dot, Hlc, Stamp};
+
+impl Entry {
+    /// Returns whether the key is deleted, expired or emptied at `now_ms` (Unix milliseconds).
+    pub fn is_dead(&self, now_ms: u64) -> bool {
+        self.kind(now_ms).is_none()
+    }
+
+    /// Merges a state or a delta from another replica at `now_ms` (Unix milliseconds).
+    ///
+    /// A replica that has removed a dead key's record starts the key again without knowing its old expiry. So if
+    /// one side is dead and the other began after its end, the dead side is first prepared as for a write. A delta
+    /// does not show when its key began, so it never ends a dead state: ask for the whole key instead.
+    #[inline]
+    pub fn receive(&mut self, incoming: &Self, now_ms: u64) -> Merged {
+        if self.expires_at_ms == NEVER && incoming.expires_at_ms == NEVER {
+            return self.merge(incoming);
+        }
+        if !incoming.is_delta() && self.yields_to(incoming, now_ms) {
+            self.end_life(now_ms);
+            return Merged { changed: true, ..self.merge(incoming) };
+        }
+        if (!incoming.is_delta() || incoming.has_lapsed(now_ms)) && incoming.yields_to(self, now_ms) {
+            let mut ended = incoming.clone();
+            ended.end_life(now_ms);
+            return self.merge(&ended);
+        }
+        self.merge(incoming)
+    }
+
+    /// Returns this state from another replica without the parts that the receiver once had and no longer holds,
+    /// or `None` if there are none. Merging the result removes those parts from every replica.
+    ///
+    /// `held` is the receiver's state of the key. `has_merged` must return `true` only for writes that the
+    /// receiver has merged and not evicted, because any other such write would be lost.
+    ///
+    /// A state whose expiry was changed by a write that the receiver has not merged is left as it is: the
+    /// receiver may have let the key expire while other replicas renewed it.
+    #[inline]
+    pub fn without_removed(
+        &self,
+        held: Option<&Self>,
+        now_ms: u64,
+        has_merged: impl Fn(Stamp) -> bool,
+    ) -> Option<Self> {
+        if self.contents.is_none() && !has_merged(self.stamp) {
+            return None;
+        }
+        self.without_dead(held, now_ms, &has_merged)
+    }
+
+    fn without_dead(
+        &self,
+        held: Option<&Self>,
+        now_ms: u64,
+        has_merged: &dyn Fn(Stamp) -> bool,
+    ) -> Option<Self> {
+        let epoch = held.map_or(Stamp::ZERO, Self::stamp);
+        let is_dead = |stamp: Stamp| stamp > epoch && !stamp.is_derived() && has_merged(stamp);
+        let is_value = self.is_value();
+        let ends_value = is_value && is_dead(self.stamp);
+        let ends_expiry = !is_value
+            && self.expires_at_ms != NEVER
+            && held.is_none_or(|held| held.last_expiry() < self.last_expiry())
+            && is_dead(self.last_expiry());
+        let contents =
+            self.contents().and_then(|contents| contents.without(held.and_then(Self::contents), &is_dead));
+        if !ends_value && !ends_expiry && contents.is_none() {
+            return None;
+        }
+        let is_renewed = self.expiry_stamps().any(|stamp| !stamp.is_derived() && !has_merged(stamp));
+        // Without its expiry, the rest of an expired state would return.
+        let ends_by_itself = self.has_lapsed(now_ms) && held.is_none_or(|held| self.yields_to(held, now_ms));
+        if is_renewed || ends_by_itself {
+            return None;
+        }
+        let mut kept = contents.map_or_else(|| self.clone(), |contents| self.with_contents(contents));
+        if ends_value {
+            kept = kept.without_value();
+        } else if ends_expiry {
+            kept.drop_expiry();
+        }
+        Some(kept)
+    }
+
+    /// Returns the latest write of each actor that this state contains or has replaced, as far as its pruned
+    /// [version vector](Self::seen) shows. An actor may appear more than once.
+    pub fn dots(&self) -> impl Iterator<Item = Dot> {
+        let contributed = self.contents.iter().flat_map(|contents| contents.tops());
+        let dots = self.seen.iter().chain(contributed).chain(self.expiry_stamps().map(Stamp::dot));
+        dots.filter(|dot| dot.seq > 0 && !Stamp::is_derived_seq(dot.seq))
+    }
+
+    /// Returns whether there is nothing that could expire, because all elements were removed or have expired by
+    /// themselves.
+    fn is_emptied(&self, now_ms: u64) -> bool {
+        !self.is_value() && self.contents().is_none_or(|contents| contents.is_empty_at(now_ms))
+    }
+
+    /// Returns whether the key had data until it expired.
+    fn has_lapsed(&self, now_ms: u64) -> bool {
+        self.is_due(now_ms) && !self.is_emptied(now_ms)
+    }
+
+    /// Returns whether this is a dead state with an expiry, and `other` is a separate life that began after its end.
+    fn yields_to(&self, other: &Self, now_ms: u64) -> bool {
+        if self.expires_at_ms == NEVER || !self.is_dead(now_ms) {
+            return false;
+        }
+        let end = if self.is_emptied(now_ms) { self.newest() } else { self.epoch_after_expiry() };
+        let first = if other.is_value() { other.stamp } else { other.last_contribution() };
+        let is_separate = |contents: &Contents| {
+            contents.began_after(end) && self.contents().is_none_or(|ours| !ours.shares_a_dot(contents))
+        };
+        first > end && other.contents().is_none_or(is_separate)
+    }
+
+    /// Keeps the expiry of a dead state from applying to later contributions. An expired state becomes a tombstone
+    /// at its expiry, and an emptied one loses its expiry. Every node derives the same result.
+    pub(super) fn end_life(&mut self, now_ms: u64) {
+        if self.is_emptied(now_ms) {
+            self.purge(now_ms);
+            self.drop_expiry();
+        } else {
+            let seen = self.seen_with_contents();
+            *self = self.raised(self.epoch_after_expiry(), self.contents().map(Contents::kind), &mut |_| {});
+            self.seen.join(&seen);
+            self.seen.prune(super::ENTRY_DOTS_LIMIT);
+        }
+    }
+
+    /// Returns the epoch that follows an expiry, just after both the expiry time and the writes that set it.
+    fn epoch_after_expiry(&self) -> Stamp {
+        let time = Hlc::from_parts(self.expires_at_ms, 0).max(self.last_expiry().time);
+        self.expiry_stamp().derive(Hlc::from_bits(time.bits().saturating_add(1)))
+    }
+
+    /// Removes the expiry of a counter or collection, with a stamp that precedes every later expiry.
+    fn drop_expiry(&mut self) {
+        if self.expires_at_ms != NEVER {
+            self.put_expiry(ExpiryPolicy::LastWriter, None, self.last_expiry().just_after());
+            self.body = Body::Tombstone;
+        }
+    }
+
+    /// Returns this state in the epoch just after its own, which ends its value.
+    pub(super) fn without_value(&self) -> Self {
+        self.raised(self.stamp.just_after(), self.contents().map(Contents::kind), &mut |_| {})
+    }
+
+    /// Removes all contributions in this state, but no concurrent ones.
+    pub(super) fn clear(&mut self) {
+        if let Some(cleared) = self.contents().and_then(|contents| contents.without(None, &|_| true)) {
+            self.contents = Some(Box::new(cleared));
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Removes the contributions that an epoch has ended, or that a replica knows to be dead.
+
+use super::positions::field_of;
+use super::{Field, FieldName, Fields, Payload, Put};
+use crate::{Counter, Dot, Stamp};
+
+impl<P: Payload> Fields<P> {
+    /// Returns whether every put, and every share of a counter, started after `stamp`.
+    pub(crate) fn began_after(&self, stamp: Stamp) -> bool {
+        let is_later = |field: &Field<P>| {
+            field.puts.iter().all(|put| put.stamp > stamp)
+                && field.counter().is_none_or(|counter| counter.began_after(stamp))
+        };
+        self.sequence().iter().all(|element| element.stamp > stamp)
+            && self.fields.iter().all(|(_, field)| is_later(field))
+    }
+
+    /// Returns a copy with only the puts and shares that started after `epoch`, and calls `dropped` for the
+    /// others. The seen dots stay, because they have no time.
+    pub(crate) fn started_after(&self, epoch: Stamp, dropped: &mut dyn FnMut(Dot)) -> Self {
+        let mut kept = Self { delta: self.delta, has_positions: self.has_positions, ..Self::default() };
+        kept.seen.clone_from(&self.seen);
+        for (name, field) in self.fields.iter() {
+            let ended = field.puts.iter().filter(|put| put.stamp <= epoch);
+            ended.for_each(|put| dropped(put.stamp.dot()));
+            let puts = field.puts.iter().filter(|put| put.stamp > epoch).cloned().collect();
+            let counter = field.counter().map(|counter| counter.started_after(epoch, dropped));
+            let field = Field { puts, counter: counter.filter(|counter| !counter.is_empty()).map(Box::new) };
+            if self.delta || !field.is_empty() {
+                kept.insert_decoded(name, field);
+            }
+        }
+        for element in self.plain() {
+            if element.stamp > epoch {
+                kept.insert_decoded(element.name, field_of(element));
+                continue;
+            }
+            dropped(element.stamp.dot());
+            if self.delta {
+                kept.insert_decoded(element.name, Field::default());
+            }
+        }
+        kept
+    }
+
+    /// Returns a copy in which the puts and shares that `held` has not seen are removed if they `is_dead`, or
+    /// `None` if there are none. A put stays if its expiry was changed by a write that is not dead.
+    pub(crate) fn without(&self, held: Option<&Self>, is_dead: &dyn Fn(Stamp) -> bool) -> Option<Self> {
+        let is_gone =
+            |stamp: Stamp| is_dead(stamp) && held.is_none_or(|held| !held.seen.contains(stamp.dot()));
+        let goes = |put: &Put<P>| {
+            is_gone(put.stamp) && put.expiry.as_ref().is_none_or(|expiry| is_dead(expiry.stamp))
+        };
+        let mut changed: Vec<(FieldName, Option<Counter>)> = Vec::new();
+        for (name, field) in self.fields.iter() {
+            let counter = field.counter().and_then(|counter| {
+                counter.without(held.and_then(|held| held.fields.get(name)?.counter()), is_dead)
+            });
+            if counter.is_some() || field.puts.iter().any(goes) {
+                changed.push((name.clone(), counter));
+            }
+        }
+        changed.extend(self.plain().filter(|one| is_gone(one.stamp)).map(|one| (one.name.into(), None)));
+        if changed.is_empty() {
+            return None;
+        }
+        let mut kept = self.clone();
+        for (name, counter) in changed {
+            kept.edit(&name, |field| {
+                field.puts.retain(|put| !goes(put));
+                if let Some(counter) = counter {
+                    field.counter = Some(Box::new(counter));
+                }
+            });
+        }
+        Some(kept)
+    }
+}
