@@ -18,9 +18,9 @@ use crate::consensus::{Image, Machine};
 use crate::peers::{Probe, Rpc, Traced};
 use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
-use crate::runtime::{ExtendedStanding, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock};
+use crate::runtime::{FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock};
 use crate::services::replication::{Ack, Reassembler};
-use crate::services::{eviction, invalidation, loading, locks, rate_limits, reads, sync, tracking};
+use crate::services::{eviction, invalidation, loading, locks, rate_limits, reads, sync};
 use crate::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
 
 /// Decodes a message and encodes it again. Returns `None` if the message is invalid.
@@ -34,7 +34,6 @@ pub const MESSAGES: &[Recode] = [
     rpc::<Goodbye>(),
     rpc::<PausePops>(),
     rpc::<configuration::Standing>(),
-    rpc::<ExtendedStanding>(),
     rpc::<agreement::Request>(),
     rpc::<configuration::Candidacy>(),
     rpc::<configuration::LeaseRequest>(),
@@ -43,12 +42,10 @@ pub const MESSAGES: &[Recode] = [
     rpc::<FiguresRequest>(),
     rpc::<snapshot::protocol::Request>(),
     rpc::<reads::ReadRequest>(),
-    rpc::<reads::Recall>(),
     rpc::<reads::KeysRequest>(),
     rpc::<invalidation::Invalidated>(),
     rpc::<loading::LoadRequest>(),
     rpc::<Poll>(),
-    rpc::<tracking::PollWithReasons>(),
     rpc::<rate_limits::Counts>(),
     rpc::<crate::services::routing::Announcement>(),
     rpc::<crate::services::routing::RoutedRequest>(),
@@ -65,7 +62,6 @@ pub const MESSAGES: &[Recode] = [
     rpc::<eviction::Confirm>(),
     rpc::<eviction::Hints>(),
     rpc::<eviction::HotKeysRequest>(),
-    rpc::<reads::TypedKeysRequest>(),
     rpc::<locks::RaftRequest>(),
     rpc::<locks::GroupRequest>(),
     rpc::<reads::QueryRequest>(),

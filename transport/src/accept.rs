@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 /// How long a refused peer has to read the reason before the connection is closed.
 const LAST_WORDS: Duration = Duration::from_secs(1);
-/// The refusal code for a peer that supports only the retired protocol version.
+/// The refusal code for a peer that supports only retired protocol versions.
 const RETIRED_VERSION: RefusalCode = RefusalCode::Other(u16::MAX);
 
 /// Accepts incoming connections until the endpoint is closed.
@@ -144,7 +144,7 @@ async fn decide(
     let (own, newcomer) = (&shared.own, &hello.info);
     if shared.tls.agreed_version(connection).is_none() {
         let text = format!(
-            "{} runs rumour 0.1.0, which cannot share a cluster with 0.3.0: upgrade every node to 0.2.0 first",
+            "{} runs rumour 0.2.0 or older, which cannot share a cluster with 0.4.0: upgrade every node to 0.3.0 first, one release at a time",
             newcomer.node
         );
         return Err((Some(Reason::WrongVersion), Refusal::new(RETIRED_VERSION, &text)));

@@ -25,7 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The version of the peer protocol, which covers all messages between nodes.
-pub const PROTOCOL_VERSION: u16 = 3;
+pub const PROTOCOL_VERSION: u16 = 4;
 
 /// A placeholder server name. A dialer does not know the peer's name in advance, and SNI is not sent.
 pub(crate) const SERVER_NAME: &str = "rumour";
@@ -52,9 +52,9 @@ struct Configs {
 pub(crate) struct Protocols {
     cluster_prefix: Vec<u8>,
     offered: Vec<(u16, Vec<u8>)>,
-    /// The version just before the offered ones. It passes the handshake and is refused in the greeting,
+    /// The versions before the offered ones. They pass the handshake and are refused in the greeting,
     /// because a TLS alert cannot carry upgrade instructions.
-    retired: Option<Vec<u8>>,
+    retired: Vec<Vec<u8>>,
 }
 
 /// The reason to refuse an incoming handshake, if its ClientHello revealed one.
@@ -140,7 +140,7 @@ impl Tls {
         Ok((Arc::new(QuicServerConfig::try_from(config).map_err(unusable)?), note))
     }
 
-    /// Returns the negotiated protocol version, or `None` if the peer supports only the retired version.
+    /// Returns the negotiated protocol version, or `None` if the peer supports only retired versions.
     pub(crate) fn agreed_version(&self, connection: &quinn::Connection) -> Option<u16> {
         let data = connection.handshake_data()?.downcast::<quinn::crypto::rustls::HandshakeData>().ok()?;
         self.protocols.version(&data.protocol?)
@@ -171,7 +171,7 @@ impl Protocols {
         let mut versions =
             (1..=version).rev().map(|version| (version, format!("rumour/{cluster}/{version}").into_bytes()));
         let offered = versions.by_ref().take(2).collect();
-        Protocols { cluster_prefix, offered, retired: versions.next().map(|(_, name)| name) }
+        Protocols { cluster_prefix, offered, retired: versions.map(|(_, name)| name).collect() }
     }
 
     fn names(&self) -> Vec<Vec<u8>> {

@@ -77,7 +77,7 @@ pub enum LockError {
     /// The change was sent, but no reply arrived. It takes effect at most once.
     #[error("the lock group did not confirm the change, which may still take effect later, at most once")]
     Unconfirmed,
-    /// A member runs a release without locks.
+    /// Never returned, because releases without locks cannot join the cluster.
     #[error("{} must be upgraded before locks and strong keys can be used", list(nodes))]
     Outdated {
         /// The members that are too old.

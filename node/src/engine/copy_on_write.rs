@@ -93,7 +93,6 @@ impl Engine {
         let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
         let mut after = before.clone();
         let mut writer = Writer::new((key, &mut after), &self.inner.clock, store, rules, now_ms, lacks);
-        writer.set_peers(&self.services().peers);
         let reply = write(&mut writer);
         let change = writer.finish();
         Ok((reply, Built { before, after, change }))

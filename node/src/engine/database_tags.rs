@@ -3,8 +3,8 @@
 //! Only hashes of tags are stored, so the hash for one database must be computable from that for another. The *portable* hash is the
 //! hash of the name, XORed with a constant for the database (zero for database 0).
 //!
-//! Version 0.2.0 hashes the database's prefix together with the name. To let each version invalidate the
-//! other's values, invalidations in databases 1 to 15 name both hashes, and values there also carry this
+//! Version 0.2.0 hashed the database's prefix together with the name, and its values live on in snapshots.
+//! Invalidations in databases 1 to 15 therefore name both hashes. As in 0.3.0, values there also carry this
 //! *prefixed* hash if there is room. A marker among the hashes says which ones are prefixed. Without the
 //! marker, all hashes are prefixed, unless the portable hashes left no room for the marker.
 

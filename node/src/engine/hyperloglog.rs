@@ -46,7 +46,6 @@ impl Writer<'_> {
         if !joined.join(added) {
             return Ok(false);
         }
-        self.check_peers_know_types()?;
         Ok(self.convert_value(|key| key.put_registers(&joined))?)
     }
 

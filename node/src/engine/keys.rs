@@ -151,9 +151,8 @@ impl Engine {
         let change = self.inner.store.modify(key, now_ms, |state, lacks| {
             let mut writer =
                 Writer::new((key, state), &self.inner.clock, &self.inner.store, rules, now_ms, lacks);
-            match has_peers {
-                true => writer.set_peers(&self.services().peers),
-                false => writer.omit_delta(),
+            if !has_peers {
+                writer.omit_delta();
             }
             self.looked(key, || writer.kind().is_some());
             modify(&mut writer, lacks);

@@ -213,10 +213,8 @@ impl Engine {
         inbox: &Inbox,
     ) {
         listening.track(key);
-        // An owner that runs 0.2.0 sends no notice when a hash field expires.
         let is_watched = self.inner.store.serves(key)
-            || fetched_after.is_some_and(|notices| !self.inner.tracked.has_notice_after(key, notices))
-                && !self.inner.store.has_expiring_elements(key);
+            || fetched_after.is_some_and(|notices| !self.inner.tracked.has_notice_after(key, notices));
         if !is_watched {
             inbox.push(bytes::Bytes::copy_from_slice(key));
         }

@@ -81,7 +81,7 @@ impl Writer<'_> {
     /// Replaces the key, whatever it held, with a stream of [encoded](encode_stream_entry) entries.
     ///
     /// # Errors
-    /// [`CacheError::ValueTooLarge`], [`CacheError::KeyFull`] and [`CacheError::Outdated`].
+    /// [`CacheError::ValueTooLarge`] and [`CacheError::KeyFull`].
     pub(crate) fn replace_with_stream(
         &mut self,
         entries: &[(StreamId, Vec<u8>)],
@@ -89,7 +89,6 @@ impl Writer<'_> {
     ) -> Result<(), CacheError> {
         entries.iter().try_for_each(|(_, value)| check_value(value.len()))?;
         check_payload(entries.iter().map(|(_, value)| positioned_bytes(value)).sum())?;
-        self.check_peers_know_types()?;
         self.replace();
         let mut stream = self.stream()?;
         metadata.put(&mut stream)?;

@@ -111,9 +111,6 @@ impl ValueCopy {
             return Ok(());
         }
         check_payload(self.shown.bytes())?;
-        if matches!(self.shown, Shown::Shared(_)) {
-            key.check_peers_know_types()?;
-        }
         key.replace();
         match &self.shown {
             Shown::Text(_) => {}

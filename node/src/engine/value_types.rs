@@ -14,15 +14,14 @@ use rumour_crdt::{Selection, ValueType};
 use super::elements::Projection;
 use super::{HyperLogLogWriter, ListWriter, StreamWriter, Writer};
 use crate::error::CacheError;
-use crate::peers::{Peers, VERSION_3};
 
 impl<'a> Writer<'a> {
     /// Returns a writer for the key's list. The key need not exist.
     ///
     /// # Errors
-    /// [`CacheError::WrongValueType`], and [`CacheError::Outdated`] while a node of an older release is connected.
+    /// [`CacheError::WrongValueType`].
     pub fn list(&mut self) -> Result<ListWriter<'_, 'a>, CacheError> {
-        self.check_writable(ValueType::List).map(|()| ListWriter { key: self })
+        self.expect_type(ValueType::List).map(|()| ListWriter { key: self })
     }
 
     /// Returns a writer for the key's stream. The key need not exist.
@@ -30,7 +29,7 @@ impl<'a> Writer<'a> {
     /// # Errors
     /// See [`list`](Self::list).
     pub fn stream(&mut self) -> Result<StreamWriter<'_, 'a>, CacheError> {
-        self.check_writable(ValueType::Stream).map(|()| StreamWriter { key: self })
+        self.expect_type(ValueType::Stream).map(|()| StreamWriter { key: self })
     }
 
     /// Returns a writer for the key's HyperLogLog. The key need not exist.
@@ -38,7 +37,7 @@ impl<'a> Writer<'a> {
     /// # Errors
     /// See [`list`](Self::list).
     pub fn hyperloglog(&mut self) -> Result<HyperLogLogWriter<'_, 'a>, CacheError> {
-        self.check_writable(ValueType::HyperLogLog).map(|()| HyperLogLogWriter { key: self })
+        self.expect_type(ValueType::HyperLogLog).map(|()| HyperLogLogWriter { key: self })
     }
 
     /// Fails if the key has a value of another type.
@@ -53,21 +52,12 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Fails while a node of an older release is connected. Such a node stores lists, streams and HyperLogLogs
-    /// intact, but shows them as empty multi-value registers, and would destroy them in `RENAME`. Call this before
-    /// [replacing](Self::replace) a key by one of these types.
+    /// Does nothing, because every release that can join the cluster knows lists, streams and HyperLogLogs.
     ///
     /// # Errors
-    /// [`CacheError::Outdated`].
+    /// None.
     pub fn check_peers_know_types(&self) -> Result<(), CacheError> {
-        let connected = self.peers.map(Peers::connected).unwrap_or_default();
-        let outdated = connected.iter().find(|peer| peer.protocol_version() < VERSION_3);
-        outdated.map_or(Ok(()), |peer| Err(CacheError::Outdated { node: peer.node().clone() }))
-    }
-
-    fn check_writable(&self, wanted: ValueType) -> Result<(), CacheError> {
-        self.expect_type(wanted)?;
-        self.check_peers_know_types()
+        Ok(())
     }
 
     /// Removes some of the `len` elements of a list or a stream, and returns their number.

@@ -18,12 +18,13 @@ use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::base::worker;
 use crate::cluster::membership::{Member, MembershipView};
 use crate::replica::Replica;
-use crate::store::OwnerView;
 
 pub(crate) use jobs::Jobs;
 #[cfg(fuzzing)]
 pub(crate) use rpc::Traced;
-pub(crate) use rpc::{Incoming, PeerError, Probe, Rpc, Serve, VERSION_3, malformed, unavailable};
+pub(crate) use rpc::{Incoming, PeerError, Probe, Rpc, Serve, VERSION_3, VERSION_4, malformed, unavailable};
+
+const _: () = assert!(rumour_transport::PROTOCOL_VERSION == VERSION_4, "name the new wire version");
 
 /// What every service needs in order to talk to peers.
 pub(crate) struct Peers {
@@ -110,15 +111,11 @@ impl Peers {
         members
     }
 
-    /// Brings the store's list of owners up to date. Returns the connected members that speak wire version 3.
+    /// Brings the store's list of owners up to date. Returns the connected members.
     pub(crate) fn track_owners(&self) -> Vec<Peer> {
         let mut peers = self.connected();
-        self.replica.track_owners(|actor| {
-            let peer = peers.iter().find(|peer| actor_of(peer) == actor);
-            let is_version_2 = peer.is_some_and(|peer| peer.protocol_version() < VERSION_3);
-            OwnerView { actor, is_connected: peer.is_some(), is_version_2 }
-        });
-        peers.retain(|peer| peer.protocol_version() >= VERSION_3 && self.is_met(peer.node()));
+        self.replica.track_owners(|actor| peers.iter().any(|peer| actor_of(peer) == actor));
+        peers.retain(|peer| self.is_met(peer.node()));
         peers
     }
 

@@ -17,8 +17,10 @@ use super::Peers;
 use crate::base::fault_points::FaultPoint;
 use crate::base::traces::{MessageSpans, SpanKind, TraceParent};
 
-/// The wire version of release 0.3.0. Nodes of 0.2.0 speak version 2.
+/// The wire version of release 0.3.0, and the oldest that this node speaks.
 pub(crate) const VERSION_3: u16 = 3;
+/// The wire version of release 0.4.0.
+pub(crate) const VERSION_4: u16 = 4;
 /// The kind of a [`Traced`] request.
 const TRACED: u8 = 24;
 /// The refusal code for a request whose body or kind is invalid.
@@ -30,7 +32,7 @@ const UNAVAILABLE: u16 = 2;
 pub(crate) trait Rpc: Serialize {
     /// The byte in the frame's header. It is unique among requests and replication frames.
     const KIND: u8;
-    /// The first wire version that has this request.
+    /// The oldest supported wire version that has this request.
     const SINCE: u16;
     /// Whether the sender must have reported that it belongs to this cluster.
     const MEMBERS_ONLY: bool = true;
@@ -117,7 +119,7 @@ pub(crate) struct Probe;
 
 impl Rpc for Probe {
     const KIND: u8 = 2;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

@@ -94,9 +94,8 @@ impl Replica {
         }
     }
 
-    /// Updates the store's list of owners, and their confirmations of this node's writes. `link` returns
-    /// whether an incarnation is connected, and with which wire version.
-    pub(crate) fn track_owners(&self, link: impl Fn(ActorId) -> OwnerView) {
+    /// Updates the store's list of owners, and their confirmations of this node's writes.
+    pub(crate) fn track_owners(&self, is_connected: impl Fn(ActorId) -> bool) {
         let (actors, is_any_alive, agreed) = self.other_owners();
         let (routes, places, progress, is_established, has_caught_up) = {
             let cluster = self.cluster.lock();
@@ -106,7 +105,9 @@ impl Replica {
             (cluster.routes(), places, progress, cluster.is_established(), cluster.has_caught_up())
         };
         let holds = self.slot_state.lock().holds.clone();
-        let owners: Vec<OwnerView> = actors.iter().copied().map(link).collect();
+        let owners = Vec::from_iter(
+            actors.iter().map(|&actor| OwnerView { actor, is_connected: is_connected(actor) }),
+        );
         let before = self.clock.send_time();
         let confirmed =
             self.fanout.confirmed(Hlc::from_parts(before.millis().saturating_sub(QUEUEING_MS), 0));

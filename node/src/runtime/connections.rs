@@ -14,7 +14,7 @@ use super::Runtime;
 use crate::cluster::configuration::Heard;
 use crate::cluster::membership::Reported;
 use crate::error::NodeError;
-use crate::peers::{Rpc, Serve};
+use crate::peers::{Rpc, Serve, VERSION_3};
 use crate::replica::watermarks::OwnerTable;
 use crate::services::replication;
 
@@ -273,7 +273,7 @@ pub(crate) struct Greeting {
 
 impl Rpc for Greeting {
     const KIND: u8 = 1;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     type Reply = Self;
 }
 

@@ -7,7 +7,6 @@ use rumour_transport::{PeerInfo, RequestRefused};
 
 use super::Runtime;
 use super::clocks::ReadClock;
-use super::configuration::ExtendedStanding;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
@@ -23,15 +22,12 @@ use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
-use crate::services::reads::{
-    Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest, Recall, TypedKeysRequest,
-};
+use crate::services::reads::{Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest};
 use crate::services::routing::{
     Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
-use crate::services::tracking::PollWithReasons;
 use crate::snapshot::protocol;
 
 /// Maximum number of commands in one request.
@@ -68,7 +64,6 @@ impl Runtime {
             ReadClock::KIND => request.serve::<ReadClock>(self).await,
             Goodbye::KIND => request.serve::<Goodbye>(self).await,
             Standing::KIND => request.serve::<Standing>(self).await,
-            ExtendedStanding::KIND => request.serve::<ExtendedStanding>(self).await,
             agreement::Request::KIND => request.serve::<agreement::Request>(self).await,
             Candidacy::KIND => request.serve::<Candidacy>(self).await,
             LeaseRequest::KIND => request.serve::<LeaseRequest>(self).await,
@@ -77,13 +72,10 @@ impl Runtime {
             FiguresRequest::KIND => request.serve::<FiguresRequest>(self).await,
             protocol::Request::KIND => request.serve::<protocol::Request>(self).await,
             ReadRequest::KIND => request.serve::<ReadRequest>(reads).await,
-            Recall::KIND => request.serve::<Recall>(reads).await,
             KeysRequest::KIND => request.serve::<KeysRequest>(reads).await,
-            TypedKeysRequest::KIND => request.serve::<TypedKeysRequest>(reads).await,
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,
             Poll::KIND => request.serve::<Poll>(tracking).await,
-            PollWithReasons::KIND => request.serve::<PollWithReasons>(tracking).await,
             Counts::KIND => request.serve::<Counts>(rate_limits).await,
             SyncRequest::KIND => request.serve::<SyncRequest>(sync).await,
             Settlement::KIND => request.serve::<Settlement>(sync).await,

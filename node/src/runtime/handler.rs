@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::Runtime;
 use crate::base::worker;
-use crate::peers::{Probe, Rpc, VERSION_3, malformed};
+use crate::peers::{Probe, Rpc, malformed};
 use crate::services::replication;
 
 /// How long the incarnation that holds a contested name has to answer a probe.
@@ -97,11 +97,7 @@ impl Handler for Inbox {
     fn channel(&self, from: PeerInfo, tx: FrameSender, rx: FrameReceiver) {
         if let Some(runtime) = self.runtime().filter(|runtime| runtime.peers.is_met(&from.node)) {
             let replica = runtime.replica.clone();
-            let peer = runtime.peers.by_incarnation(from.incarnation);
-            let source = replication::Source {
-                actor: ActorId::new(from.incarnation),
-                sends_whole: peer.is_some_and(|peer| peer.protocol_version() >= VERSION_3),
-            };
+            let source = ActorId::new(from.incarnation);
             runtime.peers.spawn(async move {
                 if let Err(error) = replication::receive(&replica, (&from.node, source), tx, rx).await {
                     tracing::debug!(peer = %from.node, %error, "replication from a peer ended");

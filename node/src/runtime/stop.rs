@@ -250,7 +250,7 @@ pub(crate) struct Goodbye {
 
 impl Rpc for Goodbye {
     const KIND: u8 = 4;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     const MEMBERS_ONLY: bool = false;
     type Reply = ();
 }

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Job, Runtime};
 use crate::base::consistency::Consistency;
 use crate::base::worker;
-use crate::cluster::configuration::{LeaseRequest, Notice};
+use crate::cluster::configuration::Notice;
 use crate::cluster::placement::RingEpoch;
 use crate::cluster::slot_set::SlotSet;
 use crate::config::HANDED_KEYS_LIMIT;
@@ -36,22 +36,13 @@ impl Runtime {
             };
             self.peers.spawn(async move {
                 // A request that fails is repeated.
-                if runtime.ask_for_lease(&peer, request).await == Some(true)
+                if matches!(request.send(&peer, LEASE_TIMEOUT).await, Ok(true))
                     && runtime.replica.cluster.lock().lease_granted(member, request, asked_ms)
                 {
                     runtime.replica.progress_changed.notify_waiters();
                 }
             });
         }
-    }
-
-    async fn ask_for_lease(self: &Arc<Self>, peer: &Peer, request: LeaseRequest) -> Option<bool> {
-        if !LeaseRequest::is_supported_by(peer) {
-            // A version 2 peer would reply with a later configuration if it knew one, and members change one
-            // at a time while it is a member.
-            return Some(self.meet(peer).await.is_ok());
-        }
-        request.send(peer, LEASE_TIMEOUT).await.ok()
     }
 
     /// Starts draining if the cluster waits for this node.

@@ -50,7 +50,7 @@ pub(crate) struct HotKeysRequest(pub(crate) u64);
 
 impl Rpc for HotKeysRequest {
     const KIND: u8 = 21;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     type Reply = Vec<Bytes>;
 }
 

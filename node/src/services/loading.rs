@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::invalidation::InvalidationService;
 use crate::caching::loads::{Keep, Kept, Known, Outcome, StaleUse, Turn};
 use crate::cluster::slot::slot_of;
-use crate::peers::{Peers, Rpc, Serve, unavailable};
+use crate::peers::{Peers, Rpc, Serve, VERSION_3, unavailable};
 use crate::replica::Replica;
 
 /// How long a caller waits for another caller's load before it checks again which node grants the lease and
@@ -74,7 +74,7 @@ pub(crate) enum LoadReply {
 
 impl Rpc for LoadRequest {
     const KIND: u8 = 13;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     type Reply = LoadReply;
 }
 

@@ -73,7 +73,7 @@ impl RateLimitService {
             if self.table.lock().is_empty() {
                 changed.await;
             }
-            for peer in self.peers.met().into_iter().filter(Counts::is_supported_by) {
+            for peer in self.peers.met() {
                 if self.receivers.lock().insert(peer.info().incarnation) {
                     self.peers.spawn(self.clone().serve_peer(peer));
                 }

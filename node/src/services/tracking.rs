@@ -8,13 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_transport::{Peer, PeerInfo, RequestRefused};
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
 use super::reads::ReadService;
 use crate::caching::near_copies::SILENCE_LIMIT;
 use crate::caching::subscriptions::{Poll, widened};
-use crate::caching::tracked_keys::{Changed, Notices, Reason};
+use crate::caching::tracked_keys::{Notices, Reason};
 use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_3};
 use crate::replica::Replica;
 
@@ -31,16 +30,6 @@ struct Polling {
 }
 
 impl Rpc for Poll {
-    const KIND: u8 = 15;
-    const SINCE: u16 = 2;
-    type Reply = Changed;
-}
-
-/// A poll whose reply has the cause and the time of each change.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct PollWithReasons(Poll);
-
-impl Rpc for PollWithReasons {
     const KIND: u8 = 37;
     const SINCE: u16 = VERSION_3;
     type Reply = Notices;
@@ -102,10 +91,7 @@ impl TrackingService {
             let follows = before.as_ref().map(|before| before.number);
             let poll = Poll { number, follows, prefixes: widened(&prefixes) };
             let asked = Instant::now();
-            self.receive_changes(match PollWithReasons::is_supported_by(peer) {
-                true => PollWithReasons(poll.clone()).send(peer, SILENCE_LIMIT).await?,
-                false => poll.send(peer, SILENCE_LIMIT).await?.into(),
-            });
+            self.receive_changes(poll.send(peer, SILENCE_LIMIT).await?);
             self.record_poll_reply(peer, Some(asked));
             if let Some(before) = before.filter(|before| before.prefixes != poll.prefixes) {
                 self.replica.tracked.invalidate_uncovered(&before.prefixes);
@@ -138,19 +124,9 @@ impl TrackingService {
     }
 }
 
-impl Serve<Poll> for TrackingService {
-    async fn serve(self: &Arc<Self>, from: &PeerInfo, poll: Poll) -> Result<Changed, RequestRefused> {
-        Ok(self.serve(from, PollWithReasons(poll)).await?.into())
-    }
-}
-
 /// Answers a poll once something has changed.
-impl Serve<PollWithReasons> for TrackingService {
-    async fn serve(
-        self: &Arc<Self>,
-        from: &PeerInfo,
-        PollWithReasons(poll): PollWithReasons,
-    ) -> Result<Notices, RequestRefused> {
+impl Serve<Poll> for TrackingService {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, poll: Poll) -> Result<Notices, RequestRefused> {
         let inbox = self.replica.subscriptions.lock().poll(
             &self.replica.tracked,
             from.incarnation,

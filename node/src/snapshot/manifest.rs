@@ -31,8 +31,8 @@ pub(crate) enum SnapshotReason {
     Stop,
 }
 
-/// The high half of the round number of a snapshot taken at a stop. Nodes of 0.2.0 accept no new fields, but
-/// they pass this number on and name the folder after it.
+/// The high half of the round number of a snapshot taken at a stop. The manifest has no field for that, but
+/// the folder is named after this number.
 const STOP_MARK: u64 = u32::from_be_bytes(*b"stop") as u64;
 
 impl SnapshotReason {

@@ -54,7 +54,6 @@ pub(super) struct Memory {
     pub(super) has_evicted_keys: AtomicBool,
     /// Whether any shard may remember an eviction.
     pub(super) has_recent: AtomicBool,
-    pub(super) has_assumed_horizons: AtomicBool,
     /// Whether a delta was discarded for a key that this node may not evict. Only a repair restores that key.
     pub(super) misses_unevictable: AtomicBool,
     pub(super) is_alone: AtomicBool,

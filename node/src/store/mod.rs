@@ -263,14 +263,6 @@ impl Store {
         self.shard(slot).slot(slot % SLOTS_PER_SHARD).find(hash, key).map(Record::heap_bytes)
     }
 
-    /// Returns whether any elements of a key have their own expiry.
-    #[cfg(feature = "redis")]
-    pub(crate) fn has_expiring_elements(&self, key: &[u8]) -> bool {
-        let (slot, hash) = self.locate(key);
-        let shard = self.shard(slot);
-        shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_some_and(Record::has_expiring_elements)
-    }
-
     /// Changes the state of a key in place, atomically under the shard's lock. `None` stands for an unknown
     /// key. Nothing large is copied, so the cost does not depend on the key's size. `modify` also receives
     /// whether the key [may have been evicted](Self::may_be_evicted).

@@ -181,16 +181,6 @@ impl Store {
         shard.recent.forget(clock);
     }
 
-    /// Raises the horizon of every slot, once, because a peer with wire version 2 has evicted keys and cannot
-    /// report up to which epoch.
-    pub(crate) fn assume_horizons(&self, horizon: Hlc) {
-        self.note_evictions();
-        if self.is_eviction_enabled() && !self.memory.has_assumed_horizons.swap(true, Relaxed) {
-            (0..SHARDS * SLOTS_PER_SHARD)
-                .for_each(|slot| self.shard(slot).recent.raise_horizon(slot, horizon));
-        }
-    }
-
     /// Prepares for slots that this node is about to hold. `clock` is this node's clock.
     pub(crate) fn gain_slots(&self, slots: &SlotSet, clock: Hlc) {
         let mut oldest = Hlc::MAX;

@@ -16,7 +16,7 @@ pub async fn a_request_brings_a_reply(network: &impl Network) {
     let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
     let peer = a.dial(&b).await;
     assert_eq!((peer.node().as_str(), peer.info().addr, peer.info().incarnation), ("b", b.addr, 1));
-    assert_eq!((peer.info().started_ms, peer.protocol_version()), (1_000, 2));
+    assert_eq!((peer.info().started_ms, peer.protocol_version()), (1_000, crate::PROTOCOL_VERSION));
     echo(&peer, b"there").await;
     echo(&peer, b"").await;
     echo(

@@ -62,7 +62,7 @@ impl Default for Setup {
             key: key(1),
             cluster: ClusterName::default(),
             incarnation: 1,
-            protocol_version: 2,
+            protocol_version: crate::PROTOCOL_VERSION,
             limits: Limits::default(),
         }
     }

@@ -3,7 +3,8 @@
 
 use super::Network;
 use super::node::{Setup, TestNode, echo, eventually, key, node_id, start, start_as};
-use super::stranger::{Stranger, framed};
+use super::stranger::{Stranger, framed, protocol};
+use crate::PROTOCOL_VERSION;
 use crate::codec;
 use crate::config::Limits;
 use crate::error::DialError;
@@ -74,7 +75,9 @@ pub async fn another_cluster_s_name_is_refused(network: &impl Network) {
 /// A node with no protocol version in common cannot connect.
 pub async fn another_protocol_version_is_refused(network: &impl Network) {
     let ours = start(network, 0, "a").await;
-    let theirs = start_as(network, 1, "b", &Setup { protocol_version: 4, ..Setup::default() }).await;
+    let theirs =
+        start_as(network, 1, "b", &Setup { protocol_version: PROTOCOL_VERSION + 2, ..Setup::default() })
+            .await;
     assert_eq!(theirs.dial_error(&ours).await, DialError::WrongProtocol);
     assert_one_refusal(&ours, |refused| refused.wrong_version).await;
     ours.assert_still_serves(network, 2).await;
@@ -82,27 +85,34 @@ pub async fn another_protocol_version_is_refused(network: &impl Network) {
 
 /// Nodes with adjacent protocol versions agree on the older one, whichever side dials.
 pub async fn the_previous_protocol_version_is_spoken(network: &impl Network) {
-    let newer = Setup { protocol_version: 3, ..Setup::default() };
+    let newer = Setup { protocol_version: PROTOCOL_VERSION + 1, ..Setup::default() };
     let (a, b) = (start(network, 0, "a").await, start_as(network, 1, "b", &newer).await);
     let (c, d) = (start_as(network, 2, "c", &newer).await, start_as(network, 3, "d", &newer).await);
-    assert_eq!(a.dial(&b).await.protocol_version(), 2);
-    assert_eq!(c.dial(&a).await.protocol_version(), 2);
-    assert_eq!(c.dial(&d).await.protocol_version(), 3);
-    eventually("b knows a", || b.transport.peer(&node_id("a")).is_some_and(|a| a.protocol_version() == 2))
-        .await;
+    assert_eq!(a.dial(&b).await.protocol_version(), PROTOCOL_VERSION);
+    assert_eq!(c.dial(&a).await.protocol_version(), PROTOCOL_VERSION);
+    assert_eq!(c.dial(&d).await.protocol_version(), PROTOCOL_VERSION + 1);
+    eventually("b knows a", || {
+        b.transport.peer(&node_id("a")).is_some_and(|a| a.protocol_version() == PROTOCOL_VERSION)
+    })
+    .await;
 }
 
-/// A node running 0.1.0 receives upgrade advice and does not become a peer.
+/// A node running 0.1.0 or 0.2.0 receives upgrade advice and does not become a peer.
 pub async fn the_retired_protocol_version_is_refused_with_upgrade_advice(network: &impl Network) {
     let speaking = |protocol_version| Setup { protocol_version, ..Setup::default() };
-    let ours = start_as(network, 0, "a", &speaking(crate::PROTOCOL_VERSION)).await;
-    let theirs = start_as(network, 1, "b", &speaking(1)).await;
-    let error = theirs.dial_error(&ours).await.to_string();
-    assert!(error.contains("b runs rumour 0.1.0") && error.contains("to 0.2.0 first"), "{error}");
-    assert_one_refusal(&ours, |refused| refused.wrong_version).await;
-    assert!(ours.transport.peers().is_empty());
-    assert_eq!(ours.dial_error(&theirs).await, DialError::WrongProtocol);
-    ours.assert_still_serves(network, 2).await;
+    for (retired, first) in [(1, 0), (2, 3)] {
+        let ours = start_as(network, first, "a", &speaking(PROTOCOL_VERSION)).await;
+        let theirs = start_as(network, first + 1, "b", &speaking(retired)).await;
+        let error = theirs.dial_error(&ours).await.to_string();
+        assert!(
+            error.contains("b runs rumour 0.2.0 or older") && error.contains("to 0.3.0 first"),
+            "{error}"
+        );
+        assert_one_refusal(&ours, |refused| refused.wrong_version).await;
+        assert!(ours.transport.peers().is_empty());
+        assert_eq!(ours.dial_error(&theirs).await, DialError::WrongProtocol);
+        ours.assert_still_serves(network, first + 2).await;
+    }
 }
 
 /// A member that requests an ALPN protocol other than rumour is refused.
@@ -117,7 +127,7 @@ pub async fn a_foreign_protocol_is_refused(network: &impl Network) {
 /// A client without a certificate is refused.
 pub async fn a_stranger_without_a_certificate_is_refused(network: &impl Network) {
     let a = start(network, 0, "a").await;
-    Stranger::open(network, 1, None, "rumour/rumour/2").await.rejected(a.addr).await;
+    Stranger::open(network, 1, None, &protocol()).await.rejected(a.addr).await;
     assert_one_refusal(&a, |refused| refused.no_certificate).await;
     assert!(a.recorder.events().is_empty());
     a.assert_still_serves(network, 2).await;
@@ -127,7 +137,7 @@ pub async fn a_stranger_without_a_certificate_is_refused(network: &impl Network)
 pub async fn a_stranger_with_a_certificate_of_its_own_is_refused(network: &impl Network) {
     let a = start(network, 0, "a").await;
     let papers = super::node::identity(&Setup { key: key(9), ..Setup::default() }, "b");
-    Stranger::open(network, 1, Some(&papers), "rumour/rumour/2").await.rejected(a.addr).await;
+    Stranger::open(network, 1, Some(&papers), &protocol()).await.rejected(a.addr).await;
     assert_one_refusal(&a, |refused| refused.unknown_certificate).await;
     assert!(a.recorder.events().is_empty());
     a.assert_still_serves(network, 2).await;

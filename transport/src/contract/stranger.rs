@@ -80,7 +80,7 @@ impl Stranger {
     /// Opens an endpoint with a valid certificate of the cluster.
     pub(super) async fn member(network: &impl Network, place: usize, name: &str) -> Stranger {
         let setup = Setup::default();
-        Stranger::open(network, place, Some(&identity(&setup, name)), "rumour/rumour/2").await
+        Stranger::open(network, place, Some(&identity(&setup, name)), &protocol()).await
     }
 
     pub(super) async fn connect(&self, to: SocketAddr) -> Result<Connection, ConnectionError> {
@@ -207,4 +207,10 @@ impl ServerCertVerifier for AcceptAnyCert {
     fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
         provider().signature_verification_algorithms.supported_schemes()
     }
+}
+
+/// Returns the ALPN protocol name that a node with the default setup prefers.
+pub(super) fn protocol() -> String {
+    let Setup { cluster, protocol_version, .. } = Setup::default();
+    format!("rumour/{cluster}/{protocol_version}")
 }

@@ -36,14 +36,10 @@ pub(super) fn blocker(status: &Status, now_ms: u64) -> Option<Warning> {
             "Start those nodes or fix the network. Run `rumour forget NAME` for each that is permanently \
              lost.",
         ),
-        BlockReason::OwnersDown => (
+        BlockReason::OwnersDown | BlockReason::OldVersion => (
             "slots cannot move without",
             "Reconnect them if you can. After --rebalance-after the cluster suspends those slots and \
              continues.",
-        ),
-        BlockReason::OldVersion => (
-            "a member runs version 0.2.0, so slots cannot move without",
-            "Restart those nodes, or run `rumour forget NAME` for each. Then finish the upgrade.",
         ),
         BlockReason::SlotsMoving => (
             "slots are still moving to or from",

@@ -125,7 +125,7 @@ impl KeyRules {
 
     /// Returns whether an expiry is the sliding default, and not one that a client has chosen.
     ///
-    /// Entries have no flag for this, because 0.2.0 would refuse it. Instead, a sliding expiry lies exactly
+    /// Entries have no flag for this, because released nodes would refuse it. Instead, a sliding expiry lies exactly
     /// `ttl_ms` after its own stamp, and `ttl_ms` is not a round number.
     pub(crate) fn is_sliding(self, expiry: Expiry) -> bool {
         self.slides && expiry.at_ms == self.ends_at_ms(0, expiry.stamp)

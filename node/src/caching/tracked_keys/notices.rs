@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Cause {
-    /// Changes may have been missed, or an owner that runs 0.2.0 reported the change.
+    /// Changes may have been missed.
     #[default]
     Unknown,
     /// The value or its expiry was written or loaded.
@@ -47,8 +47,8 @@ pub(crate) enum Notices {
     Everything(Reason),
 }
 
-/// The cached keys that a listener must drop. This is the form of wire version 2.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+/// The cached keys that a listener must drop.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Changed {
     Keys(Vec<Bytes>),
     Everything,
@@ -63,6 +63,7 @@ impl From<Notices> for Changed {
     }
 }
 
+#[cfg(test)]
 impl From<Changed> for Notices {
     fn from(changed: Changed) -> Self {
         match changed {

@@ -130,7 +130,7 @@ pub(crate) struct LocksArgs {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum LocksAction {
-    /// End the group before a downgrade. This deletes all locks, registers and strong keys
+    /// End the group. This deletes all locks, registers and strong keys
     Reset,
 }
 

@@ -24,7 +24,7 @@ pub enum BlockReason {
     NoMajority,
     /// Slots cannot finish moving without nodes that are down. The cluster suspends those slots after `rebalance_after`.
     OwnersDown,
-    /// Slots cannot finish moving without nodes that are down, and a member's release is too old to suspend them.
+    /// Like `OwnersDown`, but a member is too old to suspend the slots. Only nodes of 0.3.0 report this.
     OldVersion,
     /// Connected nodes are slow to copy or hand over slots.
     SlotsMoving,
@@ -144,9 +144,7 @@ impl ClusterConfig {
             return None;
         }
         if let Some(stuck) = self.stuck(now, DOWN_REPORT_DELAY) {
-            let reason =
-                if self.all_speak_version_3() { BlockReason::OwnersDown } else { BlockReason::OldVersion };
-            return Some((reason, names_of(&stuck.on)));
+            return Some((BlockReason::OwnersDown, names_of(&stuck.on)));
         }
         self.change_waits_since.filter(|since| now >= *since + MOVE_REPORT_DELAY)?;
         let (state, mut slow) = (self.latest_move(|_| false)?, Vec::new());

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::suspension::{Holder, Move};
 use super::{ClusterConfig, Notice, names_of};
 use crate::base::consistency::Consistency;
-use crate::cluster::placement::{Configuration, GroupRecord, Lineage, Replicas, RingEpoch, Share};
+use crate::cluster::placement::{Configuration, GroupRecord, Lineage, RingEpoch, Share};
 use crate::cluster::slot_set::SlotSet;
 
 /// A node's progress through its cluster's configurations. It accompanies every response that counts towards
@@ -364,8 +364,7 @@ impl ClusterConfig {
         }
         let Some(state) = self.latest_move(|_| false) else { return MoveOn::NotNow };
         let (owners, me) = (state.owners, self.me.incarnation);
-        let (mine, former, may_excuse) =
-            (owners.slots_of(me), owners.former_slots_of(me), self.all_speak_version_3());
+        let (mine, former) = (owners.slots_of(me), owners.former_slots_of(me));
         // Do not wait for a pending drain here: it may need other owners, which only the next configuration
         // provides.
         let (mut to_show, mut keeps_copies) = (vec![false; state.now.len()], self.pending_drain().is_some());
@@ -373,9 +372,8 @@ impl ClusterConfig {
             let behind = state.owners_of(slot).map(|(_, owner)| owner).filter(|owner| !owner.has_caught_up);
             let count = state.owners_of(slot).len();
             let has_majority = count - behind.clone().count() >= Consistency::Quorum.needed(count);
-            let is_awaited = |owner: Holder| {
-                owner.is_present || !(has_majority || may_excuse && state.is_excused(owner, slot))
-            };
+            let is_awaited =
+                |owner: Holder| owner.is_present || !(has_majority || state.is_excused(owner, slot));
             if behind.clone().any(is_awaited) {
                 return MoveOn::NotNow;
             }
@@ -408,12 +406,6 @@ impl ClusterConfig {
         let Some(known) = self.configuration() else { return false };
         let has_caught_up =
             |member: &&Share| self.stands(member.incarnation).caught_up >= Some(known.placed());
-        if known.replicas() == Replicas::All && !self.all_speak_version_3() {
-            // In this case members change one at a time, so majorities intersect.
-            return known.is_majority(
-                &known.members().iter().filter(has_caught_up).map(|member| member.incarnation).collect(),
-            );
-        }
         // Wait for every connected member, because any of them may be the only remaining owner of a slot.
         let present = self.present();
         let mut here = known.members().iter().filter(|member| present.contains(&member.incarnation));
@@ -426,20 +418,7 @@ impl ClusterConfig {
     pub(super) fn note_former_owners(&mut self) {
         let placed = self.configuration().map(Configuration::placed);
         let state = (self.progress.formers_done != placed).then(|| self.latest_move(|_| false));
-        let Some(mut state) = state.flatten() else { return };
-        if !self.all_speak_version_3() {
-            // Without amendments, a former owner that waits for unreachable owners cannot move on until they
-            // are replaced. Treat it as having moved on.
-            for slot in state.owners.slots() {
-                let present = state.owners_of(slot).filter(|(_, owner)| owner.is_present).count();
-                if present < Consistency::Quorum.needed(state.owners_of(slot).len()) {
-                    for former in state.owners.before(slot) {
-                        let former = &mut state.before[usize::from(*former)];
-                        former.has_moved_on |= former.is_present;
-                    }
-                }
-            }
-        }
+        let Some(state) = state.flatten() else { return };
         let is_done =
             |slot| state.are_enough(slot, |_, former| former.has_moved_on || state.is_excused(former, slot));
         if state.owners.slots().all(is_done) {

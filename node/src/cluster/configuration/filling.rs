@@ -20,11 +20,9 @@ impl ClusterConfig {
         let holds = self.slot_state().holds;
         let is_news = self.filled.as_ref().is_none_or(|filled| !(&holds & &!filled).is_empty()) && {
             let is_done = |member: &Share| {
-                // Nodes of wire version 2 send no data to a non-member.
-                let may_give = self.is_member() || self.announced.contains_key(&member.incarnation);
                 self.is_dead(member)
                     || self.is_down_for(member, now, DOWN_REPORT_DELAY)
-                    || may_give && self.has_fetched_from(member.incarnation, &given)
+                    || self.has_fetched_from(member.incarnation, &given)
             };
             self.other_holders().iter().all(is_done)
         };

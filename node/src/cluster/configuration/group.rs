@@ -6,7 +6,7 @@ use rumour_transport::NodeId;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{ClusterConfig, names_of};
+use super::ClusterConfig;
 use crate::cluster::placement::{Configuration, GroupRecord, Quiet, RingEpoch, Share};
 
 /// A node's settings for locks and strong keys.
@@ -42,15 +42,11 @@ pub(crate) struct GroupView {
     pub(crate) recoveries: u64,
 }
 
-/// The reason why no group can be founded.
+/// No group can be founded, because at most half of the nodes that can exist are members.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum FoundingObstacle {
-    /// These members are not known to speak wire version 3.
-    Outdated(Vec<NodeId>),
-    TooFew {
-        members: usize,
-        max_nodes: usize,
-    },
+pub(crate) struct TooFewMembers {
+    pub(crate) members: usize,
+    pub(crate) max_nodes: usize,
 }
 
 /// The change of the record that this node proposes, and its evidence for founding a group.
@@ -101,23 +97,12 @@ impl ClusterConfig {
     }
 
     /// Returns the evidence with which a group can be founded now.
-    pub(crate) fn may_found_group(&self) -> Result<Quiet, FoundingObstacle> {
-        // A member that this node has not heard of yet is not reported, because it may just have joined.
-        let is_old = |node: &&Share| self.speaks_version_2(node) && !self.is_dead(node);
-        let outdated = names_of(self.current_and_former_members().filter(is_old));
+    pub(crate) fn may_found_group(&self) -> Result<Quiet, TooFewMembers> {
         let members = self.configuration().map_or(0, |known| known.members().len());
         match self.settings.locks.max_nodes {
-            _ if !outdated.is_empty() => Err(FoundingObstacle::Outdated(outdated)),
-            Some(max_nodes) if 2 * members <= max_nodes => {
-                Err(FoundingObstacle::TooFew { members, max_nodes })
-            }
+            Some(max_nodes) if 2 * members <= max_nodes => Err(TooFewMembers { members, max_nodes }),
             _ => Ok(self.group.quiet),
         }
-    }
-
-    fn speaks_version_2(&self, node: &Share) -> bool {
-        !self.announced.contains_key(&node.incarnation)
-            && self.peers.get(&node.node).is_some_and(|peer| peer.share.incarnation == node.incarnation)
     }
 
     /// Proposes to replace the record `from` by `to`, unless the record is no longer `from`. The proposal is
@@ -125,7 +110,7 @@ impl ClusterConfig {
     /// the proposal is new.
     pub(crate) fn amend_group(&mut self, from: Option<&GroupRecord>, to: Option<GroupRecord>) -> bool {
         let Some(known) = self.configuration().filter(|known| known.group() == from) else { return false };
-        if self.group.wish.is_some() || !self.all_speak_version_3() {
+        if self.group.wish.is_some() {
             return false;
         }
         self.group.wish = match to {

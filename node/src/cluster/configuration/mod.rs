@@ -46,14 +46,14 @@ pub use coverage::Coverage;
 use ended::{End, Ended};
 pub(crate) use founding::{Candidacy, Founding};
 use group::GroupState;
-pub(crate) use group::{Declared, FoundingObstacle, GroupView, LockSettings};
+pub(crate) use group::{Declared, GroupView, LockSettings, TooFewMembers};
 pub use history::ConfigurationChange;
 use history::History;
 use lease::Lease;
 pub(crate) use lease::LeaseRequest;
 pub(crate) use maintenance::{MAINTENANCE_LIMIT, Maintenance};
 pub(crate) use slot_state::{Common, Routes, SlotState};
-pub(crate) use standing::{Standing, StandingExtension};
+pub(crate) use standing::Standing;
 
 /// The interval at which an attempt resends unanswered requests.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -130,7 +130,7 @@ pub(crate) struct ClusterConfig {
     pub(crate) maintenance: Maintenance,
     /// When each connected non-member may be admitted.
     admission_due: BTreeMap<u64, Instant>,
-    /// The incarnations that speak wire version 3, each with its `accept_loss_after`.
+    /// The `accept_loss_after` that each incarnation has announced.
     announced: BTreeMap<u64, Option<Duration>>,
     /// The configuration that this node wants to propose, and since when.
     wished: Option<(Configuration, Instant)>,

@@ -7,7 +7,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{ATTEMPT_TIMEOUT, ClusterConfig, Peer};
-use crate::cluster::placement::{Configuration, MEMBERS_LIMIT, Replicas, Share};
+use crate::cluster::placement::{Configuration, MEMBERS_LIMIT, Share};
 
 /// The delay between proposers. The first connected member proposes immediately, and each further one this
 /// much later if the change is still pending.
@@ -19,8 +19,6 @@ const GATHERING: Duration = Duration::from_secs(4);
 pub(super) struct Change {
     node: NodeId,
     to: Option<Share>,
-    /// Whether the member is known to be dead.
-    is_certain: bool,
 }
 
 impl ClusterConfig {
@@ -68,22 +66,16 @@ impl ClusterConfig {
         if !base.is_majority(&present) {
             return self.recovery(base, &present, now);
         }
-        let mut changes = self.due_changes(now, now_ms);
-        let is_version_3 =
-            |change: &Change| change.to.iter().all(|to| self.announced.contains_key(&to.incarnation));
-        if !self.all_speak_version_3() || !changes.iter().all(is_version_3) {
-            changes.truncate(1);
-        }
         if !self.is_settled() {
-            if self.all_speak_version_3() {
-                return self.amendment(base, now);
-            }
             // Slots are still moving, and another change could drop the former owners that have yet to hand
-            // them over. That is safe only if every node holds everything.
-            changes.retain(|change| change.is_certain && base.replicas() == Replicas::All);
-        } else if self.is_suspension_over() {
+            // them over.
+            return self.amendment(base, now);
+        }
+        let changes = self.due_changes(now, now_ms);
+        if self.is_suspension_over() {
             return changed(base, &changes).map(Configuration::without_suspension);
-        } else if let Some(loss) = self.loss(base, now) {
+        }
+        if let Some(loss) = self.loss(base, now) {
             return Some(loss);
         }
         changed(base, &changes).filter(|_| !changes.is_empty())
@@ -93,17 +85,17 @@ impl ClusterConfig {
     pub(super) fn due_changes(&self, now: Instant, now_ms: u64) -> Vec<Change> {
         let Some(base) = self.configuration() else { return Vec::new() };
         let (members, mut changes) = (base.members(), Vec::<Change>::new());
-        let mut add = |node: &NodeId, to, is_certain| {
+        let mut add = |node: &NodeId, to| {
             if changes.iter().all(|change| change.node != *node) {
-                changes.push(Change { node: node.clone(), to, is_certain });
+                changes.push(Change { node: node.clone(), to });
             }
         };
         let dead = members.iter().filter(|member| self.ended.contains(member.incarnation));
         for successor in dead.clone().filter_map(|member| self.newcomer(&member.node)) {
-            add(&successor.node, Some(successor.clone()), true);
+            add(&successor.node, Some(successor.clone()));
         }
         for member in dead.clone().filter(|member| !self.ended.is_expected_back(member.incarnation)) {
-            add(&member.node, None, true);
+            add(&member.node, None);
         }
         let removal_due =
             |member: &Share| self.away.get(&member.incarnation)?.checked_add(self.settings.rebalance_after);
@@ -119,8 +111,8 @@ impl ClusterConfig {
             // remaining members would otherwise lack a majority.
             let is_silent = |member: &&Share| removal_due(member).is_some_and(|due| now >= due);
             match dead.chain(members.iter().filter(is_silent)).next() {
-                _ if 2 * staying >= members.len() => add(&departing.node, None, false),
-                Some(away) => add(&away.node, None, false),
+                _ if 2 * staying >= members.len() => add(&departing.node, None),
+                Some(away) => add(&away.node, None),
                 None => {}
             }
         }
@@ -129,14 +121,14 @@ impl ClusterConfig {
         let newcomers = newcomers
             .filter_map(|newcomer| Some((*self.admission_due.get(&newcomer.incarnation)?, newcomer)));
         for newcomer in gathered(newcomers.collect(), now).take(MEMBERS_LIMIT - members.len()) {
-            add(&newcomer.node, Some(newcomer.clone()), false);
+            add(&newcomer.node, Some(newcomer.clone()));
         }
         let unkept =
             members.iter().filter(|member| self.maintenance.until_ms(&member.node, now_ms).is_none());
         for member in
             gathered(unkept.filter_map(|member| Some((removal_due(member)?, member))).collect(), now)
         {
-            add(&member.node, None, false);
+            add(&member.node, None);
         }
         changes
     }
@@ -150,11 +142,7 @@ impl ClusterConfig {
         if !dead.iter().all(|member| self.is_dead_with_successors(member)) {
             return None;
         }
-        let successors = Vec::from_iter(dead.iter().filter_map(|member| self.newcomer(&member.node)));
-        let is_version_3 = |node: &&Share| self.announced.contains_key(&node.incarnation);
-        if !self.all_speak_version_3() || !successors.iter().all(is_version_3) {
-            return base.survived_by(present).ok();
-        }
+        let successors = dead.iter().filter_map(|member| self.newcomer(&member.node));
         let patience = self.settings.rebalance_after;
         let is_awaited =
             |member: &&Share| self.is_expected_back(member) && !self.is_down_for(member, now, patience);

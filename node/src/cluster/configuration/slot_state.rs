@@ -89,14 +89,13 @@ impl ClusterConfig {
     }
 
     /// Returns the member whose slots an incarnation holds. A restarted node holds the slots of its previous
-    /// incarnation even before it is admitted, unless it speaks wire version 2.
+    /// incarnation even before it is admitted.
     pub(crate) fn place_of(&self, incarnation: u64) -> u64 {
         let Some(known) = self.configuration().filter(|known| !known.names(incarnation)) else {
             return incarnation;
         };
         let mut nodes = self.peers.values().map(|peer| &peer.share).chain([&self.me]);
-        let node =
-            nodes.find(|node| node.incarnation == incarnation && self.announced.contains_key(&incarnation));
+        let node = nodes.find(|node| node.incarnation == incarnation);
         node.and_then(|node| known.incarnation_of(&node.node)).unwrap_or(incarnation)
     }
 
@@ -115,9 +114,7 @@ impl ClusterConfig {
     /// Returns the slots that both incarnations hold.
     pub(crate) fn slots_in_common(&self, common: &Common, asker: u64, answerer: u64) -> SlotSet {
         let Some(owners) = self.partial() else { return SlotSet::all() };
-        let by_name = self.announced.contains_key(&asker) && self.announced.contains_key(&answerer);
-        let owned =
-            |incarnation| owners.slots_of(if by_name { self.place_of(incarnation) } else { incarnation });
+        let owned = |incarnation| owners.slots_of(self.place_of(incarnation));
         let held = |incarnation, moved_on| match moved_on {
             true => owned(incarnation),
             false => &owned(incarnation) | &owners.former_slots_of(incarnation),

@@ -37,36 +37,16 @@ pub(crate) struct Standing {
     pub(crate) ended: BTreeSet<u64>,
     /// The sender's clock when it created this standing.
     pub(crate) clock: Hlc,
-    /// Fields that are encoded separately, and not sent to nodes of wire version 2.
-    #[serde(skip)]
-    pub(crate) extension: StandingExtension,
-}
-
-/// What wire version 3 adds to a [`Standing`].
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StandingExtension {
-    /// The sender and the members that are known to speak version 3, each with its `accept_loss_after`.
-    announced: BTreeMap<u64, Option<Duration>>,
+    /// The `accept_loss_after` of the sender and of the members for which the sender knows it.
+    pub(crate) announced: BTreeMap<u64, Option<Duration>>,
     /// Whether the sender has drained the suspended slots of its configuration.
-    has_drained: bool,
-    declared: Declared,
+    pub(crate) has_drained: bool,
+    pub(crate) declared: Declared,
     /// The evidence that no lease is left, under the sender's configuration.
-    quiet: Quiet,
+    pub(crate) quiet: Quiet,
 }
 
 impl ClusterConfig {
-    /// Whether every member and former member that may be alive can take part in batches and amendments.
-    pub(super) fn all_speak_version_3(&self) -> bool {
-        let is_known =
-            |member: &Share| self.announced.contains_key(&member.incarnation) || self.is_dead(member);
-        self.needs_version_3() || self.current_and_former_members().all(is_known)
-    }
-
-    /// Returns whether the configuration has parts that wire version 2 cannot carry.
-    pub(crate) fn needs_version_3(&self) -> bool {
-        self.suspension().is_some() || self.group().is_some()
-    }
-
     /// Returns the standing to send to a peer's incarnation. The caller must set `clock`.
     pub(crate) fn standing(&self, to: &NodeId, incarnation: u64) -> Standing {
         let nodes = self.known_nodes().chain([&self.me]).map(|node| node.incarnation);
@@ -82,19 +62,18 @@ impl ClusterConfig {
             departs: self.departs,
             ended: self.dead_former_members(),
             clock: Hlc::ZERO,
-            extension: StandingExtension {
-                announced,
-                has_drained: self.drained.contains(&self.me.incarnation),
-                declared: self.settings.locks.declared.clone(),
-                quiet: self.quiet(),
-            },
+            announced,
+            has_drained: self.drained.contains(&self.me.incarnation),
+            declared: self.settings.locks.declared.clone(),
+            quiet: self.quiet(),
         }
     }
 
     /// Handles the standing of a connected peer. `now_ms` is the wall clock time.
     pub(crate) fn met(&mut self, standing: Standing, now_ms: u64) -> Heard {
         let Standing { share, configuration, knows_you, forgot_you, campaign, clock, .. } = standing;
-        let Standing { caught_up, moved_on, departs, ended, extension, .. } = standing;
+        let Standing { caught_up, moved_on, departs, ended, announced, has_drained, declared, quiet, .. } =
+            standing;
         if forgot_you && self.is_outdated_by(configuration.as_ref()) {
             return Heard::Forgotten;
         }
@@ -127,16 +106,13 @@ impl ClusterConfig {
         self.reported(share.incarnation, ConfigProgress { known, caught_up, moved_on }, clock);
         let may_elect = configuration.is_none() && campaign.is_some();
         if configuration.is_some() && configuration.as_ref() == self.configuration() {
-            self.merge_quiet(extension.quiet);
+            self.merge_quiet(quiet);
         }
-        if let Some(theirs) = configuration.filter(|_| extension.has_drained) {
+        if let Some(theirs) = configuration.filter(|_| has_drained) {
             self.note_drained(share.incarnation, theirs.epoch());
         }
-        self.peers.insert(
-            share.node.clone(),
-            Peer { share, connected: true, may_elect, departs, declared: extension.declared },
-        );
-        self.note_announced(extension.announced);
+        self.peers.insert(share.node.clone(), Peer { share, connected: true, may_elect, departs, declared });
+        self.note_announced(announced);
         heard
     }
 

@@ -20,7 +20,7 @@ fn send(from: &Replica, to: &Replica, key: &[u8]) {
 /// A node with little memory, and a peer without a limit.
 fn pair() -> (Arc<Replica>, Arc<Replica>) {
     let (small, peer) = (engine_within(1, 1_000_000, 60_000), engine_at(2, 1_000_000));
-    let owner = OwnerView { actor: ActorId::new(peer.incarnation), is_connected: true, is_version_2: false };
+    let owner = OwnerView { actor: ActorId::new(peer.incarnation), is_connected: true };
     small.store.peers().confirmations.track(&[owner], Hlc::ZERO);
     (small, peer)
 }

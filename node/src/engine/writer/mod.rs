@@ -12,7 +12,6 @@ use super::{PAYLOAD_BYTES_LIMIT, SetExpiry, View};
 use crate::base::database::database_of;
 use crate::caching::namespace::KeyRules;
 use crate::error::CacheError;
-use crate::peers::Peers;
 use crate::replica::clock::NodeClock;
 use crate::replica::outbox::Change;
 use crate::store::{Held, Store};
@@ -27,8 +26,6 @@ pub struct Writer<'a> {
     now_ms: u64,
     key: &'a [u8],
     store: &'a Store,
-    /// The nodes that will receive the change, if there are any.
-    pub(super) peers: Option<&'a Peers>,
     /// The rules of the key's namespace, such as its default expiry.
     rules: KeyRules,
     /// Whether the namespace's default expiry must be applied if the key ends up with a value. It is set if
@@ -63,32 +60,14 @@ impl<'a> Writer<'a> {
             rules.ttl_ms.is_some() && state.as_ref().is_none_or(|entry| entry.kind(now_ms).is_none());
         // A key that begins a life is sent whole, because a peer does not merge a delta into a dead key.
         let omits_delta = state.as_ref().is_none_or(|entry| !entry.is_visible());
-        let (whole, delta, peers) = (false, None, None);
-        Self {
-            key,
-            state,
-            clock,
-            store,
-            peers,
-            rules,
-            needs_end,
-            now_ms,
-            lacks,
-            fresh,
-            whole,
-            omits_delta,
-            delta,
-        }
+        let (whole, delta) = (false, None);
+        Self { key, state, clock, store, rules, needs_end, now_ms, lacks, fresh, whole, omits_delta, delta }
     }
 
     /// Makes [`finish`](Self::finish) report the whole key instead of a delta. A node without peers calls
     /// this, because nobody would receive the delta. So does a change whose delta would exceed the key.
     pub(super) fn omit_delta(&mut self) {
         self.omits_delta = true;
-    }
-
-    pub(super) fn set_peers(&mut self, peers: &'a Peers) {
-        self.peers = Some(peers);
     }
 
     /// Returns the change to send to peers, or `None` if nothing changed.

@@ -20,8 +20,6 @@ use crate::peers::{PeerError, Rpc};
 use crate::report::events::Event;
 use crate::runtime::change_detector::{ChangeDetector, LaggingPeers};
 
-pub(crate) use requests::ExtendedStanding;
-
 const TICK: Duration = Duration::from_millis(250);
 /// Number of ticks between resending this node's standing to a random peer, in case an earlier message was
 /// lost.
@@ -36,9 +34,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const FOREIGN: &str = "it belongs to a separately founded cluster: the first node of each cluster was \
     started without seeds; stop the nodes of one cluster and restart them with seeds in \
     the other";
-/// Why a peer of wire version 2 is disconnected.
-const TOO_OLD: &str = "slots are suspended or locks are in use, which version 0.2.0 does not understand: upgrade it, \
-    wait until the slots are resumed, or run `rumour locks reset`";
 
 impl Runtime {
     pub(super) async fn configuration_loop(self: Arc<Self>) {
@@ -84,23 +79,7 @@ impl Runtime {
     /// Sends this node's standing to a peer and processes the peer's standing from the reply.
     pub(super) async fn meet(self: &Arc<Self>, peer: &Peer) -> Result<Heard, PeerError> {
         let standing = self.standing(peer.node(), peer.info().incarnation);
-        let theirs = if ExtendedStanding::is_supported_by(peer) {
-            ExtendedStanding::from(standing).send(peer, REQUEST_TIMEOUT).await?.into()
-        } else {
-            self.check_version_2(peer)?;
-            standing.send(peer, REQUEST_TIMEOUT).await?
-        };
-        self.stands(peer, theirs)
-    }
-
-    /// Disconnects a peer of wire version 2 while the configuration has parts that it cannot decode.
-    pub(super) fn check_version_2(&self, peer: &Peer) -> Result<(), PeerError> {
-        if !self.replica.cluster.lock().needs_version_3() {
-            return Ok(());
-        }
-        tracing::warn!(peer = %peer.node(), "refused a node: {TOO_OLD}");
-        peer.close(TOO_OLD);
-        Err(PeerError::Protocol(TOO_OLD))
+        self.stands(peer, standing.send(peer, REQUEST_TIMEOUT).await?)
     }
 
     /// Returns the standing to send to an incarnation of a peer. The clock is read last, so that every write

@@ -2,75 +2,32 @@
 
 use std::sync::Arc;
 
-use rumour_transport::{Peer, PeerInfo, RequestRefused};
-use serde::{Deserialize, Serialize};
+use rumour_transport::{PeerInfo, RequestRefused};
 
 use crate::cluster::agreement::{Reply, Request};
-use crate::cluster::configuration::{Candidacy, LeaseRequest, Standing, StandingExtension};
-use crate::peers::{Rpc, Serve, VERSION_3, malformed, unavailable};
+use crate::cluster::configuration::{Candidacy, LeaseRequest, Standing};
+use crate::peers::{Rpc, Serve, VERSION_3, malformed};
 use crate::runtime::Runtime;
 
 impl Rpc for Standing {
-    const KIND: u8 = 7;
-    const SINCE: u16 = 2;
-    const MEMBERS_ONLY: bool = false;
-    type Reply = Self;
-}
-
-impl Serve<Standing> for Runtime {
-    async fn serve(self: &Arc<Self>, from: &PeerInfo, theirs: Standing) -> Result<Standing, RequestRefused> {
-        let peer = self.peers.sender(from).map_err(malformed)?;
-        self.check_version_2(&peer).map_err(unavailable)?;
-        self.handle_standing(&peer, theirs)
-    }
-}
-
-/// A standing followed by the fields that wire version 2 lacks.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct ExtendedStanding(Standing, StandingExtension);
-
-impl From<Standing> for ExtendedStanding {
-    fn from(mut standing: Standing) -> Self {
-        let extension = std::mem::take(&mut standing.extension);
-        Self(standing, extension)
-    }
-}
-
-impl From<ExtendedStanding> for Standing {
-    fn from(ExtendedStanding(standing, extension): ExtendedStanding) -> Self {
-        Self { extension, ..standing }
-    }
-}
-
-impl Rpc for ExtendedStanding {
     const KIND: u8 = 32;
     const SINCE: u16 = VERSION_3;
     const MEMBERS_ONLY: bool = false;
     type Reply = Self;
 }
 
-impl Serve<ExtendedStanding> for Runtime {
-    async fn serve(
-        self: &Arc<Self>,
-        from: &PeerInfo,
-        theirs: ExtendedStanding,
-    ) -> Result<ExtendedStanding, RequestRefused> {
+/// Replies even to a node of another cluster, so that it finds that out too.
+impl Serve<Standing> for Runtime {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, theirs: Standing) -> Result<Standing, RequestRefused> {
         let peer = self.peers.sender(from).map_err(malformed)?;
-        self.handle_standing(&peer, theirs.into()).map(Into::into)
-    }
-}
-
-impl Runtime {
-    /// Replies even to a node of another cluster, so that it finds that out too.
-    fn handle_standing(self: &Arc<Self>, peer: &Peer, theirs: Standing) -> Result<Standing, RequestRefused> {
-        self.stands(peer, theirs).map_err(malformed)?;
+        self.stands(&peer, theirs).map_err(malformed)?;
         Ok(self.standing(peer.node(), peer.info().incarnation))
     }
 }
 
 impl Rpc for Request {
     const KIND: u8 = 8;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     const MEMBERS_ONLY: bool = false;
     const NEEDS_DATA: bool = true;
     type Reply = Reply;
@@ -88,7 +45,7 @@ impl Serve<Request> for Runtime {
 /// The reply says whether the receiver consents.
 impl Rpc for Candidacy {
     const KIND: u8 = 9;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     const MEMBERS_ONLY: bool = false;
     const NEEDS_DATA: bool = true;
     type Reply = bool;

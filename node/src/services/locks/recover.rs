@@ -153,7 +153,7 @@ impl LockService {
         }
     }
 
-    /// Ends the group and discards its state, so that nodes of wire version 2 can join again.
+    /// Ends the group and discards its state.
     pub(crate) async fn reset(self: &Arc<Self>) -> Result<(), LockError> {
         let mut records = self.record.subscribe();
         let attempts = async {

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::messages::{Ask, Probed, Reply};
 use super::raft::{Failure, time_for};
 use super::{LockService, TICK, Target};
-use crate::cluster::configuration::FoundingObstacle;
+use crate::cluster::configuration::TooFewMembers;
 use crate::cluster::placement::GroupRecord;
 use crate::consensus::client::InFlight;
 use crate::consensus::command::{
@@ -63,8 +63,7 @@ impl LockService {
         let founding = async {
             while records.borrow_and_update().is_none() {
                 match self.found() {
-                    Err(FoundingObstacle::Outdated(nodes)) => return Err(LockError::Outdated { nodes }),
-                    Err(FoundingObstacle::TooFew { members, max_nodes }) => {
+                    Err(TooFewMembers { members, max_nodes }) => {
                         failure = LockError::TooFewMembers { members, max_nodes };
                     }
                     Ok(()) => self.ask_member_to_found().await,
@@ -80,7 +79,7 @@ impl LockService {
     }
 
     /// Proposes a group, if this node can.
-    pub(super) fn found(&self) -> Result<(), FoundingObstacle> {
+    pub(super) fn found(&self) -> Result<(), TooFewMembers> {
         let id = self.random_id();
         // One lock covers both steps, because the evidence holds only for one configuration.
         let mut cluster = self.peers.replica.cluster.lock();

@@ -138,10 +138,7 @@ impl PubSubService {
 
     /// Starts sending to a peer, unless its connection is served already.
     pub(super) fn link_to(self: &Arc<Self>, peer: &Peer) {
-        if Broadcast::is_supported_by(peer)
-            && peer.is_open()
-            && self.log.lock().connect(peer.node(), peer.since())
-        {
+        if peer.is_open() && self.log.lock().connect(peer.node(), peer.since()) {
             self.peers.spawn(self.clone().send_loop(peer.clone()));
         }
     }
@@ -186,7 +183,10 @@ impl PubSubService {
     pub(super) fn report_progress(&self, peers: Vec<Peer>, is_reported: impl Fn(u64) -> bool) {
         let mut progress = Vec::from_iter(self.senders.lock().progress(Instant::now()));
         progress.retain(|progress| is_reported(progress.incarnation));
-        for peer in peers.into_iter().filter(|peer| !progress.is_empty() && Received::is_supported_by(peer)) {
+        if progress.is_empty() {
+            return;
+        }
+        for peer in peers {
             let request = Received(progress.clone());
             // A peer that misses the report gets another one when it reconnects.
             self.peers.spawn(async move { drop(request.send(&peer, SEND_TIMEOUT).await) });

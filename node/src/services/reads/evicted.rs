@@ -57,11 +57,7 @@ impl RecallState {
         let (mut ended, now_ms) = (Vec::new(), replica.clock.due_ms());
         self.open.retain(|key, answers| {
             let copy = |(owner, answer): (&ActorId, &KeyAnswer)| {
-                Some(Copy {
-                    owner: *owner,
-                    read: answer.read,
-                    version: answer.version.filter(|_| answer.is_copy)?,
-                })
+                Some(Copy { owner: *owner, read: answer.read, version: answer.version? })
             };
             let evidence = Evidence {
                 copies: answers.iter().filter_map(copy).collect(),

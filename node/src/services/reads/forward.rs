@@ -107,7 +107,6 @@ impl ReadService {
         owners.retain(|peer| {
             let cluster = self.replica.cluster.lock();
             open.iter().any(|(_, slot)| cluster.owns(peer.info().incarnation, *slot))
-                && Forward::is_supported_by(peer)
                 && cluster.is_met(peer.node())
         });
         self.sort_by_preference(&mut owners, |peer| peer);

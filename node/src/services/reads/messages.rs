@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Hlc, Kind, Stamp, ValueType};
+use rumour_crdt::{Entry, Hlc, Stamp, ValueType};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::ConfigProgress;
@@ -19,29 +19,17 @@ pub(crate) struct ReadRequest {
 }
 
 impl Rpc for ReadRequest {
-    const KIND: u8 = 6;
-    const SINCE: u16 = 2;
-    const NEEDS_DATA: bool = true;
-    type Reply = ReadReply;
-}
-
-/// A read whose reply also reports evictions. It replaces a plain [`ReadRequest`].
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Recall(pub(crate) ReadRequest);
-
-impl Rpc for Recall {
     const KIND: u8 = 26;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
-    type Reply = RecallReply;
+    type Reply = ReadReply;
 }
 
 /// The kind of data that a read request asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Wanted {
-    /// Keys that the sender has evicted. Only nodes of version 2 request this. Entries too large for the
-    /// reply may arrive after it.
-    Evicted,
+    /// Never sent. It keeps the numbers that the other variants have on the wire.
+    Unused,
     /// The receiver's whole state at the time of the request. The sender has that state by the time of the
     /// reply.
     Latest,
@@ -61,7 +49,7 @@ pub(crate) struct RequestedKey {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyState {
     pub(crate) version: Option<u64>,
-    /// Whether the replier holds the key's slot completely. In a plain [`ReadRequest`] it must not have evicted anything of the key either.
+    /// Whether the replier holds the key's slot completely.
     pub(crate) whole: bool,
 }
 
@@ -71,19 +59,12 @@ pub(crate) struct ReadReply {
     pub(crate) clock: Hlc,
     /// The replier's entries for the requested keys.
     pub(crate) entries: Vec<(Bytes, Entry)>,
-    /// Keys too large for a reply. Replication delivers them afterwards, unless only [small](Wanted::Small)
-    /// keys were requested.
-    pub(crate) coming: Vec<Bytes>,
+    /// Keys that were left out because only [small](Wanted::Small) keys were requested.
+    pub(crate) large: Vec<Bytes>,
     /// The state of each processed key, in request order. The remaining keys must be requested again.
     pub(crate) held: Vec<KeyState>,
     /// The replier's configuration progress after the lookup.
     pub(crate) progress: ConfigProgress,
-}
-
-/// The response to a [`Recall`].
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct RecallReply {
-    pub(crate) read: ReadReply,
     /// The keys that the replier may have evicted, by index in the request, with its doubts about other
     /// owners' copies.
     pub(crate) evicted: BTreeMap<u32, Vec<Doubt>>,
@@ -101,17 +82,6 @@ pub(crate) struct KeysRequest {
 }
 
 impl Rpc for KeysRequest {
-    const KIND: u8 = 11;
-    const SINCE: u16 = 2;
-    const NEEDS_DATA: bool = true;
-    type Reply = KeysReply<Kind>;
-}
-
-/// A [`KeysRequest`] whose reply tells lists, streams and HyperLogLogs from multi-value registers.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct TypedKeysRequest(pub(crate) KeysRequest);
-
-impl Rpc for TypedKeysRequest {
     const KIND: u8 = 50;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
@@ -120,20 +90,13 @@ impl Rpc for TypedKeysRequest {
 
 /// The response to a [`KeysRequest`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeysReply<T = ValueType> {
+pub(crate) struct KeysReply {
     /// The keys in scan order, each with its cursor and its type.
-    pub(crate) keys: Vec<(u64, Bytes, T)>,
+    pub(crate) keys: Vec<(u64, Bytes, ValueType)>,
     /// The cursor at which to continue the scan.
     pub(crate) next: u64,
     /// Requested slots that the replier does not hold completely. The reply does not cover them.
     pub(crate) unserved: Vec<u16>,
-}
-
-impl<T> KeysReply<T> {
-    pub(crate) fn map_types<U>(self, convert: impl Fn(T) -> U) -> KeysReply<U> {
-        let keys = self.keys.into_iter().map(|(at, key, of)| (at, key, convert(of))).collect();
-        KeysReply { keys, next: self.next, unserved: self.unserved }
-    }
 }
 
 /// A request to run read-only, single-key commands on an owner that holds the keys completely.
@@ -150,7 +113,7 @@ pub(crate) struct QueryRequest {
 
 impl Rpc for QueryRequest {
     const KIND: u8 = 12;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
     const SPAN: &'static str = "query";
     type Reply = QueryReply;

@@ -27,7 +27,7 @@ mod respond;
 mod scan;
 mod search;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,13 +44,13 @@ use tokio::time::Instant;
 use super::invalidation::InvalidationService;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::cluster::configuration::ConfigProgress;
-use crate::peers::{Jobs, PeerError, Peers, Rpc};
+use crate::peers::{Jobs, PeerError, Peers};
 use crate::replica::Replica;
 use crate::store::{Delivery, Doubt};
 
 pub(crate) use messages::{
     Forward, ForwardReply, KeyState, KeysReply, KeysRequest, QueryReply, QueryRequest, ReadReply,
-    ReadRequest, Recall, RecallReply, RequestedKey, TypedKeysRequest, Wanted,
+    ReadRequest, RequestedKey, Wanted,
 };
 pub use outcome::Access;
 pub(crate) use outcome::{Listed, QuorumRead, Recalled};
@@ -91,8 +91,6 @@ pub(super) struct KeyAnswer {
     whole: bool,
     /// Whether the peer may have a counter or collection, and this node now has all of it.
     has_contents: bool,
-    /// Whether this node has the peer's complete copy now.
-    is_copy: bool,
     /// The peer's clock before it read the key.
     read: Hlc,
     /// Present if the peer lacks the key and may have evicted it.
@@ -182,17 +180,11 @@ impl ReadService {
             let keys: Vec<RequestedKey> = asked.iter().take(KEYS_LIMIT).take_while(fits).cloned().collect();
             let request = ReadRequest { clock: self.replica.clock.send_time(), keys: keys.clone(), wanted };
             let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-            let is_version_3 = Recall::is_supported_by(peer);
             self.replica.counters.recall_requests.add(1);
             let traced = self.replica.tracer.iter().flat_map(|_| &keys).map(|asked| asked.key.clone());
             let traced = Vec::from_iter(traced);
-            let RecallReply { read: reply, mut evicted } = if is_version_3 {
-                self.peers.call_traced(peer, Recall(request), &traced, limit).await?
-            } else {
-                let read = self.peers.call_traced(peer, request, &traced, limit).await?;
-                RecallReply { read, evicted: BTreeMap::new() }
-            };
-            if !evicted.is_empty() {
+            let mut reply = self.peers.call_traced(peer, request, &traced, limit).await?;
+            if !reply.evicted.is_empty() {
                 self.replica.store.note_evictions();
             }
             let answered = reply.held.len();
@@ -203,20 +195,14 @@ impl ReadService {
                 return Err(PeerError::Protocol("the reply was sent too long ago"));
             }
             self.replica.follow(reply.clock, Stamp::ZERO);
-            let (mut given, mut values) = (BTreeSet::new(), BTreeSet::new());
+            let mut values = BTreeSet::new();
             for (key, entry) in reply.entries {
-                // A node of wire version 2 also sends deltas, which must not be mistaken for complete
-                // entries.
-                if entry.is_delta() && self.replica.store.is_foreign(&key) {
-                    continue;
-                }
-                given.extend((!is_version_3 && !entry.is_delta()).then(|| key.clone()));
                 values.extend(entry.contents().is_none().then(|| key.clone()));
                 if self.replica.apply(&key, entry, Delivery::AsHeld).is_none() {
                     return Err(PeerError::ClockAhead);
                 }
             }
-            large.extend(reply.coming.into_iter().filter(|_| wanted == Wanted::Small));
+            large.extend(reply.large);
             asked.drain(..answered);
             // Keep the progress that holds for all replies: `caught_up` from the first reply, and the rest
             // from the last.
@@ -224,11 +210,10 @@ impl ReadService {
             progress = Some(ConfigProgress { caught_up: first.caught_up, ..reply.progress });
             for (index, (KeyState { version, whole }, asked)) in reply.held.into_iter().zip(&keys).enumerate()
             {
-                let is_copy = is_version_3 || whole || given.contains(&asked.key);
-                let doubts = evicted.remove(&(index as u32));
-                let is_merged = is_version_3 && whole && version.is_some() && !large.contains(&asked.key);
+                let doubts = reply.evicted.remove(&(index as u32));
+                let is_merged = whole && version.is_some() && !large.contains(&asked.key);
                 let has_contents = is_merged && !values.contains(&asked.key);
-                held.push(KeyAnswer { version, whole, has_contents, is_copy, read: reply.clock, doubts });
+                held.push(KeyAnswer { version, whole, has_contents, read: reply.clock, doubts });
             }
         }
         Ok(Given { progress: progress.unwrap_or_default(), held, large })

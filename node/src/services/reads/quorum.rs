@@ -204,7 +204,7 @@ impl ReadService {
         distinct.map(|(slot, key)| (key, self.tally_slot(&cluster, slot, key, level, answers))).collect()
     }
 
-    /// Returns the tally for one slot. An owner of wire version 2 that has evicted a key counts only if all
+    /// Returns the tally for one slot. An owner whose copy may be incomplete counts only if all
     /// owners have answered, because no better answer exists then.
     fn tally_slot(
         &self,

@@ -8,8 +8,7 @@ use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use tokio::time::timeout;
 
 use super::{
-    ANSWER_TIMEOUT, KEYS_LIMIT, KeyState, ReadReply, ReadRequest, ReadService, Recall, RecallReply,
-    RequestedKey, Wanted,
+    ANSWER_TIMEOUT, KEYS_LIMIT, KeyState, ReadReply, ReadRequest, ReadService, RequestedKey, Wanted,
 };
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::ConfigProgress;
@@ -31,10 +30,10 @@ async fn answer(
     replica: &Replica,
     peer: &PeerInfo,
     request: &ReadRequest,
-) -> Result<RecallReply, &'static str> {
+) -> Result<ReadReply, &'static str> {
     let tracker = Arc::<AckTracker>::default();
     let mut reply = give(replica, &peer.node, request, &tracker)?;
-    if request.wanted != Wanted::Evicted && tracker.has_changes() {
+    if tracker.has_changes() {
         let arrived = async {
             while !tracker.is_held_by(peer.incarnation) {
                 tracker.news().await;
@@ -46,8 +45,8 @@ async fn answer(
     }
     // Read the progress last, so that writes accepted after the reply are acknowledged with at least this
     // progress.
-    reply.read.progress =
-        ConfigProgress { caught_up: reply.read.progress.caught_up, ..replica.cluster.lock().progress() };
+    reply.progress =
+        ConfigProgress { caught_up: reply.progress.caught_up, ..replica.cluster.lock().progress() };
     Ok(reply)
 }
 
@@ -58,16 +57,17 @@ fn give(
     peer: &NodeId,
     request: &ReadRequest,
     tracker: &Arc<AckTracker>,
-) -> Result<RecallReply, &'static str> {
+) -> Result<ReadReply, &'static str> {
     replica.follow(request.clock, Stamp::ZERO);
     let mut reply = ReadReply {
         clock: replica.clock.send_time(),
         entries: Vec::new(),
-        coming: Vec::new(),
+        large: Vec::new(),
         held: Vec::new(),
         progress: replica.cluster.lock().progress(),
+        evicted: BTreeMap::new(),
     };
-    let (mut bytes, mut evicted) = (0, BTreeMap::new());
+    let mut bytes = 0;
     let whole_bytes = replica.fanout.whole_entry_bytes().min(REPLY_BYTES_LIMIT);
     let bytes_limit = replica.store.fault_points().limit(Limit::ReadReplyBytes, REPLY_BYTES_LIMIT);
     for (index, RequestedKey { key, held: theirs }) in request.keys.iter().take(KEYS_LIMIT).enumerate() {
@@ -106,19 +106,13 @@ fn give(
                     reply.entries.push((key, entry));
                 }
             }
-            // If the queue is full, the peer times out and asks another owner.
-            Found::TooLarge(_) if is_too_large => match request.wanted {
-                Wanted::Small if only_small => reply.coming.push(key.clone()),
-                Wanted::Latest | Wanted::Small if replica.fanout.enqueue_for(peer, key, Some(tracker)) => {}
-                // The entry will not be sent, so the peer must ask another owner.
-                Wanted::Latest | Wanted::Small => {
+            Found::TooLarge(_) if is_too_large && only_small => reply.large.push(key.clone()),
+            Found::TooLarge(_) if is_too_large => {
+                if !replica.fanout.enqueue_for(peer, key, Some(tracker)) {
+                    // The entry will not be sent, so the peer must ask another owner.
                     return Err("there is no room to queue entries too large for a reply");
                 }
-                Wanted::Evicted => {
-                    replica.fanout.enqueue_for(peer, key, None);
-                    reply.coming.push(key.clone());
-                }
-            },
+            }
             Found::TooLarge(_) | Found::OnDisk(_) => {}
         }
         match reply.entries.get(given) {
@@ -126,45 +120,28 @@ fn give(
             None if is_too_large => {}
             None => {
                 version = None;
-                evicted
+                reply
+                    .evicted
                     .extend(replica.store.doubts_about(key).map(|doubts| (reply.held.len() as u32, doubts)));
             }
         }
         reply.held.push(KeyState { version, whole });
     }
-    Ok(RecallReply { read: reply, evicted })
-}
-
-/// The answer for a node of wire version 2, which must not count this node for keys that it may have evicted.
-fn for_version_2(RecallReply { mut read, evicted }: RecallReply) -> ReadReply {
-    evicted.into_keys().for_each(|index| read.held[index as usize].whole = false);
-    read
-}
-
-impl Serve<Recall> for ReadService {
-    async fn serve(
-        self: &Arc<Self>,
-        from: &PeerInfo,
-        Recall(mut request): Recall,
-    ) -> Result<RecallReply, RequestRefused> {
-        let (replica, store) = (&self.replica, &self.replica.store);
-        let _pinned = replica.load_for_peer(&mut request.keys, |asked| store.position(&asked.key)).await;
-        if request.wanted != Wanted::Evicted {
-            self.invalidation.send_before_reply(from).await?;
-            let keys = request.keys.iter().map(|asked| &asked.key[..]);
-            replica.subscriptions.lock().track(from.incarnation, keys);
-        }
-        answer(replica, from, &request).await.map_err(unavailable)
-    }
+    Ok(reply)
 }
 
 impl Serve<ReadRequest> for ReadService {
     async fn serve(
         self: &Arc<Self>,
         from: &PeerInfo,
-        request: ReadRequest,
+        mut request: ReadRequest,
     ) -> Result<ReadReply, RequestRefused> {
-        self.serve(from, Recall(request)).await.map(for_version_2)
+        let (replica, store) = (&self.replica, &self.replica.store);
+        let _pinned = replica.load_for_peer(&mut request.keys, |asked| store.position(&asked.key)).await;
+        self.invalidation.send_before_reply(from).await?;
+        let keys = request.keys.iter().map(|asked| &asked.key[..]);
+        replica.subscriptions.lock().track(from.incarnation, keys);
+        answer(replica, from, &request).await.map_err(unavailable)
     }
 }
 
@@ -191,9 +168,9 @@ mod tests {
         let ask = |wanted, held| {
             let keys = ["small", "large"].map(|key| RequestedKey { key: key.into(), held }).to_vec();
             let request = ReadRequest { clock: replica.clock.send_time(), keys, wanted };
-            let reply = give(&replica, &peer, &request, &Arc::default()).expect("it has all of them").read;
+            let reply = give(&replica, &peer, &request, &Arc::default()).expect("it has all of them");
             let given = reply.entries.into_iter().map(|(key, _)| key).collect::<Vec<Bytes>>();
-            (given, reply.coming)
+            (given, reply.large)
         };
         let both = ["small", "large"].map(Bytes::from).to_vec();
         assert_eq!(ask(Wanted::Small, None), (vec!["small".into()], vec!["large".into()]));

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use rumour_crdt::{Kind, ValueType};
+use rumour_crdt::ValueType;
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
 use tokio::time::Instant;
 
-use super::{KeysReply, KeysRequest, Listed, ReadService, TypedKeysRequest};
+use super::{KeysReply, KeysRequest, Listed, ReadService};
 use crate::base::worker;
 use crate::cluster::slot::SLOTS;
 use crate::error::CacheError;
@@ -116,10 +116,7 @@ impl ReadService {
         patience: Duration,
     ) -> Result<KeysReply, PeerError> {
         let peer = self.peers.by_name(source).ok_or(PeerError::Disconnected)?;
-        match TypedKeysRequest::is_supported_by(&peer) {
-            true => TypedKeysRequest(request.clone()).send(&peer, patience).await,
-            false => Ok(request.send(&peer, patience).await?.map_types(ValueType::from)),
-        }
+        request.send(&peer, patience).await
     }
 }
 
@@ -191,16 +188,6 @@ impl Serve<KeysRequest> for ReadService {
         self: &Arc<Self>,
         _: &PeerInfo,
         request: KeysRequest,
-    ) -> Result<KeysReply<Kind>, RequestRefused> {
-        Ok(answer(&self.replica, &request).map_err(malformed)?.map_types(ValueType::kind))
-    }
-}
-
-impl Serve<TypedKeysRequest> for ReadService {
-    async fn serve(
-        self: &Arc<Self>,
-        _: &PeerInfo,
-        TypedKeysRequest(request): TypedKeysRequest,
     ) -> Result<KeysReply, RequestRefused> {
         answer(&self.replica, &request).map_err(malformed)
     }

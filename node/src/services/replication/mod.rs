@@ -11,6 +11,6 @@ mod receiver;
 pub(crate) use link::send;
 #[cfg(test)]
 pub(crate) use link::testing;
-pub(crate) use receiver::{Source, receive};
+pub(crate) use receiver::receive;
 #[cfg(fuzzing)]
 pub(crate) use {fragmentation::Reassembler, messages::Ack};

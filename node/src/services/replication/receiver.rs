@@ -17,18 +17,10 @@ use crate::replica::Replica;
 use crate::replica::outbox::{Change, Priority};
 use crate::store::{Applied, Delivery, PREFETCH_LIMIT, Sender, is_written_only_by};
 
-/// The peer at the sending end of a channel.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Source {
-    pub(crate) actor: ActorId,
-    /// Whether the peer understands [`kind::SEND_WHOLE`].
-    pub(crate) sends_whole: bool,
-}
-
 /// Applies the batches of the peer `from` until it closes the channel.
 pub(crate) async fn receive(
     replica: &Replica,
-    (from, source): (&NodeId, Source),
+    (from, source): (&NodeId, ActorId),
     mut tx: FrameSender,
     mut rx: FrameReceiver,
 ) -> Result<(), ChannelError> {
@@ -107,7 +99,7 @@ fn check_age(replica: &Replica, batch: &Incoming) -> Result<(), ChannelError> {
 /// Merges the entries of a batch, and fails at the first malformed one. Also returns the keys that the source must send whole.
 pub(super) fn apply(
     replica: &Replica,
-    Source { actor: from, sends_whole }: Source,
+    from: ActorId,
     mut batch: Incoming,
 ) -> Result<(Ack, Vec<Bytes>), CodecError> {
     replica.follow(batch.clock, batch.flushed);
@@ -119,7 +111,7 @@ pub(super) fn apply(
     let has_entries = !batch.is_empty();
     // The sender's oldest write that is new here. Repairs and access hints also send confirmed ones.
     let (confirmed, mut oldest) = (replica.store.peers().confirmations.received_until(from), Hlc::MAX);
-    let (needs_bases, mut wanted) = (sends_whole && replica.store.may_either_evict(from), Vec::new());
+    let (needs_bases, mut wanted) = (replica.store.may_either_evict(from), Vec::new());
     while !batch.is_empty() {
         batch.take(PREFETCH_LIMIT, &mut entries)?;
         replica.store.prefetch(entries.iter().map(|(key, _)| &key[..]));

@@ -96,14 +96,9 @@ impl RoutingService {
     }
 
     fn apply_surroundings(&self) {
-        let (replica, mut peers) = (&self.peers.replica, self.peers.met());
-        // Nodes execute their own commands until every connected member can route them.
-        let can_route = peers.iter().all(Announcement::is_supported_by);
-        peers.retain(Announcement::is_supported_by);
-        let is_eligible = can_route
-            && !self.has_resigned.load(SeqCst)
-            && replica.phase.is_serving()
-            && replica.clock.check().is_ok();
+        let (replica, peers) = (&self.peers.replica, self.peers.met());
+        let is_eligible =
+            !self.has_resigned.load(SeqCst) && replica.phase.is_serving() && replica.clock.check().is_ok();
         let eligible = if is_eligible { replica.slot_state.lock().serves.clone() } else { SlotSet::none() };
         let owners = replica.cluster.lock().owners().cloned();
         let connected = peers.iter().map(|peer| (peer.node().clone(), connection_of(peer))).collect();

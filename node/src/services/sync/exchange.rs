@@ -10,7 +10,6 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::messages::SyncReply;
-use super::repeats::Repeats;
 use super::side::Side;
 use super::{
     Collected, OUT_OF_ORDER, Report, SETTLED_AFTER, STALE, SyncRequest, Taken, WANT_LIMIT, collect, merge,
@@ -18,7 +17,7 @@ use super::{
 use crate::base::fault_points::Limit;
 use crate::replica::Replica;
 use crate::replica::watermarks::CollectedKey;
-use crate::store::{Sender, VersionItem};
+use crate::store::Sender;
 
 /// Maximum number of requests whose entries are not fully merged. With two, one reply is merged while the
 /// next is in flight. The limit drops to one if replies take longer than [`QUICK`], because two replies would
@@ -58,7 +57,6 @@ pub(super) struct Exchange {
     peer_may_lack: bool,
     /// Whether the session ends only after replication has delivered the entries handed to it.
     pub(super) awaits_handed: bool,
-    repeats: Repeats,
     /// Entries from the peer that are dead here, to be reported in the next request.
     pub(super) gone: Vec<CollectedKey>,
     pub(super) mine: Side,
@@ -98,7 +96,6 @@ impl Exchange {
             arrived: VecDeque::new(),
             peer_may_lack: false,
             awaits_handed: false,
-            repeats: Repeats::default(),
             gone: Vec::new(),
             mine: Side::default(),
             theirs: Side::default(),
@@ -187,7 +184,6 @@ impl Exchange {
         let clock = replica.clock.send_time();
         let Collected { entries, answered, handed } = collect(replica, &self.peer, give, |_| false);
         let given = self.give.drain(..answered).collect();
-        let again = self.repeats.giving(&given);
         self.report.sent += entries.len() as u64;
         self.report.handed += handed.len() as u64;
         if !handed.is_empty() && !self.awaits_handed {
@@ -198,7 +194,7 @@ impl Exchange {
         let want: Vec<_> = self.want.drain(..self.want.len().min(want_limit)).collect();
         self.asked.insert(number, Asked { at: now, want: want.clone(), given });
         let gone = std::mem::take(&mut self.gone);
-        SyncRequest::Exchange { clock, entries, again, want, gone }
+        SyncRequest::Exchange { clock, entries, unused: 0, want, gone }
     }
 
     /// Handles the reply to a request, or returns why it is invalid. Its entries must then be
@@ -210,8 +206,7 @@ impl Exchange {
         reply: SyncReply,
         now: Instant,
     ) -> Result<(), &'static str> {
-        let SyncReply::Exchange { clock, entries, answered, merged, refused, gone, handed, evicted, again } =
-            reply
+        let SyncReply::Exchange { clock, entries, answered, merged, refused, gone, handed, .. } = reply
         else {
             return Err(OUT_OF_ORDER);
         };
@@ -229,19 +224,15 @@ impl Exchange {
             return Err(STALE);
         }
         want.drain(answered..).rev().for_each(|at| self.want.push_front(at));
-        if !again.iter().map(|item| &item.at).chain(&merged).all(|at| given.contains(at)) {
+        if !merged.iter().all(|at| given.contains(at)) {
             return Err("the reply refers to entries that were not sent");
         }
         replica.follow(clock, Stamp::ZERO);
-        if !evicted.is_empty() {
-            replica.store.assume_horizons(replica.clock.send_time());
-        }
         replica.remove_reported_dead(&gone);
         if let Some(refused) = refused {
             self.mine.leave_out(refused);
             self.report.left_out = true;
         }
-        self.give_again(&again);
         self.want.extend(merged);
         self.report.handed += handed.len() as u64;
         if !handed.is_empty() && !self.awaits_handed {
@@ -278,22 +269,6 @@ impl Exchange {
         self.report.received += changed;
         self.gone.extend(gone);
         true
-    }
-
-    /// Queues entries to be sent again. The peer has evicted these keys, and the entries sent earlier may be
-    /// older than the evicted ones. Entries read from now on are not.
-    fn give_again(&mut self, again: &[VersionItem]) {
-        // Send these first, because the peer's remaining version changes with every write that it receives in
-        // the meantime.
-        for item in again.iter().rev() {
-            if self.repeats.give_again(*item) {
-                self.give.push_front(item.at);
-            } else {
-                // The oldest part of the entry may have any timestamp.
-                self.mine.leave_out(Hlc::ZERO);
-                self.report.left_out = true;
-            }
-        }
     }
 }
 

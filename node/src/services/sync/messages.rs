@@ -23,12 +23,12 @@ pub(crate) enum SyncRequest {
     /// Requests the versions of the keys in `slots`, starting at `from`.
     Versions { slots: Vec<u16>, from: Position },
     /// Sends `entries`, requests the entries in `want`, and reports the receiver's deleted keys in `gone`.
-    /// `again` lists the entries that the receiver requested a second time. The sender also wants each merge
-    /// result that differs from the entry that it sent.
+    /// The sender also wants each merge result that differs from the entry that it sent.
     Exchange {
         clock: Hlc,
         entries: Vec<(Bytes, Entry)>,
-        again: Vec<VersionItem>,
+        /// Always zero, which nodes of 0.3.0 decode as an empty list.
+        unused: u8,
         want: Vec<Position>,
         gone: Vec<CollectedKey>,
     },
@@ -39,7 +39,7 @@ pub(crate) enum SyncRequest {
 
 impl Rpc for SyncRequest {
     const KIND: u8 = 3;
-    const SINCE: u16 = 2;
+    const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
     type Reply = SyncReply;
 }
@@ -64,9 +64,6 @@ pub(crate) enum SyncReply {
     /// - `refused`: the initiator's lowest stamp that is too far ahead of the responder's clock.
     /// - `gone`: the initiator's entries that are deleted or expired.
     /// - `handed`: wanted entries that are too large for a message and follow by replication.
-    /// - `evicted`: wanted entries that the responder no longer has.
-    /// - `again`: entries that the initiator may have sent too early and must send again, with the versions
-    ///   that the responder has left.
     Exchange {
         clock: Hlc,
         entries: Vec<(Bytes, Entry)>,
@@ -75,8 +72,8 @@ pub(crate) enum SyncReply {
         refused: Option<Hlc>,
         gone: Vec<CollectedKey>,
         handed: Vec<Position>,
-        evicted: Vec<EvictedItem>,
-        again: Vec<VersionItem>,
+        /// Always zeros, which nodes of 0.3.0 decode as two empty lists.
+        unused: [u8; 2],
     },
     /// Acknowledges the end of the session.
     Done,
@@ -99,14 +96,6 @@ pub(crate) enum Terms {
 pub(crate) struct Told {
     pub(crate) flushed: Stamp,
     pub(crate) owners: OwnerTable,
-}
-
-/// A key that a node of version 2 lists but has evicted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct EvictedItem {
-    pub(crate) item: VersionItem,
-    /// The value's expiry time in milliseconds since the Unix epoch, or [`u64::MAX`] if it does not expire.
-    pub(crate) ends_at_ms: u64,
 }
 
 /// The point in a sync session at which two nodes exchange a settlement.

@@ -18,7 +18,6 @@ mod collect_tombstones;
 mod exchange;
 mod listing;
 mod messages;
-mod repeats;
 mod respond;
 mod service;
 mod session;
@@ -151,7 +150,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
         replica.store.prefetch(side_by_side.iter().map(|(key, _)| &key[..]));
         for (key, entry) in side_by_side.drain(..) {
             let newest = entry.newest();
-            // A peer with wire version 2 offers every key that this node has evicted, in every session.
+            // A full node does not take back a key that it may have evicted, if all owners have had its writes.
             if is_full
                 && newest.time <= floor
                 && replica.store.may_have_evicted_since(&key, entry.stamp().time)

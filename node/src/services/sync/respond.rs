@@ -105,17 +105,7 @@ pub(crate) fn respond(
             let Collected { entries, answered, handed } = collect(replica, node, &want, is_left_out);
             let merged = want.split_off(answered.max(wanted));
             let answered = answered.min(wanted) as u32;
-            SyncReply::Exchange {
-                clock,
-                entries,
-                answered,
-                merged,
-                refused,
-                gone,
-                handed,
-                evicted: Vec::new(),
-                again: Vec::new(),
-            }
+            SyncReply::Exchange { clock, entries, answered, merged, refused, gone, handed, unused: [0; 2] }
         }
         SyncRequest::Done { until, owners, common, gone } => {
             replica.remove_reported_dead(&gone);

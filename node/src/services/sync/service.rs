@@ -16,7 +16,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
 use super::messages::{Stage, SyncReply};
-use super::{Report, Scope, Settlement, Step, SyncRequest};
+use super::{Report, Scope, Step, SyncRequest};
 use crate::base::worker;
 use crate::cluster::placement::Configuration;
 use crate::peers::{PeerError, Peers, Rpc, Serve, actor_of, malformed};
@@ -178,7 +178,7 @@ impl SyncService {
             }
             owed = 0;
             // Without settlements, the session would count keys as delivered that were evicted before their turn.
-            if scope.is_none() && self.replica.store.has_evicted_keys() && Settlement::is_supported_by(link) {
+            if scope.is_none() && self.replica.store.has_evicted_keys() {
                 self.request_sync(node);
                 return Err(PeerError::Protocol("eviction began during the session"));
             }
@@ -221,7 +221,7 @@ impl SyncService {
     /// Settles with the peer if either may evict. Returns the scope of the session if any node has evicted.
     async fn prepare_session(&self, link: &Peer, care: Thoroughness) -> Result<Option<Scope>, PeerError> {
         let (store, owner) = (&self.replica.store, actor_of(link));
-        if !Settlement::is_supported_by(link) || !store.is_eviction_enabled() && !store.has_evicted_keys() {
+        if !store.is_eviction_enabled() && !store.has_evicted_keys() {
             self.peers.track_owners();
             return Ok(None);
         }

@@ -78,13 +78,6 @@ impl Confirmations {
             own.0.entry(view.actor).or_insert(inherited);
             let owner = self.owners.entry(view.actor).or_insert_with(|| Owner::new(clock, self.floor));
             owner.is_connected = view.is_connected;
-            owner.is_version_2 |= view.is_version_2;
-        }
-        // Nothing is known about the writes of version 2 nodes. Treat them as confirmed, because purging for
-        // all of them would empty the other nodes.
-        for view in owners.iter().filter(|view| view.is_version_2) {
-            let all = self.owners.keys().chain([&self.me]).map(|owner| (*owner, clock));
-            self.writers.insert(view.actor, Confirmed(all.collect()));
         }
     }
 
@@ -230,9 +223,6 @@ impl Confirmations {
     /// The time through which an owner has everything that this node has merged.
     pub(crate) fn has_all_until(&self, owner: ActorId) -> Hlc {
         let Some(known) = self.owners.get(&owner) else { return self.floor };
-        if known.is_version_2 {
-            return Hlc::MAX;
-        }
         let repaired = known.repaired.max(self.floor);
         if known.repair_wanted >= known.repaired {
             return repaired;
@@ -248,7 +238,7 @@ impl Confirmations {
     /// owner lacks the write, because it may have copied the key from that owner. It is also included if the
     /// writer did not know it, until a repair from this node has reached it.
     pub(super) fn lacking(&self, slot: u16, writer: ActorId, time: Hlc) -> impl Iterator<Item = ActorId> {
-        let holders = self.owners.iter().filter(move |(_, owner)| !owner.is_version_2 && owner.holds(slot));
+        let holders = self.owners.iter().filter(move |(_, owner)| owner.holds(slot));
         let is_behind = move |actor: &ActorId| self.until(writer, *actor) < time;
         let is_any_behind = holders.clone().any(|(actor, _)| is_behind(actor));
         let is_unrouted = time > self.floor && time <= self.informed_at(writer);
@@ -274,10 +264,9 @@ impl Confirmations {
 
     /// The time through which every owner has all writes of a writer.
     pub(super) fn confirmed_by_all_until(&self, writer: ActorId) -> Hlc {
-        let owners = self.owners.iter().filter(|(_, owner)| !owner.is_version_2);
         let until =
             |(actor, owner): (&ActorId, &Owner)| self.until(writer, *actor).min(owner.complete_until());
-        owners.map(until).min().unwrap_or(Hlc::MAX)
+        self.owners.iter().map(until).min().unwrap_or(Hlc::MAX)
     }
 
     /// Returns whether a writer's report would add information about a connected owner, or about evictions
@@ -287,7 +276,7 @@ impl Confirmations {
             return true;
         }
         let Some(received) = self.received.get(&writer) else { return false };
-        let mut owners = self.owners.iter().filter(|(_, owner)| owner.is_connected && !owner.is_version_2);
+        let mut owners = self.owners.iter().filter(|(_, owner)| owner.is_connected);
         owners.any(|(owner, _)| self.until(writer, *owner) < *received)
     }
 
@@ -318,9 +307,7 @@ impl Confirmations {
     /// Returns the owners that have gained slots since `time` and have not yet received this node's debts in
     /// a repair.
     pub(super) fn unchecked_since(&self, time: Hlc) -> impl Iterator<Item = ActorId> {
-        let is_unchecked = move |owner: &Owner| {
-            !owner.is_version_2 && owner.gained >= time && owner.repair_wanted >= owner.repaired
-        };
+        let is_unchecked = move |owner: &Owner| owner.gained >= time && owner.repair_wanted >= owner.repaired;
         self.owners.iter().filter(move |(_, owner)| is_unchecked(owner)).map(|(actor, _)| *actor)
     }
 
@@ -328,14 +315,10 @@ impl Confirmations {
         self.owners.get(&owner).and_then(|owner| owner.capacity).unwrap_or_default()
     }
 
-    pub(crate) fn is_version_2(&self, owner: ActorId) -> bool {
-        self.owners.get(&owner).is_some_and(|owner| owner.is_version_2)
-    }
-
     /// Whether an owner is known to drop nothing in a purge.
     pub(crate) fn cannot_be_purged(&self, owner: ActorId) -> bool {
         let is_unlimited = |owner: &Owner| owner.capacity.is_some_and(|capacity| !capacity.is_limited);
-        self.owners.get(&owner).is_some_and(|owner| owner.is_version_2 || is_unlimited(owner))
+        self.owners.get(&owner).is_some_and(is_unlimited)
     }
 
     pub(crate) fn set_capacity(&mut self, owner: ActorId, capacity: Capacity) {

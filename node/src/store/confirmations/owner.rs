@@ -11,8 +11,6 @@ use crate::cluster::slot_set::SlotSet;
 pub(crate) struct OwnerView {
     pub(crate) actor: ActorId,
     pub(crate) is_connected: bool,
-    /// Whether it is connected with wire version 2, which has no confirmations or purges.
-    pub(crate) is_version_2: bool,
 }
 
 /// The slots of an owner, in a cluster where nodes do not hold all slots.
@@ -26,7 +24,6 @@ pub(crate) struct OwnerSlots {
 #[derive(Debug)]
 pub(super) struct Owner {
     pub(super) is_connected: bool,
-    pub(super) is_version_2: bool,
     pub(super) slots: Option<OwnerSlots>,
     pub(super) progress: OwnerProgress,
     /// `None` until the first session.
@@ -63,7 +60,6 @@ impl Owner {
     pub(super) fn new(clock: Hlc, floor: Hlc) -> Self {
         Self {
             is_connected: false,
-            is_version_2: false,
             slots: None,
             progress: OwnerProgress::default(),
             capacity: None,

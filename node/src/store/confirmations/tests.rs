@@ -10,7 +10,7 @@ fn at(time: u64) -> Hlc {
 }
 
 fn connected(owners: &[ActorId]) -> Vec<OwnerView> {
-    owners.iter().map(|actor| OwnerView { actor: *actor, is_connected: true, is_version_2: false }).collect()
+    owners.iter().map(|actor| OwnerView { actor: *actor, is_connected: true }).collect()
 }
 
 fn confirmed(times: &[(ActorId, u64)]) -> Confirmed {
@@ -58,16 +58,6 @@ fn lost_writer_blocks_owner_progress_until_repair() {
     assert_eq!((confirmations.needs_repair(OWNER), confirmations.has_all_until(OWNER)), (true, at(10)));
     confirmations.note_repaired(OWNER, at(86));
     assert_eq!((confirmations.needs_repair(OWNER), confirmations.has_all_until(OWNER)), (false, at(100)));
-}
-
-#[test]
-fn version_2_nodes_are_owed_nothing_and_their_writes_cause_no_debts() {
-    let mut confirmations = of_three();
-    let mut owners = connected(&[WRITER, OWNER]);
-    owners[0].is_version_2 = true;
-    confirmations.track(&owners, at(300));
-    assert_eq!(Vec::from_iter(confirmations.lacking(0, WRITER, at(300))), []);
-    assert_eq!(Vec::from_iter(confirmations.lacking(0, ME, at(300))), [OWNER]);
 }
 
 #[test]

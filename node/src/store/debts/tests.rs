@@ -11,8 +11,7 @@ fn at(time: u64) -> Hlc {
 
 fn node(me: ActorId) -> (Debts, Confirmations) {
     let others = [DEBTOR, CREDITOR, THIRD].into_iter().filter(|actor| *actor != me);
-    let owners =
-        Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true, is_version_2: false }));
+    let owners = Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true }));
     let mut confirmations = Confirmations::new(me);
     confirmations.track(&owners, at(1));
     (Debts::new(me), confirmations)

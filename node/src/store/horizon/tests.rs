@@ -21,8 +21,7 @@ fn store_of(actor: ActorId, policy: EvictionPolicy) -> Store {
     let limit = MemoryLimit { bytes: Some(1_000_000), policy };
     let store = Store::new("a".parse().unwrap(), actor, DigestKey::new(&[7; 32]), None, limit);
     let others = [ME, WRITER, OTHER].into_iter().filter(|other| *other != actor);
-    let owners =
-        Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true, is_version_2: false }));
+    let owners = Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true }));
     store.peers().confirmations.track(&owners, at(1));
     store
 }

@@ -4,7 +4,6 @@
 
 mod crash;
 mod full_cache;
-mod lists;
 mod locks;
 
 use std::path::PathBuf;

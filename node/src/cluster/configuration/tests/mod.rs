@@ -515,7 +515,10 @@ fn peers_report_the_end_of_an_unseen_member() {
                 departs: false,
                 ended: if told && peer == 1 { BTreeSet::from([5]) } else { BTreeSet::new() },
                 clock: Hlc::ZERO,
-                extension: StandingExtension::default(),
+                announced: BTreeMap::new(),
+                has_drained: false,
+                declared: Declared::default(),
+                quiet: crate::cluster::placement::Quiet::default(),
             };
             cluster.met(standing, 1);
         }

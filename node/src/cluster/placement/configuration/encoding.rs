@@ -1,7 +1,7 @@
 //! The serialized form of a configuration.
 //!
-//! A configuration without a suspension or a lock group is encoded as in wire version 2. Otherwise the binary
-//! form has a tag that version 2 rejects, so no node can forward a configuration without those parts.
+//! A configuration without a suspension or a lock group is encoded as in the snapshots of 0.2.0. Otherwise the
+//! binary form has a tag that announces those parts.
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -108,10 +108,10 @@ mod tests {
     use crate::cluster::placement::{Quiet, Suspension};
     use crate::cluster::slot_set::SlotSet;
 
-    type Version2 = (Lineage, RingEpoch, Replicas, Vec<Share>, Option<Former>);
+    type Plain = (Lineage, RingEpoch, Replicas, Vec<Share>, Option<Former>);
 
     #[test]
-    fn version_2_decodes_only_configurations_without_a_suspension_or_a_group() {
+    fn only_a_suspension_or_a_group_extends_the_plain_encoding() {
         let member =
             Share { node: "a".parse().unwrap(), incarnation: 1, weight: NonZeroU16::MIN, zone: "z".into() };
         let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
@@ -123,11 +123,11 @@ mod tests {
         assert!(second.precedes(&grouped) && grouped.precedes(&ended) && !second.precedes(&ended));
         let (slots, missing) = (SlotSet::from_iter([7]), vec![member]);
         let amended = second.amended(Suspension { slots, missing, accept_loss_after: None, is_lost: false });
-        for (configuration, is_understood) in
+        for (configuration, is_plain) in
             [(first, true), (second, true), (amended, false), (grouped, false), (ended, true)]
         {
             let bytes = codec::encode(&configuration).unwrap();
-            assert_eq!(codec::decode::<Version2>(&bytes).is_ok(), is_understood);
+            assert_eq!(codec::decode::<Plain>(&bytes).is_ok(), is_plain);
             assert_eq!(codec::decode::<Configuration>(&bytes).unwrap(), configuration);
             let json = serde_json::to_string(&configuration).unwrap();
             assert_eq!(serde_json::from_str::<Configuration>(&json).unwrap(), configuration);

@@ -108,7 +108,6 @@ fn put(key: &mut Writer<'_>, value: &Value, expires_at_ms: Option<u64>) -> Resul
         }
         Value::Collection(kind, elements) => put_collection(key, *kind, elements)?,
         Value::List(elements) => {
-            key.check_peers_know_types()?;
             key.replace();
             key.list()?.push(End::Tail, elements.iter().map(Vec::as_slice))?;
         }

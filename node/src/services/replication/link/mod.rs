@@ -325,12 +325,8 @@ fn to_send(
         return Some(instead.map_or_else(|| Item::Delta(key.clone(), delta), whole));
     }
     // The key may have been deleted before it was evicted, so a peer that can be purged is left to the purge.
-    // Any other peer gets the delta, except a wire version 2 peer that has been disconnected: it may lack the
-    // rest of the key and cannot request it.
-    let keeps_all = {
-        let confirmations = &store.peers().confirmations;
-        confirmations.cannot_be_purged(peer) && !(has_waited_long && confirmations.is_version_2(peer))
-    };
+    // Any other peer gets the delta.
+    let keeps_all = store.peers().confirmations.cannot_be_purged(peer);
     let is_needed =
         keeps_all && may_be_lost(replica, key) && delta.since > replica.watermarks.lock().collected();
     is_needed.then(|| Item::Delta(key.clone(), delta))
@@ -424,7 +420,7 @@ fn schedule_refused_retry(replica: &Replica, queue: &PeerQueue, keys: Vec<(Bytes
 pub(crate) mod testing {
     use super::*;
     use crate::services::replication::fragmentation::Reassembler;
-    use crate::services::replication::receiver::{Source, apply};
+    use crate::services::replication::receiver::apply;
 
     /// Delivers everything that `from` has queued for `to`. Returns the number of bytes and frames sent.
     pub(crate) fn carry(from: &Replica, to: &Replica) -> (usize, usize) {
@@ -442,7 +438,7 @@ pub(crate) mod testing {
                     }
                     Piece::Last(body) => {
                         bytes += body.len();
-                        let source = Source { actor: ActorId::new(from.incarnation), sends_whole: true };
+                        let source = ActorId::new(from.incarnation);
                         let (ack, wanted) =
                             apply(to, source, joiner.last(body).expect("own bytes")).expect("own bytes");
                         queue.outbox.lock().send_whole(link, &wanted);

@@ -102,7 +102,7 @@ fn stale_delta_is_dropped_when_peer_retains_its_base() {
 /// Makes `peer` the only other owner that `engine` knows.
 fn track(replica: &Replica, peer: &Replica) -> ActorId {
     let actor = ActorId::new(peer.incarnation);
-    let owner = OwnerView { actor, is_connected: true, is_version_2: false };
+    let owner = OwnerView { actor, is_connected: true };
     replica.store.peers().confirmations.track(&[owner], Hlc::ZERO);
     actor
 }

@@ -11,7 +11,7 @@ fn full_and_large() -> (Arc<Replica>, Arc<Replica>) {
     large.export().into_iter().for_each(|(key, entry)| _ = full.apply(&key, entry, JUST_SENT));
     large.store.note_evictions();
     let (clock, confirmations) = (large.clock.send_time(), &mut large.store.peers().confirmations);
-    confirmations.track(&[OwnerView { actor: actor(&full), is_connected: true, is_version_2: false }], clock);
+    confirmations.track(&[OwnerView { actor: actor(&full), is_connected: true }], clock);
     confirmations.report(actor(&large), &Confirmed([(actor(&full), clock)].into()), clock);
     confirmations.note_repaired(actor(&full), Hlc::from_bits(clock.bits() + 1));
     confirmations.set_capacity(actor(&full), Capacity { is_limited: true, may_lack: true, is_full: true });

@@ -166,7 +166,7 @@ fn invalid_requests_and_replies_change_nothing() {
         SyncRequest::Exchange {
             clock: Hlc::ZERO,
             entries: vec![],
-            again: vec![],
+            unused: 0,
             want: vec![Position { slot: u16::MAX, hash: 0 }],
             gone: vec![],
         },
@@ -448,7 +448,7 @@ fn entries_in_a_stale_message_are_rejected() {
     let exchange = SyncRequest::Exchange {
         clock: a.clock.send_time(),
         entries: a.export(),
-        again: vec![],
+        unused: 0,
         want: vec![],
         gone: vec![],
     };

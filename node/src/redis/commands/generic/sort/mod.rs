@@ -155,7 +155,6 @@ fn replace(key: &mut Writer<'_>, values: &[Bytes]) -> Result<(), CommandError> {
         key.delete();
         return Ok(());
     }
-    key.check_peers_know_types()?;
     key.replace();
     key.list()?.push(End::Tail, values.iter().map(|value| &value[..]))?;
     Ok(())
