@@ -7,7 +7,9 @@ use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::time::Duration;
 
-use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::{
+    Mutex, MutexGuard, ReentrantMutex, ReentrantMutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard,
+};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// How long to wait for a lock before moving the thread's other tasks to another thread.
@@ -84,6 +86,11 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cold]
 fn lock_contended<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.try_lock_for(SHORT_WAIT).unwrap_or_else(|| occupy(|| mutex.lock()))
+}
+
+/// Like `lock`, for a reentrant mutex.
+pub(crate) fn lock_reentrant<T>(mutex: &ReentrantMutex<T>) -> ReentrantMutexGuard<'_, T> {
     mutex.try_lock_for(SHORT_WAIT).unwrap_or_else(|| occupy(|| mutex.lock()))
 }
 

@@ -102,7 +102,7 @@ impl<'a> Map<'a> {
             let total =
                 present.ok_or(CacheError::NotAnInteger)?.checked_add(by).ok_or(CacheError::Overflow)?;
             key.check_room(element_bytes(field, 0))?;
-            key.map()?.add(field, Amount::Integer(by));
+            key.map()?.increment(field, Amount::Integer(by));
             Ok(total)
         })
         .await

@@ -133,6 +133,20 @@ impl<'a, P: Payload> Elements<'a, P> {
 }
 
 impl Elements<'_, Bytes> {
+    /// Like [`add`](Self::add), for a field that may have an expiry.
+    pub(crate) fn increment(&mut self, name: &[u8], by: Amount) {
+        self.add(name, by);
+        // Stamps are ahead of the time in a script, or after a message from a clock that is ahead. An increment
+        // stamped after the field's expiry would count as a new field and outlive it, so store the total.
+        let stamped_ms = self.contents.latest().time.millis();
+        if stamped_ms > self.now_ms
+            && let Some(field) = self.present(name).filter(|field| field.is_due(stamped_ms))
+        {
+            let (total, expires_at_ms) = (field.text(), field.expires_at_ms());
+            self.put(name, total, expires_at_ms);
+        }
+    }
+
     /// Puts an element of a list or an entry of a stream. `name` receives the stamp of the write.
     pub(super) fn put_position<N: AsRef<[u8]>>(
         &mut self,

@@ -250,4 +250,21 @@ impl Engine {
     pub(crate) fn unfreeze_time(&mut self) {
         self.held_ms = None;
     }
+
+    /// Calls `run` while time stands still for the handle that `engine` finds in `owner`. Nothing that this
+    /// handle can see expires meanwhile, whatever other threads and peers do.
+    #[cfg(feature = "redis")]
+    pub(crate) fn at_standstill<T, R>(
+        owner: &mut T,
+        engine: impl Fn(&mut T) -> &mut Self,
+        run: impl FnOnce(&mut T) -> R,
+    ) -> R {
+        let replica = engine(owner).inner.clone();
+        let (standstill, at_ms) = replica.store.standstill().begin(|| replica.clock.now_ms());
+        engine(owner).held_ms = Some(at_ms);
+        let result = run(owner);
+        // The time that a batch had cached before is out of date.
+        engine(owner).held_ms = standstill.is_nested().then_some(at_ms);
+        result
+    }
 }

@@ -87,14 +87,15 @@ pub(super) fn offline_replica(
         locks: LockSettings::default(),
     };
     let cluster = ClusterConfig::new(me, settings);
+    let store = Store::new(name.clone(), ActorId::new(actor), DigestKey::new(&[7; 32]), None, limit);
     let state = Replica {
         conflicts,
         namespaces,
         strong: StrongPrefixes::default(),
         node: name.clone(),
         incarnation: actor,
-        store: Store::new(name.clone(), ActorId::new(actor), DigestKey::new(&[7; 32]), None, limit),
-        clock: NodeClock::new(wall, ActorId::new(actor), 500),
+        clock: NodeClock::new(wall, ActorId::new(actor), 500, store.standstill().clone()),
+        store,
         fanout: Fanout::new(10, whole_entry_bytes, Arc::clone(&counters)),
         counters,
         route: Route::Local,

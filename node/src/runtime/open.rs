@@ -178,21 +178,17 @@ fn replica(
     let namespaces = Arc::new(Namespaces::new(&config.namespaces));
     let conflicts = ConflictLog::new(namespaces.clone(), events);
     conflicts.record_writer_name(ActorId::new(incarnation), &config.name);
-    let tracked = Arc::default();
+    let (tracked, actor) = (Arc::default(), ActorId::new(incarnation));
+    let store =
+        Store::new(config.name.clone(), actor, digest_key, environment.observer.clone(), config.memory);
     let replica = Arc::new(Replica {
         conflicts,
         namespaces,
         strong: StrongPrefixes::new(&config.locks.declared.strong),
         node: config.name.clone(),
         incarnation,
-        store: Store::new(
-            config.name.clone(),
-            ActorId::new(incarnation),
-            digest_key,
-            environment.observer.clone(),
-            config.memory,
-        ),
-        clock: NodeClock::new(environment.wall.clone(), ActorId::new(incarnation), max_skew_ms),
+        clock: NodeClock::new(environment.wall.clone(), actor, max_skew_ms, store.standstill().clone()),
+        store,
         fanout: Fanout::new(
             config.tuning.outbox_keys_limit,
             config.tuning.whole_entry_bytes,

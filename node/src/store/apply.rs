@@ -100,7 +100,7 @@ impl Store {
     ) -> Applied {
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock_for_merge((slot, hash, key), &incoming));
         if let Delivery::FromDisk(hidden) = brought {
             if shard.slot(index).on_disk(hash).is_none_or(|listed| listed.version != incoming.version()) {
                 return Applied::Discarded;

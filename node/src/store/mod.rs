@@ -19,6 +19,7 @@ mod eviction;
 mod expiry;
 mod foreign_copies;
 mod ghosts;
+mod held_expiry;
 mod hints;
 mod horizon;
 mod hot_keys;
@@ -62,6 +63,7 @@ use crate::base::database::database_of;
 use crate::base::env::Observer;
 use crate::base::fault_points::FaultPoints;
 use crate::base::lock_order::{Rank, Ranked, RankedGuard, RankedMutex};
+use crate::base::standstill::Standstill;
 use crate::base::worker;
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::{SLOTS, slot_of};
@@ -127,6 +129,7 @@ pub(crate) struct Store {
     held: Marked,
     /// The held slots that this node holds completely.
     served: Marked,
+    standstill: Arc<Standstill>,
 }
 
 /// A locked shard. When dropped, it adds the shard's growth to the store's totals.
@@ -179,7 +182,13 @@ impl Store {
             hints,
             held: Marked::all(),
             served: Marked::all(),
+            standstill: Arc::default(),
         }
+    }
+
+    /// Returns the means to stop expiry in this store, which the node's clock shares.
+    pub(crate) fn standstill(&self) -> &Arc<Standstill> {
+        &self.standstill
     }
 
     /// Returns the node's fault points. They are here because the store owns the observer.
@@ -206,7 +215,8 @@ impl Store {
         };
         {
             let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-            self.expire_if_due(&mut shard.slot_mut(&self.digest_key, target.slot), hash, key, now_ms);
+            let due_ms = self.standstill.limit(now_ms);
+            self.expire_if_due(&mut shard.slot_mut(&self.digest_key, target.slot), hash, key, due_ms);
         }
         // An expired entry is kept until every member knows of it, which takes memory.
         self.keep_within_limit();
@@ -234,7 +244,8 @@ impl Store {
         let (slot, hash) = self.locate(key);
         let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
         if shard.slot(index).find(hash, key)?.is_due(now_ms) {
-            self.expire_if_due(&mut shard.slot_mut(&self.digest_key, index), hash, key, now_ms);
+            let due_ms = self.standstill.limit(now_ms);
+            self.expire_if_due(&mut shard.slot_mut(&self.digest_key, index), hash, key, due_ms);
         }
         shard.slot(index).find(hash, key).map(|record| read(record, shard.actors()))
     }
@@ -277,7 +288,7 @@ impl Store {
         modify: impl FnOnce(&mut Option<Entry>, bool) -> R,
     ) -> R {
         let (index, hash) = self.locate(key);
-        let mut shard = self.lock(index / SLOTS_PER_SHARD);
+        let mut shard = self.lock_for_write((index, hash, key), now_ms);
         let lacks = self.lacks(&shard, index, hash, key);
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
         let mut slot = shard.slot_mut(&self.digest_key, index % SLOTS_PER_SHARD);

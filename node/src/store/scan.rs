@@ -94,7 +94,7 @@ impl Store {
                 // Apply due expiries, so that a skipped key cannot reappear if the clock jumps back.
                 shard
                     .slot_mut(&self.digest_key, index)
-                    .expire_all(now_ms, |key, entry| self.expire(key, entry, now_ms));
+                    .expire_all(self.standstill.limit(now_ms), |key, entry| self.expire(key, entry, now_ms));
                 looked += shard.slot(index).records.len();
                 let is_shown = |record: &&Record| {
                     database_of(record.key()) == database

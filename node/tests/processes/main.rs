@@ -36,6 +36,7 @@ mod slots;
 mod snapshots;
 mod sources;
 mod sql_table;
+mod standstill;
 mod stop;
 mod strangers;
 mod support;

@@ -12,7 +12,7 @@ use super::transaction::{Queued, Transaction, TransactionState};
 use super::{sources, strong};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
-use crate::engine::QueryAnswer;
+use crate::engine::{Engine, QueryAnswer};
 use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
@@ -310,7 +310,9 @@ impl Executor {
             Control::Exec if strong::is_strong_transaction(&self.session, &self.transaction) => {
                 return strong::exec(&mut self.session, &mut self.transaction);
             }
-            Control::Exec => return self.exec(reply),
+            Control::Exec => {
+                return Engine::at_standstill(self, |it| &mut it.session.engine, |it| it.exec(reply));
+            }
             Control::Discard => {
                 self.transaction.discard()?;
                 self.session.strong_watches.clear();

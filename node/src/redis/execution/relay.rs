@@ -28,6 +28,8 @@ impl Executor {
         };
         let (mut rest, lock) = (&answer[header_end + 1..], self.session.engine.execution_lock());
         let _guard = lock.shared();
+        // Every `TIME` of a transaction has the same reply.
+        self.session.engine.freeze_time();
         reply.array(commands.len());
         for queued in commands {
             let args = queued.args.args();
@@ -44,6 +46,7 @@ impl Executor {
             }
             self.record_relayed(queued.command, args, answer);
         }
+        self.session.engine.unfreeze_time();
     }
 
     fn record_relayed(&mut self, command: &'static Command, args: Args<'_>, answer: &[u8]) {

@@ -8,6 +8,7 @@ use super::executor::Executor;
 use super::unknown_command::unknown_in_script;
 use crate::base::database::name_of;
 use crate::base::worker;
+use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::redis::command::{Command, flag};
 use crate::redis::command_table::COMMANDS;
@@ -53,24 +54,24 @@ pub(super) fn eval(
         }
     }
     session.engine.check_serving()?;
-    // No key expires while the script runs.
-    session.engine.freeze_time();
     let server = session.server.clone();
     let before = (session.in_transaction, session.protocol, session.database, session.select_refused);
     (session.in_transaction, session.in_script) = (true, true);
     let declared = args.until(3 + keys).without(3);
     let is_read_only = flags.no_writes || command.has(flag::READONLY);
     let mut host = Calls { target, declared, is_read_only, is_admitted: flags.declared, has_written: false };
-    let result = server.interpret(|interpreter| {
-        interpreter.run(&script, declared.from(0).map(name_of), args.from(3 + keys), &mut host, reply)
-    });
+    let run = |host: &mut Calls<'_, _>| {
+        server.interpret(|interpreter| {
+            interpreter.run(&script, declared.from(0).map(name_of), args.from(3 + keys), host, reply)
+        })
+    };
+    let result = Engine::at_standstill(&mut host, |host| &mut host.target.session().engine, run);
     let session = target.session();
     if session.database != before.2 {
         session.select(before.2);
     }
     (session.in_transaction, session.protocol, _, session.select_refused) = before;
     (session.in_script, session.last_command) = (false, command.name);
-    session.engine.unfreeze_time();
     session.send_messages();
     result
 }

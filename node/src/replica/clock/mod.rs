@@ -20,6 +20,7 @@ use rumour_transport::{NodeId, PeerInfo};
 use tokio::time::Instant;
 
 use crate::base::env::WallClock;
+use crate::base::standstill::Standstill;
 use crate::consensus::client::Moment;
 use crate::error::CacheError;
 pub(crate) use skew::Reading;
@@ -46,6 +47,7 @@ pub(crate) struct NodeClock {
     snapshot_ms: AtomicU64,
     standing: AtomicU8,
     fault: Mutex<Option<CacheError>>,
+    standstill: Arc<Standstill>,
 }
 
 /// The clock state until the peers' clocks have been read.
@@ -78,7 +80,12 @@ pub(crate) struct ClockOffset {
 }
 
 impl NodeClock {
-    pub(crate) fn new(wall: Arc<dyn WallClock>, actor: ActorId, max_skew_ms: u64) -> Self {
+    pub(crate) fn new(
+        wall: Arc<dyn WallClock>,
+        actor: ActorId,
+        max_skew_ms: u64,
+        standstill: Arc<Standstill>,
+    ) -> Self {
         let began = Instant::now();
         let offset_ms = signed(wall.now_ms()) - signed(steady_ms(&*wall, began));
         Self {
@@ -93,6 +100,7 @@ impl NodeClock {
             snapshot_ms: AtomicU64::new(0),
             standing: AtomicU8::new(UNSETTLED),
             fault: Mutex::new(None),
+            standstill,
         }
     }
 
@@ -112,20 +120,26 @@ impl NodeClock {
         self.at_offset(&self.offset_ms)
     }
 
-    /// Returns the time up to which keys expire: the current time, or 0 until the peers' clocks have been
-    /// read.
+    /// Returns the time up to which keys expire: the current time, the start of a running script or
+    /// transaction, or 0 until the peers' clocks have been read.
     pub(crate) fn due_ms(&self) -> u64 {
-        if self.standing.load(Ordering::Acquire) == UNSETTLED { 0 } else { self.now_ms() }
+        if self.standing.load(Ordering::Acquire) == UNSETTLED {
+            0
+        } else {
+            self.standstill.limit(self.now_ms())
+        }
     }
 
     /// Returns a new stamp that is later than `above` and every stamp that this node has minted or observed.
     pub(crate) fn mint(&self, above: Option<Stamp>) -> Stamp {
-        self.mint_at(self.now_ms(), above)
+        let now_ms = self.now_ms();
+        self.minter.lock().mint(now_ms, above)
     }
 
     /// Like `mint`, for a caller that has just read the current time.
     pub(crate) fn mint_at(&self, now_ms: u64, above: Option<Stamp>) -> Stamp {
-        self.minter.lock().mint(now_ms, above)
+        // A script passes the time of its start, which may be seconds ago.
+        if self.standstill.is_active() { self.mint(above) } else { self.minter.lock().mint(now_ms, above) }
     }
 
     /// Returns a stamp that is earlier than any write that any node makes from now on, as far as the clock

@@ -38,7 +38,7 @@ fn clock(error_ms: i64) -> (Arc<Wall>, NodeClock) {
         error_ms: AtomicI64::new(error_ms),
         suspended_ms: AtomicU64::new(0),
     });
-    let clock = NodeClock::new(wall.clone(), ActorId::new(1), 500);
+    let clock = NodeClock::new(wall.clone(), ActorId::new(1), 500, Arc::default());
     (wall, clock)
 }
 
@@ -155,7 +155,7 @@ impl WallClock for Unaligned {
 fn time_does_not_step_back_while_the_wall_clock_is_left_alone() {
     for reading_us in [1, 30, 700, 2_100, 9_000] {
         let wall = Arc::new(Unaligned { elapsed_us: AtomicU64::new(0), reading_us });
-        let clock = NodeClock::new(wall.clone(), ActorId::new(1), 500);
+        let clock = NodeClock::new(wall.clone(), ActorId::new(1), 500, Arc::default());
         clock.settle();
         for _ in 0..2_000 {
             let before_ms = clock.now_ms();

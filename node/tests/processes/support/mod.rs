@@ -79,9 +79,10 @@ pub(crate) fn local(port: u16) -> SocketAddr {
 }
 
 /// Returns a `rumour` command that runs in `dir` with an empty environment, so that it reads no configuration
-/// by accident.
+/// by accident. `RUMOUR_TEST_BINARY` names another binary, to show that a test fails with an earlier release.
 pub(crate) fn rumour(dir: &Path, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rumour"));
+    let binary = std::env::var_os("RUMOUR_TEST_BINARY");
+    let mut command = Command::new(binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_rumour").into()));
     command.args(args).current_dir(dir).env_clear().stdin(Stdio::null());
     command
 }

@@ -35,7 +35,7 @@ impl Reply {
     }
 
     #[track_caller]
-    fn items(self) -> Vec<Reply> {
+    pub(crate) fn items(self) -> Vec<Reply> {
         match self {
             Self::Many(items) => items,
             other => panic!("no array: {other:?}"),

@@ -18,7 +18,7 @@ pub(crate) fn hincrby(
         let total = present.ok_or(CommandError::HashNotAnInteger)?.checked_add(by);
         let total = total.ok_or(CacheError::Overflow)?;
         key.check_room(element_bytes(field, 0))?;
-        key.map()?.add(field, rumour_crdt::Amount::Integer(by));
+        key.map()?.increment(field, rumour_crdt::Amount::Integer(by));
         Ok(total)
     })?;
     reply.integer(total);
@@ -41,7 +41,7 @@ pub(crate) fn hincrbyfloat(
             return Err(CacheError::NotFinite.into());
         }
         key.check_room(element_bytes(field, 0))?;
-        key.map()?.add(field, rumour_crdt::Amount::Float(by));
+        key.map()?.increment(field, rumour_crdt::Amount::Float(by));
         Ok(present(key, field).unwrap_or_default())
     })?;
     reply.bulk(total);
