@@ -14,6 +14,7 @@ mod cluster;
 mod compression;
 mod configuration;
 mod conflicts;
+mod deletes;
 mod demo;
 mod departure;
 mod disk;

@@ -64,6 +64,14 @@ impl Client {
         self.call(&words)
     }
 
+    /// Like `say`, for several commands in one pipeline.
+    #[track_caller]
+    pub(crate) fn say_all(&mut self, commands: &[impl AsRef<str>]) -> Vec<Reply> {
+        let request = |words: &str| encode(&Vec::from_iter(words.split(' ').map(str::as_bytes)));
+        self.send(&Vec::from_iter(commands.iter().flat_map(|words| request(words.as_ref()))));
+        commands.iter().map(|_| self.reply()).collect()
+    }
+
     #[track_caller]
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> Reply {
         self.send(&encode(args));

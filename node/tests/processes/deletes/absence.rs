@@ -1,0 +1,121 @@
+//! One of five nodes is away while keys are deleted, popped and expire, and while their tombstones are forced
+//! out.
+
+use std::time::Duration;
+
+use super::{QUORUM, REMOVAL_LIMIT, Step, check, client_with, figure, settled_cluster};
+use crate::slots::wait_settled;
+use crate::support::{Client, Node, PATIENCE, Reply, TempDir, wait_for};
+
+/// The number of keys with each prefix.
+const KEYS: u64 = 300;
+const RETURN_LIMIT: Duration = Duration::from_secs(90);
+
+/// Returns the steps for each key number, which replaces `#` in the commands.
+fn for_each_key(steps: &[(&str, Reply)]) -> Vec<Step> {
+    let of = |key: u64| {
+        steps.iter().map(move |(command, reply)| (command.replace('#', &key.to_string()), reply.clone()))
+    };
+    (0..KEYS).flat_map(of).collect()
+}
+
+fn writes_before() -> Vec<Step> {
+    for_each_key(&[
+        ("SET deleted:# old", Reply::ok()),
+        ("HSET expired:# field old", Reply::Number(1)),
+        ("RPUSH popped:# old", Reply::Number(1)),
+        ("SADD live:# kept removed", Reply::Number(2)),
+    ])
+}
+
+fn writes_meanwhile() -> Vec<Step> {
+    for_each_key(&[
+        ("DEL deleted:#", Reply::Number(1)),
+        ("PEXPIRE expired:# 1", Reply::Number(1)),
+        ("LPOP popped:#", Reply::bulk("old")),
+        ("SREM live:# removed", Reply::Number(1)),
+        ("SET new:# new", Reply::ok()),
+    ])
+}
+
+fn reads_after() -> Vec<Step> {
+    for_each_key(&[
+        ("GET deleted:#", Reply::Nil),
+        ("HGET expired:# field", Reply::Nil),
+        ("LLEN popped:#", Reply::Number(0)),
+        ("SMEMBERS live:#", Reply::Many(vec![Reply::bulk("kept")])),
+        ("GET new:#", Reply::bulk("new")),
+    ])
+}
+
+/// Creates and deletes keys with long names until every node has forced out its earlier tombstones.
+fn force_tombstones_out(nodes: &[Node]) {
+    let (mut client, mut fillers) = (client_with(&nodes[0], QUORUM), 0..);
+    wait_for("tombstones are forced out", REMOVAL_LIMIT, || {
+        let keys = Vec::from_iter(fillers.by_ref().take(100).map(|filler: u64| format!("{filler:01000}")));
+        // A full node may refuse these writes, which is not the subject here.
+        client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("SET {key} x"))));
+        client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("DEL {key}"))));
+        let forced = Vec::from_iter(nodes.iter().map(|node| figure(node, "/collection/forced")));
+        if forced.iter().all(|forced| *forced > 3 * KEYS) { Ok(()) } else { Err(format!("{forced:?}")) }
+    });
+}
+
+/// Repeats the reads until none is refused. A wrong reply fails the test.
+#[track_caller]
+fn check_answered_reads(client: &mut Client) {
+    let (commands, expected): (Vec<_>, Vec<_>) = reads_after().into_iter().unzip();
+    wait_for("all reads are answered", RETURN_LIMIT, || {
+        let replies = commands.iter().zip(client.say_all(&commands)).zip(&expected);
+        let (refused, wrong): (Vec<_>, Vec<_>) = replies
+            .filter(|((_, reply), expected)| reply != *expected)
+            .partition(|((_, reply), _)| matches!(reply, Reply::Error(_)));
+        assert!(wrong.is_empty(), "{} wrong replies, first {:?}", wrong.len(), wrong[0]);
+        refused.first().map_or(Ok(()), |refused| Err(format!("{refused:?}")))
+    });
+}
+
+fn nothing_returns_with_an_absent_node(moves_slots: bool) {
+    let dir = TempDir::new();
+    let nodes = settled_cluster(&dir, 5, |spec| {
+        spec.with("--max-memory", "4mb")
+            .with("--eviction", "noeviction")
+            .with("--rebalance-after", if moves_slots { "2s" } else { "1h" })
+    });
+    let (absent, present) = nodes.split_last().unwrap();
+    check(&mut client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL"), writes_before());
+    let mut clients = [absent, &nodes[1]].map(|node| client_with(node, QUORUM));
+
+    absent.signal("STOP");
+    for node in present {
+        node.wait_members(&["a healthy", "b healthy", "c healthy", "d healthy", "e down"], PATIENCE);
+    }
+    if moves_slots {
+        wait_settled(present);
+    }
+    check(&mut clients[1], writes_meanwhile());
+    force_tombstones_out(present);
+
+    absent.signal("CONT");
+    std::thread::scope(|scope| {
+        clients.iter_mut().for_each(|client| _ = scope.spawn(|| check_answered_reads(client)));
+    });
+    wait_settled(&nodes);
+    wait_for("only the live keys have copies, three each", RETURN_LIMIT, || {
+        let copies = Vec::from_iter(nodes.iter().map(|node| figure(node, "/keys")));
+        if copies.iter().sum::<u64>() == 3 * 2 * KEYS { Ok(()) } else { Err(format!("{copies:?}")) }
+    });
+    check_answered_reads(&mut client_with(absent, "RUMOUR.CONSISTENCY READ ALL WRITE ALL"));
+}
+
+#[test]
+#[ignore = "takes half a minute"]
+fn release_only_nothing_returns_with_a_node_that_kept_its_slots() {
+    nothing_returns_with_an_absent_node(false);
+}
+
+#[test]
+#[ignore = "takes half a minute"]
+fn release_only_nothing_returns_with_a_node_whose_slots_moved() {
+    nothing_returns_with_an_absent_node(true);
+}

@@ -1,0 +1,49 @@
+//! Jobs are added and deleted on nodes that never evict. Their tombstones must not fill the memory.
+
+use super::{Step, check, figure, settled_cluster};
+use crate::support::{Node, Reply, TempDir};
+
+const LIVE_PERCENT: u64 = 46;
+const PIPELINE: usize = 100;
+/// The tombstones of this many jobs would take more than the whole memory limit.
+const JOBS: usize = 50_000;
+
+fn add(job: usize) -> Step {
+    (format!("HSET job:{job} state waiting payload {job:0100}"), Reply::Number(2))
+}
+
+fn delete(job: usize) -> Step {
+    (format!("DEL job:{job}"), Reply::Number(1))
+}
+
+fn churn(count: usize) {
+    let dir = TempDir::new();
+    let nodes = settled_cluster(&dir, count, |spec| {
+        spec.with("--max-memory", "6mb").with("--eviction", "noeviction")
+    });
+    let mut clients = Vec::from_iter(nodes.iter().map(Node::client));
+    // A job is deleted through the node that added it, which is certain to have it.
+    let mut send = |first: usize, step: fn(usize) -> Step| {
+        check(&mut clients[first / PIPELINE % count], (first..first + PIPELINE).map(step));
+    };
+    let (live_bytes, mut live) = (figure(&nodes[0], "/memory/max_bytes") * LIVE_PERCENT / 100, 0);
+    while nodes.iter().all(|node| figure(node, "/memory/used_bytes") < live_bytes) {
+        send(live, add);
+        live += PIPELINE;
+    }
+    for oldest in (0..JOBS).step_by(PIPELINE) {
+        send(oldest + live, add);
+        send(oldest, delete);
+    }
+}
+
+#[test]
+fn deleted_jobs_do_not_fill_one_node() {
+    churn(1);
+}
+
+#[test]
+#[ignore = "takes half a minute"]
+fn release_only_deleted_jobs_do_not_fill_a_cluster() {
+    churn(3);
+}
