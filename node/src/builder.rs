@@ -158,8 +158,8 @@ impl NodeBuilder {
 
     /// Sets how long slots that lost a majority of their owners refuse quorum operations, before the cluster
     /// gives up on writes that only those owners may hold. Must be at least two minutes; `None` waits for the
-    /// owners or for `rumour forget`. Use the same value on all nodes; if they
-    /// differ, the longest applies. Default five minutes.
+    /// owners or for `rumour forget`. Tombstones wait as long for an unreachable member. Use the same value on
+    /// all nodes; if they differ, the longest applies. Default five minutes.
     pub fn accept_loss_after(mut self, time: Option<Duration>) -> Self {
         self.accept_loss_after = Some(time.unwrap_or(Duration::MAX));
         self

@@ -92,8 +92,8 @@ pub struct Tuning {
     pub outbox_keys_limit: usize,
     /// Maximum number of tombstones (records of deleted and expired keys) kept while a member has not
     /// acknowledged them. Each uses about 130 bytes plus its key, and together they use at most a quarter of
-    /// the memory limit. Beyond the limit the oldest are removed, and a member that was away at the time
-    /// drops the deleted keys when it returns. Default 1,000,000.
+    /// the memory limit. Beyond the limit they are removed without the unreachable members, which drop the
+    /// deleted keys when they return. Default 1,000,000.
     pub tombstones_limit: usize,
     /// Maximum in-memory size of a key and its value that is sent in one message; from 1 byte to 12 MiB.
     /// Larger entries are sent in parts. Only tests need to lower it. Default 9 MiB.

@@ -60,6 +60,8 @@ pub const MESSAGES: &[Recode] = [
     rpc::<sync::Settlement>(),
     rpc::<sync::Purge>(),
     rpc::<eviction::Confirm>(),
+    rpc::<crate::replica::removal::DeliveryRequest>(),
+    rpc::<crate::services::removal::MergedRequest>(),
     rpc::<eviction::Hints>(),
     rpc::<eviction::HotKeysRequest>(),
     rpc::<locks::RaftRequest>(),

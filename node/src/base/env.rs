@@ -50,7 +50,7 @@ impl WallClock for SystemClock {
 pub enum Removal {
     /// The record was deleted or expired, and every owner knows that.
     Collected,
-    /// The record was deleted or expired, and there were too many tombstones.
+    /// The record was deleted or expired, and some member may not know that.
     Forced,
     /// A peer that had already removed the record reported it as deleted or expired.
     Gone,
@@ -66,6 +66,8 @@ pub trait Observer: Send + Sync + 'static {
     fn minted(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, after: &Entry);
     /// An entry from another node was merged.
     fn merged(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, incoming: &Entry, after: &Entry);
+    /// Parts of an entry from another node had been removed here before, so that only `kept` is merged.
+    fn fenced(&self, _node: &NodeId, _key: &[u8], _sent: &Entry, _kept: &Entry) {}
     /// An entry was invalidated. `before` is the stored entry, or `None` if the entry has just arrived from
     /// another node.
     fn invalidated(&self, _node: &NodeId, _key: &[u8], _before: Option<&Entry>, _after: &Entry) {}

@@ -145,7 +145,7 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            if let Some(backlog) = self.engine.disk_backlog() {
+            if let Some(backlog) = self.engine.write_backlog() {
                 backlog.await;
             }
             let basis = self.engine.basis(&[], self.tags?, [], None)?;

@@ -383,7 +383,7 @@ impl<'a> IntoFuture for SetRequest<'a> {
         let expiry = ends_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
         let options = SetOptions { expiry, condition: self.condition };
         Box::pin(async move {
-            if let Some(backlog) = self.engine.disk_backlog() {
+            if let Some(backlog) = self.engine.write_backlog() {
                 backlog.await;
             }
             let levels = self.engine.levels();
@@ -470,6 +470,9 @@ async fn grow<R>(
     wanted: Kind,
     change: impl FnOnce(&mut Writer<'_>) -> Result<R, CacheError>,
 ) -> Result<R, CacheError> {
+    if let Some(backlog) = engine.write_backlog() {
+        backlog.await;
+    }
     engine.check_memory()?;
     write(engine, key, wanted, change).await
 }

@@ -154,6 +154,10 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         collection.collected_again,
         collection.gone
     )?;
+    if status.tombstones > 0 && !collection.waiting_for.is_empty() {
+        let members = Vec::from_iter(collection.waiting_for.iter().map(ToString::to_string)).join(", ");
+        say!("tombstone removal waits for {members}; {} are kept until they return", collection.kept)?;
+    }
     match (&status.clock.fault, status.clock.off_ms) {
         (Some(fault), _) => say!("clock: {fault}")?,
         (None, Some(off_ms)) => {

@@ -9,4 +9,5 @@ pub(crate) mod configuration;
 pub(crate) mod membership;
 pub(crate) mod placement;
 pub(crate) mod slot;
+pub(crate) mod slot_runs;
 pub(crate) mod slot_set;

@@ -1,7 +1,10 @@
 //! The node's status, readiness checks and write admission.
 
+use std::time::Duration;
+
 use futures_util::future::BoxFuture;
 use rumour_transport::NodeId;
+use tokio::time::Instant;
 
 use super::Engine;
 use crate::cluster::configuration::{ClusterConfig, ConfigurationChange};
@@ -11,10 +14,13 @@ use crate::report::events::{Events, RememberedEvent};
 use crate::report::status::{MemoryStatus, Status};
 use crate::store::EvictionStatus;
 
+/// The longest that one write waits for tombstones to be removed.
+const REMOVAL_WAIT: Duration = Duration::from_secs(1);
+
 impl Engine {
     /// Makes the cluster forget a member that is down and will not return. The member is removed from the
-    /// configuration immediately, even if it would be needed for a majority, and tombstones are collected
-    /// without it. All reachable members are notified. If the member does return, it stops once it learns
+    /// configuration immediately, even if it would be needed for a majority, and no tombstone waits
+    /// for it. All reachable members are notified. If the member does return, it stops once it learns
     /// that it was forgotten, but its old data may reappear.
     ///
     /// # Errors
@@ -177,10 +183,25 @@ impl Engine {
         self.inner.clock.check().inspect_err(|_| self.inner.counters.refused_clock.add(1))
     }
 
-    /// Returns a future that writers should await while memory evicts faster than the disk writes.
+    /// Returns a future that writers should await while memory evicts faster than the disk writes, or while tombstones
+    /// hold the store above its limit.
     #[inline]
-    pub(crate) fn disk_backlog(&self) -> Option<BoxFuture<'_, ()>> {
+    pub(crate) fn write_backlog(&self) -> Option<BoxFuture<'_, ()>> {
+        if self.awaits_removal() {
+            return Some(Box::pin(async {
+                let deadline = Instant::now() + REMOVAL_WAIT;
+                while self.awaits_removal() && Instant::now() < deadline {
+                    self.inner.await_removal(deadline).await;
+                }
+            }));
+        }
         self.inner.store.disk().filter(|disk| disk.is_behind()).map(|disk| Box::pin(disk.catch_up()) as _)
+    }
+
+    /// Returns whether the store is above its limit only until tombstones are removed.
+    #[inline]
+    pub(crate) fn awaits_removal(&self) -> bool {
+        self.inner.store.awaits_removal()
     }
 
     /// Returns statistics on debts, purges and repairs.

@@ -6,6 +6,7 @@ use rumour_crdt::Entry;
 use super::{Engine, View, Writer};
 use crate::error::CacheError;
 use crate::replica::outbox::Change;
+use crate::replica::watermarks::Transfer;
 use crate::store::Held;
 
 /// The maximum number of attempts to make a change on a copy while other writers modify the key.
@@ -20,6 +21,8 @@ pub(crate) struct Built {
     before: Option<Entry>,
     after: Option<Entry>,
     change: Option<Change>,
+    /// The change has its stamps, but reaches the peers only once it is committed.
+    _pending: Transfer,
 }
 
 impl Engine {
@@ -90,18 +93,19 @@ impl Engine {
         self.check_key(key)?;
         let (store, now_ms) = (&self.inner.store, self.now_ms());
         let rules = self.inner.namespaces.now().key_rules(key);
+        let _pending = Transfer::begin(&self.inner.watermarks, tokio::time::Instant::now());
         let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
         let mut after = before.clone();
         let mut writer = Writer::new((key, &mut after), &self.inner.clock, store, rules, now_ms, lacks);
         let reply = write(&mut writer);
         let change = writer.finish();
-        Ok((reply, Built { before, after, change }))
+        Ok((reply, Built { before, after, change, _pending }))
     }
 
     /// Applies a [built](Self::build) change unless the key has changed since. Returns whether it was
     /// applied.
     pub(crate) fn commit_built(&self, key: &[u8], built: Built) -> bool {
-        let Built { before, mut after, change } = built;
+        let Built { before, mut after, change, _pending } = built;
         let store = &self.inner.store;
         let changing = store.changing(key);
         let is_current = store.modify(key, self.now_ms(), |present, _| {

@@ -71,6 +71,10 @@ pub(crate) fn matching(pattern: Bytes) -> Result<Scope, CacheError> {
     Ok(Scope::Pattern(pattern))
 }
 
+/// How long an invalidation by prefix or pattern waits for earlier ones to retire. That takes longer than a moment
+/// only while a member is about to count as down, or during a slow load or snapshot.
+const ROOM_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+
 impl Engine {
     /// Hides the values in `scope` that were written before this call. With `soft`, they may still be served
     /// as stale values to callers that wait for a reload.
@@ -89,6 +93,10 @@ impl Engine {
              in a minute"
                 .to_owned(),
         };
+        let deadline = tokio::time::Instant::now() + ROOM_TIMEOUT;
+        while invalidations.check_room(&scope).is_err() && tokio::time::Instant::now() < deadline {
+            self.inner.await_removal(deadline).await;
+        }
         invalidations.check_room(&scope).map_err(is_full)?;
         // The scope may span several namespaces.
         let level = self.levels.write.unwrap_or_else(|| self.inner.namespaces.now().strictest_write());

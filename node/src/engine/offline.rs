@@ -1,6 +1,5 @@
 //! Engines without a network, for commands on strong keys and for tests.
 
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -27,6 +26,7 @@ use crate::consensus::StrongPrefixes;
 use crate::peers::Peers;
 use crate::replica::clock::NodeClock;
 use crate::replica::outbox::Fanout;
+use crate::replica::removal::Removals;
 use crate::replica::watermarks::Watermarks;
 use crate::replica::{Phase, Replica, StatusSource};
 use crate::report::conflicts::ConflictLog;
@@ -119,7 +119,7 @@ pub(super) fn offline_replica(
         signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster),
         slot_state: RankedMutex::new(SlotState::everything()),
-        complete_since: AtomicU64::new(0),
+        removals: Removals::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
         progress_changed: tokio::sync::Notify::new(),

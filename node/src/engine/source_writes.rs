@@ -84,6 +84,7 @@ impl Engine {
             return Err(CacheError::SourceBehind { namespace: source.namespace.clone() });
         }
         for (key, value) in changes {
+            let _open = self.inner.store.open_writes().begin();
             // The clock has already observed every stamp that is stored here.
             let stamp = self.inner.clock.mint(None);
             // Write the journal entry first. A value that reached an owner without it would never be written
@@ -116,6 +117,7 @@ impl Engine {
         for (key, value) in changes.iter().cloned() {
             // This mark replaces that of another writer, whose statement may still be running.
             others_until.push(self.inner.journal_of(&key).and_then(|mark| mark.expiry().at_ms).unwrap_or(0));
+            let _open = self.inner.store.open_writes().begin();
             let stamp = self.inner.clock.mint(None);
             self.write_journal(&key, &journal::mark(until_ms, stamp));
             self.put_at(&key, None, None, stamp);
@@ -127,6 +129,7 @@ impl Engine {
         for ((SourceWrite { key, stamp, .. }, result), others_ms) in
             writes.iter().zip(&results).zip(others_until)
         {
+            let _open = self.inner.store.open_writes().begin();
             match result {
                 // The write may still take effect. Set a new mark that runs from now, because the call may
                 // have started late and the mark replaces those of other writers.
@@ -220,6 +223,7 @@ impl Engine {
     /// Notifies the owners that the source has applied the write in `entry`, and that no other write changes
     /// the source after `settled_ms`.
     pub(crate) fn close_journal(&self, key: &[u8], mut entry: Entry, settled_ms: u64) {
+        let _open = self.inner.store.open_writes().begin();
         let stamp = self.inner.clock.mint(Some(entry.newest()));
         entry.set_expiry(Some(stamp.time.millis().max(settled_ms)), stamp);
         entry.expire(stamp.time.millis());

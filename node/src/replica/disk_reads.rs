@@ -106,7 +106,7 @@ impl Replica {
             return None;
         };
         let bytes = key.len() + entry.heap_bytes();
-        self.store.apply(&key, entry, self.clock.due_ms(), Delivery::FromDisk(hidden), |_| false);
+        self.store.apply(&key, entry, self.clock.due_ms(), Delivery::FromDisk(hidden), |_, _| false);
         self.on_journal_change(&key);
         Some(bytes)
     }

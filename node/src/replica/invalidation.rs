@@ -19,8 +19,9 @@ impl Replica {
             // This node dropped these invalidations once all owners had received them. Applying them again
             // must not hide data created since.
             let watermarks = self.watermarks.lock();
-            invalidations.retain(|one| !watermarks.is_collected(&Entry::tombstone(one.stamp, None)));
+            invalidations.retain(|one| !watermarks.is_collected(&Entry::tombstone(one.stamp, None), false));
         }
+        invalidations.retain(|one| !self.store.invalidations().has_retired(one));
         if self.record_invalidations(&invalidations) {
             self.invalidated.notify_waiters();
         }
@@ -41,7 +42,7 @@ impl Replica {
         {
             let mut unswept = self.unswept.lock();
             // Until the sweep is done, this node must not report that it has seen the deletions.
-            let hold = Transfer::begin(&self.watermarks, Instant::now());
+            let hold = Transfer::begin_sweep(&self.watermarks, Instant::now());
             if self.store.invalidations().note(invalidations.iter().cloned(), self.clock.send_time()) == 0 {
                 return false;
             }
@@ -56,7 +57,7 @@ impl Replica {
     }
 
     /// Starts a sweep of the store. Returns the number of the last invalidation to sweep, and a guard that
-    /// delays tombstone collection until the sweep is done. Returns `None` if there is nothing to sweep.
+    /// holds back the agreed watermark until the sweep is done. Returns `None` if there is nothing to sweep.
     pub(crate) fn begin_sweep(&self) -> Option<(u64, Option<Transfer>)> {
         let (mut unswept, invalidations) = (self.unswept.lock(), self.store.invalidations());
         invalidations.pending().map(|number| (number, unswept.take()))

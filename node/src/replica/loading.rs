@@ -137,6 +137,7 @@ impl Replica {
             match shown.flatten() {
                 Some(outcome) => Err(Turn::Ended(outcome)),
                 None => {
+                    let _open = self.store.open_writes().begin();
                     let (after, stamp) = (newest.max(known.write), self.clock.mint_lower_bound());
                     let early_ms = (after.time.millis() + 1).saturating_sub(stamp.time.millis());
                     if stamp <= after && early_ms <= LOAD_DELAY_MS_MAX {

@@ -15,6 +15,7 @@ mod options;
 pub(crate) mod outbox;
 mod phase;
 mod placement;
+pub(crate) mod removal;
 mod snapshots;
 mod state;
 mod status;

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
-use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Hlc, Merged};
+use rumour_crdt::{Hlc, Merged};
 use rumour_transport::NodeId;
 
 use super::Replica;
 use crate::caching::tracked_keys::Cause;
+use crate::cluster::placement::Configuration;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::outbox::{Change, Priority};
@@ -65,7 +65,9 @@ impl Replica {
         if self.fanout.route(&self.node, routes) {
             self.note_undelivered();
         }
+        let lineage = self.cluster.lock().configuration().map(Configuration::lineage);
         if new == *slot_state {
+            self.follow_slots(lineage, &new.holds);
             return;
         }
         let gained = &new.holds & &!&slot_state.holds;
@@ -75,13 +77,9 @@ impl Replica {
             // This node has seen none of the other owners' data for these slots.
             self.watermarks.lock().reset_progress();
         }
-        if !(&new.serves & &!&slot_state.serves).is_empty() {
-            // Older entries came with the slots, so their earlier absence here does not mean that they were
-            // removed.
-            self.complete_since.fetch_max(self.clock.send_time().bits(), Relaxed);
-        }
         let given_up = &slot_state.holds & &!&new.holds;
         self.store.hold(&new.holds, &new.serves);
+        self.follow_slots(lineage, &new.holds);
         // This node receives no more changes for the slots that it has given up.
         self.tracked.all_changed(self.reason(Cause::Unknown));
         self.stale.retain(|key| self.store.serves(key));
@@ -107,12 +105,6 @@ impl Replica {
             let cluster = self.cluster.lock();
             cluster.is_partial() && !cluster.is_held_by(slot_of(key), writer.get())
         })
-    }
-
-    /// Returns whether this node held an entry before, and removed it once all owners knew that it was dead.
-    pub(crate) fn was_collected(&self, entry: &Entry) -> bool {
-        let since = Hlc::from_bits(self.complete_since.load(Relaxed));
-        (!entry.is_visible() || entry.newest().time > since) && self.watermarks.lock().is_collected(entry)
     }
 
     /// Returns the time on this node's clock up to which the owners have received all of its foreign copies.
@@ -209,6 +201,13 @@ impl Replica {
         self.fanout.is_in_transit(key, self.store.spared_limit())
             || !self.store.holds_all()
                 && (is_unsent() || self.store.is_foreign(key) && self.fanout.holds(key))
+    }
+
+    /// Returns whether every connected owner of a foreign key, and at least one, has this node's state of it. Does not
+    /// block, and returns `false` if it cannot take a lock.
+    pub(super) fn is_delivered(&self, key: &[u8]) -> bool {
+        self.fanout.waits_only_for_absent(key)
+            && self.departing.try_lock().is_some_and(|departing| !departing.unsent.contains(key))
     }
 
     /// Returns whether an owner may lack this node's state of a key.
@@ -309,7 +308,7 @@ mod tests {
 
     use super::*;
     use crate::cluster::configuration::Standing;
-    use crate::cluster::placement::{Configuration, Lineage, Owners, Replicas, RingEpoch, Share};
+    use crate::cluster::placement::{Lineage, Owners, Replicas, RingEpoch, Share};
     use crate::engine::testing::{engine_at, engine_within};
     use crate::engine::{Engine, PinGuard, SetOptions};
     use crate::services::replication::testing::carry;

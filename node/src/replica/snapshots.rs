@@ -1,5 +1,7 @@
 //! Merges the parts of a snapshot into the store.
 
+use rumour_crdt::VersionVector;
+
 use super::Replica;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
@@ -13,6 +15,9 @@ impl Replica {
         self.apply_local_invalidations(&part.invalidations);
         let invalidations = self.store.invalidations();
         invalidations.note_folded(part.folded_tags, self.clock.send_time());
+        let mut writers = VersionVector::new();
+        part.entries.iter().flat_map(|(_, entry)| entry.dots()).for_each(|dot| writers.insert(dot));
+        self.sight(writers.iter());
         for (key, mut entry) in part.entries.into_iter().filter(|(key, _)| slots.contains(slot_of(key))) {
             // The store checks incoming entries only against individual tags, not folded ones.
             if invalidations.hides_incoming(&key, entry.stamp(), entry.tags()) == Some(Hidden::ByTag) {

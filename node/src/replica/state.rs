@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,7 +29,8 @@ use crate::cluster::membership::MemberState;
 use crate::consensus::StrongPrefixes;
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
-use crate::replica::outbox::Fanout;
+use crate::replica::outbox::{Change, Fanout, Priority};
+use crate::replica::removal::Removals;
 use crate::replica::watermarks::{Transfer, Watermarks};
 use crate::report::conflicts::ConflictLog;
 use crate::report::events::EventLog;
@@ -55,7 +56,7 @@ pub(crate) struct Replica {
     pub(crate) event_log: EventLog,
     /// Notified when a new invalidation is recorded.
     pub(crate) invalidated: Notify,
-    /// A guard that delays tombstone collection until the store has been swept of invalidated entries.
+    /// A guard that holds back the agreed watermark until the store has been swept of invalidated entries.
     pub(crate) unswept: RankedMutex<Option<Transfer>>,
     /// May be locked under a shard's lock. Do not lock a shard while holding this lock.
     pub(crate) watermarks: Arc<RankedMutex<Watermarks>>,
@@ -85,8 +86,7 @@ pub(crate) struct Replica {
     /// The slots that this node holds, as applied to its store and queues. Lock it before the cluster
     /// configuration and the watermarks.
     pub(crate) slot_state: RankedMutex<SlotState>,
-    /// The last time at which this node obtained the complete data of a slot, as the bits of its clock.
-    pub(crate) complete_since: AtomicU64,
+    pub(crate) removals: Removals,
     pub(crate) departing: RankedMutex<Departing>,
     /// Only the store's peer state may be locked under this lock.
     pub(crate) filling: RankedMutex<Filling>,
@@ -118,10 +118,9 @@ impl Replica {
     /// Like `apply`, for an entry that the clock has already [observed](NodeClock::observe). The caller
     /// supplies the [time](NodeClock::due_ms).
     pub(crate) fn apply_observed(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Delivery) -> Applied {
-        let is_collected = |incoming: &Entry| self.was_collected(incoming);
         if let Some(subject) = journal::subject_of(key) {
             self.check_writable(subject, &entry);
-            let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
+            let applied = self.merge(key, entry, due_ms, brought);
             self.on_journal_change(subject);
             return applied;
         }
@@ -130,7 +129,7 @@ impl Replica {
         // A large fetched copy arrives by replication.
         let is_fetched =
             self.store.is_foreign(key) && (matches!(brought, Delivery::AsHeld) || self.store.is_pinned(key));
-        let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
+        let applied = self.merge(key, entry, due_ms, brought);
         // Update the stale values even if the merge changed nothing, as happens for a delete that is older
         // than a soft invalidation.
         if let Some(newest) = newest.filter(|_| is_loaded) {
@@ -147,9 +146,28 @@ impl Replica {
                 self.conflicts.record(key, merged);
             }
             Applied::Collected(_) => self.counters.collected_again.add(1),
-            Applied::Merged(_) | Applied::Flushed | Applied::Discarded | Applied::NeedsWhole => {}
+            Applied::Merged(_)
+            | Applied::Fenced(_)
+            | Applied::Flushed
+            | Applied::Discarded
+            | Applied::NeedsWhole => {}
         }
         applied
+    }
+
+    /// Merges an entry into the store, and replicates the removal of its dead parts. Never returns
+    /// [`Applied::Fenced`].
+    #[inline]
+    fn merge(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Delivery) -> Applied {
+        let is_collected = |dead: &Entry, is_merged| self.watermarks.lock().is_collected(dead, is_merged);
+        match self.store.apply(key, entry, due_ms, brought, is_collected) {
+            Applied::Fenced(merged) => {
+                self.counters.collected_again.add(1);
+                self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None);
+                Applied::Merged(merged)
+            }
+            applied => applied,
+        }
     }
 
     /// Returns the memory statistics.

@@ -147,13 +147,15 @@ fn configuration(replica: &Replica) -> Option<ConfigurationStatus> {
 }
 
 fn collection(replica: &Replica) -> CollectionStatus {
-    let (counters, watermarks) = (&replica.counters, replica.watermarks.lock());
+    let (counters, (agreed, waiting_for)) = (&replica.counters, replica.removal_status());
+    let forced_ms = replica.watermarks.lock().forced().millis();
     CollectionStatus {
-        agreed_ms: watermarks.agreed().millis(),
-        waiting_for: watermarks.waiting_for(),
+        agreed_ms: agreed.millis(),
+        waiting_for,
+        kept: replica.store.kept_tombstones() as u64,
         collected: counters.collected.get(),
         forced: counters.collected_forced.get(),
-        forced_ms: watermarks.forced().millis(),
+        forced_ms,
         collected_again: counters.collected_again.get(),
         gone: counters.removed_gone.get(),
         invalidations: replica.store.invalidations().len() as u64,

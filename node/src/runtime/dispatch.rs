@@ -15,6 +15,7 @@ use crate::caching::subscriptions::Poll;
 use crate::cluster::agreement;
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standing};
 use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
+use crate::replica::removal::DeliveryRequest;
 use crate::services::Services;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
@@ -23,6 +24,7 @@ use crate::services::locks::{GroupRequest, RaftRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest};
+use crate::services::removal::MergedRequest;
 use crate::services::routing::{
     Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
 };
@@ -53,6 +55,7 @@ impl Runtime {
             locks,
             rate_limits,
             routing,
+            removal,
             pubsub,
             scripts,
             ..
@@ -81,6 +84,8 @@ impl Runtime {
             Settlement::KIND => request.serve::<Settlement>(sync).await,
             <Purge>::KIND => request.serve::<Purge>(sync).await,
             Confirm::KIND => request.serve::<Confirm>(eviction).await,
+            DeliveryRequest::KIND => request.serve::<DeliveryRequest>(removal).await,
+            MergedRequest::KIND => request.serve::<MergedRequest>(removal).await,
             Hints::KIND => request.serve::<Hints>(eviction).await,
             HotKeysRequest::KIND => request.serve::<HotKeysRequest>(eviction).await,
             RaftRequest::KIND => request.serve::<RaftRequest>(locks).await,

@@ -87,7 +87,7 @@ impl Runtime {
             let (mut looked, mut pause_at) = (0, RECORDS_PER_PAUSE);
             while looked < RECORDS_PER_TICK {
                 let now_ms = self.replica.clock.due_ms();
-                let agreed_ms = self.replica.watermarks.lock().agreed().millis();
+                let agreed_ms = self.replica.removable_until().millis();
                 let looked_now =
                     self.replica.store.expire_some(&mut cursor, RECORDS_PER_LOCK, now_ms, agreed_ms);
                 if cursor.is_at_start() {

@@ -86,8 +86,6 @@ pub(crate) struct Runtime {
     /// Answers queries from peers. Created on the first query.
     #[cfg(feature = "redis")]
     answerer: OnceLock<crate::redis::QueryExecutor>,
-    /// Whether each seed has been reached since the start.
-    seeds_reached: Mutex<Vec<bool>>,
     snapshots: Option<snapshots::Snapshots>,
     events: broadcast::Sender<Event>,
     outcome: watch::Sender<Outcome>,

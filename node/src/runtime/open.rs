@@ -1,7 +1,7 @@
 //! Starting a node: identity, socket, gossip, tasks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ use crate::peers::{Jobs, Peers};
 use crate::replica::clock::NodeClock;
 use crate::replica::handed_keys::HandedKeys;
 use crate::replica::outbox::Fanout;
+use crate::replica::removal::Removals;
 use crate::replica::watermarks::Watermarks;
 use crate::replica::{Near, Phase, Replica, StatusSource};
 use crate::report::conflicts::ConflictLog;
@@ -91,7 +92,6 @@ impl Runtime {
             replica,
             services: Services::new(peers.clone(), sync_kicks, &config.tuning),
             peers,
-            seeds_reached: Mutex::new(vec![false; seeds.len()]),
             seeds,
             transport,
             certificate: Mutex::new(expiry),
@@ -220,7 +220,7 @@ fn replica(
         signals: KeySignals::default(),
         cluster: RankedMutex::new(cluster(config, incarnation)),
         slot_state: RankedMutex::new(SlotState::everything()),
-        complete_since: AtomicU64::new(0),
+        removals: Removals::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
         progress_changed: Notify::new(),

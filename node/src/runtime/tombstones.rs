@@ -1,55 +1,133 @@
-//! Collects tombstones and keeps the watermarks' set of owners up to date.
+//! Runs the rounds that remove tombstones, and keeps the watermarks' set of owners up to date.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rumour_crdt::ActorId;
-use rumour_transport::NodeId;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::{NodeId, Peer};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Runtime;
 use crate::base::worker;
+use crate::peers::{Rpc, actor_of};
+use crate::replica::removal::{DeliveryRequest, Members, Round};
 use crate::report::events::Event;
-use crate::services::sync::Forced;
+use crate::store::Pressure;
 
-/// Time between two rounds of tombstone collection.
-const COLLECT_TICK: Duration = Duration::from_millis(500);
+/// The time between two rounds: usually, when tombstones may soon need their room, and when they do.
+const TICK: Duration = Duration::from_millis(500);
+const RISING_TICK: Duration = Duration::from_millis(100);
+const PRESSED_TICK: Duration = Duration::from_millis(5);
+/// Minimum time after a sync session with a peer before removal requests another.
+const SESSION_PAUSE: Duration = Duration::from_secs(2);
+/// Minimum time between two events about removal without the same members.
+const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Runtime {
     pub(super) async fn collect_loop(self: Arc<Self>) {
         self.start_decided().await;
-        let mut tick = interval(COLLECT_TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut synced, mut reported) = (BTreeMap::new(), None);
+        let (mut floor, mut pause) = (Hlc::ZERO, PRESSED_TICK);
         loop {
-            tick.tick().await;
-            if self.all_seeds_reached() {
-                self.replica.watermarks.lock().acquainted();
+            let peers = self.peers.track_owners();
+            let round = self.replica.begin_round(
+                &self.removal_members(&peers),
+                self.tuning.tombstones_limit,
+                Instant::now(),
+            );
+            self.services.removal.ask(&peers, round.is_waiting);
+            if round.needs_repairs {
+                self.repair_for_removal(&peers, round.pressure, &mut synced);
             }
-            while self.replica.collect(Instant::now()) {
-                worker::yield_between_steps().await;
+            let forced = self.finish_round(&round).await;
+            self.report_forced(forced, &mut reported);
+            // Rounds slow down while a member or a transfer holds the floor back.
+            let is_stuck = std::mem::replace(&mut floor, round.floor) >= round.floor;
+            pause = if is_stuck && round.pressure >= Pressure::High {
+                (pause * 3 / 2).min(RISING_TICK)
+            } else {
+                PRESSED_TICK
+            };
+            sleep(pause).await;
+            let tick = match round.pressure {
+                Pressure::Low => TICK,
+                Pressure::Rising => RISING_TICK,
+                Pressure::High | Pressure::Overfull => continue,
+            };
+            let _ = timeout(tick - pause, self.replica.removals.wanted.notified()).await;
+        }
+    }
+
+    fn removal_members(&self, peers: &[Peer]) -> Members {
+        Members {
+            connected: peers
+                .iter()
+                .map(|peer| (actor_of(peer), self.services.invalidation.acked_by(peer)))
+                .collect(),
+            has_version_3: !peers.iter().all(DeliveryRequest::is_supported_by),
+        }
+    }
+
+    /// Removes the records that a round lets go. Returns how many went without some members.
+    async fn finish_round(&self, round: &Round) -> u64 {
+        let mut forced = 0;
+        loop {
+            let collected = self.replica.continue_round(round);
+            forced += collected.forced;
+            if collected.is_complete {
+                break;
             }
-            let agreed = self.replica.watermarks.lock().agreed();
-            self.replica.store.invalidations().forget(agreed, self.replica.clock.send_time());
-            if let Some(Forced { records, floor }) = self.replica.force_collect(self.tuning.tombstones_limit)
-            {
-                let waiting_for = self.replica.watermarks.lock().waiting_for();
-                tracing::warn!(
-                    records,
-                    until_ms = floor.millis(),
-                    ?waiting_for,
-                    "too many tombstones: dropped the oldest before all members had received them"
-                );
-                self.emit(Event::TombstonesForcedOut { records, waiting_for });
+            worker::yield_between_steps().await;
+        }
+        self.replica.store.evict_dead_beyond(self.tuning.tombstones_limit);
+        self.replica.removals.ended.notify_waiters();
+        forced
+    }
+
+    /// Starts sync sessions with the owners that may lack something that is not queued for them.
+    fn repair_for_removal(
+        &self,
+        peers: &[Peer],
+        pressure: Pressure,
+        synced: &mut BTreeMap<ActorId, Instant>,
+    ) {
+        let (replica, now) = (&self.replica, Instant::now());
+        synced.retain(|_, at| now - *at < SESSION_PAUSE);
+        // A session also brings the peer's merged writes, which may release the records that were kept.
+        let has_kept = pressure == Pressure::Overfull;
+        for peer in
+            peers.iter().filter(|peer| replica.phase.is_serving() && DeliveryRequest::is_supported_by(peer))
+        {
+            let (node, owner) = (peer.node(), actor_of(peer));
+            // Sync would send the queued keys again.
+            let is_ready = pressure >= Pressure::High || !replica.fanout.has_backlog(node);
+            let is_needed = has_kept || replica.needs_repair(owner) || !replica.fanout.is_all_queued(node);
+            if self.services.sync.is_syncing(node) {
+                synced.entry(owner).and_modify(|at| *at = now);
+            } else if is_needed && is_ready && !synced.contains_key(&owner) {
+                synced.insert(owner, now);
+                self.services.sync.request_sync(node);
             }
         }
     }
 
-    /// Returns whether every seed has been reached since the start. An unreached seed may lead to owners that
-    /// this node does not know.
-    fn all_seeds_reached(&self) -> bool {
-        let mut met = self.seeds_reached.lock();
-        self.seeds.iter().zip(met.iter_mut()).for_each(|(seed, met)| *met |= self.is_reached(seed));
-        met.iter().all(|met| *met)
+    fn report_forced(&self, records: u64, reported: &mut Option<(Instant, Vec<NodeId>)>) {
+        if records == 0 {
+            return;
+        }
+        let (_, waiting_for) = self.replica.removal_status();
+        if reported
+            .as_ref()
+            .is_none_or(|(at, members)| at.elapsed() >= EVENT_INTERVAL || *members != waiting_for)
+        {
+            tracing::warn!(records, ?waiting_for, "removing tombstones without waiting for all members");
+            *reported = Some((Instant::now(), waiting_for.clone()));
+            self.emit(Event::TombstonesForcedOut {
+                records: usize::try_from(records).unwrap_or(usize::MAX),
+                waiting_for,
+            });
+        }
     }
 
     /// Records that a member is reachable. It counts as an owner of the data that it receives.

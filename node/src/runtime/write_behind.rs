@@ -228,7 +228,9 @@ impl Runtime {
         loop {
             // All owners have seen the deletes up to `agreed`. Loading an earlier snapshot would bring back
             // older writes, so the latest snapshot also bounds the purge.
-            let agreed = self.replica.watermarks.lock().agreed();
+            // A node that has not found its cluster yet agrees only with itself.
+            let is_established = self.replica.cluster.lock().is_established();
+            let agreed = if is_established { self.replica.watermarks.lock().agreed() } else { Hlc::ZERO };
             let saved = self
                 .snapshots
                 .as_ref()

@@ -79,7 +79,8 @@ impl InvalidationService {
 
     /// Sends the invalidations to the sender of a request, before it is given entries that they may hide.
     pub(super) async fn send_before_reply(&self, from: &PeerInfo) -> Result<(), RequestRefused> {
-        if !self.replica.store.invalidations().has_any() {
+        let is_behind = self.replica.has_left_behind(rumour_crdt::ActorId::new(from.incarnation));
+        if !self.replica.store.invalidations().has_any() && !is_behind {
             return Ok(());
         }
         self.send_all(&self.peers.sender(from).map_err(unavailable)?).await.map_err(unavailable)
@@ -149,12 +150,16 @@ impl InvalidationService {
         self.replica.store.invalidations().has_any() && self.acked_by(peer) < number
     }
 
-    fn acked_by(&self, peer: &Peer) -> u64 {
+    /// Returns the number of the last invalidation that a peer has acknowledged.
+    pub(crate) fn acked_by(&self, peer: &Peer) -> u64 {
         self.told.lock().get(&peer.info().incarnation).map_or(0, |(number, _)| *number)
     }
 
     /// Sends a peer every invalidation that this node had at the call. Waiting for later ones too might never end.
     pub(crate) async fn send_all(&self, peer: &Peer) -> Result<(), PeerError> {
+        if self.replica.has_left_behind(crate::peers::actor_of(peer)) {
+            self.replica.apply_local_invalidations(&self.replica.store.invalidations().take_owed());
+        }
         let (incarnation, last) = (peer.info().incarnation, self.replica.store.invalidations().last());
         let is_new = !self.told.lock().contains_key(&incarnation);
         let mut floors = if is_new { self.replica.store.invalidations().floors() } else { Vec::new() };

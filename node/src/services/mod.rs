@@ -8,6 +8,7 @@ pub(crate) mod locks;
 pub(crate) mod pubsub;
 pub(crate) mod rate_limits;
 pub(crate) mod reads;
+pub(crate) mod removal;
 pub(crate) mod replication;
 pub(crate) mod routing;
 #[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
@@ -33,6 +34,7 @@ use crate::services::locks::LockService;
 use crate::services::pubsub::PubSubService;
 use crate::services::rate_limits::RateLimitService;
 use crate::services::reads::ReadService;
+use crate::services::removal::RemovalService;
 use crate::services::routing::RoutingService;
 use crate::services::scripts::ScriptService;
 use crate::services::sync::SyncService;
@@ -46,6 +48,7 @@ pub(crate) struct Services {
     pub(crate) loading: Arc<LoadingService>,
     pub(crate) tracking: Arc<TrackingService>,
     pub(crate) sync: Arc<SyncService>,
+    pub(crate) removal: Arc<RemovalService>,
     pub(crate) eviction: Arc<EvictionService>,
     pub(crate) locks: Arc<LockService>,
     pub(crate) rate_limits: Arc<RateLimitService>,
@@ -75,6 +78,7 @@ impl Services {
             loading: Arc::new(LoadingService::new(&peers, invalidation.clone())),
             tracking: Arc::new(TrackingService::new(&peers, reads.clone())),
             sync,
+            removal: Arc::new(RemovalService::new(&peers, invalidation.clone())),
             eviction: Arc::new(EvictionService::new(&peers)),
             locks: Arc::new(LockService::new(&peers, tuning.outbox_keys_limit)),
             rate_limits: Arc::new(RateLimitService::new(&peers)),

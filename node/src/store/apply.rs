@@ -3,7 +3,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp};
+use rumour_crdt::{ActorId, Dot, Entry, Hlc, Merged, Stamp};
+use smallvec::SmallVec;
 
 use super::confirmations::ANY_WRITER;
 use super::doubt::Copy;
@@ -43,8 +44,10 @@ pub(crate) struct Sender {
 pub(crate) enum Applied {
     /// The entry is at or below the flush watermark, so it is already deleted.
     Flushed,
-    /// This node held the entry before, and has since collected it as dead.
+    /// This node held the entry before, and has since removed it as dead.
     Collected(Dead),
+    /// The entry was merged without the parts that had been removed here. The other owners need the result.
+    Fenced(Merged),
     /// The entry may be older than an evicted entry, or only part of one. It counts as merged and immediately
     /// evicted.
     Discarded,
@@ -60,8 +63,17 @@ pub(crate) enum Applied {
 pub(crate) struct Dead {
     pub(crate) version: u64,
     pub(crate) newest: Stamp,
-    /// Whether the key's current entry was created after the removal, and would lose to the dead entry.
-    pub(crate) outlived: bool,
+    /// Whether its sender still shows its data.
+    pub(crate) was_live: bool,
+}
+
+/// The checks that an entry passes before it is merged.
+#[derive(Debug, Clone, Copy, Default)]
+struct Checks {
+    /// Whether its sender can be asked for the whole key.
+    may_ask: bool,
+    /// Whether the parts that this node has merged and no longer holds are dead.
+    fences: bool,
 }
 
 /// A key with its slot and hash.
@@ -88,15 +100,15 @@ impl Store {
     /// Merges an entry that came from a peer, in place.
     ///
     /// An expiry that is due at `now_ms` takes effect immediately, so that nothing expired becomes visible.
-    /// `is_collected` returns whether this node has seen an entry and would still hold it had it not been
-    /// collected; it must not use the store. In a slot with a horizon it is called only for dead entries.
+    /// `is_collected` returns whether this node has removed a dead entry before, given whether its writes count as
+    /// merged. It must not use the store.
     pub(crate) fn apply(
         &self,
         key: &[u8],
         mut incoming: Entry,
         now_ms: u64,
         brought: Delivery,
-        is_collected: impl FnOnce(&Entry) -> bool,
+        is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
@@ -131,9 +143,6 @@ impl Store {
             });
         }
         let is_absent = has_horizon && shard.slot(index).find(hash, key).is_none();
-        let may_be_evicted = has_horizon && self.may_evict(key, || incoming.expiry().at_ms.is_some());
-        let remembers_all = !may_be_evicted && self.served.contains(slot);
-        let is_collected = |entry: &Entry| (remembers_all || !entry.is_visible()) && is_collected(entry);
         // An evicted entry may have been newer.
         let may_be_overtaken = is_absent && incoming.stamp().time <= shard.recent.horizon(slot);
         // This node would pass the delta on to the owners as a whole key, and they may have evicted the rest.
@@ -145,9 +154,15 @@ impl Store {
             self.discard(&mut shard, at, incoming, now_ms, brought);
             Applied::Discarded
         } else {
-            let may_ask = matches!(brought, Delivery::ByReplication(_)) && self.held.contains(slot);
-            let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, may_ask, is_collected);
-            if is_absent && matches!(applied, Applied::Merged(_)) {
+            let is_held = self.held.contains(slot);
+            let checks = Checks {
+                may_ask: is_held && matches!(brought, Delivery::ByReplication(_)),
+                fences: is_held
+                    && !matches!(brought, Delivery::FromSnapshot | Delivery::FromDisk(_))
+                    && self.would_hold(&shard, at, &incoming),
+            };
+            let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, checks, is_collected);
+            if is_absent && matches!(applied, Applied::Merged(_) | Applied::Fenced(_)) {
                 // Deltas may have arrived before this entry.
                 self.admit_unproven(&mut shard, at, now_ms, |_| true);
             }
@@ -275,6 +290,7 @@ impl Store {
             drop(open);
             if !self.may_evict(key, || entry.expiry().at_ms.is_some()) {
                 self.memory.misses_unevictable.store(true, Relaxed);
+                self.complete.remove(slot);
             }
             self.memory.discarded.fetch_add(1, Relaxed);
             if let Some(observer) = &self.observer {
@@ -299,7 +315,7 @@ impl Store {
         entry.expire(now_ms);
         self.hide_incoming(key, &mut entry, true);
         if entry.stamp() >= shard.flushed() || database_of(key) != 0 {
-            self.merge(shard, at, (entry, ANY_WRITER), now_ms, false, |_| false);
+            self.merge(shard, at, (entry, ANY_WRITER), now_ms, Checks::default(), |_, _| false);
         }
     }
 
@@ -309,13 +325,14 @@ impl Store {
         (slot, hash, key): Located<'_>,
         (mut incoming, writer): (Entry, ActorId),
         now_ms: u64,
-        may_ask: bool,
-        is_collected: impl FnOnce(&Entry) -> bool,
+        Checks { may_ask, fences }: Checks,
+        is_collected: impl FnOnce(&Entry, bool) -> bool,
     ) -> Applied {
         // Do this under the lock, so that contributions evicted later are not part of the incoming entry.
         if let Some(contents) = incoming.contents_mut() {
             contents.set_unbroken_since(self.contributed_until());
         }
+        let at = (slot, hash, key);
         let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
         // Apply a due local expiry before the merge, so that no older value becomes visible again.
         self.expire_if_due(&mut slot, hash, key, now_ms);
@@ -326,11 +343,24 @@ impl Store {
             if may_ask && incoming.is_delta() && present.as_ref().is_none_or(has_ended) {
                 return Applied::NeedsWhole;
             }
-            // Contributions with a lower epoch were made after the key had been removed.
-            let outlived = |entry: &Entry| entry.contents().is_some() && entry.stamp() < incoming.stamp();
-            if present.as_ref().is_none_or(outlived) && is_collected(&incoming) {
-                let (version, newest) = (incoming.version(), incoming.newest());
-                return Applied::Collected(Dead { version, newest, outlived: present.is_some() });
+            let kept = if fences { self.fence(at, present.as_ref(), &incoming, now_ms) } else { None };
+            if present.is_none() {
+                let was_live = !incoming.is_dead(now_ms);
+                let is_removed = match was_live {
+                    true => kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)),
+                    false => is_collected(&incoming, self.has_merged(at.0, hash, &incoming)),
+                };
+                if is_removed {
+                    return Applied::Collected(Dead {
+                        version: incoming.version(),
+                        newest: incoming.newest(),
+                        was_live,
+                    });
+                }
+            }
+            let applied = if kept.is_some() { Applied::Fenced } else { Applied::Merged };
+            if let Some(kept) = kept {
+                incoming = kept;
             }
             let Some(entry) = present else {
                 incoming.settle();
@@ -338,18 +368,25 @@ impl Store {
                     observer.merged(&self.node, key, None, &incoming, &incoming);
                 }
                 *present = Some(incoming);
-                return Applied::Merged(Merged { changed: true, ..Merged::default() });
+                return applied(Merged { changed: true, ..Merged::default() });
             };
             // A peer whose clock is ahead has expired the value before this node.
             if incoming.is_due(now_ms) && entry.is_visible() && incoming.version() == entry.version() {
                 self.notify_ended(key, tracked_keys::Cause::Expired, Some((entry, entry.newest())));
             }
             let before = self.observer.is_some().then(|| entry.clone());
+            let mut replaced = SmallVec::<[Dot; 4]>::new();
+            if entry.stamp() != incoming.stamp() {
+                replaced.extend(if entry.stamp() < incoming.stamp() { &*entry } else { &incoming }.dots());
+            }
             let merged = entry.receive(&incoming, now_ms);
+            if !replaced.is_empty() {
+                self.note_replaced(key, replaced, entry);
+            }
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }
-            Applied::Merged(merged)
+            applied(merged)
         })
     }
 }

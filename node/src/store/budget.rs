@@ -16,6 +16,8 @@ use crate::store::disk::DiskTier;
 const NEARLY_FULL_PERCENT: usize = 97;
 /// Memory overhead of a dead record in its table and in the tombstone queue.
 const DEAD_OVERHEAD_BYTES: usize = 64;
+/// What a dead record may cost beyond that: a table of its own, and the spare capacity of the queue.
+const DEAD_SLACK_BYTES: usize = 64;
 
 /// Callbacks from the store into the rest of the node. All are called under a shard's lock, so they must not
 /// block or call the store.
@@ -40,6 +42,9 @@ pub(super) struct Memory {
     pub(super) limit: MemoryLimit,
     used: AtomicUsize,
     dead_bytes: AtomicUsize,
+    /// Number of dead records, and of those that the latest removal had to keep.
+    pub(super) dead: AtomicUsize,
+    pub(super) kept: AtomicUsize,
     /// Number of keys with a value. Maintained only under LFU, like `newcomers`.
     pub(super) live: AtomicUsize,
     pub(super) newcomers: Arc<NewcomerCounts>,
@@ -101,9 +106,9 @@ impl Memory {
 
     /// Updates the totals after a change of a shard's counts.
     pub(super) fn moved(&self, before: &Counts, after: &Counts) {
-        let dead_bytes = |counts: &Counts| counts.dead_bytes + counts.dead * DEAD_OVERHEAD_BYTES;
         self.grew(before.bytes, after.bytes);
-        follow(&self.dead_bytes, dead_bytes(before), dead_bytes(after));
+        follow(&self.dead_bytes, before.dead_bytes, after.dead_bytes);
+        follow(&self.dead, before.dead, after.dead);
         follow(&self.on_disk, before.on_disk, after.on_disk);
         follow(&self.version_bytes, before.version_bytes, after.version_bytes);
         if self.limit.bytes.is_some() {
@@ -140,7 +145,16 @@ impl Memory {
     }
 
     pub(super) fn dead_bytes(&self) -> usize {
-        self.dead_bytes.load(Relaxed)
+        self.dead_bytes.load(Relaxed) + self.dead.load(Relaxed) * DEAD_OVERHEAD_BYTES
+    }
+
+    /// Returns about the most memory that removing all dead records can free.
+    pub(super) fn dead_cost(&self) -> usize {
+        self.dead_bytes() + self.dead.load(Relaxed) * DEAD_SLACK_BYTES
+    }
+
+    pub(super) fn used(&self) -> usize {
+        self.used.load(Relaxed)
     }
 
     pub(super) fn exceeded(&self) -> bool {

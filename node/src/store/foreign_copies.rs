@@ -42,6 +42,11 @@ impl Marked {
         self.all.store(slots.is_all(), SeqCst);
     }
 
+    pub(super) fn remove(&self, slot: usize) {
+        self.all.store(false, SeqCst);
+        self.words[slot / 64].fetch_and(!(1 << (slot % 64)), SeqCst);
+    }
+
     pub(super) fn is_all(&self) -> bool {
         self.all.load(Relaxed)
     }

@@ -17,6 +17,7 @@ mod disk_index;
 mod doubt;
 mod eviction;
 mod expiry;
+mod fence;
 mod foreign_copies;
 mod ghosts;
 mod held_expiry;
@@ -28,7 +29,9 @@ pub(crate) mod invalidations;
 mod key_filter;
 mod last_writes;
 mod memory;
+mod merged_writes;
 mod newcomers;
+mod open_writes;
 mod overwrite;
 mod pins;
 mod prefetch;
@@ -49,7 +52,6 @@ mod tombstone_queue;
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
-#[cfg(feature = "redis")]
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -82,12 +84,17 @@ pub(crate) use debts::{Debt, Handover};
 pub(crate) use digest::{Found, VersionItem};
 pub(crate) use doubt::{Copy, Doubt, Evidence, Verdict};
 pub(crate) use expiry::ExpiryCursor;
+pub(crate) use fence::Evictable;
+use fence::PrunedDots;
 use foreign_copies::Marked;
 pub(crate) use hints::Hint;
 use hints::Hints;
 pub(crate) use hot_keys::HotKeys;
 pub use memory::{EvictionPolicy, MemoryLimit, UnknownPolicy};
+pub(crate) use merged_writes::Layer;
+use merged_writes::MergedWrites;
 use newcomers::{NewcomerCounts, Newcomers};
+pub(crate) use open_writes::{EarlierWrites, OpenWrites};
 pub(crate) use overwrite::Overwrite;
 use overwrite::Target;
 pub(crate) use pins::Pinned;
@@ -103,6 +110,7 @@ pub(crate) use shares::Shares;
 use slots::{Counts, SlotMut};
 pub use status::{EvictionStatus, ExpiryStatus, MemoryStatus};
 use tag_index::{ShardTags, TagIndex};
+pub(crate) use tombstone_collection::{Collected, Pressure, Rule};
 
 /// Slots that share a lock.
 const SLOTS_PER_SHARD: usize = 64;
@@ -130,6 +138,11 @@ pub(crate) struct Store {
     /// The held slots that this node holds completely.
     served: Marked,
     standstill: Arc<Standstill>,
+    /// The slots in which this node has discarded no write to a key that it may not evict.
+    complete: Marked,
+    merged: MergedWrites,
+    pruned: PrunedDots,
+    open_writes: OpenWrites,
 }
 
 /// A locked shard. When dropped, it adds the shard's growth to the store's totals.
@@ -183,6 +196,10 @@ impl Store {
             held: Marked::all(),
             served: Marked::all(),
             standstill: Arc::default(),
+            complete: Marked::all(),
+            merged: MergedWrites::default(),
+            pruned: PrunedDots::default(),
+            open_writes: OpenWrites::default(),
         }
     }
 
@@ -383,7 +400,7 @@ impl Store {
 
     /// How many tombstones and expired entries are kept.
     pub(crate) fn tombstones(&self) -> usize {
-        (0..SHARDS).map(|index| self.lock_shard_for_read(index).counts().dead).sum()
+        self.memory.dead.load(Relaxed)
     }
 
     /// Calls `visit` with every entry, tombstones included, shard by shard.

@@ -365,6 +365,13 @@ impl Shard {
         is_roomy
     }
 
+    /// Makes a change that may alter the size of the tombstone queue.
+    pub(super) fn change_tombstone_queue(&mut self, change: impl FnOnce(&mut TombstoneQueue)) {
+        let before = self.tombstone_queue.bytes();
+        change(&mut self.tombstone_queue);
+        self.counts.bytes = self.counts.bytes + self.tombstone_queue.bytes() - before;
+    }
+
     fn prune_tombstones(&mut self, digest_key: &DigestKey) {
         let before = self.tombstone_queue.bytes();
         let (slots, actors) = (&self.slots, &self.actors);

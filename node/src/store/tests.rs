@@ -75,9 +75,9 @@ fn expired_key_stays_expired_when_the_clock_jumps_back() {
 fn an_expired_entry_from_a_slow_peer_does_not_come_back() {
     let (store, mut minter) = (store(), Minter::new(ActorId::new(1)));
     let entry = Entry::value(Bytes::from_static(b"v"), Some(2000), minter.mint(1000, None), None);
-    store.apply(b"k", entry.clone(), 1500, Delivery::AsHeld, |_| false);
+    store.apply(b"k", entry.clone(), 1500, Delivery::AsHeld, |_, _| false);
     assert_eq!(get(&store, b"k", 2500), None);
-    store.apply(b"k", entry, 1500, Delivery::AsHeld, |_| false);
+    store.apply(b"k", entry, 1500, Delivery::AsHeld, |_, _| false);
     assert_eq!(get(&store, b"k", 1500), None);
 }
 
@@ -89,7 +89,7 @@ fn flush_drops_older_writes_even_if_they_arrive_later() {
     let watermark = minter.mint(1000, None);
     assert!(store.flush(watermark));
     assert!(!store.flush(watermark), "it rises once");
-    assert_eq!(store.apply(b"elsewhere", old, 1000, Delivery::AsHeld, |_| false), Applied::Flushed);
+    assert_eq!(store.apply(b"elsewhere", old, 1000, Delivery::AsHeld, |_, _| false), Applied::Flushed);
     assert_eq!((store.len(), store.root_cell()), (0, Cell::default()));
     write(&store, &mut minter, b"here", Some(b"new"), 1000);
     assert_eq!(get(&store, b"here", 1000).as_deref(), Some(&b"new"[..]));
@@ -150,7 +150,7 @@ proptest! {
                 Step::Apply(key, ttl) => {
                     let stamp = remote.mint(1000, None);
                     let entry = Entry::value(Bytes::from_static(b"w"), Some(1000 + ttl), stamp, None);
-                    store.apply(&[key % 16], entry, 1000, Delivery::AsHeld, |_| false);
+                    store.apply(&[key % 16], entry, 1000, Delivery::AsHeld, |_, _| false);
                 }
                 Step::Expire(after) => expire_all(&store, 1000 + after),
                 Step::Flush => {
@@ -240,7 +240,7 @@ proptest! {
             if number % 5 != 0 {
                 let written = quick.copy(&key, 0, Bytes::copy_from_slice).expect("it was written");
                 merged.entry(key.to_vec()).and_modify(|entry| drop(entry.merge(&written))).or_insert(written.clone());
-                peer.apply(&key, written, 0, Delivery::AsHeld, |_| false);
+                peer.apply(&key, written, 0, Delivery::AsHeld, |_, _| false);
             }
             let seen = |entry: &Entry| (entry.clone(), entry.seen().iter().collect::<Vec<_>>());
             let held = |store: &Store| {

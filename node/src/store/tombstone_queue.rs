@@ -22,6 +22,8 @@ pub(super) struct QueuedTombstone {
 #[derive(Default)]
 pub(super) struct TombstoneQueue {
     queue: VecDeque<QueuedTombstone>,
+    /// The records that were examined and must stay for now. They are older than those in `queue`.
+    kept: VecDeque<QueuedTombstone>,
     /// Number of items at the back that have no timestamp yet.
     undated: usize,
     prune_at: usize,
@@ -46,6 +48,22 @@ impl TombstoneQueue {
         self.push(queued.slot.into(), queued.hash, queued.version);
     }
 
+    /// Sets a tombstone aside until it is [restored](Self::restore).
+    pub(super) fn keep(&mut self, queued: QueuedTombstone) {
+        self.kept.push_back(queued);
+    }
+
+    pub(super) fn kept(&self) -> usize {
+        self.kept.len()
+    }
+
+    /// Returns the kept tombstones to the front of the queue if the oldest is from before `time`.
+    pub(super) fn restore(&mut self, time: Hlc) {
+        if self.kept.front().is_some_and(|oldest| oldest.at < time) {
+            std::mem::take(&mut self.kept).into_iter().rev().for_each(|queued| self.queue.push_front(queued));
+        }
+    }
+
     /// Removes and returns the oldest tombstone, regardless of its timestamp.
     pub(super) fn pop(&mut self) -> Option<QueuedTombstone> {
         let oldest = self.queue.pop_front()?;
@@ -60,7 +78,7 @@ impl TombstoneQueue {
 
     /// Returns whether the queue has tombstones to collect, or may have memory to release.
     pub(super) fn needs_attention(&self) -> bool {
-        !self.queue.is_empty() || self.queue.capacity() > PRUNE_LEN_MIN
+        !self.queue.is_empty() || !self.kept.is_empty() || self.queue.capacity() > PRUNE_LEN_MIN
     }
 
     /// Returns whether the queue has grown enough to be [pruned](Self::prune).
@@ -76,11 +94,13 @@ impl TombstoneQueue {
 
     /// Returns the heap usage in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.queue.capacity() * size_of::<QueuedTombstone>()
+        (self.queue.capacity() + self.kept.capacity()) * size_of::<QueuedTombstone>()
     }
 
     /// Drops the queued tombstones that `keep` rejects because their keys were rewritten or flushed.
     pub(super) fn prune(&mut self, mut keep: impl FnMut(&QueuedTombstone) -> bool) {
+        self.kept.retain(&mut keep);
+        self.kept.shrink_to_fit();
         self.queue.retain(&mut keep);
         self.undated = self.queue.iter().rev().take_while(|queued| queued.at == Hlc::MAX).count();
         self.prune_at = self.queue.len() * 2;

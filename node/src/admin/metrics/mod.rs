@@ -206,7 +206,7 @@ pub(super) fn render(
         "Dead records removed after every member knew of them",
         collection.collected,
     );
-    counter("tombstones_forced_out", "Dead records removed because there were too many", collection.forced);
+    counter("tombstones_forced_out", "Dead records removed without an absent member", collection.forced);
     counter(
         "collected_again",
         "Entries refused because their tombstones were already collected",
@@ -247,6 +247,7 @@ pub(super) fn render(
     gauge("stubs", "Entries in the index of the disk tier", status.memory.stubs);
     gauge("purge_debts", "Owners that are still owed a purge", eviction.debts);
     gauge("tombstones", "Tombstones and expired entries kept", status.tombstones);
+    gauge("tombstones_kept", "Tombstones of keys that an absent member was writing", collection.kept);
     gauge(
         "invalidations",
         "Invalidations kept until every member has received them",

@@ -554,7 +554,7 @@ const SENTENCES = {
   flushed: (e) => ["warn", `All keys were deleted${e.node ? ` by a client of ${e.node}` : ""}.`],
   tombstones_forced_out: (e) => [
     "warn",
-    `${count(e.records, "tombstone")} went unconfirmed by ${names(e.waiting_for) || "some members"}: deleted keys may come back.`,
+    `Tombstones are removed without waiting for ${names(e.waiting_for) || "some members"}, starting with ${count(e.records, "record")}.`,
   ],
   clock_fault: (e) => [
     "bad",

@@ -41,6 +41,11 @@ impl Lease {
 }
 
 impl ClusterConfig {
+    /// Returns how long this node waits for unreachable members before it goes on without their data.
+    pub(crate) fn accept_loss_after(&self) -> Option<std::time::Duration> {
+        self.settings.accept_loss_after
+    }
+
     /// Whether this node may complete quorum operations.
     pub(crate) fn has_lease(&self, steady_ms: u64) -> bool {
         steady_ms < self.lease.until_ms || self.never_accepts_loss() || self.grants_needed() == 0

@@ -220,6 +220,7 @@ impl<'a> Writer<'a> {
     }
 
     fn replace_by(&mut self, entry: Entry) {
+        self.store.note_replaced(self.key, self.state.iter().flat_map(Entry::dots), &entry);
         *self.state = Some(entry);
         self.whole = true;
         self.delta = None;

@@ -9,6 +9,7 @@ mod ack_tracker;
 mod change;
 mod changes;
 mod confirmed;
+mod delivery;
 mod fanout;
 mod flight;
 mod lag;
@@ -18,5 +19,6 @@ mod waiters;
 
 pub(crate) use ack_tracker::{AckTracker, Replaced};
 pub(crate) use change::{Change, Delta};
+pub(crate) use confirmed::Mark;
 pub(crate) use fanout::{Fanout, PeerQueue};
 pub(crate) use resend_queue::{Acknowledged, BATCH_KEYS_LIMIT, Behind, HandoffStatus, Priority};

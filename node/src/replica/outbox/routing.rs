@@ -8,6 +8,7 @@ use rumour_transport::NodeId;
 use super::fanout::PeerQueue;
 use crate::cluster::configuration::Routes;
 use crate::cluster::placement::Share;
+use crate::cluster::slot_set::SlotSet;
 
 /// The queues of all owners, indexed by member number because every write does a lookup.
 pub(super) struct Routing {
@@ -46,6 +47,12 @@ impl Routing {
 
     pub(super) fn routes(&self) -> &Routes {
         &self.routes
+    }
+
+    /// Returns the slots that the member of this name owns.
+    pub(super) fn slots_of(&self, node: &NodeId) -> SlotSet {
+        let member = self.routes.owners.configuration().incarnation_of(node);
+        member.map_or_else(SlotSet::none, |member| self.routes.owners.slots_of(member))
     }
 
     /// Returns whether this node is the only member.

@@ -1,4 +1,7 @@
-//! Watermarks that decide when tombstones can be collected.
+//! Watermarks: the time up to which all members, reachable or not, are known to have each other's data.
+//!
+//! They take a minute or more to advance. [`removal`](super::removal) usually lets tombstones go sooner, but relies on
+//! them beside members of wire version 3.
 //!
 //! A node *holds* an owner up to time T if it has seen all data that the owner had at T, by the owner's
 //! clock. Completed sync sessions establish this ([`Watermarks::completed`]). The minimum over all owners is
@@ -63,9 +66,6 @@ pub(crate) struct Watermarks {
     present: BTreeMap<NodeId, (ActorId, bool)>,
     /// Ended incarnations, with the local time at which this node learned of their end.
     ended: BTreeMap<ActorId, Hlc>,
-    /// Whether this node has connected to all of its initial peers. Until then, it may be unaware of an
-    /// owner.
-    acquainted: bool,
     alone: bool,
     /// When this node last sent its table to a peer.
     told: Option<Instant>,
@@ -75,9 +75,10 @@ pub(crate) struct Watermarks {
     /// Whether peers may adopt this node's progress with other owners.
     vouches: bool,
     own: DelayedWatermark,
+    /// The start times of the running transfers that may still deliver a write.
+    deliveries: Vec<Instant>,
     agreed: Hlc,
     collected: Hlc,
-    released: Hlc,
     forced: Hlc,
 }
 
@@ -86,18 +87,38 @@ pub(crate) struct Watermarks {
 pub(crate) struct Transfer {
     watermarks: Arc<RankedMutex<Watermarks>>,
     began: Instant,
+    delivers: bool,
 }
 
 impl Transfer {
     pub(crate) fn begin(watermarks: &Arc<RankedMutex<Watermarks>>, began: Instant) -> Self {
+        let mut locked = watermarks.lock();
+        locked.transfer_began(began);
+        locked.deliveries.push(began);
+        Self { watermarks: Arc::clone(watermarks), began, delivers: true }
+    }
+
+    /// Begins a sweep of invalidated values, which holds back the agreed time but not the removal of tombstones.
+    pub(crate) fn begin_sweep(watermarks: &Arc<RankedMutex<Watermarks>>, began: Instant) -> Self {
         watermarks.lock().transfer_began(began);
-        Self { watermarks: Arc::clone(watermarks), began }
+        Self { watermarks: Arc::clone(watermarks), began, delivers: false }
     }
 }
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        self.watermarks.lock().transfer_ended(self.began, Instant::now());
+        let mut watermarks = self.watermarks.lock();
+        watermarks.transfer_ended(self.began, Instant::now());
+        if let Some(at) = watermarks.deliveries.iter().position(|began| self.delivers && *began == self.began)
+        {
+            watermarks.deliveries.swap_remove(at);
+        }
+    }
+}
+
+impl std::fmt::Debug for Transfer {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Transfer").field("began", &self.began).finish_non_exhaustive()
     }
 }
 
@@ -128,22 +149,16 @@ impl Watermarks {
             owners: BTreeMap::new(),
             present: BTreeMap::new(),
             ended: BTreeMap::new(),
-            acquainted: false,
             alone: true,
             told: None,
             pairs: false,
             vouches: true,
             own: DelayedWatermark::default(),
+            deliveries: Vec::new(),
             agreed: Hlc::ZERO,
             collected: Hlc::ZERO,
-            released: Hlc::ZERO,
             forced: Hlc::ZERO,
         }
-    }
-
-    /// Records that this node has connected to each of its initial peers at least once.
-    pub(crate) fn acquainted(&mut self) {
-        self.acquainted = true;
     }
 
     /// Sets whether nodes hold different slots, in which case only direct sync sessions count as progress.
@@ -268,7 +283,7 @@ impl Watermarks {
         ended
     }
 
-    fn is_owner_reachable(&self, actor: ActorId) -> bool {
+    pub(crate) fn is_owner_reachable(&self, actor: ActorId) -> bool {
         self.present.values().any(|present| *present == (actor, true))
     }
 
@@ -379,9 +394,6 @@ impl Watermarks {
 
     /// Returns the time up to which this node has seen all data of every owner.
     fn watermark(&self, clock: Hlc) -> Hlc {
-        if !self.acquainted {
-            return Hlc::ZERO;
-        }
         let held = |actor| self.held.get(actor).copied().unwrap_or(Hlc::ZERO);
         self.owners.keys().map(held).min().unwrap_or(clock)
     }
@@ -408,17 +420,6 @@ impl Watermarks {
             || self.ended.values().any(|at| *at > self.agreed)
     }
 
-    /// Records that tombstones up to `floor` are being removed because all owners know of them.
-    pub(crate) fn releasing(&mut self, floor: Hlc) {
-        self.released = self.released.max(floor);
-        self.collecting(floor);
-    }
-
-    /// Returns the time up to which tombstones were removed because all owners knew of them.
-    pub(crate) fn released(&self) -> Hlc {
-        self.released
-    }
-
     /// Records that tombstones up to `floor` are being removed.
     pub(crate) fn collecting(&mut self, floor: Hlc) {
         self.collected = self.collected.max(floor);
@@ -440,10 +441,10 @@ impl Watermarks {
         self.forced
     }
 
-    /// Returns whether an entry for a locally absent key was seen here before, which implies that it was
-    /// deleted and collected.
-    pub(crate) fn is_collected(&self, entry: &Entry) -> bool {
-        entry.newest().time <= self.collected && self.has_seen(entry)
+    /// Returns whether a dead entry for an absent key was here before and has been removed. `is_merged` says whether
+    /// its writes are known to be merged by other evidence.
+    pub(crate) fn is_collected(&self, entry: &Entry, is_merged: bool) -> bool {
+        entry.newest().time <= self.collected && (is_merged || self.has_seen(entry))
     }
 
     /// Returns whether this node has already seen every write in `entry`. No write is later than the entry's
@@ -451,9 +452,8 @@ impl Watermarks {
     fn has_seen(&self, entry: &Entry) -> bool {
         let newest = entry.newest().time;
         // An incarnation that ended before this node started is unknown here. All owners know of its
-        // tombstones once the agreed time has passed them, but a live value from it may still be new to this
-        // node.
-        let is_settled = !entry.is_visible() && newest <= self.agreed;
+        // tombstones once the agreed time has passed them.
+        let is_settled = newest <= self.agreed;
         let held = |actor: &ActorId| match self.held.get(actor) {
             Some(held) => newest <= *held,
             None => is_settled && !self.owners.contains_key(actor) && !self.ended.contains_key(actor),
@@ -467,27 +467,30 @@ impl Watermarks {
         writers.iter().all(held)
     }
 
-    /// Returns the owners that prevent the agreed time from advancing: the unreachable ones, or else those with a
-    /// different owner set, or else those with the lowest watermark.
-    pub(crate) fn waiting_for(&self) -> Vec<NodeId> {
-        // The others cannot sync with an unreachable owner, so their watermarks may be lower than its last one.
-        let away = self.owners.values().filter(|row| !self.is_owner_reachable(row.actor));
-        let away = BTreeSet::from_iter(away.map(|row| &row.node));
-        if !away.is_empty() {
-            return away.into_iter().cloned().collect();
-        }
-        let owners = self.fingerprint();
-        let own = [(&self.node, self.own.ripe, true)];
-        let others = self.owners.values().map(|row| (&row.node, row.watermark, row.owners == owners));
-        let all: Vec<_> = own.into_iter().chain(others).collect();
-        let agree = all.iter().all(|(_, _, agrees)| *agrees);
-        let lowest = all.iter().map(|(_, watermark, _)| *watermark).min().unwrap_or_default();
-        let late =
-            |(_, watermark, agrees): &&(_, Hlc, bool)| if agree { *watermark == lowest } else { !agrees };
-        let mut late: Vec<NodeId> = all.iter().filter(late).map(|(node, ..)| (*node).clone()).collect();
-        late.sort_unstable();
-        late.dedup();
-        late
+    /// Returns the time of an owner's latest report, or zero.
+    pub(crate) fn reported_at(&self, owner: ActorId) -> Hlc {
+        self.owners.get(&owner).map_or(Hlc::ZERO, |row| row.at)
+    }
+
+    /// Returns whether an incarnation is no owner, and had ended by `time` if it ever was one.
+    pub(crate) fn had_ended(&self, actor: ActorId, time: Hlc) -> bool {
+        actor != self.me
+            && !self.owners.contains_key(&actor)
+            && self.ended.get(&actor).is_none_or(|at| later(*at, PUBLISH_DELAY) < time)
+    }
+
+    /// Returns the names of those of these incarnations that are owners, in order.
+    pub(crate) fn names_of(&self, actors: &[ActorId]) -> Vec<NodeId> {
+        let name = |actor: &ActorId| match *actor == self.me {
+            true => Some(self.node.clone()),
+            false => self.owners.get(actor).map(|row| row.node.clone()),
+        };
+        BTreeSet::from_iter(actors.iter().filter_map(name)).into_iter().collect()
+    }
+
+    /// Returns the start of the oldest running transfer that is not a sweep.
+    pub(crate) fn oldest_transfer(&self) -> Option<Instant> {
+        self.deliveries.iter().min().copied()
     }
 }
 

@@ -20,7 +20,6 @@ impl Nodes {
         let mut nodes = Self { all: Vec::new(), now: Instant::now(), clock_ms: 1_000_000 };
         for node in 0..count {
             let mut fresh = Watermarks::new(name(node), actor(node));
-            fresh.acquainted();
             (0..count).filter(|other| *other != node).for_each(|other| {
                 fresh.met(&name(other), actor(other), nodes.clock());
             });
@@ -76,11 +75,9 @@ fn entry(ms: u64, node: usize) -> Entry {
 }
 
 #[test]
-fn single_node_advances_only_after_meeting_its_seeds() {
+fn single_node_advances_at_once() {
     let mut alone = Watermarks::new(name(0), actor(0));
     let (now, clock) = (Instant::now(), Hlc::from_parts(5, 0));
-    assert_eq!(alone.advance(now, clock), Hlc::ZERO);
-    alone.acquainted();
     assert_eq!(alone.advance(now, clock), clock);
 }
 
@@ -112,22 +109,6 @@ fn watermark_waits_for_the_maximum_message_delay() {
 }
 
 #[test]
-fn unreachable_member_is_reported_even_if_its_watermark_is_the_highest() {
-    let mut nodes = Nodes::new(2);
-    nodes.sync_all(&[0, 1]);
-    let clock = nodes.clock();
-    nodes.all[1].completed(actor(0), clock, &[]);
-    nodes.agreed(1);
-    nodes.pass(PUBLISH_DELAY);
-    let (now, clock) = (nodes.now, nodes.clock());
-    let told = nodes.all[1].tell(now, clock);
-    nodes.all[0].hear(&told, clock);
-    assert_eq!(nodes.all[0].waiting_for(), [name(0)]);
-    nodes.all[0].away(&name(1));
-    assert_eq!(nodes.all[0].waiting_for(), [name(1)]);
-}
-
-#[test]
 fn unreachable_member_blocks_the_watermark_until_forgotten() {
     let mut nodes = Nodes::new(3);
     nodes.sync_all(&[0, 1, 2]);
@@ -138,7 +119,6 @@ fn unreachable_member_blocks_the_watermark_until_forgotten() {
     nodes.sync_all(&[0, 1]);
     nodes.sync_all(&[0, 1]);
     assert!(nodes.agreed(0) < before);
-    assert_eq!(nodes.all[0].waiting_for(), [name(2)]);
     let clock = nodes.clock();
     assert_eq!(nodes.all[0].lost(&name(1)), [], "n1 is within sight");
     let [lost] = nodes.all[0].lost(&name(2))[..] else { panic!("one start of n2 is away") };
@@ -157,7 +137,6 @@ fn restarted_node_stalls_the_watermark_without_lowering_it() {
     assert!(before > Hlc::ZERO);
     let reborn = ActorId::new(99);
     nodes.all[2] = Watermarks::new(name(2), reborn);
-    nodes.all[2].acquainted();
     for node in 0..2 {
         nodes.all[node].met(&name(2), reborn, crashed);
         nodes.all[2].met(&name(node), actor(node), crashed);
@@ -178,7 +157,6 @@ fn watermark_computed_without_an_owner_is_ignored() {
     // Nodes 0 and 1 do not know node 2, which knows both.
     for node in 0..2 {
         nodes.all[node] = Watermarks::new(name(node), actor(node));
-        nodes.all[node].acquainted();
         nodes.all[node].met(&name(1 - node), actor(1 - node), clock);
     }
     nodes.sync_all(&[0, 1]);
@@ -204,24 +182,22 @@ fn fence_rejects_only_seen_and_collectable_entries() {
     let (clock, ms) = (nodes.clock(), nodes.clock_ms);
     let one = &mut nodes.all[0];
     one.completed(actor(1), clock, &[]);
-    assert!(!one.is_collected(&entry(ms, 1)), "nothing was removed yet");
+    assert!(!one.is_collected(&entry(ms, 1), false), "nothing was removed yet");
     one.collecting(Hlc::from_parts(ms + 10, 0));
-    assert!(one.is_collected(&entry(ms, 1)));
-    assert!(one.is_collected(&entry(ms + 10, 0)), "it has seen what it wrote itself");
-    assert!(!one.is_collected(&entry(ms + 1, 1)), "that was never seen");
-    assert!(!one.is_collected(&entry(ms, 7)), "nor was that writer");
+    assert!(one.is_collected(&entry(ms, 1), false));
+    assert!(one.is_collected(&entry(ms + 10, 0), false), "it has seen what it wrote itself");
+    assert!(!one.is_collected(&entry(ms + 1, 1), false), "that was never seen");
+    assert!(!one.is_collected(&entry(ms, 7), false), "nor was that writer");
     one.agreed = Hlc::from_parts(ms, 0);
     assert!(
-        one.is_collected(&entry(ms, 7)),
+        one.is_collected(&entry(ms, 7), false),
         "all owners know of it, and who wrote it had ended before this one began"
     );
-    let value = Entry::value("v".into(), None, entry(ms, 7).stamp(), None);
-    assert!(!one.is_collected(&value), "a value may still be new here");
-    assert!(!one.is_collected(&entry(ms + 1, 7)), "not all owners know of that");
+    assert!(!one.is_collected(&entry(ms + 1, 7), false), "not all owners know of that");
     assert_eq!(one.forced(), Hlc::ZERO, "nothing is said to be gone in good times");
     one.record_forced_collection(Hlc::from_parts(ms + 20, 0));
     assert_eq!(one.forced(), Hlc::from_parts(ms + 20, 0));
-    assert!(one.is_collected(&entry(ms + 20, 0)));
+    assert!(one.is_collected(&entry(ms + 20, 0), false));
 }
 
 #[test]

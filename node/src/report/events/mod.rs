@@ -55,8 +55,9 @@ pub enum Event {
         /// The member's name.
         node: NodeId,
     },
-    /// There were more tombstones than [`tombstones_limit`](crate::Tuning::tombstones_limit) allows, so the oldest were removed although
-    /// not all members have confirmed them.
+    /// Tombstones were removed although not all members have them: a member has been unreachable for
+    /// [`accept_loss_after`](crate::NodeBuilder::accept_loss_after), or they needed their room. The event is repeated
+    /// every ten minutes while that goes on.
     TombstonesForcedOut {
         /// The number of tombstones removed.
         records: usize,

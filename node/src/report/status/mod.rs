@@ -285,11 +285,15 @@ pub struct CollectionStatus {
     /// The time up to which every member knows of all deletions and expirations, in milliseconds since the
     /// Unix epoch; 0 until a time is agreed.
     pub agreed_ms: u64,
-    /// The members that prevent `agreed_ms` from advancing.
+    /// The members that prevent `agreed_ms` from advancing: those that are unreachable, or else those that lag or are
+    /// running a slow load, snapshot or slot copy.
     pub waiting_for: Vec<NodeId>,
+    /// Records that stay for the members in `waiting_for`, because those may hold writes that the records have removed.
+    #[serde(default)]
+    pub kept: u64,
     /// Records removed because every member knew of them.
     pub collected: u64,
-    /// Records removed because there were too many, although not every member knew of them.
+    /// Records removed although not every member knew of them, because it was away too long or there were too many.
     pub forced: u64,
     /// The time up to which records were forced out, in milliseconds since the Unix epoch; 0 if none were.
     /// Members that were unreachable at that time are instructed to drop their copies of the deleted keys.

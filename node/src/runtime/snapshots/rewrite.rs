@@ -142,7 +142,7 @@ impl Rewriter {
                     Err(error) => return Err(self.failed(&error)),
                 }
             }
-            if let Some(backlog) = self.engine.disk_backlog() {
+            if let Some(backlog) = self.engine.write_backlog() {
                 backlog.await;
             }
             worker::yield_between_steps().await;

@@ -158,6 +158,7 @@ impl ReadService {
     fn choose_owners(&self, keys: &[Bytes], level: Consistency) -> (Vec<Holder>, Vec<Holder>) {
         let mut holders = self.nodes_to_query(keys);
         self.sort_by_preference(&mut holders, |(peer, _)| peer);
+        self.replica.retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
         let mut tallies = self.tallies(keys, level, &[]);
         holders.into_iter().partition(|(_, held)| {
             let open = tallies.iter_mut().filter(|(key, tally)| !tally.is_reached() && held.contains(key));

@@ -43,6 +43,10 @@ async fn answer(
             .await
             .map_err(|_| "entries too large for a reply did not arrive in time")?;
     }
+    if replica.has_left_behind(rumour_crdt::ActorId::new(peer.incarnation)) {
+        // The peer's own copy may be a deleted one, which a miss here would not replace.
+        reply.progress.caught_up = None;
+    }
     // Read the progress last, so that writes accepted after the reply are acknowledged with at least this
     // progress.
     reply.progress =

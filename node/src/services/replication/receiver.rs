@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Hlc};
+use rumour_crdt::{ActorId, Dot, Hlc};
 use rumour_transport::codec::CodecError;
 use rumour_transport::{FrameReceiver, FrameSender, NodeId, codec};
 
@@ -112,6 +112,7 @@ pub(super) fn apply(
     // The sender's oldest write that is new here. Repairs and access hints also send confirmed ones.
     let (confirmed, mut oldest) = (replica.store.peers().confirmations.received_until(from), Hlc::MAX);
     let (needs_bases, mut wanted) = (replica.store.may_either_evict(from), Vec::new());
+    let mut last_seq = 0;
     while !batch.is_empty() {
         batch.take(PREFETCH_LIMIT, &mut entries)?;
         replica.store.prefetch(entries.iter().map(|(key, _)| &key[..]));
@@ -125,8 +126,8 @@ pub(super) fn apply(
                 wanted.push(key);
                 continue;
             }
-            if newest.actor == from && newest.time > confirmed {
-                oldest = oldest.min(newest.time);
+            if newest.actor == from && newest.time > confirmed && !newest.is_derived() {
+                (oldest, last_seq) = (oldest.min(newest.time), last_seq.max(newest.seq));
             }
             // The sender's own write may have lost to this entry before it was sent. That counts as overtaken
             // even if the entry is already stored here.
@@ -154,10 +155,16 @@ pub(super) fn apply(
                 replica.fanout.enqueue(&key, &Change::Whole, Priority::Normal, None);
             }
             match applied {
-                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded | Applied::NeedsWhole) => {
+                Some(
+                    Applied::Merged(_)
+                    | Applied::Fenced(_)
+                    | Applied::Flushed
+                    | Applied::Discarded
+                    | Applied::NeedsWhole,
+                ) => {
                     replica.counters.replication_applied.add(1);
                 }
-                Some(Applied::Collected(dead)) => gone.extend(replica.gone(key.clone(), &dead)),
+                Some(Applied::Collected(dead)) => gone.extend(Replica::gone(key.clone(), &dead)),
                 None => {
                     refused.push(newest.dot());
                     complete = false;
@@ -168,6 +175,9 @@ pub(super) fn apply(
                 replica.record_arrival(&key, from, batch.read);
             }
         }
+    }
+    if last_seq > 0 {
+        replica.sight([Dot { actor: from, seq: last_seq }]);
     }
     let clock = replica.clock.send_time();
     if has_entries {

@@ -14,7 +14,6 @@
 //! Only a repair in a cluster that evicts waits for those entries, because the receiver may evict them before
 //! the next session.
 
-mod collect_tombstones;
 mod exchange;
 mod listing;
 mod messages;
@@ -28,7 +27,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{Entry, Hlc, Stamp};
+use rumour_crdt::{Entry, Hlc, Stamp, VersionVector};
 use rumour_transport::{NodeId, codec};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -43,7 +42,6 @@ use crate::store::{Applied, Copies, Delivery, Found, PREFETCH_LIMIT, Sender};
 pub(crate) use messages::{Purge, Settlement, SyncRequest};
 pub(crate) use service::{SyncService, Thoroughness, UnderWay};
 
-pub(crate) use collect_tombstones::Forced;
 pub(crate) use respond::{Answer, respond};
 pub(crate) use session::{Report, Scope, Step, SyncSession};
 
@@ -141,7 +139,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
     let mut taken = Taken::default();
     let (is_full, floor) = (replica.capacity().is_full, replica.store.floor_time());
     let settled_ms = replica.clock.now_ms().saturating_sub(SETTLED_AFTER.as_millis() as u64);
-    let mut side_by_side = Vec::with_capacity(PREFETCH_LIMIT);
+    let (mut side_by_side, mut writers) = (Vec::with_capacity(PREFETCH_LIMIT), VersionVector::new());
     loop {
         side_by_side.extend(entries.by_ref().take(PREFETCH_LIMIT));
         if side_by_side.is_empty() {
@@ -150,6 +148,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
         replica.store.prefetch(side_by_side.iter().map(|(key, _)| &key[..]));
         for (key, entry) in side_by_side.drain(..) {
             let newest = entry.newest();
+            entry.dots().for_each(|dot| writers.insert(dot));
             // A full node does not take back a key that it may have evicted, if all owners have had its writes.
             if is_full
                 && newest.time <= floor
@@ -169,7 +168,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
                     if is_continued && !replica.is_filling() {
                         replica.fanout.enqueue(&key, &Change::Whole, Priority::Normal, None);
                     }
-                    if evicts && newest.time > floor && newest.time.millis() < settled_ms {
+                    if newest.time > floor && newest.time.millis() < settled_ms {
                         let clock = replica.clock.send_time();
                         replica.store.peers().confirmations.note_relayed(
                             sender.actor,
@@ -179,14 +178,21 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
                         );
                     }
                 }
-                Some(Applied::Collected(dead)) => taken.gone.extend(replica.gone(key, &dead)),
-                Some(Applied::Merged(_) | Applied::Flushed | Applied::Discarded | Applied::NeedsWhole) => {}
+                Some(Applied::Collected(dead)) => taken.gone.extend(Replica::gone(key, &dead)),
+                Some(
+                    Applied::Merged(_)
+                    | Applied::Fenced(_)
+                    | Applied::Flushed
+                    | Applied::Discarded
+                    | Applied::NeedsWhole,
+                ) => {}
                 None => {
                     taken.refused = Some(taken.refused.map_or(newest.time, |lowest| lowest.min(newest.time)));
                 }
             }
         }
     }
+    replica.sight(writers.iter());
     replica.counters.sync_entries_received.add(taken.changed);
     taken
 }

@@ -21,7 +21,9 @@ use crate::base::worker;
 use crate::cluster::placement::Configuration;
 use crate::peers::{PeerError, Peers, Rpc, Serve, actor_of, malformed};
 use crate::replica::Replica;
+use crate::replica::watermarks::Transfer;
 use crate::services::invalidation::InvalidationService;
+use crate::services::removal::MergedRequest;
 use crate::services::sync::{Answer, SyncSession, respond};
 
 /// How long one step may take.
@@ -112,7 +114,7 @@ impl SyncService {
 
     /// Runs one session with a peer, after waiting for a permit. Returns whether it succeeded. Only one
     /// session per peer runs at a time. The future is safe to cancel.
-    pub(crate) async fn sync_with(&self, peer: &NodeId, care: Thoroughness) -> bool {
+    pub(crate) async fn sync_with(self: &Arc<Self>, peer: &NodeId, care: Thoroughness) -> bool {
         if !self.peers.is_met(peer) {
             return false;
         }
@@ -126,7 +128,7 @@ impl SyncService {
         ended_well
     }
 
-    async fn run_session(&self, peer: &NodeId, link: &Peer, care: Thoroughness) -> bool {
+    async fn run_session(self: &Arc<Self>, peer: &NodeId, link: &Peer, care: Thoroughness) -> bool {
         let counters = &self.replica.counters;
         let ended = timeout(SESSION_TIMEOUT, self.session(link, care)).await;
         match ended.unwrap_or(Err(PeerError::Timeout)) {
@@ -143,12 +145,19 @@ impl SyncService {
         }
     }
 
-    async fn session(&self, link: &Peer, care: Thoroughness) -> Result<Report, PeerError> {
+    async fn session(self: &Arc<Self>, link: &Peer, care: Thoroughness) -> Result<Report, PeerError> {
         self.invalidation.send_all(link).await?;
         let (salt, node, owner) = (self.peers.rng.lock().random(), &link.info().node, actor_of(link));
         let epoch = self.replica.cluster.lock().configuration().map(Configuration::epoch);
         let scope = self.prepare_session(link, care).await?;
         let is_routine = matches!(scope, Some(Scope::Routine(_)));
+        // Other sessions can add to the merged writes too, but that matters only while records are kept for lack of them.
+        let inherits =
+            !is_routine && (care == Thoroughness::Everything || self.replica.store.kept_tombstones() > 0);
+        let merged = match inherits && MergedRequest::is_supported_by(link) {
+            true => Some((self.replica.slot_changes(), MergedRequest::ask(&self.replica, link).await?)),
+            false => None,
+        };
         let mut session = SyncSession::new(
             (node.clone(), owner),
             salt,
@@ -186,15 +195,18 @@ impl SyncService {
             let must_wait = matches!(step, Step::Wait);
             match step {
                 Step::Working | Step::Wait => {}
-                Step::Send(number, request) => replies.push(ask(link, number, request)),
+                Step::Send(number, request) => replies.push(ask(&self.replica, link, number, request)),
                 Step::Settle => {
                     self.settle_with(link, Stage::Repaired).await?;
                     // Settling has waited for the entries that were left to replication.
                     self.note_repaired(link, Report { handed: 0, ..session.report() }, began);
                 }
                 Step::Done(report) => {
+                    if let Some((changes, merged)) = merged {
+                        self.replica.inherit_merged(owner, merged, session.slots(), changes);
+                    }
                     if scope.is_none() {
-                        self.note_repaired(link, report, began);
+                        self.finish_comparison(link, report, began);
                     }
                     if let Some(epoch) = epoch.filter(|_| report.shown) {
                         self.replica.cluster.lock().showed(link.info().incarnation, epoch);
@@ -261,6 +273,19 @@ impl SyncService {
             *turn += 1;
             *turn
         })
+    }
+
+    /// Like `note_repaired`, for a session that has not waited for its large entries. They count once they arrive.
+    fn finish_comparison(self: &Arc<Self>, link: &Peer, report: Report, began: Hlc) {
+        self.note_repaired(link, report, began);
+        if report.handed > 0 && !report.left_out {
+            let (service, link) = (Arc::clone(self), link.clone());
+            self.peers.spawn(async move {
+                if service.await_handover(&link).await.is_ok() {
+                    service.replica.store.peers().confirmations.note_repaired(actor_of(&link), began);
+                }
+            });
+        }
     }
 
     /// Records that a session that started at `began` has compared everything.
@@ -344,7 +369,15 @@ struct Answered {
     bytes: usize,
 }
 
-async fn ask(link: &Peer, number: u32, request: SyncRequest) -> Result<Answered, PeerError> {
+async fn ask(
+    replica: &Replica,
+    link: &Peer,
+    number: u32,
+    request: SyncRequest,
+) -> Result<Answered, PeerError> {
+    // On a slow link, the entries in either direction would otherwise be refused as too old.
+    let has_entries = matches!(request, SyncRequest::Exchange { .. });
+    let _transfer = has_entries.then(|| Transfer::begin(&replica.watermarks, Instant::now()));
     let (reply, bytes) = request.send_counted(link, STEP_TIMEOUT).await?;
     Ok(Answered { number, reply, bytes })
 }

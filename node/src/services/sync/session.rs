@@ -154,6 +154,11 @@ impl SyncSession {
         Self { scope, settles, ..self }
     }
 
+    /// Returns the slots that the session covers.
+    pub(crate) fn slots(&self) -> &SlotSet {
+        &self.slots
+    }
+
     /// Returns the statistics so far.
     pub(crate) fn report(&self) -> Report {
         self.exchange.report

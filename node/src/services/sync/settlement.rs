@@ -201,7 +201,7 @@ impl SyncService {
 
     /// Waits until a peer has the entries that sync has left to replication. A later session cannot check that, because the peer may
     /// have evicted them again.
-    async fn await_handover(&self, peer: &Peer) -> Result<(), PeerError> {
+    pub(super) async fn await_handover(&self, peer: &Peer) -> Result<(), PeerError> {
         let (queue, deadline) = (self.replica.fanout.queue(peer.node()), Instant::now() + HANDOVER_TIMEOUT);
         loop {
             let handing = queue.outbox.lock().take_handoff_status();

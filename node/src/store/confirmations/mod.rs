@@ -234,6 +234,23 @@ impl Confirmations {
         pending.fold(self.until(self.me, owner), Hlc::min).max(repaired)
     }
 
+    /// Returns the time through which an owner has every write that has reached this node, by whatever way.
+    pub(crate) fn delivered_until(&self, owner: ActorId) -> Hlc {
+        let Some(known) = self.owners.get(&owner) else { return self.floor };
+        let repaired = if self.needs_repair(owner) { known.repaired } else { Hlc::MAX };
+        self.merged_until(owner).min(repaired).max(self.floor)
+    }
+
+    /// Returns the time through which an owner has acknowledged all that this node has queued for it.
+    pub(crate) fn own_until(&self, owner: ActorId) -> Hlc {
+        self.until(self.me, owner)
+    }
+
+    /// Returns the local time at which a writer's latest batch was merged, unless all owners have its writes.
+    pub(crate) fn received_at(&self, writer: ActorId) -> Hlc {
+        self.received.get(&writer).copied().unwrap_or_default()
+    }
+
     /// Returns the owners of a slot that may lack a write and can be purged. A new owner is included if any
     /// owner lacks the write, because it may have copied the key from that owner. It is also included if the
     /// writer did not know it, until a repair from this node has reached it.
@@ -339,6 +356,10 @@ impl Confirmations {
         for owner in Vec::from_iter(self.owners.keys().copied().filter(is_affected)) {
             self.owners.entry(owner).and_modify(|owner| owner.repair_wanted = clock);
         }
+    }
+
+    pub(crate) fn request_repair(&mut self, owner: ActorId, clock: Hlc) {
+        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.repair_wanted = clock);
     }
 
     /// Requests a repair with every owner.

@@ -14,6 +14,7 @@ use super::budget::Hooks;
 use super::disk_index::OnDisk;
 use super::horizon::Cause;
 use super::memory::EvictionPolicy;
+use super::open_writes::{OpenWrite, OpenWrites};
 use super::record::{Held, Record};
 use super::shard::Candidate;
 use super::{Actors, SHARDS, SLOTS_PER_SHARD, Store};
@@ -39,11 +40,18 @@ const INDEX_ENTRY_BYTES: usize = size_of::<OnDisk>() * 5 / 4;
 
 /// Guard for a change that is not in the peers' queues yet. Without it, the change would look acknowledged by
 /// every peer.
-pub(crate) struct Changing<'a>(&'a AtomicUsize);
+pub(crate) struct Changing<'a> {
+    /// The number of such changes in the key's shard, if that is maintained.
+    in_shard: Option<&'a AtomicUsize>,
+    _open: OpenWrite<'a>,
+}
 
 impl Drop for Changing<'_> {
+    #[inline]
     fn drop(&mut self) {
-        self.0.fetch_sub(1, SeqCst);
+        if let Some(changes) = self.in_shard {
+            changes.fetch_sub(1, SeqCst);
+        }
     }
 }
 
@@ -51,7 +59,7 @@ impl Drop for Changing<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Room {
     Free,
-    /// The excess is temporary: keys that a running request has pinned, or tombstones beyond their share.
+    /// The excess is temporary: keys that a running request has pinned, or tombstones that will be removed.
     Soon,
     Full,
 }
@@ -125,14 +133,20 @@ impl Store {
     }
 
     /// Marks that a key is about to be changed and queued for peers, until the returned guard is dropped.
-    /// Returns `None` if nothing is ever evicted or released, and no command is routed.
-    pub(crate) fn changing(&self, key: &[u8]) -> Option<Changing<'_>> {
-        if self.keeps_all() && !self.memory.counts_unqueued.load(Relaxed) {
-            return None;
-        }
-        let changes = &self.memory.unqueued[usize::from(slot_of(key)) / SLOTS_PER_SHARD];
-        changes.fetch_add(1, SeqCst);
-        Some(Changing(changes))
+    #[inline]
+    pub(crate) fn changing(&self, key: &[u8]) -> Changing<'_> {
+        // Shards need no count if nothing is ever evicted or released, and no command is routed.
+        let is_counted = !self.keeps_all() || self.memory.counts_unqueued.load(Relaxed);
+        let in_shard = is_counted.then(|| {
+            let changes = &self.memory.unqueued[usize::from(slot_of(key)) / SLOTS_PER_SHARD];
+            changes.fetch_add(1, SeqCst);
+            changes
+        });
+        Changing { in_shard, _open: self.open_writes.begin() }
+    }
+
+    pub(crate) fn open_writes(&self) -> &OpenWrites {
+        &self.open_writes
     }
 
     /// Makes [`has_unqueued_change`](Self::has_unqueued_change) reliable for all later changes.
@@ -170,12 +184,16 @@ impl Store {
         if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() || self.evict_one() {
             return None;
         }
+        if self.memory.limit.policy == EvictionPolicy::NoEviction && self.awaits_removal() {
+            return Some(Room::Soon);
+        }
         match self.search_evictable(self.memory.hand.load(Relaxed) % SHARDS) {
             Search::Found(candidate, unacknowledged) => {
                 self.evict(candidate, unacknowledged);
                 None
             }
             Search::Exhausted(Room::Free) => Some(Room::Free),
+            Search::Exhausted(_) if self.awaits_removal() => Some(Room::Soon),
             Search::Exhausted(room) => {
                 // A key on disk is lost without its index entry, which is too high a price for a temporary
                 // excess.

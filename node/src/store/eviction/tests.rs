@@ -16,7 +16,7 @@ fn evicted_keys_leave_no_memory_behind() {
         for n in 0..10_000 {
             let entry =
                 Entry::value(vec![b'v'; 1_000].into(), Some(10_000 + n), remote.mint(1000, None), None);
-            store.apply(format!("k{n}").as_bytes(), entry, 1000, Delivery::AsHeld, |_| false);
+            store.apply(format!("k{n}").as_bytes(), entry, 1000, Delivery::AsHeld, |_, _| false);
             assert!(store.memory_use().used_bytes <= 250_000, "{policy}: {:?}", store.memory_use());
         }
         assert_eq!(store.len() as u64 + store.memory_use().evicted, 10_000);
@@ -144,7 +144,7 @@ fn without_eviction_clients_are_refused_and_peers_are_not() {
     }
     assert!(n > 10 && store.len() == n);
     let entry = Entry::value("v".into(), None, minter.mint(1000, None), None);
-    store.apply(b"from a peer", entry, 1000, Delivery::AsHeld, |_| false);
+    store.apply(b"from a peer", entry, 1000, Delivery::AsHeld, |_, _| false);
     assert_eq!(store.len(), n + 1);
 }
 
@@ -166,7 +166,7 @@ fn key_pinned_twice_stays_until_unpinned_twice() {
     let (store, mut minter) =
         (small_store(EvictionPolicy::AllKeysLru, 250_000), Minter::new(ActorId::new(1)));
     let key = [Bytes::from_static(b"k")];
-    store.apply(b"k", value(&mut minter, None), 1000, Delivery::AsHeld, |_| false);
+    store.apply(b"k", value(&mut minter, None), 1000, Delivery::AsHeld, |_, _| false);
     store.pin(&key);
     store.pin(&key);
     evict_all(&store, &mut minter);
@@ -220,8 +220,8 @@ fn listeners_are_notified_when_a_peer_reports_a_value_as_gone() {
     let (sender, ended) = std::sync::mpsc::channel();
     store.set_value_ended_hook(move |key, _, _| sender.send(key.to_vec()).unwrap());
     let entry = value(&mut minter, None);
-    store.apply(b"k", entry.clone(), 1000, Delivery::AsHeld, |_| false);
-    assert!(store.remove_reported_dead(b"k", entry.version()));
+    store.apply(b"k", entry.clone(), 1000, Delivery::AsHeld, |_, _| false);
+    assert!(store.remove_reported_dead(b"k", entry.version(), 1000));
     assert_eq!(Vec::from_iter(ended.try_iter()), [b"k"]);
 }
 

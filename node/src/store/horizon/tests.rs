@@ -31,7 +31,7 @@ fn value(text: &'static str, ms: u64) -> Entry {
 }
 
 fn send(store: &Store, entry: Entry, actor: ActorId, read_ms: u64) -> Applied {
-    store.apply(KEY, entry, 0, Delivery::ByReplication(Sender { actor, read: at(read_ms) }), |_| false)
+    store.apply(KEY, entry, 0, Delivery::ByReplication(Sender { actor, read: at(read_ms) }), |_, _| false)
 }
 
 fn confirm(store: &Store, until_ms: u64, clock_ms: u64) {
@@ -86,10 +86,10 @@ fn entry_that_is_removed_during_a_recall_is_requested_again() {
     send(&store, new.clone(), WRITER, 200);
     store.pin(&[Bytes::from_static(KEY)]);
     store.drop_stale(KEY);
-    store.apply(KEY, old, 0, Delivery::AsHeld, |_| false);
+    store.apply(KEY, old, 0, Delivery::AsHeld, |_, _| false);
     let evidence = Evidence { copies, doubts: Vec::new(), answered: vec![WRITER, OTHER], until: at(300) };
     assert_eq!(store.conclude(KEY, &evidence, 0), Verdict::Stale);
-    store.apply(KEY, new, 0, Delivery::AsHeld, |_| false);
+    store.apply(KEY, new, 0, Delivery::AsHeld, |_, _| false);
     assert_eq!(store.conclude(KEY, &evidence, 0), Verdict::Held);
     assert_eq!(get(&store, KEY, 0), Some("new".into()));
 }
@@ -168,7 +168,7 @@ fn recalled_copy_counts_only_if_its_owner_has_the_evicted_write() {
     store.pin(&pinned);
     let recall = |entry: Entry, owner| {
         let copies = vec![Copy { owner, read: at(400), version: entry.version() }];
-        store.apply(KEY, entry, 0, Delivery::AsHeld, |_| false);
+        store.apply(KEY, entry, 0, Delivery::AsHeld, |_, _| false);
         assert_eq!(get(&store, KEY, 0), None);
         store.conclude(KEY, &Evidence { copies, answered: vec![owner], ..Evidence::default() }, 0)
     };

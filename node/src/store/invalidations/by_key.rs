@@ -32,6 +32,14 @@ impl ByKey {
         self.prefixes.is_empty() && self.patterns.is_empty()
     }
 
+    pub(super) fn get(&self, scope: &Scope) -> Option<Noted> {
+        match scope {
+            Scope::Tag(_) => None,
+            Scope::Prefix(prefix) => self.prefixes.get(prefix).copied(),
+            Scope::Pattern(pattern) => self.patterns.get(pattern).copied(),
+        }
+    }
+
     /// Returns the stamp of the latest invalidation that covers `key`. `stamp` selects which of an
     /// invalidation's two stamps to use.
     pub(super) fn latest(&self, key: &[u8], stamp: fn(&Noted) -> Stamp) -> Stamp {

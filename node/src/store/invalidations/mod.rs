@@ -43,8 +43,8 @@ pub(crate) enum Hidden {
     ByTag,
 }
 
-/// The error when the limit of prefix or pattern invalidations is reached. It lasts until the other owners
-/// have received them.
+/// The error when the limit of prefix or pattern invalidations is reached. It lasts until the awaited
+/// members have received them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Full;
 
@@ -328,34 +328,62 @@ impl Invalidations {
         (invalidations, last)
     }
 
-    /// Retires the swept invalidations that this node recorded before `agreed`. All owners have received
-    /// them, as with tombstones.
-    pub(crate) fn forget(&self, agreed: Hlc, now: Hlc) {
+    /// Retires the swept invalidations up to `number` that this node recorded before `until`. The awaited members have
+    /// received them, as with tombstones. If some members are not awaited, they are `owed` the invalidations.
+    pub(crate) fn retire(&self, until: Hlc, number: u64, owed: bool, now: Hlc) {
         /// Maximum number retired per lock acquisition, because threads that hold a shard lock may be waiting
         /// for the table.
         const RETIRED_PER_LOCK: usize = 1024;
-        if !self.has_any() && !self.floors.load(SeqCst) {
+        if !self.has_any() {
             return;
         }
         loop {
             let mut table = self.table.write();
-            let is_known = |(number, scope): &(&u64, &Scope)| {
-                **number <= table.swept && table.get(scope).is_none_or(|noted| noted.at < agreed)
+            let is_known = |(own, scope): &(&u64, &Scope)| {
+                **own <= table.swept.min(number) && table.get(scope).is_none_or(|noted| noted.at < until)
             };
             let known = table.in_order.iter().take_while(is_known).take(RETIRED_PER_LOCK);
             let known: Vec<(u64, Scope)> = known.map(|(number, scope)| (*number, scope.clone())).collect();
             for (number, scope) in &known {
                 table.in_order.remove(number);
-                table.retire(scope.clone(), now);
+                table.retire(scope.clone(), owed, now);
             }
             if known.len() < RETIRED_PER_LOCK {
-                if table.folded_at < agreed {
+                if table.folded_at < until && !owed {
                     table.buckets.clear();
                 }
-                table.floors.forget(agreed);
                 return self.look(&mut table, now);
             }
         }
+    }
+
+    /// Drops the floors of the invalidations that were retired before `until`.
+    pub(crate) fn forget_floors(&self, until: Hlc, now: Hlc) {
+        if self.floors.load(SeqCst) {
+            let mut table = self.table.write();
+            table.floors.forget(until);
+            self.look(&mut table, now);
+        }
+    }
+
+    /// Returns whether this node has applied and retired a prefix or pattern invalidation.
+    pub(crate) fn has_retired(&self, one: &Invalidation) -> bool {
+        // The floors that a peer has sent have no number.
+        let is_it = |noted: Noted| noted.number > 0 && noted.stamp >= one.stamp && noted.hard >= one.hard;
+        self.floors.load(SeqCst) && self.table.read().floors.get(&one.scope).is_some_and(is_it)
+    }
+
+    /// Removes and returns the invalidations that were retired without some members.
+    pub(crate) fn take_owed(&self) -> Vec<Invalidation> {
+        self.table.write().owed.iter_mut().flat_map(std::mem::take).collect()
+    }
+
+    /// Returns whether there are so many prefix or pattern invalidations that another would have to wait.
+    pub(crate) fn is_full(&self) -> bool {
+        let is_full = |keys: &by_key::ByKey| {
+            keys.prefixes.len() >= PREFIXES_LIMIT || keys.patterns.len() >= PATTERNS_LIMIT
+        };
+        self.by_key.load(SeqCst) && is_full(&self.table.read().keys)
     }
 
     /// Returns the number of active invalidations and tag buckets.

@@ -1,6 +1,6 @@
 //! The invalidations that a node keeps, by scope and in the order of their arrival.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use rumour_crdt::{Hlc, Stamp, Tags};
 
@@ -24,6 +24,8 @@ pub(super) struct Table {
     /// any more, but other nodes may still apply them, so contributions to an unknown key must still start at
     /// their stamps.
     pub(super) floors: ByKey,
+    /// The latest invalidations by tag, and by prefix or pattern, that were retired without some members.
+    pub(super) owed: [VecDeque<Invalidation>; 2],
     /// The latest stamp per bucket, for tags that are no longer kept individually.
     pub(super) buckets: BTreeMap<u64, Stamp>,
     /// When a tag was last folded into a bucket.
@@ -52,11 +54,9 @@ impl Table {
 
     pub(super) fn get(&self, scope: &Scope) -> Option<Noted> {
         match scope {
-            Scope::Tag(tag) => self.tags.get(tag),
-            Scope::Prefix(prefix) => self.keys.prefixes.get(prefix),
-            Scope::Pattern(pattern) => self.keys.patterns.get(pattern),
+            Scope::Tag(tag) => self.tags.get(tag).copied(),
+            Scope::Prefix(_) | Scope::Pattern(_) => self.keys.get(scope),
         }
-        .copied()
     }
 
     pub(super) fn insert(&mut self, Invalidation { scope, stamp, hard }: Invalidation, at: Hlc) {
@@ -79,14 +79,22 @@ impl Table {
         before.iter().for_each(|before| _ = self.in_order.remove(&before.number));
     }
 
-    /// Retires an invalidation once all owners have received it and hold nothing that it hides.
-    pub(super) fn retire(&mut self, scope: Scope, at: Hlc) {
+    /// Retires an invalidation that hides nothing here any more. It is kept aside if it is `owed` to some members.
+    pub(super) fn retire(&mut self, scope: Scope, owed: bool, at: Hlc) {
         let noted = match &scope {
             Scope::Tag(tag) => self.tags.remove(tag),
             Scope::Prefix(prefix) => self.keys.remove_prefix(prefix),
             Scope::Pattern(pattern) => self.keys.patterns.remove(pattern),
         };
         if let Some(noted) = noted {
+            if owed {
+                let (list, limit) = match scope {
+                    Scope::Tag(_) => (&mut self.owed[0], TAGS_LIMIT),
+                    Scope::Prefix(_) | Scope::Pattern(_) => (&mut self.owed[1], super::PREFIXES_LIMIT),
+                };
+                list.drain(..(list.len() + 1).saturating_sub(limit));
+                list.push_back(Invalidation { scope: scope.clone(), stamp: noted.stamp, hard: noted.hard });
+            }
             self.floors.raise(scope, Noted { at, ..noted });
         }
     }

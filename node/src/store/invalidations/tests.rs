@@ -86,14 +86,14 @@ fn invalidation_is_kept_until_swept_and_known_to_all() {
     let all = Invalidations::default();
     all.note([tag("a", 1), prefix("p", 2)], at(100));
     assert!(all.is_unswept());
-    all.forget(at(1_000), at(1_000));
+    forget(&all, at(1_000), at(1_000));
     assert!(all.has_any(), "it was not swept");
     all.swept(all.last(), at(1_000));
     assert!(!all.is_unswept());
-    all.forget(at(100), at(1_000));
+    forget(&all, at(100), at(1_000));
     assert!(all.has_any(), "not all owners know");
     all.note([tag("b", 3)], at(200));
-    all.forget(at(150), at(1_000));
+    forget(&all, at(150), at(1_000));
     assert_eq!((all.len(), all.is_unswept()), (1, true));
     assert_eq!(
         (all.hides(b"p", stamp(1), Tags::none()), all.floor(b"p")),
@@ -101,12 +101,12 @@ fn invalidation_is_kept_until_swept_and_known_to_all() {
         "others may test it yet"
     );
     all.swept(all.last(), at(1_000));
-    all.forget(at(201), at(1_000));
+    forget(&all, at(201), at(1_000));
     assert!(!all.has_any() && all.len() == 0);
     let newcomer = Invalidations::default();
     newcomer.note_floors(all.floors(), at(1_000));
     assert_eq!((newcomer.floor(b"p"), newcomer.has_any()), (stamp(2), false));
-    all.forget(at(1_001), at(2_000));
+    forget(&all, at(1_001), at(2_000));
     assert_eq!(all.floor(b"p"), Stamp::ZERO);
 }
 
@@ -117,7 +117,7 @@ fn a_floor_is_never_lowered() {
     let retire = |ms| {
         all.note([prefix("p", ms), pattern("*q", ms)], at(ms));
         all.swept(all.last(), at(ms));
-        all.forget(at(ms + 1), at(ms + 1));
+        forget(&all, at(ms + 1), at(ms + 1));
     };
     let floors = || [all.floor(b"p"), all.floor(b"q")];
     retire(5);
@@ -141,7 +141,7 @@ fn folded_tags_still_hide_incoming_values() {
     assert_eq!(tags().filter(is_held).count(), 500, "what was held was swept, and others may share a bucket");
     assert_eq!(all.after(0, usize::MAX).0.len(), TAGS_LIMIT);
     assert!(all.hides(b"k", stamp(7), &hashes(tags().take(16))).is_none(), "it was written later");
-    all.forget(at(3), at(3));
+    forget(&all, at(3), at(3));
     assert!(!all.has_any());
 }
 
@@ -163,7 +163,7 @@ fn floors_are_read_while_others_write() {
     let all = Invalidations::default();
     all.note([prefix("old", 1)], at(1));
     all.swept(all.last(), at(2));
-    all.forget(at(3), at(3));
+    forget(&all, at(3), at(3));
     all.note([prefix("new", 4)], at(4));
     std::thread::scope(|scope| {
         scope.spawn(|| (0..50_000).for_each(|ms| _ = all.note([tag("t", ms)], at(5))));
@@ -185,4 +185,9 @@ fn only_values_with_an_unswept_tag_need_the_table() {
     assert_eq!(suspects(), [false, false, true]);
     all.note([prefix("user:", 20)], at(3));
     assert_eq!(suspects(), [true; 3]);
+}
+
+fn forget(all: &Invalidations, agreed: Hlc, now: Hlc) {
+    all.retire(agreed, u64::MAX, false, now);
+    all.forget_floors(agreed, now);
 }

@@ -1,7 +1,7 @@
 //! Removes tombstones and expired entries in the order in which they were deleted or expired on this node.
 //!
-//! This module knows nothing about peers. [`Watermarks`](crate::replica::watermarks::Watermarks) decides up
-//! to which time removal is safe.
+//! This module knows nothing about peers. [`removal`](crate::replica::removal) decides up to which time removal is
+//! safe.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -9,29 +9,70 @@ use rumour_crdt::{Body, Entry, Hlc};
 
 use super::actors::Actors;
 use super::horizon::Cause;
-use super::key_filter::EvictedWrite;
 use super::record::Record;
 use super::shard::Shard;
 use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
-use crate::caching::tracked_keys;
-use crate::cluster::slot::slot_of;
 
-/// If they cannot be evicted, tombstones and expired entries may use `1 / TOMBSTONES_SHARE` of the memory
-/// limit, excluding their tables.
+/// If they cannot be evicted, tombstones and expired entries may use `1 / TOMBSTONES_SHARE` of the memory limit.
 const TOMBSTONES_SHARE: usize = 4;
 /// Maximum number of queued tombstones examined per acquisition of a shard's lock.
 const TOMBSTONES_PER_LOCK: usize = 256;
+/// Maximum number of records that are kept for absent members, beyond the limit of tombstones.
+const KEPT_LIMIT: usize = 1_000_000;
+
+/// Selects dead records by the local time of their deletion or expiry.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rule {
+    /// Every member has the records from before this time, and no older copy is in flight.
+    pub(crate) complete: Hlc,
+    /// Later records from before this time go only if older copies of their keys would be recognised.
+    pub(crate) until: Hlc,
+    /// Whether some members may lack those later records.
+    pub(crate) lacks_members: bool,
+    /// Whether they go even if older copies would not be recognised.
+    pub(crate) forces: bool,
+}
+
+/// The numbers of records that were removed with and without all members.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Collected {
+    pub(crate) collected: u64,
+    pub(crate) forced: u64,
+    /// Whether every record that the rule selects was examined.
+    pub(crate) is_complete: bool,
+}
+
+/// How urgently dead records must be removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pressure {
+    Low,
+    /// They take half of their room.
+    Rising,
+    /// They exceed their room, or the store is nearly full.
+    High,
+    /// The records that are kept for absent members exceed the room, and there is no other.
+    Overfull,
+}
+
+/// A function that is called before a record is removed, and one that returns whether an owner has a foreign key.
+/// Both are called under a shard's lock.
+type Hooks<'a> = (&'a dyn Fn(), &'a dyn Fn(&[u8]) -> bool);
 
 impl Store {
-    /// Removes the records that were deleted or expired locally before `floor`, examining at most `limit`
-    /// queued tombstones. Returns the number of removed records.
+    /// Removes the records that `rule` selects, examining at most `limit` queued tombstones.
     ///
-    /// `now` reads the node's clock and is called under a shard's lock. An expired entry is retained until
-    /// `floor` has passed its expiry time, so that it has expired by every owner's clock.
-    pub(crate) fn collect(&self, floor: Hlc, limit: usize, now: impl Fn() -> Hlc) -> usize {
-        let (mut removed, mut left) = (0, limit);
+    /// `now` reads the node's clock and is called under a shard's lock. An expired entry is retained until the rule
+    /// has passed its expiry time, so that it has expired by every owner's clock.
+    pub(crate) fn collect(
+        &self,
+        rule: Rule,
+        limit: usize,
+        now: impl Fn() -> Hlc,
+        hooks: Hooks<'_>,
+    ) -> Collected {
+        let (mut collected, mut left, mut kept) = (Collected::default(), limit, 0);
         // Most queues are empty most of the time, and locking a shard for a change costs several times as much.
         for index in
             (0..SHARDS).filter(|index| self.lock_shard_for_read(*index).tombstone_queue.needs_attention())
@@ -42,19 +83,89 @@ impl Store {
                 let step = left.min(TOMBSTONES_PER_LOCK).min(shard.tombstone_queue.len());
                 let mut popped = 0;
                 while popped < step
-                    && let Some(queued) = shard.tombstone_queue.pop_covered(floor)
+                    && let Some(queued) = shard.tombstone_queue.pop_covered(rule.until)
                 {
                     popped += 1;
-                    removed += self.clear(&mut shard, queued, Removal::Collected, Some(floor), || ());
+                    let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
+                    match self.clear(&mut shard, (slot, queued), rule, hooks) {
+                        Some(Removal::Collected) => collected.collected += 1,
+                        Some(_) => collected.forced += 1,
+                        None => {}
+                    }
                 }
                 left -= popped;
                 if popped < TOMBSTONES_PER_LOCK {
+                    kept += shard.tombstone_queue.kept();
                     shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
                     break;
                 }
             }
         }
-        removed
+        self.memory.kept.store(kept, Relaxed);
+        // Records that are put back count as examined, so they alone must not ask for another call.
+        Collected { is_complete: left > 0 || collected == Collected::default(), ..collected }
+    }
+
+    /// Removes the record of a queued tombstone if it is still dead and may go. Returns why it went.
+    fn clear(
+        &self,
+        shard: &mut Shard,
+        (slot, queued): (usize, QueuedTombstone),
+        rule: Rule,
+        (before, is_delivered): Hooks<'_>,
+    ) -> Option<Removal> {
+        let (index, hash) = (usize::from(queued.slot), queued.hash);
+        let is_it =
+            |record: &Record, actors: &Actors| !record.is_live() && record.version(actors) == queued.version;
+        let record = shard
+            .slot(index)
+            .find_hash(&self.digest_key, hash)
+            .find(|record| is_it(record, shard.actors()))?;
+        let (key, entry) = (record.key(), record.to_entry(shard.actors()));
+        if !is_past(&entry, rule.until) {
+            // The entry expired by a clock that was ahead, so retry it later.
+            shard.change_tombstone_queue(|queue| queue.put_back(queued));
+            return None;
+        }
+        let is_complete = queued.at < rule.complete && is_past(&entry, rule.complete);
+        let is_held = self.held.contains(slot);
+        // A key that may be evicted does not count as deleted when it is absent. A debt keeps its old copies away.
+        let needs_debt = !is_complete
+            && is_held
+            && (rule.lacks_members || self.has_evicted_keys())
+            && self.may_evict(key, || true);
+        let is_guarded = || match is_held {
+            true => needs_debt && self.may_evict(key, || false) || self.has_merged(slot, hash, &entry),
+            false => is_delivered(key),
+        };
+        let is_guarded = is_complete || is_guarded();
+        if !is_guarded && !rule.forces {
+            shard.change_tombstone_queue(|queue| queue.keep(queued));
+            return None;
+        }
+        before();
+        let why = if is_complete || is_guarded && !rule.lacks_members {
+            Removal::Collected
+        } else {
+            Removal::Forced
+        };
+        match needs_debt {
+            true => _ = self.remove_record_if(shard, (slot, hash), Cause::Memory(false), is_it),
+            false => _ = self.remove(shard, index, hash, why, |_, entry| entry.version() == queued.version),
+        }
+        Some(why)
+    }
+
+    /// Lets the next removal examine the kept records again, in the shards where the oldest is from before `time`.
+    pub(crate) fn review_kept(&self, time: Hlc) {
+        for index in (0..SHARDS).filter(|_| self.memory.kept.load(Relaxed) > 0) {
+            self.lock(index).change_tombstone_queue(|queue| queue.restore(time));
+        }
+    }
+
+    /// Returns the number of records that are kept because they removed writes that may not count as merged.
+    pub(crate) fn kept_tombstones(&self) -> usize {
+        self.memory.kept.load(Relaxed).min(self.tombstones())
     }
 
     /// Releases the spare memory of all tombstone queues, including short ones. Returns whether there was
@@ -63,57 +174,52 @@ impl Store {
         (0..SHARDS).filter(|index| self.lock(*index).shrink_tombstone_queue(&self.digest_key, 0)).count() > 0
     }
 
-    /// Returns the allowed number of tombstones and expired entries. With a memory limit, they may use only a
-    /// share of it.
-    pub(crate) fn tombstones_allowed(&self) -> usize {
-        let share = self.memory.bytes_limit() / TOMBSTONES_SHARE;
-        if share == usize::MAX / TOMBSTONES_SHARE || self.evicts_any() {
-            return usize::MAX;
+    /// Returns how urgently dead records must be removed if there may be `limit` of them.
+    pub(crate) fn pressure(&self, limit: usize) -> Pressure {
+        // Such a store evicts its tombstones instead.
+        if self.evicts_any() {
+            return Pressure::Low;
         }
-        let (mut dead, mut bytes) = (0, 0);
-        for index in 0..SHARDS {
-            let shard = self.lock(index);
-            dead += shard.counts().dead;
-            bytes += shard.counts().dead_bytes;
+        let (dead, kept) = (self.tombstones(), self.kept_tombstones());
+        let (cost, room) = (self.memory.dead_cost(), self.memory.bytes_limit() / TOMBSTONES_SHARE);
+        let is_short =
+            cost > room || self.memory.is_nearly_full() && cost > room / 64 || self.memory.exceeded();
+        if kept > limit.saturating_add(KEPT_LIMIT)
+            || self.memory.exceeded() && cost / dead.max(1) * kept > room
+        {
+            Pressure::Overfull
+        } else if dead - kept > limit || is_short && dead > kept {
+            Pressure::High
+        } else if dead - kept > limit / 2 || cost > room / 2 && dead > kept {
+            Pressure::Rising
+        } else {
+            Pressure::Low
         }
-        // The oldest records are removed regardless of size, so convert the share to a count using the
-        // average size.
-        if bytes <= share { usize::MAX } else { (dead as u128 * share as u128 / bytes as u128) as usize }
     }
 
-    /// Removes about `excess` of the oldest dead records, proportionally from each shard, even if other
-    /// owners have not seen them. Returns the number of removed records and the latest of their local
-    /// deletion times. `forced` is called with each deletion time before the record is removed, under the
-    /// shard's lock.
-    pub(crate) fn force_collect(
-        &self,
-        excess: usize,
-        now: impl Fn() -> Hlc,
-        forced: impl Fn(Hlc),
-    ) -> (usize, Hlc) {
-        let dead = self.tombstones().max(1);
-        let (mut removed, mut floor) = (0, Hlc::ZERO);
-        for index in 0..SHARDS {
-            let mut share = (self.lock(index).counts().dead * excess).div_ceil(dead);
-            while share > 0 {
-                let mut shard = self.lock(index);
-                shard.tombstone_queue.date(&now);
-                let step = share.min(TOMBSTONES_PER_LOCK);
-                for _ in 0..step {
-                    let Some(queued) = shard.tombstone_queue.pop_covered(Hlc::MAX) else {
-                        share = 0;
-                        break;
-                    };
-                    let gone = self.clear(&mut shard, queued, Removal::Forced, None, || forced(queued.at));
-                    if gone > 0 {
-                        floor = floor.max(queued.at);
-                        removed += gone;
-                    }
-                }
-                share = share.saturating_sub(step);
-            }
+    /// Returns whether the store is above its limit only until dead records are removed. Writes may then be delayed,
+    /// but not refused.
+    #[inline]
+    pub(crate) fn awaits_removal(&self) -> bool {
+        self.memory.exceeded() && !self.evicts_any() && self.is_full_of_dead()
+    }
+
+    fn is_full_of_dead(&self) -> bool {
+        let (limit, used) = (self.memory.bytes_limit(), self.memory.used());
+        let is_removable = self.tombstones() > self.kept_tombstones();
+        let live_bytes_limit = if is_removable { limit } else { limit - limit / TOMBSTONES_SHARE };
+        // Requests that do not wait, such as a running script, must not grow the store without bound.
+        used.saturating_sub(self.memory.dead_cost()) <= live_bytes_limit && used / 2 <= limit
+    }
+
+    /// Evicts the oldest dead records beyond `limit`, if the policy evicts every key. Eviction records a horizon and
+    /// debts, so deleted keys cannot reappear.
+    pub(crate) fn evict_dead_beyond(&self, limit: usize) {
+        let dead = self.tombstones();
+        if self.evicts_any() && dead > limit {
+            // Evict an extra tenth of the limit, so that it is not exceeded again immediately.
+            (0..dead - limit + limit / 10).map_while(|_| self.evict_dead().then_some(())).for_each(drop);
         }
-        (removed, floor)
     }
 
     /// Evicts the oldest dead record of the next shard that has one. Returns whether there was one.
@@ -152,45 +258,6 @@ impl Store {
         })
     }
 
-    /// Removes a key that a peer reports as dead at `version`. Returns whether the key was present with that
-    /// version.
-    pub(crate) fn remove_reported_dead(&self, key: &[u8], version: u64) -> bool {
-        let (slot, hash) = self.locate(key);
-        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
-        let gone = |name: &[u8], entry: &Entry| name == key && entry.version() == version;
-        let is_removed = self.remove(&mut shard, slot % SLOTS_PER_SHARD, hash, Removal::Gone, gone) > 0;
-        if is_removed {
-            self.notify_ended(key, tracked_keys::Cause::Deleted, None);
-        }
-        is_removed
-    }
-
-    /// Removes the record of a queued tombstone if it is still dead, calling `before` first.
-    fn clear(
-        &self,
-        shard: &mut Shard,
-        queued: QueuedTombstone,
-        why: Removal,
-        passed: Option<Hlc>,
-        before: impl Fn(),
-    ) -> usize {
-        let mut early = false;
-        let removed = self.remove(shard, usize::from(queued.slot), queued.hash, why, |_, entry| {
-            let same = entry.version() == queued.version && !entry.is_visible();
-            early |= same && passed.is_some_and(|floor| !is_past(entry, floor));
-            let goes = same && !early;
-            if goes {
-                before();
-            }
-            goes
-        });
-        if early {
-            // The entry expired by a clock that was ahead, so retry it later.
-            shard.tombstone_queue.put_back(queued);
-        }
-        removed
-    }
-
     pub(super) fn remove(
         &self,
         shard: &mut Shard,
@@ -203,21 +270,6 @@ impl Store {
         if why == Removal::Released {
             // The slot's owners have these entries.
             removed.iter().for_each(|(_, entry)| self.note_contributions(entry));
-        }
-        // In a slot with a horizon, an absent key does not count as deleted. Only a purge prevents its old
-        // value from returning.
-        for (key, entry) in removed.iter().filter(|_| why == Removal::Forced && self.has_evicted_keys()) {
-            let (slot, stamp) = (usize::from(slot_of(key)), entry.newest());
-            if self.has_horizon(shard, slot, key) {
-                shard.recent.raise_horizon(slot, stamp.time);
-                shard.recent.push(
-                    (slot, hash),
-                    stamp.writer(),
-                    EvictedWrite { time: stamp.time, version: entry.version() },
-                    false,
-                );
-                self.memory.note_recent();
-            }
         }
         if let Some(observer) = &self.observer {
             for (key, entry) in &removed {

@@ -2,7 +2,8 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Minter, Stamp};
 
 use super::*;
-use crate::store::Delivery;
+use crate::cluster::slot_set::SlotSet;
+use crate::store::{Delivery, EvictionPolicy, Layer, MemoryLimit};
 
 fn store() -> Store {
     Store::new(
@@ -10,7 +11,7 @@ fn store() -> Store {
         ActorId::new(1),
         rumour_crdt::DigestKey::new(&[7; 32]),
         None,
-        crate::store::MemoryLimit::default(),
+        MemoryLimit::default(),
     )
 }
 
@@ -28,6 +29,12 @@ fn write(store: &Store, minter: &mut Minter, key: &[u8], value: Option<&'static 
     });
 }
 
+/// Removes the records that every member has from before `floor`, at the local time `now`. Returns their number.
+fn collect(store: &Store, floor: Hlc, limit: usize, now: Hlc) -> u64 {
+    let rule = Rule { complete: floor, until: floor, lacks_members: false, forces: false };
+    store.collect(rule, limit, || now, (&|| (), &|_| false)).collected
+}
+
 fn new() -> (Store, Minter) {
     (store(), Minter::new(ActorId::new(1)))
 }
@@ -37,9 +44,9 @@ fn tombstone_is_collected_by_arrival_time_not_by_stamp() {
     let (store, mut minter) = new();
     write(&store, &mut minter, b"k", Some("v"));
     write(&store, &mut minter, b"k", None);
-    assert_eq!(store.collect(at(400), 100, || at(500)), 0, "it is dated when it is first looked at");
-    assert_eq!(store.collect(at(500), 100, || at(900)), 0);
-    assert_eq!(store.collect(at(501), 100, || at(900)), 1);
+    assert_eq!(collect(&store, at(400), 100, at(500)), 0, "it is dated when it is first looked at");
+    assert_eq!(collect(&store, at(500), 100, at(900)), 0);
+    assert_eq!(collect(&store, at(501), 100, at(900)), 1);
     assert_eq!((store.tombstones(), store.root_cell()), (0, rumour_crdt::Cell::default()));
 }
 
@@ -49,13 +56,13 @@ fn rewritten_or_redeleted_key_is_not_collected_early() {
     for key in [&b"again"[..], b"twice"] {
         write(&store, &mut minter, key, None);
     }
-    store.collect(Hlc::ZERO, 100, || at(500));
+    collect(&store, Hlc::ZERO, 100, at(500));
     write(&store, &mut minter, b"again", Some("v"));
     write(&store, &mut minter, b"twice", Some("v"));
     write(&store, &mut minter, b"twice", None);
-    assert_eq!(store.collect(at(501), 100, || at(600)), 0);
+    assert_eq!(collect(&store, at(501), 100, at(600)), 0);
     assert_eq!((store.len(), store.tombstones()), (1, 1));
-    assert_eq!(store.collect(at(601), 100, || at(700)), 1);
+    assert_eq!(collect(&store, at(601), 100, at(700)), 1);
     assert_eq!(store.with_entry(b"again", 1, Entry::is_visible), Some(true));
     assert!(store.stale_cells().is_empty());
 }
@@ -65,11 +72,11 @@ fn an_expired_entry_stays_until_every_owners_clock_has_passed_its_expiry() {
     let (store, mut minter) = new();
     let entry = Entry::value(Bytes::from_static(b"v"), Some(2_000), minter.mint(1, None), None);
     // The entry is applied with a clock that is ahead, so it expires early.
-    store.apply(b"k", entry, 2_000, Delivery::AsHeld, |_| false);
+    store.apply(b"k", entry, 2_000, Delivery::AsHeld, |_, _| false);
     assert_eq!(store.tombstones(), 1);
-    assert_eq!(store.collect(at(1_500), 100, || at(1_000)), 0);
-    assert_eq!(store.collect(at(2_000), 100, || at(1_000)), 0);
-    assert_eq!(store.collect(at(2_001), 100, || at(1_000)), 1);
+    assert_eq!(collect(&store, at(1_500), 100, at(1_000)), 0);
+    assert_eq!(collect(&store, at(2_000), 100, at(1_000)), 0);
+    assert_eq!(collect(&store, at(2_001), 100, at(1_000)), 1);
 }
 
 #[test]
@@ -77,15 +84,15 @@ fn expired_entries_are_collected_however_they_expired() {
     let (store, mut minter) = new();
     for key in [&b"read"[..], b"swept", b"walked", b"merged"] {
         let entry = Entry::value(Bytes::from_static(b"v"), Some(2_000), minter.mint(1, None), None);
-        store.apply(key, entry, 1_000, Delivery::AsHeld, |_| false);
+        store.apply(key, entry, 1_000, Delivery::AsHeld, |_, _| false);
     }
     assert_eq!(store.with_entry(b"read", 2_000, Entry::is_visible), Some(false));
     let old = Entry::value(Bytes::from_static(b"w"), None, Stamp { seq: 9, ..minter.mint(0, None) }, None);
-    store.apply(b"merged", old, 1_999, Delivery::AsHeld, |_| false);
+    store.apply(b"merged", old, 1_999, Delivery::AsHeld, |_, _| false);
     crate::store::tests::expire_all(&store, 2_000);
     let dead = store.tombstones();
     assert!(dead >= 3);
-    assert_eq!(store.collect(at(9_000), 100, || at(3_000)), dead);
+    assert_eq!(collect(&store, at(9_000), 100, at(3_000)), dead as u64);
     assert_eq!(store.tombstones(), 0);
 }
 
@@ -98,8 +105,8 @@ fn repeated_deletes_of_one_key_keep_the_queue_bounded() {
     }
     let queued: usize = store.shards.iter().map(|shard| shard.lock().tombstone_queue.len()).sum();
     assert!(queued <= PRUNE_LEN_MIN + 1, "{queued} tombstones queued for one key");
-    store.collect(Hlc::ZERO, 1_000, || at(500));
-    assert_eq!(store.collect(at(501), 1_000, || at(900)), 1);
+    collect(&store, Hlc::ZERO, 1_000, at(500));
+    assert_eq!(collect(&store, at(501), 1_000, at(900)), 1);
 }
 
 #[test]
@@ -111,25 +118,41 @@ fn flush_removes_queued_tombstones() {
 }
 
 #[test]
-fn forced_removal_takes_the_oldest_tombstones_first() {
+fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as_merged() {
     let (store, mut minter) = new();
-    let name = |key: u64| format!("{{t}}{key}").into_bytes();
-    for key in 0..1_000 {
-        write(&store, &mut minter, &name(key), None);
-        // The second tombstone replaces the first.
-        if key > 700 {
-            write(&store, &mut minter, &name(key), None);
-        }
-        store.collect(Hlc::ZERO, 1, || at(key));
+    // With three later writers, the first no longer fits into the tombstone's version vector.
+    for writer in 2..=5 {
+        let stamp = Minter::new(ActorId::new(writer)).mint(writer, None);
+        store.apply(b"k", Entry::value("v".into(), None, stamp, None), 1, Delivery::AsHeld, |_, _| false);
     }
-    let told = std::cell::Cell::new((Hlc::ZERO, 0));
-    let forced = |died: Hlc| told.set((died.max(told.get().0), told.get().1 + 1));
-    let (removed, floor) = store.force_collect(300, || at(5_000), forced);
-    assert_eq!(told.get(), (at(299), 300));
-    assert_eq!((removed, store.tombstones()), (300, 700));
-    assert_eq!(floor, at(299));
-    assert!(store.with_entry(&name(299), 1, |_| ()).is_none());
-    assert!(store.with_entry(&name(300), 1, |_| ()).is_some());
+    write(&store, &mut minter, b"k", None);
+    let rule = Rule { complete: Hlc::ZERO, until: Hlc::MAX, lacks_members: true, forces: false };
+    for writer in [1, 5, 4, 3, 2] {
+        assert_eq!(store.collect(rule, 100, || at(500), (&|| (), &|_| false)).forced, 0, "without {writer}");
+        assert_eq!(store.kept_tombstones(), 1);
+        let dots = [rumour_crdt::Dot { actor: ActorId::new(writer), seq: 1 }].into_iter().collect();
+        store.merged().add(Layer { slots: SlotSet::all(), dots }, Hlc::MAX);
+        store.review_kept(Hlc::MAX);
+    }
+    assert_eq!(store.collect(rule, 100, || at(500), (&|| (), &|_| false)).forced, 1);
+}
+
+#[test]
+fn tombstones_beyond_the_limit_delay_writes_but_do_not_refuse_them() {
+    let limit = MemoryLimit { bytes: Some(400_000), policy: EvictionPolicy::NoEviction };
+    let store =
+        Store::new("a".parse().unwrap(), ActorId::new(1), rumour_crdt::DigestKey::new(&[7; 32]), None, limit);
+    let (mut minter, mut pressures) = (Minter::new(ActorId::new(1)), Vec::new());
+    for number in 0..3_500 {
+        write(&store, &mut minter, format!("job:{number}").as_bytes(), None);
+        assert!(store.admits_writes(), "{number}");
+        pressures.push(store.pressure(usize::MAX));
+    }
+    pressures.dedup();
+    assert_eq!(pressures, [Pressure::Low, Pressure::Rising, Pressure::High]);
+    assert!(store.awaits_removal());
+    collect(&store, Hlc::MAX, 10_000, at(500));
+    assert_eq!((store.awaits_removal(), store.pressure(usize::MAX)), (false, Pressure::Low));
 }
 
 #[test]
@@ -138,11 +161,11 @@ fn remove_gone_requires_a_matching_version() {
     write(&store, &mut minter, b"k", Some("old"));
     let old = store.with_entry(b"k", 1, Entry::version).expect("it is there");
     write(&store, &mut minter, b"k", Some("new"));
-    assert!(!store.remove_reported_dead(b"k", old));
+    assert!(!store.remove_reported_dead(b"k", old, 1));
     let new = store.with_entry(b"k", 1, Entry::version).expect("it is there");
-    assert!(store.remove_reported_dead(b"k", new));
-    assert!(!store.remove_reported_dead(b"k", new));
-    assert_eq!(store.len(), 0);
+    assert!(store.remove_reported_dead(b"k", new, 1));
+    assert!(!store.remove_reported_dead(b"k", new, 1));
+    assert_eq!((store.len(), store.tombstones()), (0, 1));
 }
 
 #[test]
@@ -151,7 +174,7 @@ fn collecting_releases_the_memory_of_long_queues() {
     for number in 0..5_000 {
         write(&store, &mut minter, format!("{{one slot}}{number}").as_bytes(), None);
     }
-    store.collect(Hlc::ZERO, 10_000, || at(500));
-    assert_eq!(store.collect(at(501), 10_000, || at(900)), 5_000);
+    collect(&store, Hlc::ZERO, 10_000, at(500));
+    assert_eq!(collect(&store, at(501), 10_000, at(900)), 5_000);
     assert!(store.memory_use().used_bytes < 1_000, "{:?}", store.memory_use());
 }

@@ -22,7 +22,7 @@ use super::executor::Executor;
 use super::fetched_keys::FetchedKeys;
 use super::pending_request::{PendingRequest, blind_writes};
 use crate::base::route::Route;
-use crate::redis::command::flag;
+use crate::redis::command::{Command, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{OwnedArgs, Parser, Reply};
 use crate::redis::server_state::{Client, RedisStats, ServerState};
@@ -227,11 +227,13 @@ impl Pipeline {
                         commands += self.continue_run(&run, parser, input, output);
                     }
                 }
-                Ok(None) if commands > 0 && self.routing.forwarded_for.is_none() && self.outruns_disk() => {
-                    // There is no reply: the client waits for the disk before more of its requests are read.
+                Ok(None)
+                    if commands > 0 && self.routing.forwarded_for.is_none() && self.has_write_backlog() =>
+                {
+                    // There is no reply: the client waits for room before more of its requests are read.
                     self.executor.session.defer(|session, _| {
                         Box::pin(async move {
-                            if let Some(backlog) = session.engine.disk_backlog() {
+                            if let Some(backlog) = session.engine.write_backlog() {
                                 backlog.await;
                             }
                             Ok(())
@@ -275,13 +277,17 @@ impl Pipeline {
             || self.routing.forwarded_for.is_some()
     }
 
-    /// Returns whether this client's writes cause evictions faster than the disk tier can store them.
-    fn outruns_disk(&self) -> bool {
+    /// Returns whether this client's writes cause evictions faster than the disk tier can store them, or tombstones
+    /// faster than they are removed.
+    fn has_write_backlog(&self) -> bool {
         let session = &self.executor.session;
-        session.engine.disk_backlog().is_some()
-            && COMMANDS
-                .find(session.last_command.as_bytes())
-                .is_some_and(|command| command.has(flag::DENYOOM))
+        let waits = |command: &Command| {
+            // A pipeline that adds and deletes keys may end with any command that changes something.
+            let may_write = command.has(flag::WRITE) || command.is_coordinated() || command.name == "exec";
+            command.has(flag::DENYOOM) || may_write && session.engine.awaits_removal()
+        };
+        session.engine.write_backlog().is_some()
+            && COMMANDS.find(session.last_command.as_bytes()).is_some_and(waits)
     }
 
     /// Writes the pending messages and invalidations. All earlier reads have their replies by then, so no reply

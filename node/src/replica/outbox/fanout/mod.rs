@@ -1,6 +1,7 @@
 //! One outbox per peer, and the signal that wakes its link.
 
 mod backlog;
+mod marks;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -318,6 +319,9 @@ impl PeerQueues {
     fn connect(&mut self) {
         if let Some(routing) = &mut self.routing {
             routing.connect(&self.by_node);
+        }
+        for (node, queue) in &self.by_node {
+            queue.outbox.lock().delivery.route(self.routing.as_ref().map(|routing| routing.slots_of(node)));
         }
     }
 

@@ -8,6 +8,7 @@ use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
 use super::{AckTracker, BATCH_KEYS_LIMIT, Behind, HandoffStatus, Outbox};
+use crate::replica::outbox::confirmed::Mark;
 
 impl Outbox {
     /// Registers `tracker` to be acknowledged when the peer has acknowledged everything now queued or in
@@ -63,7 +64,14 @@ impl Outbox {
     /// sets the precision of the result.
     pub(crate) fn confirmed(&mut self, queued: Hlc) -> Option<(u64, Hlc)> {
         let pending = self.is_all_queued().then(|| self.len());
-        self.confirmed.advance(pending, queued)
+        let (incarnation, until) = self.confirmed.advance(pending, Mark { at: queued, seq: 0 })?;
+        Some((incarnation, until.at))
+    }
+
+    /// Offers a mark before which all writes were queued. `minted` and `clock` must be read under this queue's lock.
+    pub(in crate::replica::outbox) fn advance_mark(&mut self, mark: Mark, minted: u64, clock: Hlc) {
+        let pending = self.refused.is_empty().then(|| self.len());
+        self.delivery.advance(pending, mark, minted, clock);
     }
 
     /// Samples the queue for [`lag`](Self::lag). Must be called regularly.
@@ -82,12 +90,13 @@ impl Outbox {
     /// only a sync session can repair the loss.
     pub(crate) fn lost(&mut self, batch: u64, key: &Bytes) {
         self.waiters.take(key, batch, |_, _| {});
-        self.overflowed = true;
+        self.overflow();
     }
 
     /// Records that the peer may have missed writes that were never queued for it.
     pub(crate) fn mark_writes_missed(&mut self) {
         self.acquainted = false;
+        self.delivery.interrupt();
     }
 
     /// Records that sync has just handed a key to this queue. `is_queued` is false if the queue had no room

@@ -73,6 +73,7 @@ impl Outbox {
         self.bytes -= flight.bytes();
         self.lag.acknowledge(flight.keys.len());
         self.confirmed.acknowledge(flight.keys.len());
+        self.delivery.acknowledged.acknowledge(flight.keys.len());
         let mut trackers = Vec::new();
         if !self.waiters.is_empty() {
             for (key, _) in &flight.keys {
@@ -80,6 +81,13 @@ impl Outbox {
             }
         }
         Some(Acknowledged { keys: flight.keys, trackers })
+    }
+
+    /// Keeps the marks from passing the oldest batch, in which the peer has refused writes. Call it before the batch is
+    /// [acknowledged](Self::acknowledge).
+    pub(crate) fn expect_refusals(&mut self) {
+        self.confirmed.reorder();
+        self.delivery.interrupt();
     }
 
     /// Returns whether enough keys are queued to fill a batch.
@@ -150,7 +158,8 @@ impl Outbox {
     /// Records that an earlier write is now queued behind later ones, so their acknowledgements no longer
     /// cover it.
     fn mark_reordered(&mut self) {
-        self.confirmed.reorder();
+        self.confirmed.postpone(self.len());
+        self.delivery.acknowledged.postpone(self.len());
         if let Some(last) = self.waiting.last() {
             self.waiters.await_last(last);
         }

@@ -20,6 +20,7 @@ use super::ack_tracker::AckTracker;
 use super::change::{Change, Delta, WrittenDelta, WrittenValue};
 use super::changes::Changes;
 use super::confirmed::ConfirmedTime;
+use super::delivery::Delivery;
 use super::flight::Flight;
 use super::lag::Lag;
 use super::waiters::Waiters;
@@ -62,6 +63,7 @@ pub(crate) struct Outbox {
     bytes: usize,
     lag: Lag,
     confirmed: ConfirmedTime,
+    pub(super) delivery: Delivery,
     /// The count of acknowledged keys at which the peer has every key that sync handed to this queue.
     handed_until: u64,
     /// Whether a key handed over by sync was dropped because the queue was full.
@@ -173,6 +175,7 @@ impl Outbox {
             bytes: 0,
             lag: Lag::default(),
             confirmed: ConfirmedTime::default(),
+            delivery: Delivery::default(),
             handed_until: 0,
             has_dropped_handed: false,
         }
@@ -219,7 +222,7 @@ impl Outbox {
             return Pushed::Waiting;
         }
         if self.len() >= keys_limit || self.bytes + key.len() > BYTES_LIMIT {
-            self.overflowed = true;
+            self.overflow();
             return Pushed::Overflowed;
         }
         let fits = self.bytes + key.len() + change.heap_bytes() <= BYTES_LIMIT;
@@ -227,6 +230,11 @@ impl Outbox {
         self.bytes += key.len() + change.heap_bytes();
         self.waiting.push_back(self.copies.copy(key), change.clone());
         Pushed::Queued
+    }
+
+    fn overflow(&mut self) {
+        self.overflowed = true;
+        self.delivery.interrupt();
     }
 
     /// Registers `tracker` to be acknowledged when the peer acknowledges the change just
@@ -250,6 +258,7 @@ impl Outbox {
     /// at `again`.
     pub(crate) fn refuse(&mut self, key: Bytes, again: Instant) {
         self.confirmed.reorder();
+        self.delivery.acknowledged.reorder();
         if let Some(waiting) = self.waiting.get_mut(&key) {
             self.bytes -= waiting.heap_bytes();
             *waiting = Change::Whole;
@@ -260,7 +269,7 @@ impl Outbox {
             return;
         }
         if self.len() >= self.keys_limit || self.bytes + key.len() > BYTES_LIMIT {
-            self.overflowed = true;
+            self.overflow();
             return;
         }
         self.bytes += key.len();
@@ -289,6 +298,7 @@ impl Outbox {
         self.put_back();
         self.link += 1;
         self.linked = Some(incarnation);
+        self.delivery.acknowledged.link(incarnation);
         if self.confirmed.link(incarnation) {
             self.mark_writes_missed();
         }
@@ -319,6 +329,8 @@ impl Outbox {
         self.waiters = Waiters::default();
         self.bytes = 0;
         self.confirmed.reorder();
+        self.delivery.acknowledged.reorder();
+        self.delivery.interrupt();
         (self.acquainted, self.overflowed, self.making_up) = (false, false, false);
         for key in foreign {
             self.enqueue(&key, &Change::Whole, Priority::Foreign);

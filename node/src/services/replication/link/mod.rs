@@ -202,6 +202,7 @@ fn cut(replica: &Replica, mut batch: Outgoing, bytes_limit: usize) -> Result<Cut
         // Only the last entry can make a batch large.
         batch.items.retain(|item| item.bytes() <= BATCH_BYTES_LIMIT.min(bytes_limit / 2));
         let left_out = before - batch.items.len();
+        replica.fanout.interrupt_deliveries();
         replica.counters.replication_too_large.add(left_out as u64);
         tracing::error!(left_out, limit, "a key is too large to send to a peer: remove some of its elements");
         cut = Cut::new(&batch, piece_bytes, bytes_limit);
@@ -350,7 +351,13 @@ fn acknowledge(
     }
     let ack: Ack = codec::decode(body)?;
     replica.follow(ack.clock, rumour_crdt::Stamp::ZERO);
-    let acknowledged = queue.outbox.lock().acknowledge(link, ack.number);
+    let acknowledged = {
+        let mut outbox = queue.outbox.lock();
+        if !ack.refused.is_empty() {
+            outbox.expect_refusals();
+        }
+        outbox.acknowledge(link, ack.number)
+    };
     let Acknowledged { keys, trackers } = acknowledged.ok_or(ChannelError::OutOfOrder)?;
     let mut gone_over: Vec<Bytes> = match replica.store.holds_all() {
         true => Vec::new(),

@@ -42,7 +42,7 @@ fn waiting_in_vain() -> (Arc<Replica>, Arc<Replica>) {
     assert_eq!(there.delete(KEY), Ok(true));
     b.fanout.enqueue_for(&a.node, &Bytes::from_static(KEY), None);
     carry(&b, &a);
-    assert_eq!(a.force_collect(0).map(|forced| forced.records), Some(1));
+    assert_eq!(a.remove_dead_without_members(), 1);
     (a, absent)
 }
 
@@ -88,9 +88,7 @@ fn stale_delta_is_dropped_when_peer_retains_its_base() {
     assert_eq!(there.delete(KEY), Ok(true));
     b.fanout.enqueue_for(&a.node, &Bytes::from_static(KEY), None);
     carry(&b, &a);
-    // Both tombstones are queued.
-    let forced = (0..2).filter_map(|_| a.force_collect(0)).count();
-    assert_eq!((forced, a.store.tombstones()), (1, 0));
+    assert_eq!((a.remove_dead_without_members(), a.store.tombstones()), (1, 0));
     // The disconnected node writes on top of the first tombstone.
     absent.fanout.queue(&a.node);
     add(&away, 3..5);

@@ -76,7 +76,6 @@ fn idle_costs(nodes: u64) -> (usize, usize) {
     let all: Vec<_> = (1..=nodes).map(|node| later(&first, u64::MAX - node)).collect();
     for (at, node) in all.iter().enumerate() {
         let mut watermarks = node.watermarks.lock();
-        watermarks.acquainted();
         let others = all.iter().enumerate().filter(|(other, _)| *other != at);
         others.for_each(|(_, node)| watermarks.met(&node.node, actor(node), Hlc::from_parts(WRITTEN_MS, 0)));
     }

@@ -12,10 +12,10 @@ use super::messages::SyncReply;
 use super::*;
 use crate::base::trials::effort;
 use crate::config::HANDED_KEYS_LIMIT;
-use crate::engine::testing::{JUST_SENT, engine_at, engine_limited, engine_with, engine_within};
+use crate::engine::testing::{JUST_SENT, engine_at, engine_with, engine_within};
 use crate::engine::{Engine, SetOptions};
 use crate::services::replication::testing::carry;
-use crate::store::{Dead, EvictionPolicy, MemoryLimit, VersionItem};
+use crate::store::VersionItem;
 
 const WRITTEN_MS: u64 = 1_000_000;
 
@@ -243,7 +243,6 @@ fn acquainted_pair() -> (Arc<Replica>, Arc<Replica>) {
     let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
     for (one, other) in [(&a, &b), (&b, &a)] {
         let mut watermarks = one.watermarks.lock();
-        watermarks.acquainted();
         watermarks.met(&other.node, other.clock.mint(None).actor, one.clock.send_time());
     }
     set(&a, "k", "v");
@@ -261,7 +260,11 @@ fn both_sides_learn_what_the_other_has_seen() {
     for one in [&a, &b] {
         let mut watermarks = one.watermarks.lock();
         watermarks.collecting(Hlc::MAX);
-        assert!(watermarks.is_collected(&of_a) && watermarks.is_collected(&of_b), "{}", one.node);
+        assert!(
+            watermarks.is_collected(&of_a, false) && watermarks.is_collected(&of_b, false),
+            "{}",
+            one.node
+        );
     }
 }
 
@@ -272,7 +275,7 @@ fn skipped_recent_entry_does_not_count_as_seen() {
     run_to(&a, &b, true);
     let written = entry(&a, "k");
     b.watermarks.lock().collecting(Hlc::MAX);
-    assert!(!b.watermarks.lock().is_collected(&written));
+    assert!(!b.watermarks.lock().is_collected(&written, false));
 }
 
 #[test]
@@ -283,7 +286,7 @@ fn refused_future_entry_does_not_count_as_seen() {
     for (from, to) in [(&a, &b), (&b, &a)] {
         run_to(from, to, false);
         b.watermarks.lock().collecting(Hlc::MAX);
-        assert!(!b.watermarks.lock().is_collected(&written), "begun by {}", from.node);
+        assert!(!b.watermarks.lock().is_collected(&written, false), "begun by {}", from.node);
     }
     assert!(!Engine::offline(b).exists(b"k"));
 }
@@ -293,9 +296,7 @@ fn pair_of_which_one_has_collected() -> (Arc<Replica>, Arc<Replica>) {
     let (a, b) = acquainted_pair();
     Engine::offline(a.clone()).delete(b"k").expect("serves");
     run_to(&a, &b, false);
-    a.watermarks.lock().releasing(Hlc::MAX);
-    a.store.collect(Hlc::MAX, 10, || a.clock.send_time());
-    a.store.collect(Hlc::from_bits(u64::MAX - 1), 10, || a.clock.send_time());
+    a.remove_dead_without_members();
     assert_eq!((a.store.tombstones(), b.store.tombstones()), (0, 1));
     (a, b)
 }
@@ -326,38 +327,21 @@ fn recreated_key_wins_over_an_uncollected_tombstone() {
     }
 }
 
-#[test]
-fn entry_is_reported_gone_only_if_released_or_forced() {
-    let node = engine_at(1, WRITTEN_MS);
-    let newest = node.clock.mint(None);
-    let named = |outlived| node.gone(Bytes::from_static(b"k"), &Dead { version: 1, newest, outlived });
-    // The fence is raised like this before any tombstone is forced out.
-    node.watermarks.lock().collecting(Hlc::MAX);
-    assert_eq!((named(true), named(false)), (None, None));
-    node.watermarks.lock().releasing(newest.time);
-    assert_eq!((named(true).map(|gone| gone.forced), named(false)), (Some(false), None));
-    node.watermarks.lock().record_forced_collection(newest.time);
-    assert_eq!(named(false).map(|gone| gone.forced), Some(true));
-}
-
 /// Collection blocks its task, so a mass expiry must not be handled in one call.
 #[test]
 fn tombstones_are_collected_in_bounded_batches() {
     let node = engine_at(1, WRITTEN_MS);
-    node.watermarks.lock().acquainted();
     let replica = Engine::offline(node.clone());
     for number in 0..12_000 {
         let key = format!("k{number}");
         set(&node, &key, "v");
         replica.delete(key.as_bytes()).expect("serves");
     }
-    assert!(!node.collect(Instant::now()), "they are dated when they are first looked at");
-    set(&node, "later", "v");
-    let mut before = node.store.tombstones();
-    while node.collect(Instant::now()) {
-        let left = node.store.tombstones();
-        assert!(left < before && before - left <= 5_000, "{before} {left}");
-        before = left;
+    node.collect(Instant::now());
+    assert_eq!(node.store.tombstones(), 12_000, "they are dated when they are first looked at");
+    for left in [7_000, 2_000, 0] {
+        node.collect(Instant::now());
+        assert_eq!(node.store.tombstones(), left);
     }
     assert_eq!((node.store.tombstones(), node.counters.collected.get()), (0, 12_000));
 }
@@ -370,14 +354,14 @@ fn forced_out_delete_reaches_the_peer_and_spares_other_keys() {
         run_to(&a, &b, false);
         Engine::offline(a.clone()).delete(b"k").expect("serves");
         set(&b, "fresh", "v");
-        let forced = a.force_collect(0).expect("there is one too many");
-        assert_eq!((forced.records, a.store.tombstones()), (1, 0));
+        assert_eq!((a.remove_dead_without_members(), a.store.tombstones()), (1, 0));
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);
         let replica = Engine::offline(b.clone());
         assert!(!replica.exists(b"k") && replica.exists(b"kept") && replica.exists(b"fresh"));
         assert_eq!(b.counters.removed_gone.get(), 1);
         assert!(Engine::offline(a.clone()).exists(b"fresh"));
+        b.remove_dead_without_members();
         assert_eq!(a.store.root_cell(), b.store.root_cell());
     }
 }
@@ -388,7 +372,6 @@ fn forced_out_delete_removes_an_oversized_entry() {
         let (a, b) = (small_messages(1), small_messages(2));
         for (one, other) in [(&a, &b), (&b, &a)] {
             let mut watermarks = one.watermarks.lock();
-            watermarks.acquainted();
             watermarks.met(&other.node, actor(other), one.clock.send_time());
         }
         add(&a, "large", 0..300);
@@ -398,37 +381,34 @@ fn forced_out_delete_removes_an_oversized_entry() {
         run_to(&a, &b, false);
         Engine::offline(a.clone()).delete(b"large").expect("serves");
         a.fanout.queue(&b.node).outbox.lock().clear(|_| false);
-        assert_eq!(a.force_collect(0).map(|forced| forced.records), Some(1));
+        assert_eq!(a.remove_dead_without_members(), 1);
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);
         carry(&b, &a);
         assert!(!Engine::offline(b.clone()).exists(b"large"), "begun by {}", from.node);
+        b.remove_dead_without_members();
         assert_eq!((b.counters.removed_gone.get(), a.store.root_cell()), (1, b.store.root_cell()));
     }
 }
 
 #[test]
-fn tombstones_take_no_more_than_their_share_of_the_memory() {
-    let limit = MemoryLimit { bytes: Some(400_000), policy: EvictionPolicy::NoEviction };
-    let (small, large) = (engine_limited(1, 1_000_000, limit), engine_at(2, 1_000_000));
-    let delete = |replica: &Arc<Replica>, number: u32| {
-        let key = format!("key {number} {:->200}", "");
-        set(replica, &key, "v");
-        Engine::offline(replica.clone()).delete(key.as_bytes()).expect("serves");
-    };
-    let mut forced = 0;
-    for number in 0..4_000 {
-        delete(&small, number);
-        delete(&large, number);
-        if number % 50 == 0 {
-            forced += small.force_collect(usize::MAX).map_or(0, |forced| forced.records);
-        }
-        assert_eq!(small.store.len(), 0, "every write finds room");
+fn removed_members_stay_removed_beside_the_absent_nodes_own() {
+    for begun_by_the_absent in [true, false] {
+        let (a, b) = acquainted_pair();
+        add(&a, "set", 0..3);
+        run_to(&a, &b, false);
+        Engine::offline(a.clone()).delete(b"set").expect("serves");
+        a.remove_dead_without_members();
+        add(&b, "set", 3..5);
+        a.fanout.queue(&b.node).outbox.lock().clear(|_| false);
+        let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
+        run_to(from, to, false);
+        carry(&a, &b);
+        assert_eq!(
+            [&a, &b].map(|node| entry(node, "set").members().map(rumour_crdt::Fields::len)),
+            [Some(2); 2]
+        );
     }
-    let left = small.store.tombstones();
-    assert_eq!(left + forced, 4_000);
-    assert!((300..500).contains(&left), "{left} tombstones of some 250 bytes in 100,000");
-    assert_eq!((large.force_collect(usize::MAX), large.store.tombstones()), (None, 4_000));
 }
 
 #[test]
@@ -436,7 +416,7 @@ fn forced_out_delete_spares_a_rewritten_key() {
     let (a, b) = acquainted_pair();
     Engine::offline(a.clone()).delete(b"k").expect("serves");
     set(&b, "k", "again");
-    a.force_collect(0).expect("there is one too many");
+    assert_eq!(a.remove_dead_without_members(), 1);
     run_to(&b, &a, false);
     assert_eq!(Engine::offline(a).get(b"k").as_deref(), Some(&b"again"[..]));
 }
@@ -470,12 +450,12 @@ fn skipped_entry_does_not_advance_its_writers_watermark() {
     // Node b has seen all writes of a, and leaves the entry that c lacks to replication.
     run_to(&b, &c, true);
     c.watermarks.lock().collecting(Hlc::MAX);
-    assert!(!c.watermarks.lock().is_collected(&written));
+    assert!(!c.watermarks.lock().is_collected(&written, false));
     // Owner tables are exchanged while a tombstone is waiting.
     set(&b, "dead", "v");
     Engine::offline(b.clone()).delete(b"dead").expect("serves");
     run_to(&b, &c, false);
-    assert!(c.watermarks.lock().is_collected(&written));
+    assert!(c.watermarks.lock().is_collected(&written, false));
 }
 
 /// The maximum size of an entry that fits in a message in these tests.
@@ -551,7 +531,7 @@ fn handed_entry_counts_as_seen_only_after_the_next_session() {
         let (from, to) = if begun_by_holder { (&a, &b) } else { (&b, &a) };
         let has_seen = || {
             b.watermarks.lock().collecting(Hlc::MAX);
-            b.watermarks.lock().is_collected(&large)
+            b.watermarks.lock().is_collected(&large, false)
         };
         assert_eq!(run_to(from, to, false).handed, 1);
         assert!(!has_seen(), "begun by {}", from.node);

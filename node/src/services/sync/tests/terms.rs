@@ -42,9 +42,7 @@ fn owner_tables_are_exchanged_while_a_tombstone_waits() {
     assert_eq!(tables(&a, &b), [true, true, false]);
     // Only b still has the tombstone. Node a learns that from the reply, and sends its table in the last
     // request.
-    a.watermarks.lock().releasing(Hlc::MAX);
-    a.store.collect(Hlc::MAX, 10, || a.clock.send_time());
-    a.store.collect(Hlc::from_bits(u64::MAX - 1), 10, || a.clock.send_time());
+    a.remove_dead_without_members();
     assert_eq!(tables(&a, &b), [false, true, true]);
     assert_eq!(tables(&b, &a), [true, true, false]);
 }

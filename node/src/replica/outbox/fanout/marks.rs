@@ -1,0 +1,66 @@
+//! Passes this node's marks through the queues, so that peers learn which of its writes they have merged.
+
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::NodeId;
+
+use super::Fanout;
+use crate::cluster::slot_runs::SlotRuns;
+use crate::replica::outbox::confirmed::Mark;
+
+impl Fanout {
+    /// Offers every queue a mark before which all writes were queued. `latest` returns the sequence number of this
+    /// node's latest stamp, and its clock.
+    pub(crate) fn advance_marks(&self, mark: Mark, latest: impl Fn() -> (u64, Hlc)) {
+        for queue in self.queues.read().by_node.values() {
+            let mut outbox = queue.outbox.lock();
+            let (minted, clock) = latest();
+            outbox.advance_mark(mark, minted, clock);
+        }
+    }
+
+    /// Returns the mark through which an incarnation has acknowledged its queue. Also returns since when every write
+    /// to its slots was queued, with a version, unless that version is `known`.
+    pub(crate) fn delivered(
+        &self,
+        peer: &NodeId,
+        incarnation: u64,
+        known: u64,
+    ) -> (Mark, Option<(u64, SlotRuns)>) {
+        let queues = self.queues.read();
+        let report = queues
+            .by_node
+            .get(peer)
+            .and_then(|queue| queue.outbox.lock().delivery.report(incarnation, known));
+        report.unwrap_or_default()
+    }
+
+    /// Returns when each peer's queue was last seen to have dropped a write.
+    pub(crate) fn overflows(&self) -> Vec<(ActorId, Hlc)> {
+        let queues = self.queues.read();
+        let overflows = queues.by_node.values().filter_map(|queue| {
+            let delivery = &queue.outbox.lock().delivery;
+            Some((ActorId::new(delivery.acknowledged.until()?.0), delivery.broken_at))
+        });
+        overflows.filter(|(_, at)| *at > Hlc::ZERO).collect()
+    }
+
+    /// Records that an incarnation cannot get all its missing writes from its queue.
+    pub(crate) fn give_up_on(&self, incarnation: u64) {
+        for queue in self.queues.read().by_node.values() {
+            let mut outbox = queue.outbox.lock();
+            if outbox.delivery.acknowledged.until().is_some_and(|(linked, _)| linked == incarnation) {
+                outbox.mark_writes_missed();
+            }
+        }
+    }
+
+    /// Records that a write was dropped from some queue although it counts as sent.
+    pub(crate) fn interrupt_deliveries(&self) {
+        self.queues.read().by_node.values().for_each(|queue| queue.outbox.lock().delivery.interrupt());
+    }
+
+    /// Returns whether more keys are queued for `peer` than a link that keeps up would have.
+    pub(crate) fn has_backlog(&self, peer: &NodeId) -> bool {
+        self.queued_for(peer) > crate::replica::outbox::resend_queue::BATCH_KEYS_LIMIT
+    }
+}

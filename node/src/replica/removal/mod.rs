@@ -1,0 +1,195 @@
+//! Decides when tombstones, expired entries and invalidations are removed.
+//!
+//! A node asks every writer how far the other owners have acknowledged its writes, and removes a dead record once
+//! all *awaited* members have it. A member that is unreachable is awaited for `accept_loss_after`, or until the
+//! records need their room. It is then *left behind*: a record goes without it only if the writes that it removed
+//! count as [merged](coverage), so that the member's copies of them are recognised as dead when it returns.
+
+mod coverage;
+mod floor;
+mod marks;
+mod messages;
+mod reports;
+mod round;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rumour_crdt::{ActorId, Dot, Hlc};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::Replica;
+use crate::cluster::placement::Lineage;
+use crate::cluster::slot_set::SlotSet;
+use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
+use crate::store::{Dead, Layer};
+use coverage::Coverage;
+use floor::{Absences, Floor};
+use marks::Marks;
+pub(crate) use messages::{DeliveryReport, DeliveryRequest};
+use reports::Report;
+pub(crate) use round::{Members, Round};
+
+/// A node's state for removing dead records.
+#[derive(Default)]
+pub(crate) struct Removals {
+    /// Lock it after `slot_state`, and before the cluster configuration, the watermarks, the store and the outboxes.
+    state: Mutex<State>,
+    /// For each node, including this one, the members that it has left behind. No lock is taken under this one.
+    apart: Mutex<BTreeMap<ActorId, Vec<ActorId>>>,
+    /// Entries that were read before this time, in Unix milliseconds, may have been deleted and their tombstones
+    /// removed.
+    stale_before_ms: AtomicU64,
+    /// Notified when a round is needed before it is due.
+    pub(crate) wanted: Notify,
+    /// Notified after each round.
+    pub(crate) ended: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    marks: Marks,
+    coverage: Coverage,
+    absences: Absences,
+    floor: Floor,
+    reports: BTreeMap<ActorId, Report>,
+    /// For each owner, the latest overflow of a writer's queue for which this node has requested a repair.
+    overflows: BTreeMap<ActorId, Hlc>,
+    /// Every member has the dead records from before this time, and sends no older copies.
+    complete: Hlc,
+    /// Like `complete`, but for the members that are still awaited.
+    removable: Hlc,
+    /// The awaited members that are furthest behind.
+    slowest: Vec<ActorId>,
+    /// When a peer last said that it has records to remove.
+    peer_waited: Option<Instant>,
+    /// Since when dead records have kept the store above its limit.
+    overfull: Option<Instant>,
+    /// When the records that were kept for absent members were last examined again.
+    reviewed: Option<Instant>,
+}
+
+impl Replica {
+    /// Follows a change of the cluster or of the slots that the store holds.
+    pub(super) fn follow_slots(&self, lineage: Option<Lineage>, holds: &SlotSet) {
+        let state = &mut *self.removals.state.lock();
+        let before = state.coverage.changes;
+        let valid = state.coverage.follow(lineage, holds, self.clock.send_time());
+        if state.coverage.changes != before {
+            self.store.merged().retain(&valid);
+            state.coverage.note_minted(ActorId::new(self.incarnation), self.clock.minted());
+            self.removals.wanted.notify_one();
+        }
+    }
+
+    /// Records the latest writes among entries that have arrived, so that a later agreement covers their writers.
+    pub(crate) fn sight(&self, dots: impl IntoIterator<Item = Dot>) {
+        let (clock, coverage) = (self.clock.latest(), &mut self.removals.state.lock().coverage);
+        dots.into_iter().for_each(|dot| coverage.sight(dot, clock));
+    }
+
+    /// Returns a number that changes whenever this node gains or loses slots.
+    pub(crate) fn slot_changes(&self) -> u64 {
+        self.removals.state.lock().coverage.changes
+    }
+
+    /// Adopts the writes that a peer had merged at its time `clock`, after a sync session in these slots. `changes`
+    /// is [`slot_changes`](Self::slot_changes) before the session.
+    pub(crate) fn inherit_merged(
+        &self,
+        peer: ActorId,
+        (clock, mut layers): (Hlc, Vec<Layer>),
+        slots: &SlotSet,
+        changes: u64,
+    ) {
+        layers.iter_mut().for_each(|layer| layer.slots = &layer.slots & slots);
+        let state = &mut *self.removals.state.lock();
+        let pulled = self.watermarks.lock().pulled_until().get(&peer).copied().unwrap_or_default();
+        if state.coverage.changes == changes {
+            let now = self.clock.send_time().max(clock);
+            state
+                .coverage
+                .pulled(peer, (clock, layers), pulled)
+                .into_iter()
+                .for_each(|layer| self.store.merged().add(layer, now));
+            state.reviewed = None;
+        }
+    }
+
+    /// Returns whether this node has removed records without a member, which has not synced with it since.
+    pub(crate) fn has_left_behind(&self, member: ActorId) -> bool {
+        self.removals
+            .apart
+            .lock()
+            .get(&ActorId::new(self.incarnation))
+            .is_some_and(|left| left.contains(&member))
+    }
+
+    /// Keeps only the nodes whose copies a quorum read may combine with each other and with this node's.
+    pub(crate) fn retain_compatible<T>(&self, nodes: &mut Vec<T>, actor: impl Fn(&T) -> ActorId) {
+        let apart = self.removals.apart.lock();
+        if !apart.is_empty() {
+            let has_left = |one, other| apart.get(&one).is_some_and(|left| left.contains(&other));
+            let actors = Vec::from_iter(nodes.iter().map(&actor));
+            let are_apart = |one, other| has_left(one, other) || has_left(other, one);
+            let kept = floor::compatible(ActorId::new(self.incarnation), &actors, are_apart);
+            nodes.retain(|node| kept.contains(&actor(node)));
+        }
+    }
+
+    fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) {
+        let mut apart = self.removals.apart.lock();
+        let before =
+            if left_behind.is_empty() { apart.remove(&node) } else { apart.insert(node, left_behind) };
+        if before.is_some_and(|before| apart.get(&node) != Some(&before)) {
+            self.progress_changed.notify_waiters();
+        }
+    }
+
+    /// Returns the time up to which the awaited members have each other's writes, so that none can still change an
+    /// expiry that has passed by then.
+    pub(crate) fn removable_until(&self) -> Hlc {
+        self.removals.state.lock().removable
+    }
+
+    /// Waits until a round has ended, but not beyond `deadline`.
+    pub(crate) async fn await_removal(&self, deadline: Instant) {
+        let ended = self.removals.ended.notified();
+        self.removals.wanted.notify_one();
+        let _ = tokio::time::timeout_at(deadline, ended).await;
+    }
+
+    /// Returns the notice for a peer that sent a live entry whose data was all removed here.
+    pub(crate) fn gone(key: Bytes, dead: &Dead) -> Option<CollectedKey> {
+        dead.was_live.then_some(CollectedKey {
+            key,
+            version: dead.version,
+            newest: dead.newest,
+            forced: true,
+        })
+    }
+
+    /// Removes the entries that a peer reports as dead, unless they have changed since.
+    pub(crate) fn remove_reported_dead(&self, gone: &[CollectedKey]) {
+        for CollectedKey { key, version, .. } in gone {
+            if self.store.remove_reported_dead(key, *version, self.clock.due_ms()) {
+                self.counters.removed_gone.add(1);
+            }
+        }
+    }
+
+    /// Returns whether a message is so old that its entries may since have been deleted and their tombstones
+    /// removed.
+    pub(crate) fn is_stale(&self, clock: Hlc) -> bool {
+        let age_ms = self.clock.now_ms().saturating_sub(clock.millis());
+        let stale = u128::from(age_ms) > MESSAGE_AGE_LIMIT.as_millis()
+            || clock.millis() < self.removals.stale_before_ms.load(Relaxed);
+        if stale {
+            self.counters.refused_stale.add(1);
+        }
+        stale
+    }
+}

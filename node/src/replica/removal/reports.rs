@@ -1,0 +1,116 @@
+//! Both sides of a [`DeliveryRequest`].
+
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::NodeId;
+use tokio::time::Instant;
+
+use super::{DeliveryReport, DeliveryRequest, State};
+use crate::cluster::slot_runs::SlotRuns;
+use crate::replica::Replica;
+use crate::replica::outbox::Mark;
+
+/// Maximum number of members in a request or a report.
+const MEMBERS_LIMIT: usize = 1024;
+
+/// What this node knows from a writer's latest report.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    pub(super) settled: Mark,
+    pub(super) delivered: Mark,
+    runs: (u64, SlotRuns),
+    /// The members that the writer knows this node to have left behind.
+    pub(super) knows: Vec<ActorId>,
+    /// The number of changes of this node's slots when it asked.
+    changes: u64,
+}
+
+impl Replica {
+    /// Advances this node's own mark and offers it to the peers' queues.
+    pub(super) fn settle_mark(&self, state: &mut State) -> Mark {
+        let (now, clock) = (Instant::now(), self.clock.send_time());
+        let oldest_transfer = || self.watermarks.lock().oldest_transfer();
+        let mark =
+            state.marks.settle((now, clock, self.clock.minted()), self.store.open_writes(), oldest_transfer);
+        self.fanout.advance_marks(mark, || (self.clock.minted(), self.clock.latest()));
+        mark
+    }
+
+    /// Returns the request for a writer with the number of [slot changes](Self::slot_changes), or `None` if its report
+    /// would add nothing.
+    pub(crate) fn delivery_request(
+        &self,
+        writer: ActorId,
+        is_waiting: bool,
+    ) -> Option<(DeliveryRequest, u64)> {
+        let state = self.removals.state.lock();
+        let (left_behind, changes, report) =
+            (state.absences.left_behind(), state.coverage.changes, state.reports.get(&writer));
+        let received = self.store.peers().confirmations.received_at(writer);
+        let is_current = |report: &Report| {
+            report.knows == left_behind && report.changes == changes && received <= report.delivered.at
+        };
+        let runs_version = report.map_or(0, |report| report.runs.0);
+        (is_waiting || !report.is_some_and(is_current)).then(|| {
+            (
+                DeliveryRequest { clock: self.clock.send_time(), left_behind, is_waiting, runs_version },
+                changes,
+            )
+        })
+    }
+
+    /// Answers a peer. The store's confirmations must be up to date.
+    pub(crate) fn delivery_report(
+        &self,
+        (node, asker): (&NodeId, ActorId),
+        mut request: DeliveryRequest,
+    ) -> DeliveryReport {
+        request.left_behind.truncate(MEMBERS_LIMIT);
+        self.note_apart(asker, request.left_behind);
+        let state = &mut *self.removals.state.lock();
+        if request.is_waiting {
+            state.peer_waited = Some(Instant::now());
+        }
+        let settled = self.settle_mark(state);
+        let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
+        let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };
+        let confirmed = self.store.peers().confirmations.own_report();
+        let (minted, clock) = (self.clock.minted(), self.clock.send_time());
+        DeliveryReport { clock, minted, settled, delivered, runs, confirmed, overflows }
+    }
+
+    /// Handles the answer to a [request](Self::delivery_request). `clock` must be past the clock in the answer.
+    pub(crate) fn handle_delivery_report(
+        &self,
+        writer: ActorId,
+        (request, changes): (DeliveryRequest, u64),
+        answer: DeliveryReport,
+        clock: Hlc,
+    ) {
+        let State { coverage, reports, overflows, .. } = &mut *self.removals.state.lock();
+        {
+            let confirmations = &mut self.store.peers().confirmations;
+            for (owner, at) in answer.overflows.into_iter().take(MEMBERS_LIMIT) {
+                let known = overflows.entry(owner).or_default();
+                if std::mem::replace(known, at.max(*known)) < at {
+                    confirmations.request_repair(owner, clock);
+                }
+            }
+            confirmations.report(writer, &answer.confirmed, clock);
+        }
+        let report = reports.entry(writer).or_default();
+        let runs = answer.runs.unwrap_or_else(|| std::mem::take(&mut report.runs));
+        *report = Report {
+            settled: answer.settled,
+            delivered: answer.delivered,
+            runs,
+            knows: request.left_behind,
+            changes,
+        };
+        if coverage.changes == changes {
+            coverage.note_minted(writer, answer.minted);
+        }
+        for layer in coverage.delivered(writer, &report.runs.1, report.delivered.seq) {
+            self.store.merged().add(layer, clock);
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Keeps removed data from returning after its tombstone has gone: what this node has merged and no longer holds is dead.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+use parking_lot::Mutex;
+use rumour_crdt::{Dot, Entry, Stamp, VersionVector};
+use serde::{Deserialize, Serialize};
+
+use super::apply::Located;
+use super::merged_writes::MergedWrites;
+use super::shard::Shard;
+use super::{EvictionPolicy, SLOTS_PER_SHARD, Store};
+use crate::base::env::Removal;
+use crate::caching::tracked_keys::Cause;
+
+/// Maximum number of keys whose pruned writers are remembered.
+const PRUNED_LIMIT: usize = 65_536;
+
+/// By slot and key hash, the replaced writes that no longer fit into their entry's version vector and do not count as
+/// merged yet. Only the merged writes may be locked under it.
+pub(super) type PrunedDots = Mutex<BTreeMap<(usize, u64), VersionVector>>;
+
+/// The keys that a node's settings let it evict.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Evictable {
+    expiring: bool,
+    all: bool,
+    /// Whether a namespace has its own memory limit.
+    by_namespace: bool,
+}
+
+impl Evictable {
+    /// Returns whether a node with these settings takes no key for deleted that a node with `other` may have evicted.
+    pub(crate) fn includes(self, other: Self) -> bool {
+        self.all || !other.all && self.expiring >= other.expiring && self.by_namespace >= other.by_namespace
+    }
+}
+
+impl Store {
+    pub(crate) fn merged(&self) -> &MergedWrites {
+        &self.merged
+    }
+
+    pub(crate) fn evictable(&self) -> Evictable {
+        let limit = self.memory.limit;
+        Evictable {
+            expiring: limit.bytes.is_some() && limit.policy != EvictionPolicy::NoEviction,
+            all: self.evicts_any(),
+            by_namespace: self.memory.has_shares.load(Relaxed),
+        }
+    }
+
+    /// Returns whether this node can have lost a merged part of `entry` only by its removal, and not by eviction.
+    pub(super) fn would_hold(&self, shard: &Shard, (slot, hash, key): Located<'_>, entry: &Entry) -> bool {
+        if !self.has_evicted_keys() || !self.may_evict(key, || true) {
+            return true;
+        }
+        // The key may have been evicted while it had an expiry, which this copy may not have received.
+        let has_had_expiry = || entry.expiry().at_ms.is_some() || entry.expiry().stamp != entry.stamp();
+        !self.may_evict(key, has_had_expiry)
+            && self.complete.contains(slot)
+            && self.doubts(shard, slot, hash).is_empty()
+    }
+
+    /// Returns an entry from a peer without the parts that were removed here, or `None` if it has none.
+    #[inline]
+    pub(super) fn fence(
+        &self,
+        (slot, _, key): Located<'_>,
+        held: Option<&Entry>,
+        entry: &Entry,
+        now_ms: u64,
+    ) -> Option<Entry> {
+        let kept = entry.without_removed(held, now_ms, |write: Stamp| self.merged.contains(slot, write))?;
+        if let Some(observer) = &self.observer {
+            observer.fenced(&self.node, key, entry, &kept);
+        }
+        Some(kept)
+    }
+
+    /// Returns whether every write that an entry contains or has replaced counts as merged.
+    pub(super) fn has_merged(&self, slot: usize, hash: u64, entry: &Entry) -> bool {
+        let pruned = self.pruned.lock();
+        let pruned = pruned.get(&(slot, hash)).into_iter().flat_map(VersionVector::iter);
+        self.merged.contains_all(slot, entry.dots().chain(pruned))
+    }
+
+    /// Remembers those of a key's `replaced` writes that its new `entry` does not show.
+    #[inline]
+    pub(crate) fn note_replaced(&self, key: &[u8], replaced: impl IntoIterator<Item = Dot>, entry: &Entry) {
+        if entry.seen().len() < rumour_crdt::ENTRY_DOTS_LIMIT {
+            return;
+        }
+        let (slot, hash) = self.place_of(key);
+        for dot in replaced {
+            if !entry.seen().covers(dot) && !self.merged.contains_all(slot, [dot]) {
+                let mut pruned = self.pruned.lock();
+                if pruned.len() < PRUNED_LIMIT {
+                    pruned.entry((slot, hash)).or_default().insert(dot);
+                }
+            }
+        }
+    }
+
+    /// Forgets the replaced writes that now count as merged, or whose slots this node does not hold.
+    pub(crate) fn review_replaced(&self) {
+        self.pruned.lock().retain(|(slot, _), dots| {
+            self.held.contains(*slot) && !self.merged.contains_all(*slot, dots.iter())
+        });
+    }
+
+    /// Removes the data of a key that a peer reports as removed at `version`. Returns whether the key had that version.
+    ///
+    /// The key's record stays as a tombstone, because other peers may still send the data.
+    pub(crate) fn remove_reported_dead(&self, key: &[u8], version: u64, now_ms: u64) -> bool {
+        let (slot, hash) = self.locate(key);
+        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock(slot / SLOTS_PER_SHARD));
+        let found =
+            shard.slot(index).find(hash, key).filter(|record| record.version(shard.actors()) == version);
+        let Some(is_shown) = found.map(|record| record.is_shown(now_ms)) else { return false };
+        if !is_shown {
+            return self.remove(&mut shard, index, hash, Removal::Gone, |name, _| name == key) > 0;
+        }
+        shard.slot_mut(&self.digest_key, index).modify(hash, key, now_ms, |present| {
+            let Some(entry) = present else { return };
+            let Some(dead) = entry.without_removed(None, now_ms, |_| true) else { return };
+            let before = self.observer.is_some().then(|| entry.clone());
+            let _ = entry.merge(&dead);
+            if let Some((observer, before)) = self.observer.as_ref().zip(before) {
+                observer.fenced(&self.node, key, &before, &dead);
+                observer.merged(&self.node, key, Some(&before), &dead, entry);
+            }
+        });
+        self.notify_ended(key, Cause::Deleted, None);
+        true
+    }
+}
