@@ -14,10 +14,12 @@
 /// Replicas that have received the same states are therefore equal, regardless of order, route and
 /// duplication.
 ///
-/// The laws apply to the visible state: the stamps, body and expiry of an [`Entry`](crate::Entry). They also
-/// apply to its version vector as long as nothing is pruned. Which dots are pruned depends on the route, so a
-/// pruned vector guarantees only that merging the same state twice changes nothing, that it covers the
-/// current value's write, and that it lists no write that was not seen.
+/// The laws apply to the stamps, body, expiry and contributions of an [`Entry`](crate::Entry), with one exception.
+/// Depending on the route, an entry may keep the dots of writes that its epoch has ended. They have no effect,
+/// and the next exchange of two such entries makes them equal.
+///
+/// Which dots a version vector keeps also depends on the route. It guarantees only that merging the same state
+/// twice changes nothing, that it covers the current value's write, and that it lists no write that was not seen.
 pub trait Lattice {
     /// Merges `other` into `self`. Returns whether `self` changed.
     fn join(&mut self, other: &Self) -> bool;

@@ -1,6 +1,7 @@
 //! Removes the contributions that an epoch has ended, or that a replica knows to be dead.
 
 use super::{Contents, Data};
+use crate::counter::Reset;
 use crate::{Dot, DotSet, Stamp};
 
 impl Data {
@@ -44,24 +45,33 @@ impl Contents {
 
     /// Returns a copy in which the contributions that `held` has not seen are removed if they `is_dead`, or
     /// `None` if there are none. Merging the copy removes them from other replicas too.
-    pub(crate) fn without(&self, held: Option<&Self>, is_dead: &dyn Fn(Stamp) -> bool) -> Option<Self> {
+    pub(crate) fn without(
+        &self,
+        held: Option<&Self>,
+        reset: Reset,
+        is_dead: &dyn Fn(Stamp) -> bool,
+    ) -> Option<Self> {
         let data = match (&self.data, held.map(Self::data)) {
             (Data::Counter(ours), Some(Data::Counter(held))) => {
-                Data::Counter(ours.without(Some(held), is_dead)?)
+                Data::Counter(ours.without(Some(held), reset, is_dead)?)
             }
-            (Data::Counter(ours), _) => Data::Counter(ours.without(None, is_dead)?),
+            (Data::Counter(ours), _) => Data::Counter(ours.without(None, reset, is_dead)?),
             (Data::Values(ours), Some(Data::Values(held))) => {
-                Data::Values(ours.without(Some(held), is_dead)?)
+                Data::Values(ours.without(Some(held), reset, is_dead)?)
             }
-            (Data::Values(ours), _) => Data::Values(ours.without(None, is_dead)?),
-            (Data::Set(ours), Some(Data::Set(held))) => Data::Set(ours.without(Some(held), is_dead)?),
-            (Data::Set(ours), _) => Data::Set(ours.without(None, is_dead)?),
+            (Data::Values(ours), _) => Data::Values(ours.without(None, reset, is_dead)?),
+            (Data::Set(ours), Some(Data::Set(held))) => {
+                Data::Set(ours.without(Some(held), reset, is_dead)?)
+            }
+            (Data::Set(ours), _) => Data::Set(ours.without(None, reset, is_dead)?),
             (Data::SortedSet(ours), Some(Data::SortedSet(held))) => {
-                Data::SortedSet(ours.without(Some(held), is_dead)?)
+                Data::SortedSet(ours.without(Some(held), reset, is_dead)?)
             }
-            (Data::SortedSet(ours), _) => Data::SortedSet(ours.without(None, is_dead)?),
-            (Data::Map(ours), Some(Data::Map(held))) => Data::Map(ours.without(Some(held), is_dead)?),
-            (Data::Map(ours), _) => Data::Map(ours.without(None, is_dead)?),
+            (Data::SortedSet(ours), _) => Data::SortedSet(ours.without(None, reset, is_dead)?),
+            (Data::Map(ours), Some(Data::Map(held))) => {
+                Data::Map(ours.without(Some(held), reset, is_dead)?)
+            }
+            (Data::Map(ours), _) => Data::Map(ours.without(None, reset, is_dead)?),
         };
         Some(self.with_data(data))
     }

@@ -62,6 +62,18 @@ struct ActorSum {
     cleared: Option<Box<Cleared>>,
 }
 
+/// The `last` of a share that is [closed](Reset::Final). No version of the share can replace it.
+const CLOSED: u64 = u64::MAX;
+
+/// How much of a share a removal ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reset {
+    /// The increments in this version of the share. Later ones survive.
+    Observed,
+    /// All its increments, for a replica that no longer knows how many of them it has removed.
+    Final,
+}
+
 /// How much of a share a reset has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Cleared {
@@ -114,6 +126,11 @@ impl ActorSum {
     /// Returns the stamp of the share's first contribution.
     fn start(&self) -> Stamp {
         Stamp { time: self.born, actor: self.actor, seq: self.birth }
+    }
+
+    fn close(&mut self) {
+        (self.last, self.sum) = (CLOSED, Sum::default());
+        self.cleared = Some(Box::new(Cleared { last: CLOSED, sum: self.sum }));
     }
 
     fn is_active(&self) -> bool {
@@ -203,15 +220,26 @@ impl Counter {
 
     /// Returns a copy in which the shares that `held` lacks are reset if their start `is_dead`, or `None` if there
     /// are none.
-    pub(crate) fn without(&self, held: Option<&Self>, is_dead: &dyn Fn(Stamp) -> bool) -> Option<Self> {
+    pub(crate) fn without(
+        &self,
+        held: Option<&Self>,
+        reset: Reset,
+        is_dead: &dyn Fn(Stamp) -> bool,
+    ) -> Option<Self> {
         let held = held.map_or(&[][..], |held| &held.shares);
         let goes = |share: &ActorSum| {
-            held.binary_search_by_key(&(share.actor, share.birth), |held| (held.actor, held.birth)).is_err()
+            (share.is_active() || reset == Reset::Final && share.last != CLOSED)
+                && held
+                    .binary_search_by_key(&(share.actor, share.birth), |held| (held.actor, held.birth))
+                    .is_err()
                 && is_dead(share.start())
         };
-        self.shares.iter().any(|share| goes(share) && share.is_active()).then(|| {
+        self.shares.iter().any(goes).then(|| {
             let mut kept = self.clone();
-            kept.clear_if(goes);
+            match reset {
+                Reset::Observed => _ = kept.clear_if(goes),
+                Reset::Final => kept.shares.iter_mut().filter(|share| goes(share)).for_each(ActorSum::close),
+            }
             kept
         })
     }
@@ -242,9 +270,10 @@ impl Counter {
         self.shares.is_empty()
     }
 
-    /// Returns the dot of the latest contribution to each share.
+    /// Returns the dot of the latest known contribution to each share.
     pub fn tops(&self) -> impl Iterator<Item = Dot> {
-        self.shares.iter().map(|share| Dot { actor: share.actor, seq: share.last })
+        let seq = |share: &ActorSum| if share.last == CLOSED { share.birth } else { share.last };
+        self.shares.iter().map(move |share| Dot { actor: share.actor, seq: seq(share) })
     }
 
     /// Returns the approximate heap usage in bytes.

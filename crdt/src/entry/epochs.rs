@@ -58,31 +58,41 @@ impl Entry {
             ..Merged::default()
         };
         let mut seen = VersionVector::from(epoch.dot());
-        let mut sides = [(&*self, other), (other, &*self)];
-        sides.sort_by_key(|(side, _)| std::cmp::Reverse((side.stamp, side.last_contribution())));
-        let [mut high, mut low] = sides.map(|(side, rival)| {
+        if self.stamp == epoch {
+            seen.join(&self.seen);
+        }
+        let [ours, theirs] = [(&*self, other), (other, &*self)].map(|(side, rival)| {
             let mut is_lost = side.stamp < epoch
                 && (side.stamp < rival.stamp || side.is_value())
                 && !side.stamp.is_derived()
                 && !rival.seen.covers(side.stamp.dot());
-            let raised = side.raised(epoch, kind, &mut |dot| {
+            let mut dropped = VersionVector::new();
+            let mut raised = side.raised(epoch, kind, &mut |dot| {
                 is_lost |= !rival.seen.covers(dot);
-                // A loss must not be reported again when its state is redelivered.
-                seen.insert_after_front(dot);
+                dropped.insert(dot);
             });
             if is_lost {
                 merged.report(|| Conflict { element: None, losing: side.side(), winning: rival.side() });
-                seen.insert_after_front(side.stamp.dot());
+            }
+            side.record_ended(epoch, &dropped, &mut seen);
+            // Merging with a whole state would drop the list of the elements that a delta removes.
+            if stays_delta && raised.contents.is_none() {
+                raised.contents = kind.map(|kind| Box::new(Contents::delta(kind)));
             }
             raised
         });
-        sides.iter().for_each(|(side, _)| _ = seen.join(&side.seen));
-        seen.prune(ENTRY_DOTS_LIMIT);
+        let (mut high, mut low) = if self.stamp < other.stamp { (theirs, ours) } else { (ours, theirs) };
         if high.is_value() {
             low = high.with_contents(low.contents.map_or_else(|| Contents::new(Kind::String), |kept| *kept));
         }
         let unbroken_since = [&high, &low].map(|side| side.contents().map_or(0, Contents::unbroken_since));
         high.merge_in_order(&low, &mut merged);
+        for expiry in self.expiry_stamps().chain(other.expiry_stamps()) {
+            if !expiry.is_derived() && high.expiry_stamps().all(|kept| kept != expiry) {
+                seen.join(&expiry.dot().into());
+            }
+        }
+        seen.prune(ENTRY_DOTS_LIMIT);
         high.seen = seen;
         high.contents
             .iter_mut()
@@ -95,6 +105,20 @@ impl Entry {
         merged.changed = high != *self;
         *self = high;
         merged
+    }
+
+    /// Adds the writes of this state that end in `epoch` to `seen`, so that their loss is not reported again. A
+    /// redelivery of this state leaves `seen` as it is, even if it is full.
+    fn record_ended(&self, epoch: Stamp, dropped: &VersionVector, seen: &mut VersionVector) {
+        if self.last_contribution() <= epoch {
+            seen.insert_after_front(self.stamp.dot());
+            seen.join(&self.seen_with_contents());
+        } else {
+            seen.insert_after_front(dropped.iter().next().unwrap_or(self.stamp.dot()));
+            seen.join(dropped);
+            seen.join(&self.seen);
+        }
+        seen.prune(ENTRY_DOTS_LIMIT);
     }
 
     /// Returns the epoch of the merged state, and the type that was written last.

@@ -5,9 +5,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Body, Entry, NEVER};
+use super::{Body, ENTRY_DOTS_LIMIT, Entry, NEVER};
 use crate::{DotSet, Stamp};
 
 /// The rule that chooses among expiries set concurrently for one value. An expiry always replaces the
@@ -80,7 +81,7 @@ pub(super) struct Rivals {
     others: Vec<(ExpiryPolicy, End)>,
     /// The dots of the replaced expiries and of the expiries in `others`.
     seen: DotSet,
-    /// The body from before an expiry was applied, kept because another expiry may still win.
+    /// The body from before an expiry was applied, kept because another expiry may still win, ending with the last-writer-wins expiry.
     hidden: Option<Body>,
 }
 
@@ -261,6 +262,9 @@ impl Entry {
     /// Sets the expiry without checks. `stamp` must be later than every stamp in the entry.
     pub(super) fn put_expiry(&mut self, policy: ExpiryPolicy, at_ms: Option<u64>, stamp: Stamp) {
         let at_ms = at_ms.unwrap_or(NEVER);
+        for replaced in SmallVec::<[Stamp; 2]>::from_iter(self.expiry_stamps()) {
+            self.record_replaced_expiry(replaced, stamp);
+        }
         let has_rivals = matches!(self.expiry_register.as_deref(), Some(ExpiryRegister::Rivals(_)));
         if policy == ExpiryPolicy::LastWriter && !has_rivals {
             self.expires_at_ms = at_ms;
@@ -270,6 +274,26 @@ impl Entry {
         let mut rivals = self.rivals();
         rivals.put(policy, End { stamp, at_ms, applied: false });
         self.resolve(rivals);
+    }
+
+    /// Keeps a replaced expiry among the entry's [dots](Self::dots), or a stale copy with that expiry could pass for
+    /// a renewal once the entry's record is gone. Returns whether the version vector changed.
+    pub(super) fn record_replaced_expiry(&mut self, replaced: Stamp, by: Stamp) -> bool {
+        let is_implied = replaced.actor == by.actor && !by.is_derived() || self.seen.covers(replaced.dot());
+        let is_new = !is_implied && !replaced.is_derived();
+        if is_new {
+            self.seen.insert_after_front(replaced.dot());
+            self.seen.prune(ENTRY_DOTS_LIMIT);
+        }
+        is_new
+    }
+
+    /// Returns the stamps of the last-writer-wins expiries of two states of one epoch, the losing one first, if both
+    /// have changed their expiry.
+    pub(super) fn losing_expiry(&self, other: &Self) -> Option<(Stamp, Stamp)> {
+        let ours = self.expiry_register.as_ref()?.stamps().last()?;
+        let theirs = other.expiry_register.as_ref()?.stamps().last()?;
+        (self.stamp == other.stamp).then(|| (ours.min(theirs), ours.max(theirs)))
     }
 
     /// Adopts the expiries of `earlier`, a counter or collection of a lower epoch, that were set after this epoch.
@@ -284,10 +308,10 @@ impl Entry {
                 let mut rivals = rivals.clone();
                 rivals.others.retain(|(_, end)| end.stamp > self.stamp);
                 if rivals.last.stamp <= self.stamp {
-                    // The epoch's own lack of an expiry is not a candidate.
                     rivals.last = End { stamp: self.stamp, at_ms: NEVER, applied: false };
-                    rivals.seen.insert(self.stamp.dot());
                 }
+                // The epoch's own lack of an expiry is not a candidate.
+                rivals.seen.insert(self.stamp.dot());
                 self.resolve(rivals);
             }
         }

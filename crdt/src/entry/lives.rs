@@ -1,6 +1,7 @@
 //! The end of a key's life, and the local steps that keep it ended while replicas remove its record at different times.
 
 use super::{Body, Entry, ExpiryPolicy, Merged, NEVER};
+use crate::counter::Reset;
 use crate::{Contents, Dot, Hlc, Stamp};
 
 impl Entry {
@@ -66,8 +67,11 @@ impl Entry {
             && self.expires_at_ms != NEVER
             && held.is_none_or(|held| held.last_expiry() < self.last_expiry())
             && is_dead(self.last_expiry());
-        let contents =
-            self.contents().and_then(|contents| contents.without(held.and_then(Self::contents), &is_dead));
+        // A receiver that has removed the record of an emptied collection need not change the sender's.
+        let contents = self.contents().filter(|contents| held.is_some() || !contents.is_empty());
+        // The receiver may have removed more of a share than this copy shows.
+        let contents = contents
+            .and_then(|contents| contents.without(held.and_then(Self::contents), Reset::Final, &is_dead));
         if !ends_value && !ends_expiry && contents.is_none() {
             return None;
         }
@@ -153,7 +157,9 @@ impl Entry {
 
     /// Removes all contributions in this state, but no concurrent ones.
     pub(super) fn clear(&mut self) {
-        if let Some(cleared) = self.contents().and_then(|contents| contents.without(None, &|_| true)) {
+        if let Some(cleared) =
+            self.contents().and_then(|contents| contents.without(None, Reset::Observed, &|_| true))
+        {
             self.contents = Some(Box::new(cleared));
         }
     }

@@ -1,7 +1,7 @@
 use crdts::CvRDT;
 
 use super::*;
-use crate::{ActorId, Amount, Data, Dot, Hlc, Kind, Origin};
+use crate::{ActorId, Amount, Data, Dot, Hlc, Kind, Lattice, Origin};
 
 fn stamp(ms: u64, actor: u64, seq: u64) -> Stamp {
     Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(actor), seq }
@@ -253,14 +253,14 @@ fn write_losing_to_post_expiry_epoch_is_a_valid_conflict() {
     }
 }
 
-/// Regression test from the property tests: the actor set the key, evicted it, and then incremented the
-/// absent key.
+/// Regression test from the property tests: the actor set the key, evicted it, and then changed the expiry of an older value.
 #[test]
-fn increment_after_evicting_own_write_is_not_out_of_order() {
+fn write_after_evicting_own_write_is_not_out_of_order() {
     let other = value("other", stamp(10, 2, 1), None);
     let evicted = value("evicted", stamp(20, 1, 1), None);
-    let counted = counted(None, 1, stamp(30, 1, 2));
-    let both = merged(&other, &counted);
+    let mut renewed = value("old", stamp(5, 3, 1), None);
+    assert!(renewed.set_expiry(Some(90), stamp(30, 1, 2)));
+    let both = merged(&other, &renewed);
     assert!(both.seen().covers(evicted.stamp().dot()));
     assert_eq!(both.validate_merge(&evicted), Ok(()));
     assert_eq!(Entry::merge(&mut both.clone(), &evicted).conflicts, 1);
@@ -271,23 +271,24 @@ fn increment_after_evicting_own_write_is_not_out_of_order() {
     let (back, _): (Entry, _) =
         bincode::serde::decode_from_slice(&wire, bincode::config::standard()).unwrap();
     assert_eq!(back, all);
-    assert_eq!(Entry::merge(&mut back.clone(), &counted).conflicts, 0);
+    assert_eq!(back.seen().get(ActorId::new(1)), 2);
 }
 
 #[test]
 fn contributions_that_lost_to_another_type_are_reported_once() {
-    let number = counted(None, 1, stamp(30, 1, 1));
     let set = with_member(None, b"m", stamp(20, 2, 1));
+    let number = counted(None, 1, stamp(30, 1, 1));
     for (into, from) in [(&number, &set), (&set, &number)] {
         let mut entry = into.clone();
         let first = Entry::merge(&mut entry, from);
-        assert_eq!(first.conflicts, 1);
-        assert_eq!(first.described[0].losing.stamp, stamp(30, 1, 1));
-        assert_eq!(first.described[0].winning.stamp, stamp(20, 2, 1));
-        assert_eq!(Entry::merge(&mut entry, &number), Merged::default());
-        assert_eq!(entry.newest(), stamp(30, 1, 1), "what writes over it goes above what it has met");
-        let more = counted(Some(number.clone()), 1, stamp(40, 1, 2));
+        assert_eq!((first.conflicts, entry.counted_integer()), (1, Some(1)));
+        assert_eq!(first.described[0].losing.stamp, stamp(20, 2, 1));
+        assert_eq!(first.described[0].winning.stamp, stamp(30, 1, 1));
+        assert_eq!(Entry::merge(&mut entry, &set), Merged { overtaken: true, ..Merged::default() });
+        let more = with_member(Some(set.clone()), b"n", stamp(40, 2, 2));
         assert_eq!(Entry::merge(&mut entry, &more).conflicts, 1);
+        let members = entry.members().expect("the set was written last");
+        assert_eq!(Vec::from_iter(members.iter(0).map(|(name, _)| &name[..])), [b"n"]);
     }
 }
 
@@ -353,8 +354,8 @@ fn policy_decides_only_between_concurrent_expiries() {
             let later = set(&all, later, Some(500), stamp(9, 1, 2));
             assert_eq!(ends(&later), Some(500));
             for old in &three {
-                assert_eq!(merged(old, &later), later);
-                assert_eq!(merged(&later, old), later);
+                assert!(merged(old, &later).equivalent(&later));
+                assert!(merged(&later, old).equivalent(&later));
             }
         }
     }

@@ -2,6 +2,7 @@
 
 use super::positions::field_of;
 use super::{Field, FieldName, Fields, Payload, Put};
+use crate::counter::Reset;
 use crate::{Counter, Dot, Stamp};
 
 impl<P: Payload> Fields<P> {
@@ -45,7 +46,12 @@ impl<P: Payload> Fields<P> {
 
     /// Returns a copy in which the puts and shares that `held` has not seen are removed if they `is_dead`, or
     /// `None` if there are none. A put stays if its expiry was changed by a write that is not dead.
-    pub(crate) fn without(&self, held: Option<&Self>, is_dead: &dyn Fn(Stamp) -> bool) -> Option<Self> {
+    pub(crate) fn without(
+        &self,
+        held: Option<&Self>,
+        reset: Reset,
+        is_dead: &dyn Fn(Stamp) -> bool,
+    ) -> Option<Self> {
         let is_gone =
             |stamp: Stamp| is_dead(stamp) && held.is_none_or(|held| !held.seen.contains(stamp.dot()));
         let goes = |put: &Put<P>| {
@@ -54,7 +60,7 @@ impl<P: Payload> Fields<P> {
         let mut changed: Vec<(FieldName, Option<Counter>)> = Vec::new();
         for (name, field) in self.fields.iter() {
             let counter = field.counter().and_then(|counter| {
-                counter.without(held.and_then(|held| held.fields.get(name)?.counter()), is_dead)
+                counter.without(held.and_then(|held| held.fields.get(name)?.counter()), reset, is_dead)
             });
             if counter.is_some() || field.puts.iter().any(goes) {
                 changed.push((name.clone(), counter));

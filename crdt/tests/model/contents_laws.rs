@@ -5,13 +5,13 @@
 //! `PROPTEST_CASES=5000 cargo test --profile quick -p rumour-crdt --test model laws -- --skip reconcile`.
 
 use crate::causal::{Happened, State, World, steps};
-use crate::lattice::{assert_equivalent, assert_laws, assert_laws_of};
+use crate::lattice::{assert_equivalent, assert_laws, assert_laws_of, joined};
 use bincode::config::standard;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use rumour_crdt::{Contents, Data, Entry, Fields, Kind, Lattice, Payload};
+use rumour_crdt::{Body, Contents, Data, Entry, Fields, Kind, Lattice, Payload};
 
 /// Default number of cases.
 const CASES: u32 = 96;
@@ -65,11 +65,21 @@ fn assert_version_tells(one: &Entry, two: &Entry, has_rivals: bool) {
     assert!(same_version || !one.equivalent(two), "{one:?} {two:?}");
 }
 
-fn assert_comes_back(entry: &Entry) {
+/// Returns an entry as a peer receives it.
+fn transmitted(entry: &Entry) -> Entry {
     let bytes = bincode::serde::encode_to_vec(entry, standard()).expect("encoding to memory");
-    let (back, read): (Entry, usize) =
-        bincode::serde::decode_from_slice(&bytes, standard()).expect("own bytes");
-    assert_eq!((read, &back, back.version()), (bytes.len(), entry, entry.version()));
+    let (back, read) = bincode::serde::decode_from_slice(&bytes, standard()).expect("own bytes");
+    assert_eq!(read, bytes.len());
+    back
+}
+
+fn assert_comes_back(entry: &Entry) {
+    let back = transmitted(entry);
+    assert_equivalent(&back, entry);
+    assert_eq!((back.contents(), back.version()), (entry.contents(), entry.version()));
+    assert!(back.dots().eq(entry.dots()), "{back:?} is not {entry:?}");
+    // The mark of an expired value may take the place of a derived dot, which stands for no write.
+    assert!(back == *entry || *entry.body() == Body::Expired, "{back:?} is not {entry:?}");
     assert_eq!(back.is_visible(), entry.is_visible());
     if let (Some(back), Some(entry)) = (back.sorted(), entry.sorted()) {
         assert!(back.index().iter().eq(entry.index().iter()));
@@ -79,16 +89,38 @@ fn assert_comes_back(entry: &Entry) {
     }
 }
 
-fn assert_all_laws(world: &World, picks: &[[Index; 3]]) {
-    let all: Vec<&State> = world.states.iter().chain(&world.messages).collect();
+/// Asserts the laws for states of any epochs and types. Only associativity is not exact.
+fn assert_laws_across_epochs(world: &mut World, states: [&State; 3]) {
+    let [a, b, c] = states.map(|state| State { entry: settled(state.entry.clone()), ..state.clone() });
+    let mut merged = |one: &State, two: &State| {
+        let mut both = one.clone();
+        world.merge(&mut both, two);
+        both
+    };
+    let (ab, bc) = (merged(&a, &b), merged(&b, &c));
+    let (left, right) = (merged(&ab, &c), merged(&a, &bc));
+    world.assert_same(&left, &right);
+    assert_equivalent(&ab.entry, &joined(&b.entry, &a.entry));
+    assert_eq!(joined(&a.entry, &a.entry), a.entry);
+    assert!(!ab.entry.clone().join(&b.entry), "merging {:?} again changed {:?}", b.entry, ab.entry);
+    for part in states {
+        assert_equivalent(&joined(&left.entry, &part.entry), &left.entry);
+    }
+    assert_comes_back(&left.entry);
+}
+
+fn assert_all_laws(world: &mut World, picks: &[[Index; 3]]) {
+    let all: Vec<State> = world.states.iter().chain(&world.messages).cloned().collect();
     if all.is_empty() {
         return;
     }
     for picks in picks {
-        let [a, b, c] = picks.map(|pick| *pick.get(&all));
-        assert_laws_of(&a.entry, &b.entry, &c.entry, settled);
+        let [a, b, c] = picks.map(|pick| pick.get(&all));
+        assert_laws_across_epochs(world, [a, b, c]);
         assert_comes_back(&a.entry);
-        let same: Vec<&&State> = all.iter().filter(|state| state.entry.stamp() == a.entry.stamp()).collect();
+        let life = |state: &State| (state.entry.stamp(), state.entry.contents().map(Contents::kind));
+        let is_alike = |state: &&State| [life(a), (a.entry.stamp(), None)].contains(&life(state));
+        let same: Vec<&State> = all.iter().filter(is_alike).collect();
         let [_, b, c] = picks.map(|pick| *pick.get(&same));
         assert_laws_of(&a.entry, &b.entry, &c.entry, settled);
         let has_rivals = world.has_rivals(&a.ids) || world.has_rivals(&b.ids);
@@ -119,10 +151,8 @@ fn assert_routes_agree(mut world: World, order: &[Index]) {
         world.merge(&mut whole, state);
     }
     for other in [&shuffled, &whole] {
-        assert_equivalent(&straight.entry, &other.entry);
-        assert_eq!(straight.entry.version(), other.entry.version());
+        world.assert_same(&straight, other);
     }
-    world.seen(&straight.ids).assert_is(&straight.entry);
 }
 
 macro_rules! laws {
@@ -136,8 +166,8 @@ macro_rules! laws {
                     picks in prop::collection::vec(any::<[Index; 3]>(), 12),
                     order in prop::collection::vec(any::<Index>(), 0..40),
                 ) {
-                    let world = World::run(replicas, &steps);
-                    assert_all_laws(&world, &picks);
+                    let mut world = World::run(replicas, &steps);
+                    assert_all_laws(&mut world, &picks);
                     assert_routes_agree(world, &order);
                 }
             )*
@@ -196,6 +226,12 @@ fn exercise(mut entry: Entry, beside: &Entry) {
 proptest! {
     #![proptest_config(config())]
 
+    /// `World` compares each state with the oracle, which knows whether an expired entry held a value.
+    #[test]
+    fn histories_obey_the_same_laws_when_transmitted((replicas, steps) in steps(&[Kind::String, Kind::Map])) {
+        World::run_with(replicas, &steps, |entry| *entry = transmitted(entry));
+    }
+
     /// Corrupts one byte of a serialized state at a time.
     #[test]
     fn damaged_bytes_are_refused_or_make_a_well_formed_entry(
@@ -242,6 +278,9 @@ fn histories_are_eventful() {
         "conflicts between epochs",
         "hidden contents shown again",
         "rival ends",
+        "contributions that outlived their epoch",
+        "expiries that outlived their epoch",
+        "values replaced by contributions",
     ];
     let expected: [(&'static [Kind], &[&[&str]]); 6] = [
         (&[Kind::String], &[LIFTED]),

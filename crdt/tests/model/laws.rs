@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use rumour_crdt::{ENTRY_DOTS_LIMIT, Entry, Lattice, Merged};
+use rumour_crdt::{Entry, Lattice, Merged};
 
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
@@ -22,7 +22,10 @@ proptest! {
         for [a, b, c] in picks {
             let [a, b, c] = [a, b, c].map(|pick| pick.get(&world.states));
             assert_laws(&a.entry, &b.entry, &c.entry);
-            assert_vectors_agree(a, b, c);
+            assert_vectors_agree(a, b);
+            let mut all = a.clone();
+            all.merge(b);
+            all.merge(c);
         }
     }
 
@@ -63,8 +66,8 @@ proptest! {
     }
 }
 
-/// Asserts the guarantees of version vectors other than soundness, which `State::check` covers.
-fn assert_vectors_agree(a: &State, b: &State, c: &State) {
+/// Asserts the guarantees of version vectors other than soundness and completeness, which `State::check` covers.
+fn assert_vectors_agree(a: &State, b: &State) {
     let in_order = |entry: &Entry| entry.seen().iter().collect::<Vec<_>>();
     let (ab, ba) = (joined(&a.entry, &b.entry), joined(&b.entry, &a.entry));
     if !a.entry.equivalent(&b.entry) {
@@ -75,16 +78,6 @@ fn assert_vectors_agree(a: &State, b: &State, c: &State) {
         let overtaken = again.stamp() > part.entry.stamp();
         assert_eq!(again.merge(&part.entry), Merged { overtaken, ..Merged::default() });
         assert_eq!(in_order(&again), in_order(&ab));
-    }
-
-    let mut all = a.oracle.clone();
-    all.merge(&b.oracle);
-    all.merge(&c.oracle);
-    if all.clock.dots.len() <= ENTRY_DOTS_LIMIT {
-        let left = joined(&ab, &c.entry);
-        let right = joined(&a.entry, &joined(&b.entry, &c.entry));
-        assert_eq!(left, right, "the whole entry, vector and all");
-        assert_eq!(left.seen().to_vclock(), all.clock);
     }
 }
 

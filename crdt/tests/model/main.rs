@@ -11,6 +11,7 @@ mod hyperloglog;
 mod lattice;
 mod laws;
 mod lists;
+mod lives;
 mod packed;
 mod reconcile;
 mod vector;

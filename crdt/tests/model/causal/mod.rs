@@ -12,12 +12,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use crdts::CvRDT;
-use oracle::{Change, Element, Ids, Op, Seen, What, score, seen, text};
+use oracle::{Change, Element, Ids, Op, Seen, What, just_after, score, seen, text};
 use rumour_crdt::{
     ActorId, Amount, Body, Contents, Data, Dot, Entry, ExpiryPolicy, Fields, Kind, Lattice, Merged, Minter,
     Origin, Payload, Stamp,
 };
 pub(crate) use steps::{Action, Step, steps};
+
+use crate::lattice::{assert_equivalent, joined};
 
 /// A state or delta, and the operations that it represents.
 #[derive(Clone, Debug)]
@@ -52,8 +54,6 @@ pub(crate) struct World {
     pub(crate) messages: Vec<State>,
     /// Every state that a replica was ever in.
     pub(crate) states: Vec<State>,
-    /// For each (epoch, expiry stamp) that expired, the epoch that followed.
-    after: BTreeMap<(Stamp, Stamp), Stamp>,
     evicted: bool,
     pub(crate) happened: Happened,
 }
@@ -72,7 +72,6 @@ impl World {
             log: Vec::new(),
             messages: Vec::new(),
             states: Vec::new(),
-            after: BTreeMap::new(),
             evicted: false,
             happened: Happened::new(),
         };
@@ -141,6 +140,10 @@ impl World {
                     let mut one = one.get(&self.messages).clone();
                     let two = two.get(&self.messages).clone();
                     self.count("joined deltas", one.entry.is_delta() && two.entry.is_delta());
+                    // A queue joins deltas only with deltas.
+                    if !two.entry.is_delta() {
+                        one.entry.settle();
+                    }
                     self.merge(&mut one, &two);
                     self.messages.push(one);
                 }
@@ -217,7 +220,11 @@ impl World {
         let epoch = seen(&self.log, ids).epoch;
         let header = |id: &usize| {
             let op = &self.log[*id];
-            op.epoch == epoch && !matches!(op.what, What::Contribution { .. })
+            match op.what {
+                What::Contribution { .. } => false,
+                What::Expired { by } => by >= epoch,
+                _ => op.counts_in(epoch),
+            }
         };
         Ids::of(ids.iter().filter(header))
     }
@@ -261,7 +268,7 @@ impl World {
             return;
         }
         let known = self.header(&state.ids);
-        let what = What::Expiry { at_ms, kind: now.kind, policy, known };
+        let what = What::Expiry { at_ms, kind: now.kind, is_on_value: now.is_value, policy, known };
         let id = self.record(Op { epoch: now.epoch, stamp, what });
         state.ids.insert(id);
         self.store(at, state);
@@ -276,13 +283,13 @@ impl World {
         let wall_ms = self.wall_ms(at);
         let Some(mut state) = self.replicas[at].state.clone() else { return };
         let now = seen(&self.log, &state.ids);
-        let expires = now.body != Body::Expired && now.at_ms.is_some_and(|at_ms| at_ms <= wall_ms);
+        let expires = now.is_visible() && now.at_ms.is_some_and(|at_ms| at_ms <= wall_ms);
         let version = state.entry.version();
         assert_eq!(state.entry.expire(wall_ms), expires);
         assert_eq!(state.entry.version(), version);
         if expires {
             let what = What::Expired { by: now.expiry_stamp };
-            let id = self.record(Op { epoch: now.epoch, stamp: now.expiry_stamp, what });
+            let id = self.record(Op { epoch: now.epoch, stamp: now.epoch, what });
             state.ids.insert(id);
             self.count("expired contents", !now.elements.is_empty());
         }
@@ -320,43 +327,43 @@ impl World {
         }
     }
 
-    fn ground(&mut self, at: usize, kind: Kind) -> State {
-        let present = self.replicas[at].state.clone();
-        let nothing = self.replicas[at].flushed;
-        let before = present.as_ref().map(|state| (seen(&self.log, &state.ids), state.entry.clone()));
-        let wall_ms = self.wall_ms(at);
-        let replica = &mut self.replicas[at];
-        let mut minted = None;
+    /// Prepares the key for a contribution. Returns its state, and the epoch that the contribution must have.
+    fn ground(&mut self, at: usize, kind: Kind) -> (State, Stamp) {
+        let (present, nothing) = (self.replicas[at].state.clone(), self.replicas[at].flushed);
         let entry = Entry::grounded(present.as_ref().map(|state| state.entry.clone()), kind, nothing);
-        let (mut ids, known) = present.map_or_else(Default::default, |state| (state.ids, state.known));
-        let Some((before, old)) = before else {
-            assert_eq!((entry.stamp(), minted), (nothing, None));
-            return State { entry, ids, known };
+        let Some(State { mut ids, known, .. }) = present else {
+            return (State { entry, ids: Ids::default(), known: Ids::default() }, nothing);
         };
-        if before.body == Body::Expired {
-            assert!(minted.is_none() && entry.stamp() > old.stamp() && entry.stamp() > before.expiry_stamp);
-            assert!(Some(entry.stamp().time.millis()) >= before.at_ms, "above the end");
-            let after = *self.after.entry((before.epoch, before.expiry_stamp)).or_insert(entry.stamp());
-            assert_eq!(after, entry.stamp(), "who saw the same expiry comes to the same epoch");
-            let same = self.after.values().filter(|stamp| **stamp == after).count();
-            assert_eq!(same, 1, "and to no other's");
-            self.count("epochs after an expiry", true);
-        } else if before.kind.is_some_and(|before| before != kind) {
-            assert_eq!(Some(entry.stamp()), minted);
-            self.count("types changed", true);
-        } else {
-            assert_eq!(entry.stamp(), old.stamp());
-            if let Some(stamp) = minted {
-                assert!(!before.is_visible() && before.at_ms.is_some());
-                let known = self.header(&ids);
-                let policy = ExpiryPolicy::LastWriter;
-                let what = What::Expiry { at_ms: None, kind: Some(kind), policy, known };
-                let id = self.record(Op { epoch: before.epoch, stamp, what });
-                ids.insert(id);
+        let before = seen(&self.log, &ids);
+        match before.at_ms.filter(|_| !before.is_visible()) {
+            Some(at_ms) if before.is_value || !before.elements.is_empty() => {
+                // Contributions that a fast clock stamped after the expiry have expired too.
+                let mut hidden = Ids::default();
+                before.elements.values().for_each(|element| hidden.join(&self.rows_of(element, &ids)));
+                let (epoch, change) = (before.epoch_after(at_ms), Change::Kill(hidden));
+                ids.insert(self.record(Op {
+                    epoch,
+                    stamp: epoch,
+                    what: What::Contribution { kind, change },
+                }));
+                self.count("epochs after an expiry", true);
+            }
+            Some(_) => {
+                let (known, policy) = (self.header(&ids), ExpiryPolicy::LastWriter);
+                let what = What::Expiry { at_ms: None, kind: before.kind, is_on_value: false, policy, known };
+                ids.insert(self.record(Op {
+                    epoch: before.epoch,
+                    stamp: just_after(before.last_expiry),
+                    what,
+                }));
                 self.count("ends of emptied collections lifted", true);
             }
+            None => {}
         }
-        State { entry, ids, known }
+        let ended = seen(&self.log, &ids);
+        let changes_type = ended.kind.is_some_and(|ended| ended != kind);
+        self.count("types changed", changes_type);
+        (State { entry, ids, known }, if changes_type { just_after(ended.newest) } else { ended.epoch })
     }
 
     fn contribute(&mut self, at: usize, kind: Kind, action: Action) {
@@ -364,10 +371,9 @@ impl World {
         let wall_ms = self.wall_ms(at);
         let held = self.replicas[at].state.as_ref().and_then(|state| state.entry.kind(wall_ms));
         let kind = held.unwrap_or(kind);
-        let mut state = self.ground(at, kind);
+        let (mut state, epoch) = self.ground(at, kind);
         let now = seen(&self.log, &state.ids);
-        // After an expiry, the operations belong to a new epoch.
-        let epoch = state.entry.stamp();
+        assert_eq!(state.entry.stamp(), epoch);
         let element = match action {
             _ if matches!(kind, Kind::String | Kind::Values) => 0,
             Action::Put { name, .. }
@@ -420,12 +426,11 @@ impl World {
         };
         match action {
             Action::Put { value, .. } if kind == Kind::String => {
-                let add =
-                    self.increment(&state.ids, epoch, kind, element, Amount::Integer(value.into()), origin);
+                let add = self.increment(&state.ids, epoch, element, Amount::Integer(value.into()), origin);
                 record(self, add);
             }
             Action::Add { quarters, .. } => {
-                let add = self.increment(&state.ids, epoch, kind, element, amount(quarters), origin);
+                let add = self.increment(&state.ids, epoch, element, amount(quarters), origin);
                 record(self, add);
             }
             Action::Put { value, .. } => {
@@ -456,6 +461,9 @@ impl World {
         self.count("contributions to hidden or nothing", held.is_none());
         self.count("concurrent puts replaced", present.puts.len() > 1);
         self.store(at, state);
+        if held.is_none() {
+            self.send_whole(at);
+        }
         self.send_delta(at, delta, &ops);
     }
 
@@ -476,23 +484,15 @@ impl World {
 
     /// Returns the change for an increment. It continues the run of its actor's previous increment if the
     /// actor still remembers that increment and has seen no removal from the run.
-    fn increment(
-        &mut self,
-        ids: &Ids,
-        epoch: Stamp,
-        kind: Kind,
-        element: u8,
-        by: Amount,
-        origin: Origin,
-    ) -> Change {
+    fn increment(&mut self, ids: &Ids, epoch: Stamp, element: u8, by: Amount, origin: Origin) -> Change {
         let change_of = |id: usize| match &self.log[id].what {
-            What::Contribution { kind: of, change } if self.log[id].epoch == epoch && *of == kind => {
-                Some(change)
-            }
+            What::Contribution { change, .. } => Some(change),
             _ => None,
         };
         let rows = ids.iter().filter_map(|id| match change_of(id)? {
-            Change::Add { name, birth, .. } if *name == element => Some((id, *birth)),
+            Change::Add { name, birth, .. } if *name == element && self.log[*birth].stamp > epoch => {
+                Some((id, *birth))
+            }
             _ => None,
         });
         let rows: Vec<(usize, usize)> = rows.collect();
@@ -541,49 +541,64 @@ impl World {
 
     fn check_conflicts(&mut self, before: &State, from: &State, merged: &Merged) {
         let (one, two) = (seen(&self.log, &before.ids), seen(&self.log, &from.ids));
-        let epochs_differ = one.epoch != two.epoch;
-        let lower = if (one.epoch, one.kind) < (two.epoch, two.kind) {
-            (&one, before, from)
-        } else {
-            (&two, from, before)
-        };
-        let (loser, losing, winning) = lower;
-        let known = |id: usize| winning.known.contains(id);
-        // Knowing of an actor's later write, even only through its removal, counts as having seen its earlier
-        // writes.
-        let mut met: Vec<Dot> = Vec::new();
-        for id in winning.known.iter() {
-            let op = &self.log[id];
+        let mut ids = before.ids;
+        ids.join(&from.ids);
+        let both = seen(&self.log, &ids);
+        let is_rising = one.epoch != both.epoch || two.epoch != both.epoch;
+        for (side, own, rival, theirs) in [(before, &one, from, &two), (from, &two, before, &one)] {
+            let met = self.met_by(rival);
+            if !self.evicted && self.ended(side, own, theirs, both.epoch).any(|dot| !covers(&met, dot)) {
+                assert!(merged.conflicts > 0, "a loss was missed: {:?} {:?}", before.entry, from.entry);
+                self.count("conflicts between epochs", one.epoch != two.epoch);
+                self.count("conflicts between types", one.epoch == two.epoch);
+            }
+            let is_kept = |id: usize| both.elements.values().flat_map(Element::ops).any(|kept| kept == id);
+            let survives =
+                own.epoch < both.epoch && own.elements.values().flat_map(Element::ops).any(is_kept);
+            self.count("contributions that outlived their epoch", survives);
+            self.count(
+                "expiries that outlived their epoch",
+                own.epoch < both.epoch && own.expiry_stamp == both.expiry_stamp,
+            );
+            self.count(
+                "values replaced by contributions",
+                own.is_value && both.epoch == just_after(own.epoch),
+            );
+            if !is_rising && side.ids.is_subset(&rival.ids) {
+                assert_eq!(merged.conflicts, 0, "nothing was lost that the winner had not seen");
+            }
+        }
+        if !is_rising {
+            assert!(merged.conflicts == 0 || matches!(one.kind, Some(Kind::Map | Kind::SortedSet)));
+            self.count("conflicts of elements", merged.conflicts > 0);
+        }
+    }
+
+    /// Returns the writes that a state knows of, if only through their removal.
+    fn met_by(&self, state: &State) -> Vec<Dot> {
+        let mut met = Vec::new();
+        for op in state.known.iter().map(|id| &self.log[id]) {
             met.extend([op.stamp.dot(), op.epoch.dot()]);
             if let What::Contribution { change: Change::Kill(kills), .. } = &op.what {
                 met.extend(kills.iter().map(|id| self.log[id].stamp.dot()));
             }
         }
-        let outdone = |id: usize| {
-            let dot = self.log[id].stamp.dot();
-            met.iter().any(|other| other.actor == dot.actor && other.seq >= dot.seq)
+        met
+    }
+
+    /// Returns the writes of `side` that end when a merge with `rival` raises the epoch to `epoch`. A delete is
+    /// lost only to a later replacement of the key.
+    fn ended(&self, side: &State, own: &Seen, rival: &Seen, epoch: Stamp) -> impl Iterator<Item = Dot> {
+        let is_written =
+            |id: usize| self.log[id].stamp == own.epoch && matches!(self.log[id].what, What::Write { .. });
+        let is_replaced = own.epoch < rival.epoch || own.is_value && own.epoch < epoch;
+        let written = side.ids.iter().filter(move |id| is_replaced && is_written(*id));
+        let began = |id: usize| match self.log[id].what {
+            What::Contribution { change: Change::Add { birth, .. }, .. } => self.log[birth].stamp,
+            _ => self.log[id].stamp,
         };
-        let written = losing.ids.iter().filter(|id| self.log[*id].epoch == loser.epoch);
-        let written = written.filter(|id| matches!(self.log[*id].what, What::Write { .. }));
-        let live = loser.elements.values().flat_map(Element::ops);
-        let mut lost =
-            written.filter(|_| epochs_differ).chain(live).filter(|id| !known(*id) && !outdone(*id));
-        if (epochs_differ || one.kind != two.kind) && !self.evicted && lost.next().is_some() {
-            assert!(merged.conflicts > 0, "a loss was missed: {:?} {:?}", before.entry, from.entry);
-            self.count("conflicts between epochs", epochs_differ);
-            self.count("conflicts between types", !epochs_differ);
-        }
-        if !epochs_differ && one.kind == two.kind {
-            assert!(merged.conflicts == 0 || matches!(one.kind, Some(Kind::Map | Kind::SortedSet)));
-            self.count("conflicts of elements", merged.conflicts > 0);
-        }
-        let mut actors: Vec<_> = met.iter().map(|dot| dot.actor).collect();
-        actors.sort_unstable();
-        actors.dedup();
-        let forgets = actors.len() > rumour_crdt::ENTRY_DOTS_LIMIT;
-        if losing.ids.is_subset(&winning.ids) && !epochs_differ && !forgets {
-            assert_eq!(merged.conflicts, 0, "nothing was lost that the winner had not seen");
-        }
+        let contributed = own.elements.values().flat_map(Element::ops).filter(move |id| began(*id) <= epoch);
+        Vec::from_iter(written.chain(contributed).map(|id| self.log[id].stamp.dot())).into_iter()
     }
 
     fn receive(&mut self, at: usize, incoming: &State) {
@@ -635,14 +650,47 @@ impl World {
         })
     }
 
+    /// Asserts that two routes to the same operations led to the same state, apart from dots below its epoch.
+    /// Those have no effect, and one exchange of the states equalises them.
+    pub(crate) fn assert_same(&self, one: &State, two: &State) {
+        let expected = seen(&self.log, &one.ids);
+        expected.assert_is(&one.entry);
+        expected.assert_is(&two.entry);
+        for op in self.log.iter().filter(|op| op.stamp > expected.epoch) {
+            if matches!(op.what, What::Contribution { change: Change::Put { .. }, .. })
+                && one.ids.iter().any(|id| self.log[id].stamp == op.stamp)
+            {
+                assert!(has_seen(&one.entry, op.stamp.dot()) && has_seen(&two.entry, op.stamp.dot()));
+            }
+        }
+        let (there, back) = (joined(&one.entry, &two.entry), joined(&two.entry, &one.entry));
+        expected.assert_is(&there);
+        assert_equivalent(&there, &back);
+        assert_eq!(there.version(), back.version());
+    }
+
     /// Returns the expected state after receiving these operations.
     pub(crate) fn seen(&self, ids: &Ids) -> Seen {
         seen(&self.log, ids)
     }
 }
 
+/// Knowing of an actor's later write counts as having seen its earlier writes.
+fn covers(met: &[Dot], dot: Dot) -> bool {
+    met.iter().any(|other| other.actor == dot.actor && other.seq >= dot.seq)
+}
+
 fn under_contents(ids: &Ids, log: &[Op]) -> bool {
     ids.iter().any(|id| matches!(log[id].what, What::Contribution { .. }))
+}
+
+fn has_seen(entry: &Entry, dot: Dot) -> bool {
+    match entry.contents().map(Contents::data) {
+        Some(Data::Values(fields) | Data::Map(fields)) => fields.seen().contains(dot),
+        Some(Data::Set(fields)) => fields.seen().contains(dot),
+        Some(Data::SortedSet(fields)) => fields.seen().contains(dot),
+        Some(Data::Counter(_)) | None => false,
+    }
 }
 
 fn amount(quarters: i8) -> Amount {

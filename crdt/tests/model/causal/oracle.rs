@@ -2,13 +2,14 @@
 //!
 //! This is the naive specification. A put or increment is present unless a received operation kills it, and
 //! an operation kills whatever its writer had seen of the element. There are no dots or shares, and the only
-//! merge is set union.
+//! merge is set union. [`epoch_of`] states which operations a replacement of the key ends.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rumour_crdt::{
-    Body, Contents, Counter, Data, Entry, ExpiryPolicy, Field, Fields, Kind, Payload, Score, Stamp, Sum,
+    ActorId, Body, Contents, Counter, Data, Entry, ExpiryPolicy, Field, Fields, Hlc, Kind, Payload, Score,
+    Stamp, Sum,
 };
 
 /// A set of operations, identified by their index in the log.
@@ -51,8 +52,9 @@ impl Ids {
 /// One operation.
 #[derive(Clone, Debug)]
 pub(crate) struct Op {
-    /// The epoch that the operation belongs to or starts.
+    /// The epoch in which the operation was made, or that it starts.
     pub(crate) epoch: Stamp,
+    /// Equal to `epoch` for a removal that no client asked for.
     pub(crate) stamp: Stamp,
     pub(crate) what: What,
 }
@@ -63,7 +65,7 @@ pub(crate) enum What {
     Write { body: Option<Bytes>, at_ms: Option<u64> },
     /// Changes the key's expiry. `kind` is the type of its contributions at that time, and `known` are the
     /// expiry changes that this one replaces.
-    Expiry { at_ms: Option<u64>, kind: Option<Kind>, policy: ExpiryPolicy, known: Ids },
+    Expiry { at_ms: Option<u64>, kind: Option<Kind>, is_on_value: bool, policy: ExpiryPolicy, known: Ids },
     /// The expiry set by the write `by` was applied.
     Expired { by: Stamp },
     /// Makes a contribution of type `kind`.
@@ -94,13 +96,62 @@ pub(crate) enum Change {
     },
 }
 
+impl Op {
+    /// Returns the type that a client wrote, if the operation can outlive its epoch. That is so for contributions,
+    /// and for expiries that were not set on a value.
+    fn lasting_kind(&self) -> Option<Kind> {
+        match self.what {
+            What::Contribution { kind, .. } if self.stamp > self.epoch => Some(kind),
+            What::Expiry { kind, is_on_value: false, .. } => kind,
+            _ => None,
+        }
+    }
+
+    /// Returns whether the operation still counts in `epoch`.
+    pub(crate) fn counts_in(&self, epoch: Stamp) -> bool {
+        self.epoch == epoch || self.lasting_kind().is_some() && self.stamp > epoch
+    }
+}
+
+/// The flags in the sequence numbers of derived stamps. All releases must derive the same stamps.
+const DERIVED: u64 = 1 << 63;
+const SUCCESSOR: u64 = 1 << 62;
+
+/// Returns the stamp between a write and all later writes.
+pub(crate) fn just_after(stamp: Stamp) -> Stamp {
+    if stamp.is_derived() { stamp } else { Stamp { seq: stamp.seq | DERIVED | SUCCESSOR, ..stamp } }
+}
+
+/// Returns the epoch after receiving these operations. The latest replacement of the key ends everything that
+/// started before it. So does the latest write of a type that was not written last. A value also ends if a
+/// collection was written after it, or the expiry of a counter without that value.
+fn epoch_of(log: &[Op], ids: &Ids) -> Stamp {
+    let ops = || ids.iter().map(|id| &log[id]);
+    let replaced = ops().map(|op| op.epoch).max().unwrap_or(Stamp::ZERO);
+    let later = || ops().filter(|op| op.stamp > replaced && op.lasting_kind().is_some());
+    let kind = later().max_by_key(|op| op.stamp).and_then(Op::lasting_kind);
+    if let Some(rival) = later().filter(|op| op.lasting_kind() != kind).map(|op| op.stamp).max() {
+        return just_after(rival);
+    }
+    let is_value =
+        ops().any(|op| op.stamp == replaced && matches!(op.what, What::Write { body: Some(_), .. }));
+    let ends_value = |op: &Op| kind != Some(Kind::String) || matches!(op.what, What::Expiry { .. });
+    if is_value && later().any(ends_value) { just_after(replaced) } else { replaced }
+}
+
 /// The expected state of a key.
 #[derive(Clone, Debug)]
 pub(crate) struct Seen {
     pub(crate) epoch: Stamp,
+    /// The highest stamp of any operation that counts, or the epoch.
+    pub(crate) newest: Stamp,
     pub(crate) body: Body,
+    /// Whether the epoch's write stored a value, even if that has expired.
+    pub(crate) is_value: bool,
     pub(crate) at_ms: Option<u64>,
     pub(crate) expiry_stamp: Stamp,
+    /// The stamp of the latest expiry, which under some policies is not the winning one.
+    pub(crate) last_expiry: Stamp,
     /// Number of concurrent expiries. All last-writer expiries together count as one.
     pub(crate) rivals: usize,
     pub(crate) kind: Option<Kind>,
@@ -135,9 +186,10 @@ impl Element {
 }
 
 /// Returns the expected state after receiving these operations.
-pub(crate) fn seen(log: &[Op], ids: &Ids) -> Seen {
-    let epoch = ids.iter().map(|id| log[id].epoch).max().unwrap_or(Stamp::ZERO);
-    let ops = || ids.iter().map(|id| (id, &log[id])).filter(|(_, op)| op.epoch == epoch);
+pub(crate) fn seen<'a>(log: &'a [Op], ids: &Ids) -> Seen {
+    let epoch = epoch_of(log, ids);
+    let all = || ids.iter().map(|id| (id, &log[id]));
+    let ops = || all().filter(|(_, op)| op.counts_in(epoch));
     let (mut value, mut at_ms, mut expiry_stamp) = (None, None, epoch);
     for (_, op) in ops() {
         if let What::Write { body, at_ms: first } = &op.what {
@@ -155,11 +207,13 @@ pub(crate) fn seen(log: &[Op], ids: &Ids) -> Seen {
     };
     let is_last = |policy: &ExpiryPolicy| *policy == ExpiryPolicy::LastWriter;
     let last = ends().filter(|(.., policy, _)| is_last(policy)).max_by_key(|(_, stamp, ..)| *stamp);
+    // Several replicas may derive the same removal of an expiry.
+    let includes = |known: &Ids, stamp: Stamp| known.iter().any(|id| log[id].stamp == stamp);
     if let Some((_, stamp, changed, ..)) = last {
         (at_ms, expiry_stamp) = (changed, stamp);
     }
     let replaced_last = |(_, _, _, policy, known): &(usize, Stamp, Option<u64>, ExpiryPolicy, &Ids)| {
-        !is_last(policy) && last.is_none_or(|(id, ..)| known.contains(id))
+        !is_last(policy) && last.is_none_or(|(_, stamp, ..)| includes(known, stamp))
     };
     let others = ends()
         .filter(|(id, _, _, policy, _)| !is_last(policy) && !ends().any(|(.., known)| known.contains(*id)));
@@ -183,23 +237,24 @@ pub(crate) fn seen(log: &[Op], ids: &Ids) -> Seen {
     if let Some((stamp, end, _)) = end {
         (at_ms, expiry_stamp) = (*end, *stamp);
     }
-    let expired = ops().any(|(_, op)| matches!(&op.what, What::Expired { by } if *by == expiry_stamp));
-    let kind_of = |what: &What| match what {
-        What::Contribution { kind, .. } => Some(*kind),
-        What::Expiry { kind, .. } => *kind,
+    let expired = all().any(|(_, op)| matches!(&op.what, What::Expired { by } if *by == expiry_stamp));
+    let kind_of = |op: &Op| match op.what {
+        What::Expiry { kind, .. } => kind,
+        _ => op.lasting_kind(),
+    };
+    let kind = ops().find_map(|(_, op)| kind_of(op));
+    let change_of = |(id, op): (usize, &'a Op)| match &op.what {
+        What::Contribution { change, .. } => Some((id, op.stamp, change)),
         _ => None,
     };
-    let kind = ops().filter_map(|(_, op)| kind_of(&op.what)).max();
-    let changes = || {
-        ops().filter_map(|(id, op)| match &op.what {
-            What::Contribution { kind: of, change } if Some(*of) == kind => Some((id, op.stamp, change)),
-            _ => None,
-        })
-    };
+    let changes = || ops().filter_map(change_of);
     let mut killed = Ids::default();
-    for (_, _, change) in changes() {
-        if let Change::Kill(kills) = change {
-            killed.join(kills);
+    for (id, _, change) in all().filter_map(change_of) {
+        match change {
+            Change::Kill(kills) => killed.join(kills),
+            // A run of increments ends as a whole.
+            Change::Add { birth, .. } if log[*birth].stamp <= epoch => killed.insert(id),
+            _ => {}
         }
     }
     let mut elements: BTreeMap<u8, Element> = BTreeMap::new();
@@ -223,12 +278,14 @@ pub(crate) fn seen(log: &[Op], ids: &Ids) -> Seen {
             Change::Kill(_) | Change::PutExpiry { .. } => {}
         }
     }
+    let (is_value, newest) = (value.is_some(), ops().map(|(_, op)| op.stamp).fold(epoch, Stamp::max));
+    let last_expiry = ends().map(|(_, stamp, ..)| stamp).fold(epoch, Stamp::max);
     let body = match value {
         _ if expired => Body::Expired,
         Some(value) => Body::Value(value),
         None => Body::Tombstone,
     };
-    Seen { epoch, body, at_ms, expiry_stamp, rivals, kind, elements }
+    Seen { epoch, newest, body, is_value, at_ms, expiry_stamp, last_expiry, rivals, kind, elements }
 }
 
 impl Seen {
@@ -240,9 +297,16 @@ impl Seen {
         }
     }
 
+    /// Returns the epoch that follows the expiry at `at_ms`.
+    pub(crate) fn epoch_after(&self, at_ms: u64) -> Stamp {
+        let (set, time) = (self.expiry_stamp, Hlc::from_parts(at_ms, 0).max(self.last_expiry.time));
+        let (actor, seq) = (ActorId::new(!set.writer().get()), set.seq & !SUCCESSOR | DERIVED);
+        Stamp { time: Hlc::from_bits(time.bits() + 1), actor, seq }
+    }
+
     /// Asserts that everything observable in `entry` matches this expected state.
     pub(crate) fn assert_is(&self, entry: &Entry) {
-        assert_eq!(entry.stamp(), self.epoch);
+        assert_eq!((entry.stamp(), entry.newest()), (self.epoch, self.newest));
         assert_eq!(*entry.body(), self.body);
         assert_eq!((entry.expiry().at_ms, entry.expiry().stamp), (self.at_ms, self.expiry_stamp));
         assert_eq!(entry.is_visible(), self.is_visible());

@@ -84,7 +84,7 @@ pub(crate) struct Oracle {
     dropped: BTreeSet<(Stamp, Stamp)>,
     /// All value writes and deletes that the state has seen.
     pub(crate) history: BTreeSet<Stamp>,
-    /// `history` as a `crdts` vector clock.
+    /// `history` and all changes of the expiry, as a `crdts` vector clock. An entry need not record such a change.
     pub(crate) clock: VClock<u64>,
 }
 
@@ -188,12 +188,13 @@ impl State {
 
         let seen: Vec<_> = entry.seen().iter().collect();
         assert!(seen.len() <= ENTRY_DOTS_LIMIT);
-        assert_eq!(seen.first(), Some(&entry.stamp().dot()));
+        assert!(seen[0].actor == entry.stamp().actor && seen[0].seq >= entry.stamp().seq);
         for dot in seen {
-            assert!(oracle.history.iter().any(|stamp| stamp.dot() == dot), "{dot} was never seen");
+            assert!(dot.seq <= oracle.clock.get(&dot.actor.get()), "{dot} was never seen");
         }
         if oracle.clock.dots.len() <= ENTRY_DOTS_LIMIT {
-            assert_eq!(entry.seen().to_vclock(), oracle.clock, "nothing had to be forgotten");
+            let is_complete = oracle.history.iter().all(|stamp| entry.seen().covers(stamp.dot()));
+            assert!(is_complete, "nothing had to be forgotten");
         }
     }
 
@@ -340,6 +341,7 @@ impl World {
         assert_eq!(state.entry.set_expiry(at_ms, stamp), has_value);
         if has_value {
             state.oracle.expiry.update(at_ms, (state.entry.stamp(), stamp));
+            state.oracle.clock.apply(crdts::Dot::new(stamp.actor.get(), stamp.seq));
         }
         self.store(at, state);
     }
