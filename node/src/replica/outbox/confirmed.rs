@@ -108,7 +108,7 @@ mod tests {
         };
         assert_eq!([step(0, Some(0), 1), step(0, Some(10), 2), step(9, Some(10), 3)], [1, 1, 1]);
         assert_eq!(
-            [step(1, Some(10), 4), step(10, None, 5), step(0, Some(1), 6), step(1, Some(0), 7)],
+            [step(1, Some(10), 4), step(0, None, 5), step(10, Some(1), 6), step(1, Some(0), 7)],
             [2, 2, 2, 7]
         );
         assert!(confirmed.link(8));

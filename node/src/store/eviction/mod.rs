@@ -184,7 +184,9 @@ impl Store {
         if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() || self.evict_one() {
             return None;
         }
-        if self.memory.limit.policy == EvictionPolicy::NoEviction && self.awaits_removal() {
+        // A search would lock every shard for each write, and could only shrink the tombstone queues.
+        let has_many_dead = self.memory.dead_cost() > limit / 8;
+        if self.memory.limit.policy == EvictionPolicy::NoEviction && has_many_dead && self.awaits_removal() {
             return Some(Room::Soon);
         }
         match self.search_evictable(self.memory.hand.load(Relaxed) % SHARDS) {
@@ -193,12 +195,12 @@ impl Store {
                 None
             }
             Search::Exhausted(Room::Free) => Some(Room::Free),
+            Search::Exhausted(_) if self.shrink_tombstone_queues() => None,
             Search::Exhausted(_) if self.awaits_removal() => Some(Room::Soon),
             Search::Exhausted(room) => {
                 // A key on disk is lost without its index entry, which is too high a price for a temporary
                 // excess.
-                let has_freed = self.shrink_tombstone_queues()
-                    || self.evicts_any() && self.evict_dead()
+                let has_freed = self.evicts_any() && self.evict_dead()
                     || room == Room::Full && self.drop_versions(|_| true);
                 (!has_freed).then_some(room)
             }

@@ -251,11 +251,6 @@ impl Compact {
         self.0[0] & KIND == VALUE
     }
 
-    /// Returns whether the expiry has been applied.
-    pub(super) fn is_expired(&self) -> bool {
-        self.0[0] & KIND == EXPIRED
-    }
-
     pub(super) fn expires_at_ms(&self) -> Option<u64> {
         if self.0[0] & EXPIRES == 0 { None } else { self.parts().expires_at_ms }
     }

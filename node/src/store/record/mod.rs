@@ -258,7 +258,7 @@ impl Record {
     #[inline(always)]
     pub(super) fn ends_at_ms(&self) -> Option<u64> {
         match self.form() {
-            Form::Register(compact) => compact.expires_at_ms().filter(|_| !compact.is_expired()),
+            Form::Register(compact) => compact.expires_at_ms().filter(|_| compact.is_live()),
             Form::Packed(compact) => {
                 let entry = compact.packed().entry;
                 entry.expires_at_ms().filter(|_| entry.is_visible())

@@ -1,8 +1,6 @@
 use bytes::Bytes;
 use proptest::prelude::*;
-use rumour_crdt::{ActorId, Dot, Hlc, Stamp};
-
-use rumour_crdt::Body;
+use rumour_crdt::{ActorId, Body, Dot, Hlc, Stamp};
 
 use super::*;
 

@@ -96,7 +96,7 @@ impl Outbox {
     /// Records that the peer may have missed writes that were never queued for it.
     pub(crate) fn mark_writes_missed(&mut self) {
         self.acquainted = false;
-        self.delivery.interrupt();
+        self.interrupt_marks();
     }
 
     /// Records that sync has just handed a key to this queue. `is_queued` is false if the queue had no room

@@ -83,9 +83,9 @@ impl Outbox {
         Some(Acknowledged { keys: flight.keys, trackers })
     }
 
-    /// Keeps the marks from passing the oldest batch, in which the peer has refused writes. Call it before the batch is
-    /// [acknowledged](Self::acknowledge).
-    pub(crate) fn expect_refusals(&mut self) {
+    /// Keeps the marks from passing a write that the peer may miss. For a write that the peer has refused, call it
+    /// before the batch is [acknowledged](Self::acknowledge).
+    pub(crate) fn interrupt_marks(&mut self) {
         self.confirmed.reorder();
         self.delivery.interrupt();
     }

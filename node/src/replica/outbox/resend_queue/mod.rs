@@ -234,7 +234,7 @@ impl Outbox {
 
     fn overflow(&mut self) {
         self.overflowed = true;
-        self.delivery.interrupt();
+        self.interrupt_marks();
     }
 
     /// Registers `tracker` to be acknowledged when the peer acknowledges the change just
@@ -328,9 +328,8 @@ impl Outbox {
         self.refused.clear();
         self.waiters = Waiters::default();
         self.bytes = 0;
-        self.confirmed.reorder();
         self.delivery.acknowledged.reorder();
-        self.delivery.interrupt();
+        self.interrupt_marks();
         (self.acquainted, self.overflowed, self.making_up) = (false, false, false);
         for key in foreign {
             self.enqueue(&key, &Change::Whole, Priority::Foreign);

@@ -354,7 +354,7 @@ fn acknowledge(
     let acknowledged = {
         let mut outbox = queue.outbox.lock();
         if !ack.refused.is_empty() {
-            outbox.expect_refusals();
+            outbox.interrupt_marks();
         }
         outbox.acknowledge(link, ack.number)
     };

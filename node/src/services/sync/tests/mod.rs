@@ -33,6 +33,14 @@ fn actor(node: &Replica) -> ActorId {
     node.clock.mint(None).actor
 }
 
+/// Makes two nodes count each other as owners, so that neither removes tombstones by itself.
+fn introduce(a: &Replica, b: &Replica) {
+    for (one, other) in [(a, b), (b, a)] {
+        let (actor, clock) = (actor(other), one.clock.send_time());
+        one.watermarks.lock().met(&other.node, actor, clock);
+    }
+}
+
 /// Steps a valid session until it yields a numbered request (`Ok`) or ends (`Err`).
 fn next(session: &mut SyncSession, replica: &Replica) -> Result<(u32, SyncRequest), Report> {
     loop {
@@ -226,6 +234,7 @@ proptest! {
             }
         }
         let (a, b) = (later(&a, 3), later(&b, 4));
+        introduce(&a, &b);
         run(&a, &b);
         prop_assert_eq!(a.store.root_cell(), b.store.root_cell());
         let values = |node: &Replica| {
@@ -241,10 +250,7 @@ proptest! {
 /// Returns two nodes that know each other and both hold the key `k`.
 fn acquainted_pair() -> (Arc<Replica>, Arc<Replica>) {
     let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
-    for (one, other) in [(&a, &b), (&b, &a)] {
-        let mut watermarks = one.watermarks.lock();
-        watermarks.met(&other.node, other.clock.mint(None).actor, one.clock.send_time());
-    }
+    introduce(&a, &b);
     set(&a, "k", "v");
     run_to(&a, &b, false);
     (a, b)
@@ -339,6 +345,7 @@ fn tombstones_are_collected_in_bounded_batches() {
     }
     node.collect(Instant::now());
     assert_eq!(node.store.tombstones(), 12_000, "they are dated when they are first looked at");
+    set(&node, "later", "v");
     for left in [7_000, 2_000, 0] {
         node.collect(Instant::now());
         assert_eq!(node.store.tombstones(), left);
@@ -370,10 +377,7 @@ fn forced_out_delete_reaches_the_peer_and_spares_other_keys() {
 fn forced_out_delete_removes_an_oversized_entry() {
     for begun_by_the_absent in [true, false] {
         let (a, b) = (small_messages(1), small_messages(2));
-        for (one, other) in [(&a, &b), (&b, &a)] {
-            let mut watermarks = one.watermarks.lock();
-            watermarks.met(&other.node, actor(other), one.clock.send_time());
-        }
+        introduce(&a, &b);
         add(&a, "large", 0..300);
         // The node that will miss the delete receives the key, and both nodes know that it has.
         run_to(&a, &b, false);
