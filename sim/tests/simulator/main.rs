@@ -1,4 +1,4 @@
-//! Tests the simulator itself, and a few seeds of each scenario. All tests share one binary, because each run
+//! Tests the simulator itself, and a few fixed seeds. All tests share one binary, because each run
 //! has its own thread.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue should panic")]

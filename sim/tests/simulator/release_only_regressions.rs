@@ -114,7 +114,7 @@ fn starting_node_does_not_wait_for_stalled_session() {
 #[ignore = "slow"]
 fn catch_up_does_not_wait_for_dead_owner() {
     let ownership = moving();
-    let settings = SweepSettings { nodes: 7, ownership, seeds: 30008..30009, ..settings("rewind") };
+    let settings = SweepSettings { nodes: 7, ownership, ..settings("rewind", 30008) };
     let report = sweep(&settings, |_| ()).unwrap();
     assert_kept(&report);
 }
@@ -124,8 +124,7 @@ fn catch_up_does_not_wait_for_dead_owner() {
 #[test]
 #[ignore = "slow"]
 fn eviction_accounts_for_new_owner_that_lacks_write() {
-    let settings =
-        SweepSettings { nodes: 7, ownership: moving(), seeds: 30014..30015, ..settings("eviction") };
+    let settings = SweepSettings { nodes: 7, ownership: moving(), ..settings("eviction", 30014) };
     let report = sweep(&settings, |_| ()).unwrap();
     assert_kept(&report);
 }
