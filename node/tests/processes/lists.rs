@@ -10,7 +10,7 @@ fn job(number: usize) -> String {
     format!("{number:0100}")
 }
 
-pub(crate) fn push_jobs(node: &Node, key: &str, numbers: Range<usize>) {
+fn push_jobs(node: &Node, key: &str, numbers: Range<usize>) {
     let mut client = node.client();
     for jobs in Vec::from_iter(numbers.map(job)).chunks(500) {
         let reply = client.say(&format!("RPUSH {key} {}", jobs.join(" ")));
@@ -23,7 +23,7 @@ fn jobs(numbers: Range<usize>) -> Reply {
 }
 
 #[track_caller]
-pub(crate) fn wait_jobs(node: &Node, key: &str, numbers: Range<usize>) {
+fn wait_jobs(node: &Node, key: &str, numbers: Range<usize>) {
     let (mut client, expected) = (node.client(), jobs(numbers));
     wait_for(&format!("{} has the jobs of {key}", node.spec.name), PATIENCE, || {
         match client.say(&format!("LRANGE {key} 0 -1")) == expected {

@@ -362,7 +362,7 @@ fn unwritable_folder_fails_only_the_snapshot() {
 fn snapshots_of_every_format_version_load_completely() {
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/files/snapshots");
     let text = |name: &str| files.join(name).display().to_string();
-    for place in ["v1", "v1-encrypted"] {
+    for (place, prefix) in [("v1", ""), ("v1-encrypted", ""), ("v1-types", "types-")] {
         let dir = TempDir::new();
         let spec = without_location(&dir).with("--snapshots", &text(place));
         if place.ends_with("encrypted") {
@@ -371,10 +371,11 @@ fn snapshots_of_every_format_version_load_completely() {
         let node = spec.with("--snapshot-key-file", &text("test.key")).serve();
         let mut cli = Command::new("redis-cli");
         cli.args(["-p", &node.spec.redis().to_string()])
-            .stdin(fs::File::open(files.join("read.txt")).unwrap());
+            .stdin(fs::File::open(files.join(format!("{prefix}read.txt"))).unwrap());
         assert_eq!(
             String::from_utf8(cli.output().unwrap().stdout).unwrap(),
-            fs::read_to_string(files.join("shown.txt")).unwrap()
+            fs::read_to_string(files.join(format!("{prefix}shown.txt"))).unwrap(),
+            "{place}"
         );
     }
 }

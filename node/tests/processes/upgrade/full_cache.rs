@@ -1,14 +1,13 @@
-//! Upgrading a cluster that holds a small part of its keys and has forgotten the versions of those that it evicted.
+//! Upgrading a cluster that holds a small part of its keys.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
+use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{WRITING_LIMIT, quorum_client, start_released_cluster, wait_settled};
-use crate::support::{Client, Node, PATIENCE, Reply, TempDir, local, wait_for, write_keys};
+use super::{quorum_client, replace_under_load, start_released_cluster, wait_collected};
+use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, local, wait_for, write_keys};
 
 const MAX_MEMORY: &str = "4mb";
 /// About five times as many keys as fit in memory.
@@ -20,26 +19,14 @@ const HASHES: u32 = 1_000;
 const DELETED_ONE_IN: u32 = 40;
 /// Some keys are written again this many rounds before they are deleted, so that the owners still hold them.
 const REWRITE_ROUNDS_AHEAD: u32 = 20;
-const ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// How long each mix of versions runs under load.
 const MIX_DURATION: Duration = Duration::from_secs(12);
-const COLLECTION_LIMIT: Duration = Duration::from_secs(300);
-
-/// The state that the clients of all nodes share.
-struct Load {
-    /// Whether each node is upgraded. A node's client holds the lock during a round, and the test holds it during the restart.
-    upgraded: [Mutex<bool>; 3],
-    /// The increments that were sent for each counter.
-    increments: [AtomicI64; COUNTERS],
-    is_over: AtomicBool,
-}
 
 /// The results that the client of one node observed.
 #[derive(Default)]
 struct Outcome {
     /// Keys whose deletion was acknowledged.
     deleted: Vec<u32>,
-    /// This field and the following ones are counted only after the node's upgrade.
     errors: Vec<String>,
     hits: u32,
     misses: u32,
@@ -48,7 +35,6 @@ struct Outcome {
 /// One round of commands at consistency `One`.
 struct Round<'a> {
     client: Client,
-    is_upgraded: bool,
     outcome: &'a mut Outcome,
 }
 
@@ -57,7 +43,7 @@ impl Round<'_> {
     fn call(&mut self, command: &str) -> Option<Reply> {
         match self.client.say(command) {
             Reply::Error(error) => {
-                self.outcome.errors.extend(self.is_upgraded.then(|| format!("{command}: {error}")));
+                self.outcome.errors.push(format!("{command}: {error}"));
                 None
             }
             reply => Some(reply),
@@ -71,12 +57,12 @@ impl Round<'_> {
     fn read_through(&mut self, number: u32) {
         match self.call(&format!("GET key:{number}")) {
             Some(Reply::Nil) => {
-                self.outcome.misses += u32::from(self.is_upgraded);
+                self.outcome.misses += 1;
                 self.set(number);
             }
             Some(value) => {
                 assert_eq!(value, Reply::bulk(&format!("value:{number}:x")));
-                self.outcome.hits += u32::from(self.is_upgraded);
+                self.outcome.hits += 1;
             }
             None => {}
         }
@@ -107,41 +93,34 @@ impl Round<'_> {
     }
 }
 
-impl Load {
-    /// Sends rounds of commands to one node until the load is over.
-    fn run(&self, at: usize, port: u16) -> Outcome {
-        let (mut outcome, mut rng) = (Outcome::default(), SmallRng::seed_from_u64(at as u64));
-        let started = Instant::now();
-        let deleted_in = |round: u32| (round * self.upgraded.len() as u32 + at as u32) * DELETED_ONE_IN;
-        for number in (0..).take_while(|_| !self.is_over.load(SeqCst) && started.elapsed() < WRITING_LIMIT) {
-            std::thread::sleep(ROUND_PAUSE);
-            let Ok(upgraded) = self.upgraded[at].lock() else { break };
-            let client = Client::connect(local(port));
-            let mut round = Round { client, is_upgraded: *upgraded, outcome: &mut outcome };
-            for range in [HOT_KEYS, KEYS].repeat(20) {
-                // Odd keys are never deleted.
-                round.read_through(rng.random_range(0..range) | 1);
-            }
-            for _ in 0..3 {
-                let counter = rng.random_range(0..COUNTERS);
-                round.increment(counter, &self.increments[counter]);
-                round.change_hash(rng.random_range(0..HASHES), rng.random_range(0..4));
-            }
-            if number % 2 == 0 {
-                round.set(deleted_in(number + REWRITE_ROUNDS_AHEAD));
-            }
-            round.delete(deleted_in(number));
-        }
-        outcome
-    }
+/// The client of one node.
+struct Load {
+    at: u32,
+    rounds: u32,
+    rng: SmallRng,
+    outcome: Outcome,
 }
 
-/// Stops the load when the test ends, even after a failed assertion.
-struct StopGuard<'a>(&'a Load);
-
-impl Drop for StopGuard<'_> {
-    fn drop(&mut self) {
-        self.0.is_over.store(true, SeqCst);
+impl Load {
+    /// Sends one round of commands. `increments` counts those that all clients have sent for each counter.
+    fn round(&mut self, port: u16, increments: &[AtomicI64]) {
+        let Self { at, rounds, rng, outcome } = self;
+        let deleted_in = |round: u32| (round * 3 + *at) * DELETED_ONE_IN;
+        let mut round = Round { client: Client::connect(local(port)), outcome };
+        for range in [HOT_KEYS, KEYS].repeat(20) {
+            // Odd keys are never deleted.
+            round.read_through(rng.random_range(0..range) | 1);
+        }
+        for _ in 0..3 {
+            let counter = rng.random_range(0..COUNTERS);
+            round.increment(counter, &increments[counter]);
+            round.change_hash(rng.random_range(0..HASHES), rng.random_range(0..4));
+        }
+        if rounds.is_multiple_of(2) {
+            round.set(deleted_in(*rounds + REWRITE_ROUNDS_AHEAD));
+        }
+        round.delete(deleted_in(*rounds));
+        *rounds += 1;
     }
 }
 
@@ -156,21 +135,6 @@ fn assert_deleted(nodes: &[Node], deleted: &[u32]) {
     }
 }
 
-/// Waits until all tombstones are gone. Eviction also removes tombstones, so it also waits until the agreed
-/// watermark reaches the current time.
-fn wait_collected(nodes: &[Node]) {
-    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
-    for node in nodes {
-        wait_for(&format!("{} has collected its tombstones", node.spec.name), COLLECTION_LIMIT, || {
-            std::thread::sleep(Duration::from_secs(1));
-            let status = node.try_status()?;
-            let (tombstones, collection) = (&status["tombstones"], &status["collection"]);
-            let is_agreed = collection["agreed_ms"].as_u64() >= Some(now_ms);
-            if *tombstones == 0 && is_agreed { Ok(()) } else { Err(format!("{tombstones}, {collection}")) }
-        });
-    }
-}
-
 #[test]
 #[ignore = "needs the binary of the previous release"]
 fn release_only_full_cluster_is_upgraded_under_load() {
@@ -178,38 +142,24 @@ fn release_only_full_cluster_is_upgraded_under_load() {
     let (specs, mut nodes) = start_released_cluster(&dir, ("--max-memory", MAX_MEMORY));
     write_keys(local(specs[0].redis()), 0..KEYS, "x");
     for node in &nodes {
-        wait_for(&format!("{} has forgotten evicted versions", node.spec.name), PATIENCE, || {
+        wait_for(&format!("{} has evicted keys", node.spec.name), PATIENCE, || {
             let memory = node.try_status()?["memory"].clone();
-            if memory["stubs_dropped"].as_u64() > Some(0) { Ok(()) } else { Err(memory.to_string()) }
+            if memory["evicted"].as_u64() > Some(0) { Ok(()) } else { Err(memory.to_string()) }
         });
     }
 
-    let load = &Load {
-        upgraded: Default::default(),
-        increments: std::array::from_fn(|_| AtomicI64::new(0)),
-        is_over: AtomicBool::new(false),
-    };
-    let outcomes = std::thread::scope(|scope| {
-        let stop = StopGuard(load);
-        let clients = [0, 1, 2].map(|at| {
-            let port = specs[at].redis();
-            scope.spawn(move || load.run(at, port))
-        });
-        for (at, spec) in specs.iter().enumerate() {
-            std::thread::sleep(MIX_DURATION);
-            let mut upgraded = load.upgraded[at].lock().expect("the node's client has not failed");
-            nodes[at].signal("TERM");
-            nodes[at].wait_end(3 * PATIENCE);
-            nodes[at] = spec.start();
-            nodes[at].wait_ready(3 * PATIENCE);
-            *upgraded = true;
-            drop(upgraded);
-            wait_settled(&nodes);
-        }
-        std::thread::sleep(MIX_DURATION);
-        drop(stop);
-        clients.map(|client| client.join().expect("every reply is plausible"))
+    let increments: [AtomicI64; COUNTERS] = std::array::from_fn(|_| AtomicI64::new(0));
+    let mut loads = [0, 1, 2].map(|at| Load {
+        at,
+        rounds: 0,
+        rng: SmallRng::seed_from_u64(at.into()),
+        outcome: Outcome::default(),
     });
+    let round = |load: &mut Load, port| load.round(port, &increments);
+    replace_under_load((&specs, &mut nodes), &[Spec::start], (&mut loads, round), |_| {
+        std::thread::sleep(MIX_DURATION)
+    });
+    let outcomes = loads.map(|load| load.outcome);
 
     for (node, Outcome { errors, hits, misses, .. }) in nodes.iter().zip(&outcomes) {
         let name = &node.spec.name;

@@ -4,27 +4,34 @@
 
 mod crash;
 mod full_cache;
-mod locks;
+mod locks_and_queues;
+mod reused_keys;
 
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::{Duration, SystemTime};
 
 use crate::support::{
     Client, Node, PATIENCE, Reply, Spec, TempDir, keygen, local, run_by, wait_for, write_keys,
 };
 
 const KEYS: u32 = 100_000;
-/// Time limit of the writer, so that a failed assertion does not leave the test hanging.
-const WRITING_LIMIT: Duration = Duration::from_secs(600);
+/// The acknowledged writes that precede each restart.
+const WRITES_PER_STEP: usize = 250;
+const ROUND_PAUSE: Duration = Duration::from_millis(50);
+const COLLECTION_LIMIT: Duration = Duration::from_secs(300);
 
 /// One key of each type: the write, the read that checks it, and the expected value.
-const TYPED_KEYS: [(&str, &str, &str); 5] = [
+const TYPED_KEYS: [(&str, &str, &str); 8] = [
     ("SET text value EX 100000", "GET text", "value"),
     ("INCRBY counter 7", "GET counter", "7"),
     ("HSET hash field value", "HGET hash field", "value"),
     ("ZADD sorted 1.5 member", "ZSCORE sorted member", "1.5"),
     ("SADD set member", "SRANDMEMBER set", "member"),
+    ("RPUSH list element", "LINDEX list 0", "element"),
+    ("XADD stream 1-1 field value", "XLEN stream", "1"),
+    ("PFADD visitors ada bob", "PFCOUNT visitors", "2"),
 ];
 
 fn start_released(spec: &Spec) -> Node {
@@ -68,6 +75,81 @@ fn wait_settled(nodes: &[Node]) {
     }
 }
 
+/// Waits until all tombstones are gone. Eviction also removes tombstones, so it also waits until the agreed
+/// watermark reaches the current time.
+fn wait_collected(nodes: &[Node]) {
+    let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64;
+    for node in nodes {
+        wait_for(&format!("{} has collected its tombstones", node.spec.name), COLLECTION_LIMIT, || {
+            std::thread::sleep(Duration::from_secs(1));
+            let status = node.try_status()?;
+            let (tombstones, collection) = (&status["tombstones"], &status["collection"]);
+            let is_agreed = collection["agreed_ms"].as_u64() >= Some(now_ms);
+            if *tombstones == 0 && is_agreed { Ok(()) } else { Err(format!("{tombstones}, {collection}")) }
+        });
+    }
+}
+
+/// Returns the strings and numbers of a reply in order.
+fn words(reply: Reply) -> Vec<String> {
+    match reply {
+        Reply::Status(text) | Reply::Error(text) => vec![text],
+        Reply::Number(number) => vec![number.to_string()],
+        Reply::Bulk(bytes) => vec![String::from_utf8_lossy(&bytes).into_owned()],
+        Reply::Nil => Vec::new(),
+        Reply::Many(items) => items.into_iter().flat_map(words).collect(),
+    }
+}
+
+/// Stops the clients when a test ends, even after a failed assertion.
+struct StopGuard<'a>(&'a AtomicBool);
+
+impl Drop for StopGuard<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+/// Restarts the three nodes in turn with each of `versions`, while every running node has a client. A client
+/// repeats `round` with its own state and its node's port. `observe` is called for every mix of versions, and the
+/// clients continue until it returns.
+fn replace_under_load<T: Send>(
+    (specs, nodes): (&[Spec], &mut [Node]),
+    versions: &[fn(&Spec) -> Node],
+    (clients, round): (&mut [T; 3], impl Fn(&mut T, u16) + Sync),
+    observe: impl Fn(&[Node]),
+) {
+    // A node's client holds its lock during a round, and the test holds it during the restart.
+    let (turns, is_over) = (<[Mutex<()>; 3]>::default(), AtomicBool::new(false));
+    std::thread::scope(|scope| {
+        let (_stop, round, is_over) = (StopGuard(&is_over), &round, &is_over);
+        for ((client, turn), port) in clients.iter_mut().zip(&turns).zip(specs.iter().map(Spec::redis)) {
+            scope.spawn(move || {
+                while !is_over.load(Relaxed) {
+                    std::thread::sleep(ROUND_PAUSE);
+                    let Ok(_turn) = turn.lock() else { break };
+                    round(client, port);
+                }
+            });
+        }
+        observe(nodes);
+        for start in versions {
+            for (at, spec) in specs.iter().enumerate() {
+                let turn = turns[at].lock().expect("the node's client has not failed");
+                stop(&mut nodes[at]);
+                nodes[at] = start(spec);
+                nodes[at].wait_ready(3 * PATIENCE);
+                drop(turn);
+                wait_settled(nodes);
+                observe(nodes);
+                for node in &*nodes {
+                    assert_eq!(node.refused("messages"), 0, "{}", node.spec.name);
+                }
+            }
+        }
+    });
+}
+
 fn write_all_types(node: &Node) {
     write_keys(local(node.spec.redis()), 0..KEYS, "x");
     let mut client = quorum_client(node.spec.redis());
@@ -79,7 +161,7 @@ fn write_all_types(node: &Node) {
 fn assert_all_types(node: &Node) {
     let mut client = quorum_client(node.spec.redis());
     for (_, read, expected) in TYPED_KEYS {
-        assert_eq!(client.say(read), Reply::bulk(expected), "{read} at {}", node.spec.name);
+        assert_eq!(words(client.say(read)), [expected], "{read} at {}", node.spec.name);
     }
     for number in (0..KEYS).step_by(97) {
         let value = Reply::bulk(&format!("value:{number}:x"));
@@ -87,20 +169,37 @@ fn assert_all_types(node: &Node) {
     }
 }
 
-/// Writes strings and hash fields through the port after the one at `away`. Returns the keys whose writes were acknowledged.
-fn write_until_over(ports: &[u16], away: &AtomicUsize, is_over: &AtomicBool) -> Vec<String> {
-    let (mut acknowledged, started) = (Vec::new(), Instant::now());
-    for number in (0_u32..).take_while(|_| !is_over.load(Relaxed) && started.elapsed() < WRITING_LIMIT) {
-        let mut client = quorum_client(ports[(away.load(Relaxed) + 1) % ports.len()]);
-        for part in 0..20 {
-            let key = format!("upgrade:{number}:{part}");
-            let writes = [format!("SET {key} {key}"), format!("HSET hash:{number} {key} {key}")];
-            if writes.iter().all(|write| !matches!(client.say(write), Reply::Error(_))) {
-                acknowledged.push(key);
+/// Writes strings and hash fields while `steps` runs, and returns the keys whose writes were acknowledged. `steps`
+/// calls its argument to move the writer away from a node, and the call returns once the writer has made progress.
+fn while_writing(specs: &[Spec], steps: impl FnOnce(&dyn Fn(usize))) -> Vec<String> {
+    let ports = Vec::from_iter(specs.iter().map(Spec::redis));
+    let (away, is_over, acknowledged) = (AtomicUsize::new(0), AtomicBool::new(false), Mutex::new(Vec::new()));
+    let write = || {
+        for number in (0_u32..).take_while(|_| !is_over.load(Relaxed)) {
+            let mut client = quorum_client(ports[(away.load(Relaxed) + 1) % ports.len()]);
+            for part in 0..20 {
+                let key = format!("upgrade:{number}:{part}");
+                let writes = [format!("SET {key} {key}"), format!("HSET hash:{number} {key} {key}")];
+                if writes.iter().all(|write| !matches!(client.say(write), Reply::Error(_))) {
+                    acknowledged.lock().unwrap().push(key);
+                }
             }
         }
-    }
-    acknowledged
+    };
+    std::thread::scope(|scope| {
+        let _stop = StopGuard(&is_over);
+        scope.spawn(write);
+        steps(&|at| {
+            away.store(at, Relaxed);
+            let count = || acknowledged.lock().unwrap().len();
+            let wanted = count() + WRITES_PER_STEP;
+            wait_for("the writer makes progress", PATIENCE, || match count() {
+                count if count < wanted => Err(format!("{count} of {wanted} writes")),
+                _ => Ok(()),
+            });
+        });
+    });
+    acknowledged.into_inner().unwrap()
 }
 
 #[test]
@@ -110,15 +209,10 @@ fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
     let (specs, mut nodes) = start_released_cluster(&dir, ("--snapshots", "saved"));
     write_all_types(&nodes[0]);
 
-    let (away, is_over) = (AtomicUsize::new(0), AtomicBool::new(false));
-    let ports: Vec<u16> = specs.iter().map(Spec::redis).collect();
-    let acknowledged = std::thread::scope(|scope| {
-        let writer = scope.spawn(|| write_until_over(&ports, &away, &is_over));
+    let acknowledged = while_writing(&specs, |move_away| {
         for start in [Spec::start, start_released] {
             for at in 0..nodes.len() {
-                away.store(at, Relaxed);
-                // Give the writer time to move to another node.
-                std::thread::sleep(Duration::from_secs(1));
+                move_away(at);
                 nodes[at].signal("TERM");
                 nodes[at].wait_end(3 * PATIENCE);
                 nodes[at] = start(&specs[at]);
@@ -134,8 +228,6 @@ fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
                 }
             }
         }
-        is_over.store(true, Relaxed);
-        writer.join().expect("the writer runs to the end")
     });
 
     assert_acknowledged(&nodes, &acknowledged);
