@@ -7,6 +7,8 @@
 
 mod packed;
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -274,6 +276,15 @@ impl Counter {
     pub fn tops(&self) -> impl Iterator<Item = Dot> {
         let seq = |share: &ActorSum| if share.last == CLOSED { share.birth } else { share.last };
         self.shares.iter().map(move |share| Dot { actor: share.actor, seq: seq(share) })
+    }
+
+    /// Lists the shares that count towards the total. Each comes with the stamp of its first increment, and the
+    /// range of that actor's sequence numbers in which no reset has removed its increments.
+    pub fn shares(&self) -> impl Iterator<Item = (Stamp, RangeInclusive<u64>)> {
+        self.shares.iter().filter(|share| share.is_active()).map(|share| {
+            let first = share.cleared.as_ref().map_or(share.birth, |cleared| cleared.last + 1);
+            (Stamp { time: share.born, actor: share.actor, seq: share.birth }, first..=share.last)
+        })
     }
 
     /// Returns the approximate heap usage in bytes.

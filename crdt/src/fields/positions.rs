@@ -106,8 +106,8 @@ impl<P: Payload> Fields<P> {
         self.fields.len() + sequence.len() - in_both.count()
     }
 
-    /// Iterates over the elements that only the sequence holds.
-    pub(super) fn plain(&self) -> impl Iterator<Item = Element<'_>> {
+    /// Iterates over the elements of a list or a stream that [`iter`](Self::iter) omits, whichever type is visible.
+    pub fn plain(&self) -> impl Iterator<Item = Element<'_>> {
         self.sequence().iter().filter(|element| !self.is_in_table(element.name))
     }
 

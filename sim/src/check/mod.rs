@@ -22,7 +22,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use rumour_crdt::{Body, Entry, Expiry, Stamp};
 
-pub(crate) use self::contributions::{Contributions, Of, Shown, shown_of};
+pub(crate) use self::contributions::{Failures, History, Shown, Site, shown_of};
 pub use self::ledger::Removals;
 pub(crate) use self::ledger::{Eviction, Ledger, Origins};
 pub(crate) use self::replica::Replica;
@@ -33,6 +33,13 @@ pub(crate) use self::watch::Watch;
 pub(crate) struct Broken {
     pub(crate) rule: &'static str,
     pub(crate) detail: String,
+}
+
+impl Broken {
+    /// Names the key that the violation is about.
+    pub(crate) fn of_key(self, key: &[u8]) -> Self {
+        Self { detail: format!("{}: {}", show(key), self.detail), ..self }
+    }
 }
 
 pub(crate) type Checked = Result<(), Broken>;
@@ -67,11 +74,11 @@ impl<'a> Face<'a> {
     }
 
     /// Like `of`, but applies an expiry that is due at `now_ms`, so that it does not matter which node
-    /// noticed it first.
+    /// noticed it first. An empty collection never expires.
     pub(crate) fn at(entry: &'a Entry, now_ms: u64) -> Self {
         let face = Self::of(entry);
         let due = face.expiry.at_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        let lapsed = due && *face.body != Body::Expired;
+        let lapsed = due && entry.is_visible();
         Self { body: if lapsed { &Body::Expired } else { face.body }, ..face }
     }
 
@@ -95,15 +102,15 @@ pub(crate) fn is_collection(key: &[u8]) -> bool {
     key.starts_with(b"+")
 }
 
-/// The first character of the keys that the ledger leaves to a sequential model. That model also covers
-/// counters and collections that are invalidated.
+/// The first character of the keys whose replies a scenario compares with a sequential model. They may have any
+/// type, and the ledger follows only their contributions.
 pub(crate) const SEQUENTIAL_MARK: char = '~';
 
 fn is_sequential(key: &[u8]) -> bool {
     key.first() == Some(&(SEQUENTIAL_MARK as u8))
 }
 
-/// Formats a key for display.
+/// Formats a key for display, without the dots that pad a long one.
 pub(crate) fn show(key: &[u8]) -> String {
-    key.escape_ascii().to_string()
+    key.escape_ascii().to_string().trim_end_matches('.').to_owned()
 }

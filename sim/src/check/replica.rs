@@ -15,11 +15,10 @@ use super::{Broken, Checked, Face, Removals, require, show};
 pub(crate) struct Replica {
     entries: BTreeMap<Bytes, Entry>,
     flushed: Stamp,
-    /// The last rank of each key that this node removed because every member knew that it was dead.
-    removed: BTreeMap<Bytes, (Stamp, Stamp)>,
     actor: Option<ActorId>,
     expired: u64,
     evicted: u64,
+    evicted_dead: u64,
     removals: Removals,
 }
 
@@ -28,10 +27,10 @@ impl Replica {
         Self {
             entries: BTreeMap::new(),
             flushed: Stamp::ZERO,
-            removed: BTreeMap::new(),
             actor: None,
             expired: 0,
             evicted: 0,
+            evicted_dead: 0,
             removals: Removals::default(),
         }
     }
@@ -54,6 +53,11 @@ impl Replica {
     /// Returns the number of values that this node has evicted or purged.
     pub(crate) fn evicted(&self) -> u64 {
         self.evicted
+    }
+
+    /// Returns the number of dead records that this node has evicted or purged.
+    pub(crate) fn evicted_dead(&self) -> u64 {
+        self.evicted_dead
     }
 
     pub(crate) fn removals(&self) -> Removals {
@@ -103,8 +107,15 @@ impl Replica {
                 detail: format!("{}: {broken}", show(key)),
             });
         }
-        let expected = before.map_or(Face::of(incoming), |before| higher(before, incoming));
-        require(Face::of(after) == expected, "a merge keeps the later state", || {
+        let is_later = match before {
+            // The key's history judges the contributions.
+            Some(before) if before.contents().or(incoming.contents()).is_some() => {
+                after.stamp() >= before.stamp().max(incoming.stamp())
+            }
+            Some(before) => Face::of(after) == higher(before, incoming),
+            None => Face::of(after) == Face::of(incoming),
+        };
+        require(is_later, "a merge keeps the later state", || {
             format!("{}: merging {before:?} and {incoming:?} produced {after:?}", show(key))
         })?;
         for part in before.into_iter().chain([incoming]) {
@@ -141,6 +152,7 @@ impl Replica {
     pub(crate) fn evict(&mut self, key: &[u8], entry: &Entry, now_ms: u64) -> Checked {
         self.check_before(key, Some(entry), now_ms)?;
         self.evicted += u64::from(entry.is_visible());
+        self.evicted_dead += u64::from(!entry.is_visible());
         self.entries.remove(key);
         Ok(())
     }
@@ -165,11 +177,6 @@ impl Replica {
         self.removals.count(why);
         let known = self.entries.remove(key);
         let same = known.as_ref().map(Face::of) == Some(Face::of(entry));
-        // After any other kind of removal, a state that this node cannot prove to have seen may come back.
-        // That is better than losing a write.
-        if why == Removal::Collected {
-            self.removed.insert(Bytes::copy_from_slice(key), Face::of(entry).rank());
-        }
         require(same, "every change is reported to the observer", || {
             format!("{} was {known:?} and was removed as {entry:?}", show(key))
         })
@@ -199,18 +206,12 @@ impl Replica {
                 format!("{}: {was:?} to {is:?}", show(key))
             })?;
         }
-        let is = Face::of(after);
-        if let Some(removed) = self.removed.get(key) {
-            require(is.rank() > *removed || is.visible().is_none(), "removed entries do not return", || {
-                format!("{} came back as {is:?}, removed at {removed:?}", show(key))
-            })?;
-        }
         self.entries.insert(Bytes::copy_from_slice(key), after.clone());
         Ok(())
     }
 }
 
-/// Returns the expected result of a merge: the higher state or, if the ranks are equal, the expired one.
+/// Returns the expected result of merging two registers: the higher state or, if the ranks are equal, the expired one.
 fn higher<'a>(one: &'a Entry, other: &'a Entry) -> Face<'a> {
     let (one, other) = (Face::of(one), Face::of(other));
     let other_wins = match other.rank().cmp(&one.rank()) {

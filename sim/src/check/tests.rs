@@ -1,11 +1,13 @@
 //! Violates each rule of the checkers once on purpose, to prove that every check can fail.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use rumour::internals::Removal;
 use rumour_crdt::{ActorId, Contents, Data, Entry, Hlc, Kind, Origin, Stamp};
 use tokio::time::Instant;
 
-use super::{Broken, Checked, Eviction, Ledger, Replica};
+use super::{Broken, Checked, Eviction, Failures, History, Ledger, Replica, Site};
 use crate::cluster::Writers;
 
 const KEY: &[u8] = b"key";
@@ -167,11 +169,16 @@ const EVICTED: &[u8] = b"+evicted";
 const RETURNS: &str = "an evicted key never returns outdated or incomplete";
 const OUTLASTS: &str = "no outdated or incomplete copy survives an eviction";
 
+fn mint(ledger: &mut Ledger, before: Option<&Entry>, after: &Entry) {
+    assert_eq!(ledger.mint(EVICTED, before, after), Ok(()));
+    assert_eq!(ledger.history_mut(EVICTED).mint(at("writer"), before, after), Ok(()));
+}
+
 /// Returns a ledger in which these writes were made in sequence, and the node `small` evicted the last one.
 fn evicted_after(writes: &[&Entry]) -> Ledger {
     let (mut ledger, mut before) = (Ledger::new(Writers::Anyone), None);
     for write in writes {
-        assert_eq!(ledger.mint(EVICTED, before.replace(*write), write), Ok(()));
+        mint(&mut ledger, before.replace(*write), write);
     }
     let entry = before.expect("there is a write").clone();
     ledger.evict(
@@ -212,7 +219,7 @@ fn an_evicted_set_returns_whole_or_starts_afresh() {
     let fragment = set(None, b"b", stamp(7, 2, 1));
     let fresh = set(None, b"c", stamp(9, 3, 1));
     let mut ledger = evicted_after(&[&one, &two]);
-    assert_eq!(ledger.mint(EVICTED, None, &fresh), Ok(()));
+    mint(&mut ledger, None, &fresh);
     for whole in [&two, &fresh] {
         assert_eq!(ledger.check_stored("small", EVICTED, whole, true), Ok(()));
         assert_eq!(ledger.check_at_rest(EVICTED, whole, &[]), Ok(()));
@@ -231,7 +238,7 @@ fn a_deleted_set_does_not_return_when_its_tombstone_is_evicted() {
     let mut ledger = evicted_after(&[&deleted, &Entry::tombstone(stamp(6, 1, 2), Some(&deleted))]);
     assert_breaks(ledger.check_stored("small", EVICTED, &deleted, false), RETURNS);
     let fresh = set(None, b"c", stamp(9, 3, 1));
-    assert_eq!(ledger.mint(EVICTED, None, &fresh), Ok(()));
+    mint(&mut ledger, None, &fresh);
     assert_eq!(ledger.check_stored("small", EVICTED, &fresh, true), Ok(()));
 }
 
@@ -255,19 +262,11 @@ fn an_incarnation_mints_under_one_actor() {
 }
 
 #[test]
-fn removed_entries_must_be_dead_and_stay_removed() {
+fn removed_entries_must_be_dead_and_reported() {
     let (mut ledger, one) = ledger();
     assert_breaks(ledger.remove(KEY, &one, Removal::Collected, NOW_MS), "only dead entries are removed");
-    assert_breaks(ledger.remove(KEY, &one, Removal::Gone, NOW_MS), "only dead entries are removed");
     let deleted = Entry::tombstone(stamp(7, 2, 1), Some(&one));
-    assert_eq!(ledger.mint(KEY, Some(&one), &deleted), Ok(()));
-    assert_eq!(ledger.remove(KEY, &one, Removal::Gone, NOW_MS), Ok(()));
-    assert_eq!(ledger.remove(KEY, &deleted, Removal::Forced, NOW_MS), Ok(()));
-    assert_eq!(ledger.stays_collected(KEY, &one, NOW_MS), Ok(()), "it was not known to all");
     assert_eq!(ledger.remove(KEY, &deleted, Removal::Collected, NOW_MS), Ok(()));
-    assert_breaks(ledger.stays_collected(KEY, &one, NOW_MS), "deleted keys stay deleted");
-    assert_eq!(ledger.stays_collected(KEY, &value("new", None, stamp(8, 1, 2)), NOW_MS), Ok(()));
-    assert_eq!(ledger.stays_collected(KEY, &deleted, NOW_MS), Ok(()));
 
     let mut replica = Replica::new();
     assert_eq!(replica.mint(KEY, None, &one, NOW_MS), Ok(()));
@@ -275,7 +274,97 @@ fn removed_entries_must_be_dead_and_stay_removed() {
         replica.remove(KEY, &deleted, Removal::Collected),
         "every change is reported to the observer",
     );
-    assert_breaks(replica.merge(KEY, None, &one, &one, NOW_MS), "removed entries do not return");
-    let new = value("new", None, stamp(8, 1, 2));
-    assert_eq!(replica.merge(KEY, None, &new, &new, NOW_MS), Ok(()));
+}
+
+const KEPT: &str = "an acknowledged write is kept";
+const STAYS_REMOVED: &str = "removed data stays removed";
+
+fn at(node: &str) -> Site<'_> {
+    Site { node, is_owner: true, is_alone: false, now_ms: NOW_MS }
+}
+
+/// Returns the history of a key to which the node `writer` made these writes in sequence.
+fn history(writes: &[&Entry]) -> History {
+    let (mut history, mut before) = (History::default(), None);
+    for write in writes {
+        assert_eq!(history.mint(at("writer"), before.replace(*write), write), Ok(()));
+    }
+    history
+}
+
+/// Checks the final state of a key. Only the node `other` is still running if there was a crash.
+fn outcome(history: &History, entry: Option<&Entry>, has_crash: bool) -> Checked {
+    let (running, writers) = (&["other".to_owned()], &BTreeSet::new());
+    history.check_outcome(entry, NOW_MS, Failures { running, writers, has_crash, is_dropped: false })
+}
+
+#[test]
+fn a_delete_beats_only_the_puts_that_started_before_it() {
+    let deleted = Entry::tombstone(stamp(6, 1, 1), None);
+    let (earlier, later) = (set(None, b"a", stamp(5, 2, 1)), set(None, b"b", stamp(7, 2, 2)));
+    let mut history = history(&[&deleted]);
+    assert_eq!(history.mint(at("other"), None, &earlier), Ok(()));
+    assert_eq!(outcome(&history, None, false), Ok(()));
+    assert_breaks(
+        outcome(&history, Some(&earlier), false),
+        "a write replaces everything that started before it",
+    );
+    assert_eq!(history.merge(at("writer"), Some(&deleted), &earlier, &deleted), Ok(()));
+    assert_eq!(history.mint(at("other"), None, &later), Ok(()));
+    assert_breaks(outcome(&history, None, false), KEPT);
+    assert_breaks(history.merge(at("writer"), Some(&deleted), &later, &deleted), KEPT);
+}
+
+#[test]
+fn an_expiry_ends_only_the_life_that_began_before_it() {
+    let mut ended = set(None, b"a", stamp(5, 1, 1));
+    let first = ended.clone();
+    assert!(ended.set_expiry(Some(100), stamp(6, 1, 2)));
+    let (continued, fresh) = (set(Some(&first), b"b", stamp(200, 2, 1)), set(None, b"c", stamp(300, 3, 1)));
+    let mut history = history(&[&first, &ended]);
+    assert_eq!(history.mint(at("other"), Some(&first), &continued), Ok(()));
+    assert_eq!(history.mint(at("third"), None, &fresh), Ok(()));
+    for (incoming, expected) in [(continued, Ok(())), (fresh, Err(KEPT))] {
+        let mut hidden = ended.clone();
+        let _ = hidden.merge(&incoming);
+        let checked = history.merge(at("writer"), Some(&ended), &incoming, &hidden);
+        assert_eq!(checked.map_err(|broken| broken.rule), expected);
+    }
+}
+
+#[test]
+fn deleted_data_returns_only_if_every_witness_crashed() {
+    let added = set(None, b"a", stamp(5, 1, 1));
+    let deleted = Entry::tombstone(stamp(6, 1, 2), Some(&added));
+    let mut history = history(&[&added, &deleted]);
+    assert_eq!(history.remove(at("writer"), &deleted, Removal::Forced), Ok(()));
+    assert_breaks(history.merge(at("writer"), None, &added, &added), STAYS_REMOVED);
+    assert_eq!(history.merge(at("other"), None, &added, &added), Ok(()));
+    assert_breaks(outcome(&history, Some(&added), false), STAYS_REMOVED);
+    assert_eq!(outcome(&history, Some(&added), true), Ok(()));
+    assert_eq!(history.remove(at("writer"), &deleted, Removal::Collected), Ok(()));
+    assert_breaks(history.merge(at("other"), None, &added, &added), STAYS_REMOVED);
+}
+
+#[test]
+fn only_removed_data_may_be_taken_for_removed() {
+    let one = value("one", None, stamp(5, 1, 1));
+    let mut history = history(&[&one]);
+    assert_breaks(
+        history.fence(at("other"), &one, &one.invalidated()),
+        "only removed data is taken for removed",
+    );
+    assert_eq!(history.mint(at("writer"), Some(&one), &Entry::tombstone(stamp(6, 1, 2), Some(&one))), Ok(()));
+    assert_eq!(history.fence(at("other"), &one, &one.invalidated()), Ok(()));
+}
+
+#[test]
+fn a_merge_holds_only_what_clients_wrote_and_the_node_received() {
+    let one = set(None, b"a", stamp(5, 1, 1));
+    let two = set(Some(&one), b"b", stamp(6, 1, 2));
+    assert_breaks(
+        history(&[&one]).merge(at("other"), None, &two, &two),
+        "every element was written by a client",
+    );
+    assert_breaks(history(&[&one, &two]).merge(at("other"), None, &one, &two), "a merge adds nothing");
 }

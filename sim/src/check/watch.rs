@@ -13,7 +13,8 @@ use tokio::time::Instant;
 
 use super::state::State;
 use super::{
-    Broken, Checked, Eviction, Ledger, Replica, Shown, is_collection, is_sequential, require, shown_of,
+    Broken, Checked, Eviction, History, Ledger, Replica, Shown, Site, is_collection, is_sequential, require,
+    shown_of,
 };
 use crate::clock::SimClock;
 use crate::cluster::{INVALIDATED_PREFIXES, Injector};
@@ -187,6 +188,18 @@ impl Watch {
         self.engine.get().is_some_and(|engine| engine.holds(key))
     }
 
+    fn is_alone(&self) -> bool {
+        self.engine.get().is_some_and(Engine::is_unconfigured)
+    }
+
+    /// Records and checks an event in the history of a key.
+    fn record(&self, key: &[u8], event: impl FnOnce(&mut History, Site<'_>) -> Checked) {
+        let (is_owner, is_alone) = (self.is_owner(key), self.is_alone());
+        let site = Site { node: &self.label, is_owner, is_alone, now_ms: self.now_ms() };
+        let checked = event(self.ledger.lock().history_mut(key), site);
+        self.report(checked.map_err(|broken| broken.of_key(key)));
+    }
+
     /// Checks a state that the node has just stored against its evictions.
     fn stored(&self, key: &[u8], before: Option<&Entry>, after: &Entry) {
         self.report(require(!after.is_delta(), "a store holds no deltas", || super::show(key)));
@@ -208,12 +221,12 @@ impl Watch {
             "a node evicts only what its policy allows",
             || format!("{} was {}", super::show(key), State(entry)),
         ));
-        let is_alone = self.engine.get().is_some_and(Engine::is_unconfigured);
+        self.record(key, |history, site| history.see(entry, site.now_ms).map(drop));
         self.ledger.lock().unprotect(&self.label, key, Instant::now());
         let eviction = Eviction {
             node: self.label.clone(),
             by_owner,
-            is_alone,
+            is_alone: self.is_alone(),
             entry: entry.clone(),
             at: Instant::now(),
         };
@@ -254,6 +267,7 @@ impl Observer for Watch {
     fn minted(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, after: &Entry) {
         self.world.trace().merge_into(node.as_str(), "write", key, after.version(), &State(after));
         self.report(self.ledger.lock().mint(key, before, after));
+        self.record(key, |history, site| history.mint(site, before, after));
         self.report(require(
             after.newest() > self.floor,
             "a node reads its peers' clocks before it writes",
@@ -266,7 +280,7 @@ impl Observer for Watch {
     fn merged(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, incoming: &Entry, after: &Entry) {
         self.world.trace().merge_into(node.as_str(), "merge", key, after.version(), &State(after));
         self.report(self.ledger.lock().recognise(key, incoming));
-        self.report(self.ledger.lock().stays_collected(key, after, self.clock.now_ms()));
+        self.record(key, |history, site| history.merge(site, before, incoming, after));
         self.check_expiry(key, incoming);
         let ahead_ms =
             incoming.newest().time.millis().saturating_sub(self.now_ms().max(self.clock.right_ms()));
@@ -282,9 +296,16 @@ impl Observer for Watch {
         self.change("a merge", |replica, now_ms| replica.merge(key, before, incoming, after, now_ms));
     }
 
+    fn fenced(&self, node: &NodeId, key: &[u8], sent: &Entry, kept: &Entry) {
+        let change = format_args!("{} becomes {}", State(sent), State(kept));
+        self.world.trace().merge_into(node.as_str(), "fence", key, kept.version(), &change);
+        self.record(key, |history, site| history.fence(site, sent, kept));
+    }
+
     fn invalidated(&self, node: &NodeId, key: &[u8], before: Option<&Entry>, after: &Entry) {
         self.world.trace().merge_into(node.as_str(), "invalidation", key, after.version(), &State(after));
         self.report(self.ledger.lock().invalidate(key, after));
+        self.record(key, |history, site| history.invalidate(site, before, after));
         if let Some(before) = before {
             self.change("an invalidation", |replica, now_ms| replica.invalidate(key, before, after, now_ms));
         }
@@ -293,6 +314,7 @@ impl Observer for Watch {
     fn expired(&self, node: &NodeId, key: &[u8], after: &Entry) {
         self.world.trace().merge_into(node.as_str(), "expiry", key, after.version(), &State(after));
         self.check_expiry(key, after);
+        self.record(key, |history, site| history.see(after, site.now_ms).map(drop));
         self.change("an expiry", |replica, now_ms| replica.expire(key, after, now_ms));
     }
 
@@ -333,6 +355,7 @@ impl Observer for Watch {
             self.ledger.lock().release(&self.label, key, Instant::now());
         }
         self.report(self.ledger.lock().remove(key, entry, why, self.clock.now_ms()));
+        self.record(key, |history, site| history.remove(site, entry, why));
         self.change("a removal", |replica, _| replica.remove(key, entry, why));
     }
 

@@ -41,12 +41,18 @@ fn check_counters(status: &Status, replica: &Replica) -> Checked {
     for (what, reported, observed) in [
         ("entries", status.keys + status.tombstones, entries.len() as u64),
         ("evicted keys", status.memory.evicted, replica.evicted()),
-        ("collected tombstones", status.collection.collected, removed.collected),
-        ("forced tombstones", status.collection.forced, removed.forced),
-        ("entries reported as gone", status.collection.gone, removed.gone),
     ] {
         require_in(COUNTERS_AGREE, what, reported, observed..=observed)?;
     }
+    for (what, reported, observed) in [
+        ("collected tombstones", status.collection.collected, removed.collected),
+        ("forced tombstones", status.collection.forced, removed.forced),
+    ] {
+        // The observer sees an eviction when a tombstone is replaced by a debt.
+        require_in(COUNTERS_AGREE, what, reported, observed..=observed + replica.evicted_dead())?;
+    }
+    // A live entry that is reported as gone becomes a tombstone, which is no removal.
+    require_in(COUNTERS_AGREE, "entries reported as gone", status.collection.gone, removed.gone..=u64::MAX)?;
     let (mut least, mut most) = (0, TABLES_BYTES_MAX);
     for (key, entry) in entries {
         if let Body::Value(value) = entry.body() {

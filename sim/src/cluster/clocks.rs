@@ -1,14 +1,11 @@
 //! Injects and corrects errors in the nodes' wall clocks.
 
-use std::sync::atomic::Ordering;
-
 use super::{Cluster, node_name};
 
 impl Cluster {
     /// Moves the wall clock of a node by `ms`, backwards if negative. Clocks survive restarts.
     pub fn jump_clock(&self, node: usize, ms: i64) {
         self.world().trace().note(format_args!("clock of {} jumps by {ms} ms", node_name(node)));
-        self.shared.clocks_were_wrong.store(true, Ordering::Relaxed);
         self.shared.members.lock()[node].clock.jump(ms);
     }
 
@@ -21,7 +18,6 @@ impl Cluster {
     /// Makes the wall clock of a node run fast by `ppm` parts per million from now on, or slow if negative.
     pub fn drift_clock(&self, node: usize, ppm: i32) {
         self.world().trace().note(format_args!("clock of {} drifts by {ppm} ppm", node_name(node)));
-        self.shared.clocks_were_wrong.store(true, Ordering::Relaxed);
         self.shared.members.lock()[node].clock.set_drift(ppm);
     }
 

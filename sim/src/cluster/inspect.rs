@@ -1,14 +1,13 @@
 //! Inspects running nodes for the invariants that must hold at all times, and those that must hold after
 //! healing.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rumour::config::HANDED_KEYS_LIMIT;
 use rumour::placement::SLOTS;
-use rumour_crdt::{Body, Entry, Stamp};
+use rumour_crdt::{Entry, Stamp};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::Xxh3;
@@ -18,6 +17,8 @@ use crate::check::{Face, show};
 
 /// Maximum time for which a client keeps a key in use.
 const USE_BOUND: Duration = Duration::from_secs(7);
+/// Maximum time until nodes with too many tombstones have found a member unreachable, and removed them without it.
+const CROWDING_BOUND: Duration = Duration::from_secs(20);
 /// Maximum number of differences listed in one report.
 pub(super) const DIFFERENCES_SHOWN: usize = 5;
 
@@ -81,7 +82,6 @@ impl Cluster {
         let snapshots = self.snapshots();
         self.check_stores(&snapshots);
         self.inspect_accounts();
-        self.check_collected(&snapshots);
         for (at, one) in snapshots.iter().enumerate() {
             for other in &snapshots[at + 1..] {
                 let (digests, versions) = (one.digest == other.digest, one.versions == other.versions);
@@ -124,18 +124,6 @@ impl Cluster {
         });
     }
 
-    /// Checks that no node serves a value that was collected because every member knew that it was dead.
-    fn check_collected(&self, snapshots: &[Snapshot]) {
-        let ledger = self.ledger().lock();
-        for Snapshot { name, entries, now_ms, .. } in snapshots {
-            for (key, entry) in entries {
-                if let Err(broken) = ledger.stays_collected(key, entry, *now_ms) {
-                    self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
-                }
-            }
-        }
-    }
-
     /// Returns a node that stores a value under a key with this prefix. Unlike a read, this does not reclaim invalidated values.
     pub(crate) fn holder_of(&self, prefix: &[u8]) -> Option<String> {
         let holds = |snapshot: &Snapshot| {
@@ -175,7 +163,7 @@ impl Cluster {
         let missing: Vec<_> = watch.replica(|replica| {
             let reached = |key: &Bytes| replica.entries().get(key).map(|entry| Face::of(entry).rank());
             let missing = held.keys.iter().filter(|(key, rank)| {
-                let gone = rank.0 <= replica.flushed() || ledger.is_collected(key, **rank);
+                let gone = rank.0 <= replica.flushed() || ledger.is_removed(key, **rank);
                 !gone && reached(key) < Some(**rank)
             });
             missing.map(|(key, _)| show(key)).collect()
@@ -198,96 +186,6 @@ impl Cluster {
         if let Some(slot) = held.iter().position(|held| !held) {
             self.world().violation("every slot has an owner", format!("slot {slot} has none"));
         }
-    }
-
-    /// Checks that the converged nodes hold the highest unflushed write of each key, and that reads return
-    /// what the store holds.
-    ///
-    /// Each exception needs an event in the ledger: the crash of a node that held the write, or a tombstone
-    /// that was forced out. An evicted key may be missing, but any remaining copy must be the latest.
-    pub fn check_outcome(&self) {
-        let clocks_were_wrong = self.shared.clocks_were_wrong.load(Ordering::Relaxed);
-        let ledger = self.ledger().lock();
-        let expected = ledger.expected();
-        let latest_ms = self.engines().map(|engine| engine.now_ms()).max().unwrap_or_default();
-        let let_go = if clocks_were_wrong { self.let_go() } else { BTreeSet::new() };
-        self.with_running(|name, running| {
-            let now_ms = running.node.engine().now_ms();
-            let held: BTreeMap<_, _> = running.node.export().into_iter().collect();
-            let flushed = running.watch.replica(crate::check::Replica::flushed);
-            if flushed != ledger.flushed() && !ledger.crashed_with_flush() {
-                let detail = format!("{name}: {flushed} and not {}", ledger.flushed());
-                self.world().violation("a flush reaches every node", detail);
-            }
-            for (key, entry) in &held {
-                if let Err(broken) = ledger.recognise(key, entry) {
-                    self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
-                }
-            }
-            let engine = running.node.engine();
-            let face = |key: &Bytes| held.get(key).map(|entry| Face::at(entry, now_ms));
-            let excused = |key: &Bytes, wanted: &Entry| {
-                let rank = Some(Face::of(wanted).rank());
-                let lost_with_its_holder =
-                    ledger.crashed_with(key) >= rank && face(key).map(|face| face.rank()) < rank;
-                // A node with a fast clock expired the value early. The other nodes keep it until their own
-                // clocks reach the expiry, or never had it.
-                let expired_early = let_go.contains(&(key.clone(), Face::of(wanted).rank()))
-                    && face(key).is_none_or(|face| face == Face { body: &Body::Expired, ..Face::of(wanted) });
-                // A dead entry may have been collected.
-                let collected = face(key).is_none() && Face::at(wanted, latest_ms).visible().is_none();
-                // If a tombstone was forced out, a concurrent write that it had not observed survives.
-                let unburied = ledger.was_forced_out(key) && Face::at(wanted, now_ms).visible().is_none();
-                let reported_lost =
-                    ledger.slot_lost(key).is_some() && face(key).map(|face| face.rank()) < rank;
-                lost_with_its_holder || reported_lost || expired_early || collected || unburied
-            };
-            let wrong = expected
-                .iter()
-                .filter(|(key, _)| engine.holds(key) && !ledger.was_evicted(key))
-                .filter(|(key, wanted)| face(key) != Some(Face::at(wanted, now_ms)) && !excused(key, wanted))
-                .map(|(key, wanted)| format!("{} is {:?}, expected {wanted:?}", show(key), face(key)));
-            let wrong: Vec<_> = wrong.collect();
-            if !wrong.is_empty() {
-                let shown = wrong[..wrong.len().min(DIFFERENCES_SHOWN)].join("; ");
-                let detail = format!("{name}: {} keys are wrong: {shown}", wrong.len());
-                self.world().violation("the latest acknowledged write wins", detail);
-            }
-            for key in expected.keys() {
-                let shown = engine.get(key);
-                running.watch.shown(key, shown.as_ref());
-            }
-        });
-        drop(ledger);
-        self.check_contributions();
-        self.check_evicted_keys();
-    }
-
-    /// Checks that every remaining copy of a key that some node evicted is current and complete.
-    fn check_evicted_keys(&self) {
-        let snapshots = self.snapshots();
-        let running: Vec<String> = snapshots.iter().map(|snapshot| snapshot.name.clone()).collect();
-        let ledger = self.ledger().lock();
-        let mut checked = BTreeSet::new();
-        for Snapshot { name, entries, now_ms, .. } in &snapshots {
-            for (key, entry) in entries {
-                if ledger.was_evicted(key)
-                    && entry.kind(*now_ms).is_some()
-                    && checked.insert((key, entry.version()))
-                    && let Err(broken) = ledger.check_at_rest(key, entry, &running)
-                {
-                    self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
-                }
-            }
-        }
-    }
-
-    /// Returns the key and rank of every entry that some node holds as expired.
-    fn let_go(&self) -> BTreeSet<(Bytes, (Stamp, Stamp))> {
-        let snapshots = self.snapshots();
-        let entries = snapshots.iter().flat_map(|snapshot| &snapshot.entries);
-        let expired = entries.filter(|(_, entry)| *entry.body() == Body::Expired);
-        expired.map(|(key, entry)| (key.clone(), Face::of(entry).rank())).collect()
     }
 
     /// Returns the number of keys that have a value on some nodes but not on all.
@@ -327,26 +225,19 @@ impl Cluster {
         }
     }
 
-    /// Checks that no node exceeds its tombstone limit, allowing for short overshoots.
+    /// Checks that every node gets down to its tombstone limit, apart from the records that it must keep for absent
+    /// members. Clients may go on deleting meanwhile.
     pub async fn check_tombstones(&self) {
         let limit = self.tuning().tombstones_limit as u64;
-        let over = || {
-            let mut over = Vec::new();
-            self.with_running(|name, running| {
-                let dead = running.node.status().tombstones;
-                over.extend((dead > limit).then(|| (name.to_owned(), dead)));
-            });
-            over
-        };
-        for (name, _) in over() {
-            // A collection round takes half a second, so a node that has just received tombstones may not
-            // have run one yet.
-            sleep(Duration::from_secs(1)).await;
-            let still =
-                over().into_iter().find(|(still, dead)| *still == name && *dead > limit + limit / 2 + 5);
-            if let Some((name, dead)) = still {
-                let detail = format!("{name}: {dead} kept, {limit} allowed");
-                self.world().violation("tombstones are bounded", detail);
+        for (name, engine) in self.engines().map(|engine| (engine.node().clone(), engine)).collect::<Vec<_>>()
+        {
+            let dead = || {
+                let status = engine.status();
+                status.tombstones.saturating_sub(status.collection.kept)
+            };
+            if self.wait_until(CROWDING_BOUND, || dead() <= limit).await.is_none() {
+                self.world()
+                    .violation("tombstones are bounded", format!("{name}: {} kept, {limit} allowed", dead()));
             }
         }
     }

@@ -31,8 +31,6 @@ pub(crate) enum Count {
     FailedSessions,
     SyncSent,
     SyncReceived,
-    /// Tombstones that nodes removed.
-    Collected,
     Evicted,
     Purges,
     Purged,
@@ -43,6 +41,8 @@ pub(crate) enum Count {
 impl Count {
     pub(crate) const SYNC_REQUESTS: Self = Self::Requests(3);
     pub(crate) const INVALIDATION_REQUESTS: Self = Self::Requests(14);
+    /// The request with which a sync session asks for the writes that its peer has merged.
+    pub(crate) const MERGED_REQUESTS: Self = Self::Requests(52);
 }
 
 /// The counters of a cluster at one moment.
@@ -129,7 +129,6 @@ impl Work<'_> {
             Count::FailedSessions => of_nodes(|status, _| status.sync.failed),
             Count::SyncSent => of_nodes(|status, _| status.sync.entries_sent + status.sync.entries_handed),
             Count::SyncReceived => of_nodes(|status, _| status.sync.entries_received),
-            Count::Collected => of_nodes(|status, _| status.collection.collected + status.collection.gone),
             Count::Evicted => of_nodes(|status, _| status.memory.evicted),
             Count::Purges => of_nodes(|_, eviction| eviction.purges),
             Count::Purged => of_nodes(|_, eviction| eviction.purged),

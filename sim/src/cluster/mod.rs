@@ -56,7 +56,9 @@ pub(crate) const CLOCK_RATE_ERROR: f64 = 0.01;
 /// Number of seed nodes that each node is configured with.
 pub(crate) const SEEDS: usize = 3;
 /// The minimum that a node allows, because simulated time also costs real time.
-const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(120);
+pub(crate) const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(120);
+/// Maximum time for which a healthy cluster keeps a tombstone.
+pub(crate) const REMOVAL_BOUND: Duration = Duration::from_secs(10);
 /// Initial interval for polling a condition. It grows with each poll, because comparing all nodes is
 /// expensive.
 const POLL: Duration = Duration::from_millis(25);
@@ -85,7 +87,6 @@ struct Shared {
     lost_entries: Mutex<u64>,
     /// Conflicts counted by stopped incarnations.
     past_conflicts: Mutex<u64>,
-    clocks_were_wrong: AtomicBool,
     clients_rest: AtomicBool,
     uses_locks: AtomicBool,
     /// The memory limit of each node. The default is unlimited.
@@ -150,7 +151,6 @@ impl Cluster {
             sides: Mutex::new(None),
             lost_entries: Mutex::new(0),
             past_conflicts: Mutex::new(0),
-            clocks_were_wrong: AtomicBool::new(false),
             clients_rest: AtomicBool::new(false),
             uses_locks: AtomicBool::new(false),
             memory: Mutex::new(vec![MemoryLimit::default(); nodes]),

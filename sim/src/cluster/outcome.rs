@@ -1,14 +1,13 @@
-//! Checks the contents of counters and collections after healing.
+//! Checks that a converged cluster holds what its clients wrote.
 
-use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
-use std::sync::atomic::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Entry, Stamp};
+use rumour_crdt::Entry;
 
-use super::Cluster;
-use crate::check::{Contributions, Of, Replica, Shown, show, shown_of};
+use super::inspect::{DIFFERENCES_SHOWN, Snapshot};
+use super::{Cluster, Running};
+use crate::check::{Checked, Face, Failures, Ledger, Replica, require, show};
 
 impl Cluster {
     /// Returns the number of expiries that took effect, summed over the running nodes.
@@ -18,121 +17,120 @@ impl Cluster {
         expired
     }
 
-    /// Checks that the converged nodes hold the recorded contributions. If no node crashed while holding the
-    /// key, the match must be exact. Otherwise the key must contain at least the contributions of the running
-    /// incarnations, and none that was never made. An evicted key may have lost whole lives, so the only
-    /// requirement here is that it counts nothing twice.
-    pub(super) fn check_contributions(&self) {
-        let clocks_were_wrong = self.shared.clocks_were_wrong.load(Ordering::Relaxed);
-        let (mut survivors, mut latest_ms) = (BTreeSet::new(), 0);
+    /// Checks that the converged nodes hold every write that nothing has removed, and no other, and that reads
+    /// return what the store holds.
+    ///
+    /// Each exception needs a failure in the ledger, such as the crash of a node that held the write. An evicted
+    /// key may be missing, but any remaining copy must be the latest.
+    pub fn check_outcome(&self) {
+        let snapshots = self.snapshots();
+        for Snapshot { entries, now_ms, .. } in &snapshots {
+            let mut ledger = self.ledger().lock();
+            // A key that has expired by one node's clock is no longer sent to the others. Each state was
+            // checked when it was stored.
+            entries.iter().for_each(|(key, entry)| drop(ledger.history_mut(key).see(entry, *now_ms)));
+        }
+        let labels = Vec::from_iter(snapshots.iter().map(|snapshot| snapshot.name.clone()));
+        let mut writers = BTreeSet::new();
+        self.with_running(|_, running| writers.extend(running.watch.replica(Replica::actor)));
+        let latest_ms = snapshots.iter().map(|snapshot| snapshot.now_ms).max().unwrap_or_default();
+        let mut stores = snapshots.iter();
         self.with_running(|_, running| {
-            survivors.extend(running.watch.replica(Replica::actor));
-            latest_ms = running.node.engine().now_ms().max(latest_ms);
-        });
-        let ledger = self.ledger().lock();
-        let (contributions, flushed) = (ledger.contributions(), ledger.flushed());
-        self.with_running(|name, running| {
-            let now_ms = running.node.engine().now_ms();
-            let held: std::collections::BTreeMap<Bytes, Entry> = running.node.export().into_iter().collect();
-            let engine = running.node.engine();
-            let is_flush_lost = running.watch.replica(Replica::flushed) < flushed;
-            // A key starts afresh after its dead record is removed, and the model of its epochs does not
-            // capture that.
-            for key in contributions.keys().filter(|key| !ledger.is_forgotten(key)) {
-                if !engine.holds(key) {
-                    continue;
-                }
-                let entry = held.get(key);
-                let shown = entry.map(|entry| shown_of(entry, now_ms)).unwrap_or_default();
-                let wrong = if ledger.was_evicted(key) || ledger.slot_lost(key).is_some() {
-                    possible(contributions, key, entry, &shown, &BTreeSet::new(), flushed, now_ms)
-                } else if is_flush_lost || ledger.crashed_with(key).is_some() {
-                    possible(contributions, key, entry, &shown, &survivors, flushed, now_ms)
-                } else {
-                    exact(contributions, key, &shown, flushed, now_ms..=latest_ms, clocks_were_wrong)
-                };
-                if let Err(expected) = wrong {
-                    let detail = format!(
-                        "{name}: {} under {:?} shows {shown:?}, expected {expected}",
-                        show(key),
-                        entry.map(Entry::stamp)
-                    );
-                    self.world().violation("contributions add up", detail);
-                    break;
-                }
+            let Some(Snapshot { entries, now_ms, .. }) = stores.next() else { return };
+            let held = entries.iter().map(|(key, entry)| (key, entry)).collect();
+            let ledger = self.ledger().lock();
+            let outcome = Outcome { ledger: &ledger, running, held, now_ms: *now_ms };
+            let failures = Failures {
+                running: &labels,
+                writers: &writers,
+                has_crash: ledger.has_crash(),
+                is_dropped: false,
+            };
+            running.watch.report(outcome.check_flush());
+            running.watch.report(outcome.check_registers(latest_ms));
+            running.watch.report(outcome.check_contributions(failures));
+            let registers = Vec::from_iter(ledger.expected().into_keys().cloned());
+            // A read may report an expiry or an invalidation to the ledger.
+            drop(ledger);
+            for key in registers {
+                running.watch.shown(&key, running.node.engine().get(&key).as_ref());
             }
         });
+        self.check_evicted_keys();
     }
-}
 
-/// Checks a key for which no memory was lost: its highest epoch must contain all contributions to that epoch.
-/// `now_ms` ranges from this node's clock to the clock that is furthest ahead.
-fn exact(
-    contributions: &Contributions,
-    key: &[u8],
-    shown: &Shown,
-    flushed: Stamp,
-    now_ms: RangeInclusive<u64>,
-    clocks_were_wrong: bool,
-) -> Result<(), String> {
-    let Some(epoch) = contributions.epoch(key, Of::Everyone, flushed) else {
-        return if shown.is_empty() { Ok(()) } else { Err("nothing".to_owned()) };
-    };
-    let expected = contributions.shown(key, epoch, Of::Everyone, *now_ms.start());
-    // The key has expired by another node's clock, so it is no longer sent to this node.
-    let over = shown.is_empty() && contributions.shown(key, epoch, Of::Everyone, *now_ms.end()).is_empty();
-    // A node with a fast clock expired the key early, which also removed later contributions on other nodes.
-    let ended_early = clocks_were_wrong && shown.is_empty() && contributions.ends(key, epoch);
-    if *shown == expected || ended_early || over {
-        Ok(())
-    } else {
-        Err(format!("{expected:?} under {epoch}"))
-    }
-}
-
-/// Checks a key for which memory was lost. It must contain every survivor's contribution that was not
-/// removed, and nothing that was never contributed.
-fn possible(
-    contributions: &Contributions,
-    key: &[u8],
-    entry: Option<&Entry>,
-    shown: &Shown,
-    survivors: &BTreeSet<ActorId>,
-    flushed: Stamp,
-    now_ms: u64,
-) -> Result<(), String> {
-    let of = Of::Only(survivors);
-    let epoch = entry.map(Entry::stamp);
-    let least = contributions.epoch(key, of, flushed);
-    if epoch < least {
-        // Nodes also count as converged if only some of them hold the dead record of a key.
-        let dead = least.is_some_and(|least| contributions.shown(key, least, of, now_ms).is_empty());
-        return match shown.is_empty() && dead {
-            true => Ok(()),
-            false => Err(format!("an epoch of at least {least:?}")),
-        };
-    }
-    let Some(epoch) = epoch else { return Ok(()) };
-    let wanted = contributions.shown(key, epoch, of, now_ms);
-    let all = contributions.possible(key, epoch);
-    let number = |text: &Bytes| std::str::from_utf8(text).ok().and_then(|text| text.parse::<i128>().ok());
-    if let Some((name, _)) = wanted.iter().find(|(name, _)| !shown.contains_key(*name)) {
-        // Elements may be missing if a skewed clock expired them early, or if an expiry change was lost in a
-        // crash.
-        return if contributions.ends(key, epoch) {
-            Ok(())
-        } else {
-            Err(format!("{} to be there", show(name)))
-        };
-    }
-    for (name, value) in shown {
-        let Some(most) = all.get(name) else { return Err(format!("{} to be put by somebody", show(name))) };
-        if let (Some(most), Some(value)) = (most, number(value)) {
-            let least = wanted.get(name).and_then(number).unwrap_or(i128::MIN);
-            if value > *most || value < least {
-                return Err(format!("{} to lie in {least}..={most}", show(name)));
+    /// Checks that every remaining copy of a key that some node evicted is current and complete.
+    fn check_evicted_keys(&self) {
+        let snapshots = self.snapshots();
+        let running: Vec<String> = snapshots.iter().map(|snapshot| snapshot.name.clone()).collect();
+        let ledger = self.ledger().lock();
+        let mut checked = BTreeSet::new();
+        for Snapshot { name, entries, now_ms, .. } in &snapshots {
+            for (key, entry) in entries {
+                if ledger.was_evicted(key)
+                    && entry.kind(*now_ms).is_some()
+                    && checked.insert((key, entry.version()))
+                    && let Err(broken) = ledger.check_at_rest(key, entry, &running)
+                {
+                    self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
+                }
             }
         }
     }
-    Ok(())
+}
+
+/// The entries of one converged node.
+struct Outcome<'a> {
+    ledger: &'a Ledger,
+    running: &'a Running,
+    held: BTreeMap<&'a Bytes, &'a Entry>,
+    now_ms: u64,
+}
+
+impl Outcome<'_> {
+    fn check_flush(&self) -> Checked {
+        let (flushed, latest) = (self.running.watch.replica(Replica::flushed), self.ledger.flushed());
+        require(flushed == latest || self.ledger.crashed_with_flush(), "a flush reaches every node", || {
+            format!("{flushed} and not {latest}")
+        })
+    }
+
+    /// Checks that each register has its latest value and expiry. `latest_ms` is the time of the clock that is
+    /// furthest ahead.
+    fn check_registers(&self, latest_ms: u64) -> Checked {
+        self.held.iter().try_for_each(|(key, entry)| self.ledger.recognise(key, entry))?;
+        let (ledger, engine) = (self.ledger, self.running.node.engine());
+        let face = |key: &Bytes| self.held.get(key).map(|entry| Face::at(entry, self.now_ms));
+        let is_right = |key: &Bytes, wanted: &Entry| {
+            let (rank, face) = (Face::of(wanted).rank(), face(key));
+            let is_dead = face.is_none_or(|face| face.visible().is_none());
+            let should_be_dead = Face::at(wanted, latest_ms).visible().is_none();
+            let has_expired = ledger.histories().get(key).is_some_and(|one| one.has_expired_for_good(rank.0));
+            // A write that is lost or whose record is gone uncovers older ones, which the key's history judges.
+            let is_lost = ledger.crashed_with(key) >= Some(rank) || ledger.slot_lost(key).is_some();
+            let is_gone =
+                ledger.is_removed(key, rank) && (should_be_dead || ledger.is_invalidated(key, rank.0));
+            face == Some(Face::at(wanted, self.now_ms))
+                || is_dead && (should_be_dead || has_expired || ledger.is_invalidated(key, rank.0))
+                || (is_lost || is_gone) && (is_dead || face.map(|face| face.rank()) < Some(rank))
+        };
+        let expected = ledger.expected();
+        let owned = expected.iter().filter(|(key, _)| engine.holds(key) && !ledger.was_evicted(key));
+        let wrong = Vec::from_iter(owned.filter(|(key, wanted)| !is_right(key, wanted)));
+        require(wrong.is_empty(), "the latest acknowledged write wins", || {
+            let shown = wrong.iter().take(DIFFERENCES_SHOWN);
+            let shown =
+                shown.map(|(key, wanted)| format!("{} is {:?}, expected {wanted:?}", show(key), face(key)));
+            format!("{} keys are wrong: {}", wrong.len(), Vec::from_iter(shown).join("; "))
+        })
+    }
+
+    fn check_contributions(&self, failures: Failures<'_>) -> Checked {
+        let (ledger, engine) = (self.ledger, self.running.node.engine());
+        ledger.histories().iter().filter(|(key, _)| engine.holds(key)).try_for_each(|(key, history)| {
+            let is_dropped = ledger.was_evicted(key) || ledger.slot_lost(key).is_some();
+            let (entry, failures) = (self.held.get(key).copied(), Failures { is_dropped, ..failures });
+            history.check_outcome(entry, self.now_ms, failures).map_err(|broken| broken.of_key(key))
+        })
+    }
 }

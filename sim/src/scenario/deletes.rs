@@ -10,7 +10,7 @@ use rumour::Tuning;
 
 use super::common::{draw_cluster_tuned, draw_links, end, heal, pass, start};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut};
+use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut, REMOVAL_BOUND};
 use crate::runner::World;
 use crate::workload::{Workload, WorkloadSettings};
 
@@ -24,7 +24,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
         Evidence { what: "a collected tombstone", met: |report| report.figures.removed.collected > 0 },
         Evidence {
             what: "a partition that outlasts tombstone collection",
-            met: |report| report.figures.cut_s_max > COLLECTION_S,
+            met: |report| report.figures.cut_s_max > ACCEPT_LOSS_AFTER.as_secs_f64(),
         },
         Evidence {
             what: "acknowledged writes on both sides of a partition",
@@ -35,19 +35,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
             met: |report| report.figures.collected_again > 0,
         },
         Evidence { what: "a tombstone dropped early", met: |report| report.figures.removed.forced > 0 },
-        Evidence {
-            what: "an entry removed because a peer reported it gone",
-            met: |report| report.figures.removed.gone > 0,
-        },
         Evidence { what: "an entry lost from memory", met: |report| report.figures.lost_from_memory > 0 },
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
-/// Approximate time that a healthy cluster takes to collect a tombstone.
-const COLLECTION_S: f64 = 90.0;
-/// Maximum time to collect all tombstones after healing.
-const FORGET_BOUND: Duration = Duration::from_secs(240);
 const ROUNDS_MAX: usize = 3;
 
 /// The additional fault that one node suffers during a partition.
@@ -82,8 +74,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     world.parameter("rounds", rounds);
     let mut cut_s_max: f64 = 0.0;
     for _ in 0..rounds {
-        pass(&cluster, Duration::from_millis(rng.random_range(5_000..150_000))).await;
-        let cut = round(&cluster, &mut rng, pressed).await;
+        pass(&cluster, Duration::from_millis(rng.random_range(5_000..30_000))).await;
+        let cut = round(&cluster, &mut rng).await;
         cut_s_max = cut_s_max.max(cut.as_secs_f64());
         if rng.random_ratio(1, 4) {
             leave_and_return(&cluster, &mut rng).await;
@@ -91,14 +83,14 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     let healed = heal(&cluster, workload, settings, Duration::ZERO).await;
     if healed.converged.is_some() {
-        cluster.forget_the_dead(FORGET_BOUND).await;
+        cluster.forget_the_dead(REMOVAL_BOUND).await;
         cluster.check_outcome();
     }
     Figures { cut_s_max, ..end(&cluster, healed).await }
 }
 
 /// Partitions the nodes for a long time, and returns the duration.
-async fn round(cluster: &Cluster, rng: &mut SmallRng, pressed: bool) -> Duration {
+async fn round(cluster: &Cluster, rng: &mut SmallRng) -> Duration {
     let mut shuffled = cluster.running();
     if shuffled.len() < 2 {
         return Duration::ZERO;
@@ -112,10 +104,8 @@ async fn round(cluster: &Cluster, rng: &mut SmallRng, pressed: bool) -> Duration
         Duration::from_millis(rng.random_range(100..40_000)),
         Duration::from_millis(rng.random_range(1_000..200_000)),
     );
-    // If tombstones are forced out, there is no way to know whether the values of a crashed node had been
-    // observed.
     let beside = match rng.random_range(0..3) {
-        0 if !pressed => Beside::Crash,
+        0 => Beside::Crash,
         1 => Beside::Stall,
         _ => Beside::Nothing,
     };

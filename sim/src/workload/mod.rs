@@ -6,6 +6,7 @@ mod locks;
 mod pressure;
 mod quorum;
 mod redis;
+mod reuse;
 pub(crate) mod routed;
 mod session;
 mod tags;
@@ -35,6 +36,7 @@ pub(crate) use pressure::Pressure;
 pub(crate) use quorum::QUORUM_KEYS;
 pub use quorum::{QuorumClients, QuorumSettings, QuorumTally};
 pub(crate) use redis::Reply;
+pub(crate) use reuse::{Order, Reuser, start_reusers};
 pub(crate) use session::{Failed, Scope, Session};
 pub(crate) use tags::TagClients;
 

@@ -1,10 +1,11 @@
-//! A client that keeps the memory of nodes full, so that the keys of other clients are evicted all the time.
+//! Clients that keep the memory of nodes full, so that keys are evicted or tombstones removed all the time.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use rand::Rng;
 use rand::seq::IndexedRandom;
+use rumour::CacheError;
 use rumour::internals::SetOptions;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -20,6 +21,11 @@ pub(crate) struct Pressure(JoinHandle<()>);
 impl Pressure {
     pub(crate) fn start(cluster: &Cluster) -> Self {
         Self(tokio::spawn(write_fillers(cluster.clone())))
+    }
+
+    /// Starts a client whose tombstones take a quarter of `limit_bytes` every few seconds.
+    pub(crate) fn start_deleting(cluster: &Cluster, limit_bytes: u64) -> Self {
+        Self(tokio::spawn(write_tombstones(cluster.clone(), limit_bytes as usize / 200)))
     }
 
     pub(crate) async fn stop(self) {
@@ -50,5 +56,23 @@ async fn write_fillers(cluster: Cluster) {
                 key.replace();
             });
         }
+    }
+}
+
+/// Writes and deletes long keys, so that a few tombstones fill their share of the memory.
+async fn write_tombstones(cluster: Cluster, key_bytes: usize) {
+    let mut rng = cluster.world().rng("pressure");
+    for count in 0_u64.. {
+        sleep(Duration::from_millis(rng.random_range(1..=100))).await;
+        let cache = cluster.running().choose(&mut rng).and_then(|node| cluster.cache(*node));
+        let Some(cache) = cache.filter(|_| !cluster.clients_rest()) else { continue };
+        let (key, value) = (format!("{count:.<key_bytes$}"), Bytes::from(format!("deleted {count}")));
+        cluster.ledger().lock().issue(key.as_bytes(), &value);
+        if matches!(cache.set(key.clone(), value).await, Err(CacheError::OutOfMemory)) {
+            let detail = format!("{}: {:?}", cache.engine().node(), cache.engine().memory());
+            return cluster.world().violation("tombstones leave room for live data", detail);
+        }
+        // Few deletes are refused, and their keys fit into the memory.
+        let _ = cache.delete(key).await;
     }
 }

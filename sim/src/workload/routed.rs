@@ -17,9 +17,17 @@ pub(crate) struct RoutedClient(RedisClient);
 
 impl RoutedClient {
     pub(crate) async fn connect(cluster: &Cluster, node: usize, route: &str) -> Result<Self, Failed> {
+        Self::connect_at(cluster, node, route, Consistency::One).await
+    }
+
+    pub(super) async fn connect_at(
+        cluster: &Cluster,
+        node: usize,
+        route: &str,
+        level: Consistency,
+    ) -> Result<Self, Failed> {
         let down = || Failed::Other(format!("{} is down", node_name(node)));
-        let mut client =
-            Self(RedisClient::connect(&cluster.engine(node).ok_or_else(down)?, Consistency::One));
+        let mut client = Self(RedisClient::connect(&cluster.engine(node).ok_or_else(down)?, level));
         client.call(&["RUMOUR.ROUTE", route]).await?;
         Ok(client)
     }

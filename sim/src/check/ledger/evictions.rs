@@ -70,6 +70,7 @@ impl Evictions {
 
 impl Ledger {
     pub(crate) fn evict(&mut self, key: &[u8], eviction: Eviction) {
+        self.history_mut(key).forget(&eviction.node);
         let key = Bytes::copy_from_slice(key);
         self.evictions.last_loss.insert(key.clone(), eviction.at);
         self.evictions.latest = Some(eviction.at);
@@ -190,7 +191,8 @@ impl Ledger {
             let is_excused = || {
                 self.is_from_protected_copy(key, state, write, None)
                     || self.died_with_all_who_knew(key, write, running)
-                    || !write.is_visible() && self.was_forced_out(key)
+                    || self.is_removed(key, Face::of(write).rank())
+                        && self.histories.get(key).is_some_and(|history| history.has_outlived_record(state))
             };
             require(
                 !is_behind || is_excused(),

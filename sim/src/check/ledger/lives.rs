@@ -29,20 +29,22 @@ impl Ledger {
         let Some(contents) = entry.contents() else { return Origins::from([entry.stamp()]) };
         let dots = writes_in(contents).into_iter().chain([entry.newest().dot(), entry.expiry().stamp.dot()]);
         let writes = dots.filter_map(|dot| self.minted.get(&dot));
-        let writes = writes.filter(|write| write.key == key && write.entry.stamp() == entry.stamp());
+        // An epoch ends the writes before it, but not the later ones that were made without knowing it.
+        let writes = writes.filter(|write| write.key == key && write.entry.newest() >= entry.stamp());
         writes.flat_map(|write| write.origins.iter().copied()).collect()
     }
 
     /// Returns the lives in which an element of a collection was put.
     pub(crate) fn origins_of_element(&self, key: &[u8], name: &[u8]) -> Origins {
-        let writes = self.contributions.puts(key, name).filter_map(|stamp| self.minted.get(&stamp.dot()));
+        let puts = self.histories.get(key).into_iter().flat_map(|history| history.puts(name));
+        let writes = puts.filter_map(|dot| self.minted.get(&dot));
         writes.flat_map(|write| write.origins.iter().copied()).collect()
     }
 
-    /// Whether `later` replaced the epoch of `state` after one of its lives began.
+    /// Whether the epoch of `later` has ended a contribution that `state` holds.
     pub(super) fn is_replaced_by(&self, key: &[u8], state: &Entry, later: &Entry) -> bool {
         later.stamp() > state.stamp()
-            && self.origins(key, state).first().is_some_and(|first| *first < later.stamp())
+            && self.histories.get(key).is_some_and(|history| history.predates(state, later.stamp()))
     }
 
     /// Whether `state` lacks a change that `other` made to its own lives.

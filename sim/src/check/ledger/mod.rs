@@ -3,7 +3,7 @@
 mod evictions;
 mod lives;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rumour::internals::Removal;
@@ -13,8 +13,7 @@ use tokio::time::Instant;
 pub(crate) use self::evictions::Eviction;
 use self::evictions::Evictions;
 pub(crate) use self::lives::Origins;
-use super::contributions::Contributions;
-use super::{Broken, Checked, Face, is_collection, is_sequential, require, show};
+use super::{Broken, Checked, Face, History, is_collection, is_sequential, require, show};
 use crate::cluster::Writers;
 
 /// All writes of one run. Records are kept even after their node is gone.
@@ -24,7 +23,7 @@ pub(crate) struct Ledger {
     /// The key that each value was issued for. Workloads never write a value twice.
     issued: BTreeMap<Bytes, Bytes>,
     minted: BTreeMap<Dot, Minted>,
-    contributions: Contributions,
+    histories: BTreeMap<Bytes, History>,
     flushed: Stamp,
     /// The entries that invalidations produced, by key and stamp.
     invalidated: BTreeMap<(Bytes, Stamp), Entry>,
@@ -33,10 +32,9 @@ pub(crate) struct Ledger {
     /// `crashed_flush` is the highest flush known to such a node.
     crashed: BTreeMap<Bytes, (Stamp, Stamp)>,
     crashed_flush: Stamp,
-    /// For each key, the rank of the highest dead state that was removed because every member knew of it.
-    collected: BTreeMap<Bytes, (Stamp, Stamp)>,
-    /// Keys whose dead records were removed before every member knew of them.
-    forced: BTreeSet<Bytes>,
+    has_crash: bool,
+    /// For each key, the rank of the highest dead record that a node has removed.
+    removed: BTreeMap<Bytes, (Stamp, Stamp)>,
     removals: Removals,
     /// When a node last reported each slot as lost.
     lost_slots: BTreeMap<u16, Instant>,
@@ -50,7 +48,7 @@ pub(crate) struct Ledger {
 pub struct Removals {
     /// Records removed because every member knew of them.
     pub collected: u64,
-    /// Records removed early because there were too many.
+    /// Records removed without waiting for an absent member.
     pub forced: u64,
     /// Records removed because a peer reported them as dead.
     pub gone: u64,
@@ -78,19 +76,18 @@ struct Minted {
 
 impl Ledger {
     pub(crate) fn new(writers: Writers) -> Self {
-        let contributions = Contributions::default();
         Self {
             writers,
             issued: BTreeMap::new(),
             minted: BTreeMap::new(),
-            contributions,
+            histories: BTreeMap::new(),
             flushed: Stamp::ZERO,
             invalidated: BTreeMap::new(),
             evictions: Evictions::default(),
             crashed: BTreeMap::new(),
             crashed_flush: Stamp::ZERO,
-            collected: BTreeMap::new(),
-            forced: BTreeSet::new(),
+            has_crash: false,
+            removed: BTreeMap::new(),
             removals: Removals::default(),
             lost_slots: BTreeMap::new(),
             granter_silent: None,
@@ -118,7 +115,6 @@ impl Ledger {
 
     /// Records and checks a state that a node created for a client's write.
     pub(crate) fn mint(&mut self, key: &[u8], before: Option<&Entry>, after: &Entry) -> Checked {
-        let face = Face::of(after);
         let newest = after.newest();
         if let Some(before) = before {
             require(
@@ -130,15 +126,8 @@ impl Ledger {
         if is_sequential(key) {
             return Ok(());
         }
-        if is_collection(key) {
-            self.contributions.mint(key, before, after);
-        } else if face.stamp == newest {
-            self.check_issued(key, after.body())?;
-        } else {
-            // Only the expiry changed, so the value must be the same as before.
-            let same_value =
-                before.is_some_and(|before| (before.stamp(), before.body()) == (face.stamp, face.body));
-            require(same_value, "changing the expiry does not change the value", || show(key))?;
+        if !is_collection(key) {
+            self.check_register(key, before, after)?;
         }
         let origins = self.origins_of_write(key, before, after);
         let minted = Minted { key: Bytes::copy_from_slice(key), entry: after.clone(), origins };
@@ -154,6 +143,16 @@ impl Ledger {
                 ),
             }),
         }
+    }
+
+    fn check_register(&self, key: &[u8], before: Option<&Entry>, after: &Entry) -> Checked {
+        if after.stamp() == after.newest() {
+            return self.check_issued(key, after.body());
+        }
+        // Only the expiry changed, so the value must be the same as before.
+        let same_value =
+            before.is_some_and(|before| (before.stamp(), before.body()) == (after.stamp(), after.body()));
+        require(same_value, "changing the expiry does not change the value", || show(key))
     }
 
     fn check_issued(&self, key: &[u8], body: &Body) -> Checked {
@@ -181,6 +180,13 @@ impl Ledger {
             *highest = rank.max(*highest);
         }
         self.crashed_flush = self.crashed_flush.max(flushed);
+        self.has_crash = true;
+        entries.iter().for_each(|(key, entry)| self.history_mut(key).crash(entry));
+    }
+
+    /// Returns whether any node has lost its memory.
+    pub(crate) fn has_crash(&self) -> bool {
+        self.has_crash
     }
 
     /// Returns the rank of the highest state of a key that may have been lost in a crash.
@@ -191,11 +197,6 @@ impl Ledger {
     /// Returns whether the highest flush may have been lost in a crash.
     pub(crate) fn crashed_with_flush(&self) -> bool {
         self.crashed_flush == self.flushed
-    }
-
-    /// Returns whether a tombstone of the key was removed before every member knew of it.
-    pub(crate) fn was_forced_out(&self, key: &[u8]) -> bool {
-        self.forced.contains(key)
     }
 
     /// Records that a node replaced an invalidated value with a tombstone. All nodes produce the same
@@ -210,6 +211,11 @@ impl Ledger {
         Ok(())
     }
 
+    /// Returns whether an invalidation has hidden a value of the key with this epoch, or a later one.
+    pub(crate) fn is_invalidated(&self, key: &Bytes, epoch: Stamp) -> bool {
+        self.invalidated.range((key.clone(), epoch)..).next().is_some_and(|((of, _), _)| of == key)
+    }
+
     /// Returns the number of invalidated values.
     pub(crate) fn invalidated(&self) -> usize {
         self.invalidated.len()
@@ -218,52 +224,25 @@ impl Ledger {
     /// Records that some node applied a flush.
     pub(crate) fn flush(&mut self, watermark: Stamp) {
         self.flushed = self.flushed.max(watermark);
+        self.histories.values_mut().for_each(|history| history.sweep(watermark));
     }
 
-    /// Records that a node removed a record permanently. Unless it was released to other owners, the record
-    /// must be dead or superseded by a later dead state.
+    /// Records that a node removed a record. Unless other owners have it, it must be dead.
     pub(crate) fn remove(&mut self, key: &[u8], entry: &Entry, why: Removal, now_ms: u64) -> Checked {
-        let face = Face::at(entry, now_ms);
-        let buried = |minted: &&Minted| {
-            let later = Face::at(&minted.entry, now_ms);
-            minted.key == key && later.rank() >= face.rank() && later.visible().is_none()
-        };
-        let dead = why == Removal::Released
-            || entry.kind(now_ms).is_none()
-            || why == Removal::Gone && self.minted.values().any(|one| buried(&one));
-        require(dead, "only dead entries are removed", || format!("{}: {face:?}, {why:?}", show(key)))?;
+        let is_dead = why == Removal::Released || entry.kind(now_ms).is_none();
+        require(is_dead, "only dead entries are removed", || format!("{}: {entry:?}, {why:?}", show(key)))?;
         self.removals.count(why);
-        match why {
-            Removal::Collected => {
-                let rank = face.rank();
-                let collected = self.collected.entry(Bytes::copy_from_slice(key)).or_insert(rank);
-                *collected = (*collected).max(rank);
-            }
-            Removal::Forced => _ = self.forced.insert(Bytes::copy_from_slice(key)),
-            Removal::Gone | Removal::Released => {}
+        if why != Removal::Released {
+            let rank = Face::of(entry).rank();
+            let highest = self.removed.entry(Bytes::copy_from_slice(key)).or_insert(rank);
+            *highest = rank.max(*highest);
         }
         Ok(())
     }
 
-    /// Checks that a key does not reappear after it was collected, which means that every member knew it was
-    /// dead.
-    pub(crate) fn stays_collected(&self, key: &[u8], entry: &Entry, now_ms: u64) -> Checked {
-        let Some(collected) = self.collected.get(key) else { return Ok(()) };
-        let face = Face::at(entry, now_ms);
-        let returned = face.visible().is_some() && face.rank() <= *collected;
-        require(!returned, "deleted keys stay deleted", || {
-            format!("{} shows {face:?} again, collected at {collected:?}", show(key))
-        })
-    }
-
-    /// Returns whether a dead record of the key was ever collected or forced out.
-    pub(crate) fn is_forgotten(&self, key: &[u8]) -> bool {
-        self.collected.contains_key(key) || self.forced.contains(key)
-    }
-
-    /// Returns whether a dead state of the key with at least this rank was collected.
-    pub(crate) fn is_collected(&self, key: &[u8], rank: (Stamp, Stamp)) -> bool {
-        self.collected.get(key).is_some_and(|collected| rank <= *collected)
+    /// Returns whether some node has removed a dead record of the key with at least this rank.
+    pub(crate) fn is_removed(&self, key: &[u8], rank: (Stamp, Stamp)) -> bool {
+        self.removed.get(key).is_some_and(|removed| rank <= *removed)
     }
 
     pub(crate) fn removals(&self) -> Removals {
@@ -275,17 +254,15 @@ impl Ledger {
         self.flushed
     }
 
-    /// Checks an entry that was sent between nodes. It must equal a recorded write, except that it may have
+    /// Checks a register that was sent between nodes. It must equal a recorded write, except that it may have
     /// expired since.
     pub(crate) fn recognise(&self, key: &[u8], entry: &Entry) -> Checked {
-        if is_sequential(key) {
+        if is_sequential(key) || is_collection(key) {
             return Ok(());
         }
-        if is_collection(key) {
-            return self.contributions.recognise(key, entry);
-        }
-        if !entry.is_visible() && self.invalidated.contains_key(&(Bytes::copy_from_slice(key), entry.stamp()))
-        {
+        // No client writes the tombstone of an invalidation, or of a value that a peer knows to be removed.
+        let is_invalidated = || self.invalidated.contains_key(&(Bytes::copy_from_slice(key), entry.stamp()));
+        if !entry.is_visible() && (entry.stamp().is_derived() || is_invalidated()) {
             return Ok(());
         }
         let minted = self.minted.get(&entry.newest().dot()).filter(|minted| minted.key == key);
@@ -306,18 +283,24 @@ impl Ledger {
         })
     }
 
-    /// Returns the model of counters and collections.
-    pub(crate) fn contributions(&self) -> &Contributions {
-        &self.contributions
+    /// Returns the history of every key.
+    pub(crate) fn histories(&self) -> &BTreeMap<Bytes, History> {
+        &self.histories
     }
 
-    /// Returns the expected final state of every replica: for each key, the highest state written after the
-    /// last flush. Assumes that no write was lost in a crash of the only nodes that held it.
+    /// Returns the history of a key, to record an event in it.
+    pub(crate) fn history_mut(&mut self, key: &[u8]) -> &mut History {
+        let history = self.histories.entry(Bytes::copy_from_slice(key)).or_default();
+        history.sweep(self.flushed);
+        history
+    }
+
+    /// Returns the expected final state of every register: the highest state that a client wrote after the last
+    /// flush. Assumes that no write was lost in a crash of the only nodes that held it.
     pub(crate) fn expected(&self) -> BTreeMap<&Bytes, &Entry> {
         let mut expected: BTreeMap<&Bytes, &Entry> = BTreeMap::new();
         let minted = self.minted.values().map(|minted| (&minted.key, &minted.entry));
-        let invalidated = self.invalidated.iter().map(|((key, _), entry)| (key, entry));
-        let registers = minted.chain(invalidated).filter(|(key, _)| !is_collection(key));
+        let registers = minted.filter(|(key, _)| !is_collection(key));
         for (key, entry) in registers.filter(|(_, entry)| entry.stamp() > self.flushed) {
             let best = expected.entry(key).or_insert(entry);
             if Face::of(entry).rank() > Face::of(best).rank() {

@@ -20,26 +20,30 @@ use super::common::{
 };
 use super::{Evidence, Figures, MET, Scenario, Script, eviction};
 use crate::check::Broken;
-use crate::cluster::{Cluster, Cut, SEEDS};
+use crate::cluster::{Cluster, Cut};
 use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::workload::{
-    LockClients, LockTally, Pressure, QuorumClients, TagClients, Workload, WorkloadSettings,
+    LockClients, LockTally, Pressure, QuorumClients, TagClients, Workload, WorkloadSettings, start_reusers,
 };
 use faults::Faults;
-use plan::Plan;
+use plan::{Crowding, Plan};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "swarm",
     summary: "each seed chooses its own cluster, clients and mix of faults",
     nodes_default: 7,
     nodes_min: 3,
-    evidence: &[Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 }],
+    evidence: &[
+        Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 },
+        Evidence {
+            what: "a tombstone removed without an absent member",
+            met: |report| report.figures.removed.forced > 0,
+        },
+    ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
-/// Maximum time for the nodes to collect all tombstones.
-const FORGET_BOUND: Duration = Duration::from_secs(300);
 /// Memory for a store's records of past nodes, which it needs however few keys it holds. Without this
 /// allowance no key would fit.
 const HISTORY_BYTES: u64 = 40_000;
@@ -71,7 +75,11 @@ async fn storm(world: World, nodes: usize) -> Figures {
     let clients = QuorumClients::start_over(&cluster, plan.quorum, plan.quorum_keys);
     let settings = draw_workload(&cluster, &plan, keys);
     let workload = Workload::start_skewed(&cluster, settings, plan.skew);
-    let pressure = (plan.full > 0).then(|| Pressure::start(&cluster));
+    let pressure = match plan.crowding {
+        Some(Crowding::Bytes(bytes)) => Some(Pressure::start_deleting(&cluster, bytes)),
+        _ => (plan.full > 0).then(|| Pressure::start(&cluster)),
+    };
+    let mut reusers = start_reusers(&cluster, plan.reused_keys, settings.flush_permille == 0);
     let lock_clients = plan.uses_locks.then(|| LockClients::start(&cluster, 3));
     let tags = TagClients::new(&cluster);
     let mut tag_clients = tags.start(plan.tag_clients, TAG_READS_PER_WRITE);
@@ -99,9 +107,8 @@ async fn storm(world: World, nodes: usize) -> Figures {
     on_good_links(&world, cluster.check_healing()).await;
     faults.end_all().await;
     world.parameter(MET, &faults.met.0);
-    // Restart these nodes, because a departed node stays listed for a long time, and a node that has not met
-    // all its seeds treats no entry as known to all members.
-    let returning = (0..plan.nodes).filter(|node| *node < SEEDS || cluster.has_started(*node));
+    // Restart these nodes, because a departed node stays listed for a long time.
+    let returning = (0..plan.nodes).filter(|node| cluster.has_started(*node));
     for node in returning.filter(|node| !cluster.running().contains(node)) {
         start(&cluster, node).await;
     }
@@ -122,6 +129,7 @@ async fn storm(world: World, nodes: usize) -> Figures {
     }
     let quorum = clients.stop().await;
     tag_clients.shutdown().await;
+    reusers.shutdown().await;
     Figures { quorum, locks, faults: drawn, ..finish(&cluster, &plan, workload, settings, &tags).await }
 }
 
@@ -145,10 +153,6 @@ async fn finish(
     let healed =
         heal(cluster, workload, settings, Duration::from_millis(2 * CLOCK_MS_MAX.unsigned_abs())).await;
     if healed.converged.is_some() {
-        if plan.calm_after.is_some() {
-            cluster.forget_the_dead(FORGET_BOUND).await;
-            cluster.check_outcome();
-        }
         check_at_rest().await;
     }
     end(cluster, healed).await
@@ -160,6 +164,10 @@ fn draw_cluster(world: &World, plan: &Plan, rng: &mut SmallRng) -> (Cluster, usi
     let tuning = Tuning {
         rebalance_after: plan.rebalance_after,
         sync_interval: plan.sync_interval,
+        tombstones_limit: match plan.crowding {
+            Some(Crowding::Count(limit)) => limit,
+            _ => Tuning::default().tombstones_limit,
+        },
         ..Tuning::default()
     };
     let cluster = draw_cluster_tuned(world, plan.nodes, &tuning);
@@ -182,6 +190,10 @@ fn draw_cluster(world: &World, plan: &Plan, rng: &mut SmallRng) -> (Cluster, usi
         let least = eviction::limit_bytes(rng, keys * cluster.owners() / plan.nodes) + HISTORY_BYTES;
         let bytes = least * [1, 1, 2, 4].choose(rng).unwrap_or(&1);
         cluster.limit_memory(node, MemoryLimit { bytes: Some(bytes), policy });
+    }
+    if let Some(Crowding::Bytes(bytes)) = plan.crowding {
+        let limit = MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::NoEviction };
+        (0..plan.nodes).for_each(|node| cluster.limit_memory(node, limit));
     }
     if plan.has_low_limits {
         cluster.lower_limits();

@@ -10,6 +10,7 @@ use rand::seq::IndexedRandom;
 use serde::Serialize;
 
 use super::faults::Fault;
+use crate::cluster::ACCEPT_LOSS_AFTER;
 use crate::runner::World;
 use crate::workload::{QUORUM_KEYS, QuorumSettings};
 
@@ -23,6 +24,10 @@ pub(super) struct Plan {
     pub(super) sync_interval: Duration,
     /// The number of nodes with a tight memory limit, counted from the last node.
     pub(super) full: usize,
+    /// What makes nodes remove tombstones at once, even without an absent member.
+    pub(super) crowding: Option<Crowding>,
+    /// The number of keys that clients end and use again.
+    pub(super) reused_keys: usize,
     /// How much hotter some keys are than others.
     pub(super) skew: i32,
     pub(super) quorum: QuorumSettings,
@@ -39,8 +44,7 @@ pub(super) struct Plan {
     /// The length of a pause in the middle of the run, so that tombstones are collected while some nodes are
     /// unreachable.
     pub(super) rest: Option<Duration>,
-    /// How long clients continue after the faults, so that tombstones are collected meanwhile. If set, all
-    /// tombstones must be collected in the end.
+    /// How long clients continue after the faults, so that tombstones are collected meanwhile.
     pub(super) calm_after: Option<Duration>,
     /// Whether a majority of a slot's owners may be lost at once, and whether dead nodes and a partition outlast the faults.
     pub(super) is_reckless: bool,
@@ -53,6 +57,16 @@ pub(super) struct Plan {
     /// Whether batches and messages have tiny limits.
     pub(super) has_low_limits: bool,
     pub(super) is_brief: bool,
+}
+
+/// A shortage of room for tombstones.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Crowding {
+    /// A tiny `tombstones_limit`.
+    Count(usize),
+    /// A memory limit under `noeviction`.
+    Bytes(u64),
 }
 
 impl Plan {
@@ -69,6 +83,17 @@ impl Plan {
         }
         if plan.full > 0 && length.random() {
             plan.quorum_keys = 12;
+        }
+        let mut removal = world.rng("removal");
+        plan.reused_keys = removal.random_range(4..=12);
+        plan.crowding = match removal.random_range(0..8) {
+            0..3 => Some(Crowding::Count(removal.random_range(1..=20))),
+            3..5 if plan.full == 0 => Some(Crowding::Bytes(removal.random_range(1_200_000..=1_600_000))),
+            _ => None,
+        };
+        if matches!(plan.crowding, Some(Crowding::Bytes(_))) {
+            // The live data must fit.
+            plan.quorum.value_bytes_max = 0;
         }
         plan
     }
@@ -93,6 +118,8 @@ impl Plan {
             sync_interval: Duration::from_secs(*[3, 5, 10, 30].choose(rng).unwrap_or(&30)),
             rebalance_after: asked_for.rebalance_after().unwrap_or(rebalance_after),
             full: if evicts { rng.random_range(1..=nodes) } else { 0 },
+            crowding: None,
+            reused_keys: 0,
             skew: *[1, 1, 3, 8].choose(rng).unwrap_or(&1),
             quorum: QuorumSettings {
                 clients: rng.random_range(0..=4),
@@ -106,7 +133,7 @@ impl Plan {
             weights,
             ambush,
             rest: None,
-            calm_after: rng.random_ratio(1, 4).then(|| Duration::from_secs(rng.random_range(40..=100))),
+            calm_after: rng.random_ratio(1, 4).then(|| Duration::from_secs(rng.random_range(10..=30))),
             is_reckless: world.rng("reckless").random_ratio(1, 3),
             accepts_loss: world.rng("accepts loss").random_ratio(3, 4),
             uses_locks: world.rng("uses locks").random_ratio(1, 3),
@@ -131,8 +158,10 @@ impl Plan {
         self.is_brief = true;
         self.full = if rng.random() && self.full > 0 { self.nodes } else { self.full.min(self.nodes) };
         if self.nodes <= 4 && rng.random_ratio(1, 3) {
-            self.rest = Some(Duration::from_secs(rng.random_range(35..=70)));
-            self.fault = Duration::from_secs(90);
+            // Only the longer pause outlasts the time for which tombstones wait for an absent member.
+            let shortest = if rng.random_ratio(1, 3) { ACCEPT_LOSS_AFTER } else { Duration::ZERO };
+            let rest = shortest + Duration::from_secs(rng.random_range(15..=35));
+            (self.rest, self.fault) = (Some(rest), 2 * rest);
         }
     }
 }

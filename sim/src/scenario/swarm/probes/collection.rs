@@ -5,20 +5,19 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::time::{Instant, sleep};
 
-use super::stage::{Stage, Written, require_elapsed};
-use crate::check::{Checked, require, require_in};
-use crate::cluster::{Cut, node_name};
+use super::losses::DETECTION_BOUND;
+use super::stage::{REMOVES, Stage, Written, require_elapsed};
+use crate::check::{Checked, require};
+use crate::cluster::{ACCEPT_LOSS_AFTER, Cut, REMOVAL_BOUND, node_name};
 
 /// Tombstones are kept at least until older messages can no longer be in flight.
-const COLLECTION_DELAY_MIN: Duration = Duration::from_secs(30);
-const COLLECTION_BOUND: Duration = Duration::from_secs(90);
+const REMOVAL_DELAY_MIN: Duration = Duration::from_secs(3);
 /// The time in which a node that returns is reconnected and has synced with its peers.
 const RETURN_BOUND: Duration = Duration::from_secs(30);
 
-/// Tombstones and invalidations are removed in time, but not while an absent member or an old message could
-/// revive their keys.
+/// Tombstones and invalidations are removed in time. They wait for old messages, and for an absent member until its
+/// loss is accepted.
 pub(super) async fn probe(stage: &mut Stage) -> Checked {
-    const RULE: &str = "a healthy cluster collects tombstones and invalidations";
     let [deleter, away] = stage.pick();
     let kept = stage.write_paced(away, 10, 10).await?;
     let mut deleted = Vec::new();
@@ -37,45 +36,56 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     cache.invalidate_prefix(deleted[0].key.clone()).await?;
     cache.invalidate_tag("unused").await?;
     if is_away {
-        sleep(COLLECTION_BOUND).await;
-        let status = cache.engine().status();
-        let is_waiting = status.collection.waiting_for.iter().any(|node| node.as_str() == node_name(away));
-        // A full node evicts tombstones, and all its peers may lag as much as the absent one.
-        let are_kept = stage.is_full() || is_waiting && status.tombstones >= 10;
-        require(
-            are_kept && status.collection.invalidations >= 2,
-            "an absent member blocks collection",
-            || format!("{:?}", status.collection),
-        )?;
+        check_absence(stage, deleter, away, began).await?;
         stage.cluster.join_sides();
         stage
             .within("a member that returns learns of deletes", RETURN_BOUND, || stage.survivor(&deleted))
             .await?;
-    } else if !stage.is_full() {
+        stage.await_removal(RETURN_BOUND + REMOVAL_BOUND).await?;
+    } else {
         let (watch, key) = (stage.cluster.watch(deleter), deleted[1].key.as_bytes());
         let is_kept =
             || watch.iter().all(|watch| watch.replica(|replica| replica.entries().contains_key(key)));
-        stage.within(RULE, COLLECTION_BOUND, || is_kept().then(|| node_name(deleter))).await?;
-        require_elapsed(
-            "tombstones outlive the messages in flight",
-            began,
-            COLLECTION_DELAY_MIN..=Duration::MAX,
-        )?;
+        stage.within(REMOVES, REMOVAL_BOUND, || is_kept().then(|| node_name(deleter))).await?;
+        // A full node evicts tombstones.
+        if !stage.is_full() {
+            require_elapsed(
+                "tombstones outlive the messages in flight",
+                began,
+                REMOVAL_DELAY_MIN..=Duration::MAX,
+            )?;
+        }
+        stage.await_removal(REMOVAL_BOUND.saturating_sub(began.elapsed())).await?;
     }
-    let remaining = || {
-        stage.engines().find_map(|(node, engine)| {
-            let status = engine.status();
-            (status.tombstones + status.collection.invalidations > 0).then(|| {
-                format!("{} has {} tombstones: {:?}", node_name(node), status.tombstones, status.collection)
-            })
-        })
-    };
-    stage
-        .within(RULE, COLLECTION_BOUND + if is_away { RETURN_BOUND } else { Duration::ZERO }, remaining)
-        .await?;
     stage.within("collection removes no live value", Duration::ZERO, || stage.undelivered(&kept)).await?;
     stage.within("deleted keys stay deleted", Duration::ZERO, || stage.survivor(&deleted)).await?;
     if is_away { Ok(()) } else { stage.check_undisturbed(&meter) }
+}
+
+/// Checks that the records written at `began` wait for the member that is `away`, but not for ever.
+async fn check_absence(stage: &mut Stage, deleter: usize, away: usize, began: Instant) -> Checked {
+    sleep(DETECTION_BOUND + REMOVAL_BOUND).await;
+    let status = stage.engine(deleter)?.status();
+    let is_waiting = status.collection.waiting_for.iter().any(|node| node.as_str() == node_name(away));
+    // A full node evicts tombstones, and all its peers may lag as much as the absent one.
+    let are_kept = stage.is_full() || is_waiting && status.tombstones >= 10;
+    require(are_kept && status.collection.invalidations >= 2, "an absent member delays removal", || {
+        format!("{:?}", status.collection)
+    })?;
+    if stage.rng.random_ratio(2, 3) {
+        return Ok(());
+    }
+    let bound = (DETECTION_BOUND + ACCEPT_LOSS_AFTER + REMOVAL_BOUND).saturating_sub(began.elapsed());
+    // The absent member wrote the deleted values just before it went, so their records may have to stay.
+    let waiting = || {
+        let mut staying =
+            stage.engines().filter(|(node, _)| *node != away).map(|(_, engine)| engine.status());
+        let waiting = staying.find(|status| {
+            status.tombstones > status.collection.kept || status.collection.invalidations > 0
+        })?;
+        Some(format!("{} has {} tombstones: {:?}", waiting.node, waiting.tombstones, waiting.collection))
+    };
+    stage.within("an absent member delays removal only until its loss is accepted", bound, waiting).await
 }
 
 /// More keys are deleted than tombstones fit, while a member is away. It drops those keys when it returns, and
@@ -84,17 +94,18 @@ pub(super) async fn probe_forced_out(stage: &mut Stage) -> Checked {
     let [deleter, away] = stage.pick();
     let limit = stage.cluster.tuning().tombstones_limit;
     let deleted = stage.write_paced(deleter, 5 * limit, 10).await?;
-    // A node drops a key on a peer's word only if it knows that the peer has had that key.
-    sleep(COLLECTION_DELAY_MIN + 2 * stage.cluster.tuning().sync_interval).await;
     stage.cluster.cut(Cut::BothWays, &[away], &stage.others(away));
     let (kept, cache) = (stage.write_burst(away, 10, 10)?, stage.cache(deleter)?);
     for Written { key, .. } in &deleted {
         cache.delete(key).await?;
         sleep(stage.trips(1)).await;
     }
-    sleep(Duration::from_secs(stage.rng.random_range(2..20))).await;
-    let status = cache.engine().status();
-    require_in("tombstones are bounded", "tombstones", status.tombstones, 0..=limit as u64)?;
+    let crowded = || {
+        let dead = cache.engine().status().tombstones;
+        (dead > limit as u64).then(|| format!("{dead} kept, {limit} allowed"))
+    };
+    stage.within("tombstones are bounded", DETECTION_BOUND + REMOVAL_BOUND, crowded).await?;
+    sleep(Duration::from_secs(stage.rng.random_range(0..20))).await;
     stage.cluster.join_sides();
     stage
         .within("a member that returns learns of deletes", 2 * RETURN_BOUND, || stage.survivor(&deleted))

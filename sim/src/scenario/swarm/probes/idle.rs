@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::stage::Stage;
 use crate::check::Checked;
-use crate::cluster::{Cluster, Count};
+use crate::cluster::{Cluster, Count, REMOVAL_BOUND};
 
 const QUIET: &str = "an idle cluster goes quiet";
 
@@ -24,7 +24,9 @@ const BYTES_PER_SECOND: u64 = 2_600;
 
 /// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
 pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: bool) -> Checked {
-    const WORK: [Count; 7] = [
+    const WORK: [Count; 9] = [
+        Count::SyncSent,
+        Count::ListedSlots,
         Count::Replicated,
         Count::FailedSessions,
         Count::Refusals,
@@ -35,14 +37,11 @@ pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: boo
     ];
     // The last writes of the caller's checks must be acknowledged first.
     sleep(Duration::from_secs(1)).await;
+    cluster.forget_the_dead(REMOVAL_BOUND).await;
     let meter = cluster.meter();
     sleep(2 * cluster.tuning().sync_interval).await;
     cluster.check_healthy();
     let work = meter.read();
-    // Nodes collect a tombstone at slightly different times, and sessions find that difference.
-    if work.get(Count::Collected) == 0 {
-        work.require_none(QUIET, &[Count::SyncSent, Count::ListedSlots])?;
-    }
     let late = if has_had_faults { late_invalidation_requests(cluster) } else { 0 };
     work.require(QUIET, Count::INVALIDATION_REQUESTS, 0..=late)?;
     work.require_none(QUIET, &WORK)
@@ -75,7 +74,8 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         Count::Sessions,
         per_round * (rounds - 1)..=links * (rounds + 2),
     )?;
-    for kind in work.request_kinds().filter(|kind| Count::Requests(*kind) != Count::SYNC_REQUESTS) {
+    let of_sessions = [Count::SYNC_REQUESTS, Count::MERGED_REQUESTS];
+    for kind in work.request_kinds().filter(|kind| !of_sessions.contains(&Count::Requests(*kind))) {
         let rate = REQUESTS_PER_MINUTE.iter().find(|(known, _)| *known == kind).map_or(0, |(_, rate)| *rate);
         let allowed = match Count::Requests(kind) == Count::INVALIDATION_REQUESTS && stage.has_had_faults {
             true => late_invalidation_requests(cluster),
@@ -83,9 +83,8 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         };
         work.require(QUIET, Count::Requests(kind), 0..=allowed)?;
     }
-    if work.get(Count::Collected) == 0 {
-        work.require(QUIET, Count::SYNC_REQUESTS, 0..=2 * work.get(Count::Sessions) + links)?;
-        work.require(QUIET, Count::Bytes, 0..=links * seconds * BYTES_PER_SECOND)?;
-    }
+    work.require(QUIET, Count::SYNC_REQUESTS, 0..=2 * work.get(Count::Sessions) + links)?;
+    work.require(QUIET, Count::MERGED_REQUESTS, 0..=work.get(Count::Sessions) + links)?;
+    work.require(QUIET, Count::Bytes, 0..=links * seconds * BYTES_PER_SECOND)?;
     stage.check_undisturbed(&meter)
 }

@@ -14,7 +14,7 @@ use crate::cluster::{Cut, node_name};
 /// The time in which the members agree on the few configurations that follow a failure.
 const RECOVERY_BOUND: Duration = Duration::from_secs(10);
 /// The time until nodes count a silent member as down, or have reconnected to one that returned.
-const DETECTION_BOUND: Duration = Duration::from_secs(14);
+pub(super) const DETECTION_BOUND: Duration = Duration::from_secs(14);
 
 /// Two nodes restart at once. The cluster recovers by itself, and keeps the data of the surviving owners.
 pub(super) async fn probe_double_restart(stage: &mut Stage) -> Checked {

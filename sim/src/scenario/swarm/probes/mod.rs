@@ -15,6 +15,7 @@ mod replication;
 mod sequential;
 mod stage;
 
+use rand::Rng;
 use rand::seq::SliceRandom;
 
 use crate::check::{Broken, Checked};
@@ -27,6 +28,7 @@ const PROBES_PER_RUN: usize = 7;
 #[derive(Debug, Clone, Copy)]
 enum Probe {
     Sequential,
+    Reuse,
     Replication,
     ReadRepair,
     ShortOutage,
@@ -49,6 +51,8 @@ impl Probe {
     /// Returns the probes that suit a cluster. Those that suit only few clusters are listed twice.
     fn suiting(stage: &Stage) -> Vec<Self> {
         let mut probes = vec![
+            Self::Sequential,
+            Self::Invalidation,
             Self::Replication,
             Self::ReadRepair,
             Self::ShortOutage,
@@ -60,10 +64,8 @@ impl Probe {
             Self::DoubleRestart,
         ];
         match stage.setup.tombstones_limit {
-            // A node that has gained slots cannot tell which of their keys were deleted.
-            Some(_) if stage.cluster.owners() < stage.setup.nodes => {}
             Some(_) => probes.extend([Self::ForcedOut; 2]),
-            None => probes.extend([Self::Sequential, Self::Invalidation, Self::Collection]),
+            None => probes.push(Self::Collection),
         }
         if stage.is_full() {
             probes.extend([Self::HotKeys, Self::Purge].repeat(2));
@@ -77,13 +79,14 @@ impl Probe {
     }
 
     fn injects_fault(self) -> bool {
-        use Probe::{Collection, HotKeys, Idle, Invalidation, Replication, Sequential};
-        !matches!(self, Sequential | Replication | Invalidation | Collection | Idle | HotKeys)
+        use Probe::{Collection, HotKeys, Idle, Invalidation, Replication, Reuse, Sequential};
+        !matches!(self, Sequential | Reuse | Replication | Invalidation | Collection | Idle | HotKeys)
     }
 
     async fn run(self, stage: &mut Stage) -> Checked {
         match self {
             Self::Sequential => sequential::probe(stage).await,
+            Self::Reuse => sequential::probe_reuse(stage).await,
             Self::Replication => replication::probe_delivery(stage).await,
             Self::ReadRepair => replication::probe_read_repair(stage).await,
             Self::ShortOutage => replication::probe_short_outage(stage).await,
@@ -123,7 +126,8 @@ async fn run_on(stage: &mut Stage) -> Checked {
         eviction::fill(stage).await?;
     }
     probes.shuffle(&mut stage.rng);
-    probes.truncate(PROBES_PER_RUN);
+    probes.truncate(PROBES_PER_RUN - 1);
+    probes.insert(stage.rng.random_range(0..PROBES_PER_RUN), Probe::Reuse);
     stage.cluster.world().parameter("probes", format!("{probes:?}"));
     for probe in probes {
         stage.settle().await?;

@@ -205,14 +205,14 @@ pub(super) async fn probe_overflow(stage: &mut Stage) -> Checked {
     stage.within("anti-entropy follows an overflow at once", bound, || stage.undelivered(&written)).await?;
     sleep(bound).await;
     let work = meter.read();
-    // Evicted keys and collected tombstones are differences too.
-    if !stage.is_full() && work.get(Count::Collected) == 0 {
+    // Evicted keys are differences too.
+    if !stage.is_full() {
         work.require(RULE, Count::SyncReceived, 0..=left)?;
         work.require(RULE, Count::SyncSent, 0..=2 * left)?;
     }
     work.require_none("sessions succeed on healthy links", &[Count::FailedSessions, Count::Refusals])?;
     // With few keys or many differences, a list of all keys is cheaper than a search.
-    if shared > 200 + 8 * (count - limit) && work.get(Count::Collected) == 0 {
+    if shared > 200 + 8 * (count - limit) {
         work.require(RULE, Count::SYNC_REQUESTS, 0..=8 * work.get(Count::Sessions))?;
         work.require(RULE, Count::ListedSlots, 0..=SLOTS as u64 / 4)?;
     }

@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
@@ -14,12 +15,15 @@ use tokio::time::{Instant, sleep};
 
 use super::stage::{Stage, require_elapsed};
 use crate::check::{Checked, SEQUENTIAL_MARK, require};
-use crate::cluster::Count;
-use crate::workload::{Failed, Scope, Session};
+use crate::cluster::{Count, REMOVAL_BOUND};
+use crate::workload::{Failed, Order, Reuser, Scope, Session};
 
 const OPERATIONS: usize = 150;
 /// The number of keys of each type, of tags, and of the members of a set.
 const NAMES: usize = 3;
+const REUSED_KEYS: usize = 16;
+/// How often each reused key is created.
+const LIVES: usize = 3;
 const TTL: Duration = Duration::from_millis(200);
 
 /// The reference model.
@@ -100,6 +104,17 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     }
     meter.read().require_none("sequential writes are not repeated", &[Count::Overtaken])?;
     stage.check_undisturbed(&meter)
+}
+
+/// Keys of every type are deleted, expire or are emptied, and are used again while their records are removed.
+pub(super) async fn probe_reuse(stage: &mut Stage) -> Checked {
+    let (prefix, cluster) = (stage.name("+reused"), &stage.cluster);
+    let reuse = |number: usize| {
+        let (key, order) = (format!("{prefix}{number}"), [Order::Quorum, Order::Routed][number % 2]);
+        let rng = cluster.world().rng(&key);
+        Reuser::new(cluster, key, order, rng).run(LIVES, REMOVAL_BOUND)
+    };
+    try_join_all((0..REUSED_KEYS).map(reuse)).await.map(drop)
 }
 
 impl Model {

@@ -15,11 +15,13 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use crate::check::{Broken, Checked, require, require_in};
-use crate::cluster::{Cluster, Count, Meter, Writers, node_name};
+use crate::cluster::{Cluster, Count, Meter, REMOVAL_BOUND, Writers, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::scenario::common::start;
 use crate::workload::Failed;
+
+pub(super) const REMOVES: &str = "a healthy cluster removes tombstones and invalidations";
 
 /// The time in which the sessions and repairs that follow a fault end.
 const AFTERMATH: Duration = Duration::from_secs(8);
@@ -76,10 +78,10 @@ impl Stage {
     pub(super) fn draw(world: &World) -> Self {
         let mut rng = world.rng("probes");
         let is_full = rng.random_ratio(2, 5);
-        let forces_out = !is_full && rng.random_ratio(1, 6);
+        let forces_out = !is_full && rng.random_ratio(1, 3);
         let setup = Setup {
             nodes: *[3, 3, 4, 5].choose(&mut rng).unwrap_or(&3),
-            owners: NonZeroU16::new(3).filter(|_| !forces_out && rng.random_ratio(3, 4)),
+            owners: NonZeroU16::new(3).filter(|_| rng.random_ratio(3, 4)),
             latency_ms: *[1, 2, 10].choose(&mut rng).unwrap_or(&2),
             sync_interval_s: rng.random_range(5..=10),
             rebalance_after_s: rng.random_range(5..=15),
@@ -127,6 +129,7 @@ impl Stage {
         self.within("a healthy cluster settles", SETTLING_BOUND, || self.unsettled()).await?;
         self.cluster.converge(SETTLING_BOUND).await;
         sleep(AFTERMATH).await;
+        self.await_removal(REMOVAL_BOUND).await?;
         self.cluster.inspect();
         self.cluster.check_healthy();
         self.engines().flat_map(|(_, engine)| engine.members()).try_for_each(|member| {
@@ -135,6 +138,24 @@ impl Stage {
                 member.redis.as_ref().is_some_and(|addr| addr.to_string() == expected && !addr.is_local());
             require(is_known, "members know each other's Redis addresses", || format!("{member:?}"))
         })
+    }
+
+    /// Waits until no node has a tombstone or an invalidation.
+    pub(super) async fn await_removal(&self, bound: Duration) -> Checked {
+        let remaining = || {
+            self.engines().find_map(|(node, engine)| {
+                let status = engine.status();
+                (status.tombstones + status.collection.invalidations > 0).then(|| {
+                    format!(
+                        "{} has {} tombstones: {:?}",
+                        node_name(node),
+                        status.tombstones,
+                        status.collection
+                    )
+                })
+            })
+        };
+        self.within(REMOVES, bound, remaining).await
     }
 
     /// Describes a node that has not caught up with a configuration of exactly the running nodes.

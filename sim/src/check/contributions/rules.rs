@@ -1,0 +1,211 @@
+//! The reasons for which a contribution may be missing, or may show although it was removed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Dot, Entry, Kind, Stamp};
+
+use super::{Contribution, Effect, End, Held, History, Shown, Site, shown_of};
+use crate::check::state::State;
+use crate::check::{Checked, require, show};
+
+const KEPT: &str = "an acknowledged write is kept";
+const STAYS_REMOVED: &str = "removed data stays removed";
+
+/// What the failures of a run may have done to a key.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Failures<'a> {
+    /// The labels of the running incarnations.
+    pub(crate) running: &'a [String],
+    /// The actors of the running incarnations.
+    pub(crate) writers: &'a BTreeSet<ActorId>,
+    /// Whether any node has lost its memory.
+    pub(crate) has_crash: bool,
+    /// Whether a node has evicted the key, or has reported the loss of its slot.
+    pub(crate) is_dropped: bool,
+}
+
+impl Failures<'_> {
+    fn may_lose(&self, writer: ActorId) -> bool {
+        self.has_crash && !self.writers.contains(&writer)
+    }
+
+    fn may_forget(&self, end: &End) -> bool {
+        self.has_crash && !self.running.iter().any(|node| end.witnesses.contains_key(node))
+    }
+}
+
+impl History {
+    /// Checks an owner's state in the converged cluster. `entry` is `None` if the owner has no record.
+    pub(crate) fn check_outcome(
+        &self,
+        entry: Option<&Entry>,
+        now_ms: u64,
+        failures: Failures<'_>,
+    ) -> Checked {
+        let live = entry.filter(|entry| entry.kind(now_ms).is_some());
+        let shown = live.map(|entry| self.held(entry)).transpose()?.unwrap_or_default();
+        if let Some(entry) = live {
+            let (is, expected) = (shown_of(entry, now_ms), self.add_up(&shown));
+            require(is == expected, "contributions add up", || format!("{is:?}, expected {expected:?}"))?;
+        }
+        if failures.is_dropped {
+            return Ok(());
+        }
+        for (dot, one) in &self.made {
+            let state = || entry.map_or_else(|| "nothing".to_owned(), |entry| State(entry).to_string());
+            match live.filter(|_| shown.contains(dot)) {
+                Some(entry) => self.check_shown(one, entry, failures)?,
+                None => require(
+                    self.may_be_gone(one) || one.was_in_crash && failures.may_lose(dot.actor),
+                    KEPT,
+                    || format!("{} is missing from {}", describe(*dot, one), state()),
+                )?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether a state may have survived later writes to its key, because their record was removed
+    /// before the two could meet.
+    pub(crate) fn has_outlived_record(&self, state: &Entry) -> bool {
+        let may_show = |one: &Contribution| match &one.end {
+            Some(end) => self.is_renewed(end),
+            None => self.may_have_missed_record(one),
+        };
+        self.held(state).is_ok_and(|held| held.iter().all(|dot| may_show(&self.made[dot])))
+    }
+
+    /// Returns whether a state holds a contribution that started before `epoch`.
+    pub(crate) fn predates(&self, state: &Entry, epoch: Stamp) -> bool {
+        self.held(state).is_ok_and(|held| held.iter().any(|dot| self.made[dot].started < epoch))
+    }
+
+    /// Returns whether the value written at `stamp` has expired on some node, which then removed its record
+    /// without waiting for a concurrent renewal.
+    pub(crate) fn has_expired_for_good(&self, stamp: Stamp) -> bool {
+        self.was_forced && self.made.get(&stamp.dot()).is_some_and(|one| one.has_expired)
+    }
+
+    /// Checks that there is a reason for each contribution of `side` that the merged state does not show.
+    pub(super) fn check_lost<'a>(
+        &self,
+        mut lost: impl Iterator<Item = &'a Dot>,
+        side: &Entry,
+        merged: &Entry,
+    ) -> Checked {
+        lost.try_for_each(|dot| {
+            let one = &self.made[dot];
+            require(self.may_be_gone(one), KEPT, || {
+                format!("{} of {} is missing from {}", describe(*dot, one), State(side), State(merged))
+            })
+        })
+    }
+
+    /// Checks that the contributions which a node takes for removed have really been removed. Losing to a
+    /// concurrent write is not enough: some node must have seen that happen.
+    pub(super) fn check_fenced<'a>(
+        &self,
+        mut dropped: impl Iterator<Item = &'a Dot>,
+        sent: &Entry,
+    ) -> Checked {
+        dropped.try_for_each(|dot| {
+            let one = &self.made[dot];
+            require(self.is_removed(one), "only removed data is taken for removed", || {
+                format!("{} of {}", describe(*dot, one), State(sent))
+            })
+        })
+    }
+
+    /// Checks that a node shows nothing that it has seen removed, or that every member has.
+    pub(super) fn check_not_revived(&self, site: Site<'_>, state: &Entry, held: &Held) -> Checked {
+        held.iter().try_for_each(|dot| {
+            let one = &self.made[dot];
+            let is_known =
+                |end: &End| end.is_collected || site.is_owner && end.witnesses.get(site.node) == Some(&true);
+            require(self.lasting_end(one).is_none_or(|end| !is_known(end)), STAYS_REMOVED, || {
+                format!("{} shows again in {}", describe(*dot, one), State(state))
+            })
+        })
+    }
+
+    /// Checks a contribution that the converged cluster shows.
+    fn check_shown(&self, one: &Contribution, state: &Entry, failures: Failures<'_>) -> Checked {
+        let detail = || format!("{} shows in {}", describe(one.started.dot(), one), State(state));
+        require(self.lasting_end(one).is_none_or(|end| failures.may_forget(end)), STAYS_REMOVED, detail)?;
+        let may_win = self.replaced.time <= one.started.time
+            || failures.may_lose(self.replaced.actor)
+            || self.may_have_missed_record(one);
+        require(may_win, "a write replaces everything that started before it", detail)?;
+        let (epoch, expiry) = one.expiry;
+        let has_expiry = epoch != state.stamp() || state.expiry().stamp >= expiry;
+        require(has_expiry || failures.may_lose(expiry.actor), "the latest expiry wins", detail)
+    }
+
+    /// Returns the removal of a contribution, unless it may be undone.
+    fn lasting_end<'a>(&self, one: &'a Contribution) -> Option<&'a End> {
+        // A flush drops the record of the removal, while a concurrent delete may carry the contribution past it.
+        let has_passed_flush = one.epoch < self.swept && self.swept < one.started;
+        one.end.as_ref().filter(|end| !self.is_renewed(end) && !has_passed_flush)
+    }
+
+    /// Once a record has gone without an absent member, that member's concurrent `EXPIRE` keeps the key.
+    fn is_renewed(&self, end: &End) -> bool {
+        self.was_forced && end.is_renewed
+    }
+
+    /// Whether the record of a concurrent write may have gone without waiting for the contribution's writer.
+    fn may_have_missed_record(&self, one: &Contribution) -> bool {
+        self.was_forced || one.is_written_alone
+    }
+
+    fn is_removed(&self, one: &Contribution) -> bool {
+        // A node that no longer knows how much of a share it has removed ends the whole share.
+        let continues_removed = || self.made.get(&one.started.dot()).is_some_and(|first| first.end.is_some());
+        one.end.is_some()
+            || one.has_expired
+            || one.epoch < self.swept
+            || self.was_forced && continues_removed()
+    }
+
+    fn may_be_gone(&self, one: &Contribution) -> bool {
+        let has_ended_life = self.expired_ms.is_some_and(|expired_ms| one.life.millis() <= expired_ms);
+        self.is_removed(one) || has_ended_life || self.is_beaten(one)
+    }
+
+    /// Whether a write that replaces the key, or one of another type, is later than the contribution's start.
+    fn is_beaten(&self, one: &Contribution) -> bool {
+        let mut other_types = self.written_as.iter().filter(|(kind, _)| **kind != one.kind);
+        let is_value = one.kind == Kind::String && matches!(one.effect, Effect::Value(_));
+        self.replaced > one.started
+            || other_types.any(|(_, latest)| *latest > one.started)
+            || is_value && self.expiry_without_value > one.started
+    }
+
+    /// Returns what these contributions show together: each element's latest put plus its increments.
+    fn add_up(&self, held: &Held) -> Shown {
+        let mut elements: BTreeMap<&Bytes, (Option<(Stamp, &Bytes)>, Option<i128>)> = BTreeMap::new();
+        for one in held.iter().map(|dot| &self.made[dot]) {
+            let (put, added) = elements.entry(&one.name).or_default();
+            match &one.effect {
+                Effect::Value(text) | Effect::Put(text) => *put = Some((one.started, text)).max(*put),
+                Effect::Add(amount) => *added.get_or_insert(0) += amount,
+            }
+        }
+        let text = |put: Option<(Stamp, &Bytes)>, added: Option<i128>| {
+            let put = put.map(|(_, text)| text.clone()).unwrap_or_default();
+            let base = || String::from_utf8_lossy(&put).parse::<i128>().unwrap_or(0);
+            added.map(|added| (base() + added).to_string().into()).unwrap_or(put)
+        };
+        elements.into_iter().map(|(name, (put, added))| (name.clone(), text(put, added))).collect()
+    }
+}
+
+fn describe(dot: Dot, one: &Contribution) -> String {
+    let what = match one.effect {
+        Effect::Value(_) => "the value",
+        Effect::Put(_) => "the put",
+        Effect::Add(_) => "the increment",
+    };
+    format!("{what} {dot} of \"{}\" (started {})", show(&one.name), one.started)
+}
