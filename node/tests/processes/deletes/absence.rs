@@ -9,6 +9,8 @@ use crate::support::{Client, Node, PATIENCE, Reply, TempDir, wait_for};
 
 /// The number of keys with each prefix.
 const KEYS: u64 = 300;
+/// The length of a key of which about 60 tombstones fill a quarter of the memory limit.
+const FILLER_BYTES: usize = 16_000;
 const RETURN_LIMIT: Duration = Duration::from_secs(90);
 
 /// Returns the steps for each key number, which replaces `#` in the commands.
@@ -50,14 +52,17 @@ fn reads_after() -> Vec<Step> {
 
 /// Creates and deletes keys with long names until every node has forced out its earlier tombstones.
 fn force_tombstones_out(nodes: &[Node]) {
-    let (mut client, mut fillers) = (client_with(&nodes[0], QUORUM), 0..);
+    let (mut clients, mut fillers) = (Vec::from_iter(nodes.iter().map(Node::client)), 0..);
     wait_for("tombstones are forced out", REMOVAL_LIMIT, || {
-        let keys = Vec::from_iter(fillers.by_ref().take(100).map(|filler: u64| format!("{filler:01000}")));
-        // A full node may refuse these writes, which is not the subject here.
-        client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("SET {key} x"))));
-        client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("DEL {key}"))));
-        let forced = Vec::from_iter(nodes.iter().map(|node| figure(node, "/collection/forced")));
-        if forced.iter().all(|forced| *forced > 3 * KEYS) { Ok(()) } else { Err(format!("{forced:?}")) }
+        for filler in fillers.by_ref().take(20) {
+            let key = format!("{filler:0FILLER_BYTES$}");
+            // A full node may refuse the write, which is not the subject here.
+            clients[filler % nodes.len()].say_all(&[format!("SET {key} x"), format!("DEL {key}")]);
+        }
+        let counts = |node| (figure(node, "/collection/forced"), figure(node, "/tombstones"));
+        let counts = Vec::from_iter(nodes.iter().map(counts));
+        let are_out = counts.iter().all(|(forced, left)| *forced > 0 && *left < KEYS / 3);
+        if are_out { Ok(()) } else { Err(format!("forced and left: {counts:?}")) }
     });
 }
 

@@ -5,11 +5,11 @@ use crate::support::{Node, Reply, TempDir};
 
 const LIVE_PERCENT: u64 = 46;
 const PIPELINE: usize = 100;
-/// The tombstones of this many jobs would take more than the whole memory limit.
-const JOBS: usize = 50_000;
+/// The tombstones of this many jobs would take all the memory that the live jobs leave.
+const JOBS: usize = 40_000;
 
 fn add(job: usize) -> Step {
-    (format!("HSET job:{job} state waiting payload {job:0100}"), Reply::Number(2))
+    (format!("HSET job:{job} payload {job:0200}"), Reply::Number(1))
 }
 
 fn delete(job: usize) -> Step {
