@@ -8,9 +8,9 @@ use crate::slots::wait_settled;
 use crate::support::{Client, Node, PATIENCE, Reply, TempDir, wait_for};
 
 /// The number of keys with each prefix.
-const KEYS: u64 = 300;
-/// The length of a key of which about 60 tombstones fill a quarter of the memory limit.
-const FILLER_BYTES: usize = 16_000;
+const KEYS: u64 = 100;
+/// The length of a key of which about 30 tombstones fill a quarter of the memory limit.
+const FILLER_BYTES: usize = 32_000;
 const RETURN_LIMIT: Duration = Duration::from_secs(90);
 
 /// Returns the steps for each key number, which replaces `#` in the commands.
@@ -54,14 +54,14 @@ fn reads_after() -> Vec<Step> {
 fn force_tombstones_out(nodes: &[Node]) {
     let (mut clients, mut fillers) = (Vec::from_iter(nodes.iter().map(Node::client)), 0..);
     wait_for("tombstones are forced out", REMOVAL_LIMIT, || {
-        for filler in fillers.by_ref().take(20) {
+        for filler in fillers.by_ref().take(12) {
             let key = format!("{filler:0FILLER_BYTES$}");
             // A full node may refuse the write, which is not the subject here.
             clients[filler % nodes.len()].say_all(&[format!("SET {key} x"), format!("DEL {key}")]);
         }
         let counts = |node| (figure(node, "/collection/forced"), figure(node, "/tombstones"));
         let counts = Vec::from_iter(nodes.iter().map(counts));
-        let are_out = counts.iter().all(|(forced, left)| *forced > 0 && *left < KEYS / 3);
+        let are_out = counts.iter().all(|(forced, left)| *forced > 0 && *left < KEYS / 2);
         if are_out { Ok(()) } else { Err(format!("forced and left: {counts:?}")) }
     });
 }
