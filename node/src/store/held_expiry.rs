@@ -32,6 +32,11 @@ impl Store {
         })
     }
 
+    /// Locks the shard of a key that a peer has removed, which may be because it has expired there.
+    pub(super) fn lock_for_removal(&self, at: Located<'_>) -> ShardGuard<'_> {
+        self.lock_unless_held(at, |record, _| record.ends_at_ms().is_some() || record.has_expiring_elements())
+    }
+
     /// Locks the shard of a key. If time stands still and the change `may_expire` any of the key's record,
     /// waits until time runs.
     #[inline(always)]
@@ -133,6 +138,14 @@ mod tests {
         assert_eq!(shown_after(|replica| replica.store.modify(b"value", END_MS, |_, _| ())), [false, true]);
         let purge = |entry: &mut Option<Entry>, _| _ = entry.as_mut().map(|entry| entry.purge(END_MS));
         assert_eq!(shown_after(|replica| replica.store.modify(b"hash", END_MS, purge)), [true, false]);
+    }
+
+    #[test]
+    fn reports_of_removed_keys_wait() {
+        shown_after(|Replica { store, .. }| {
+            let version = store.version(b"value").expect("an entry");
+            assert!(store.remove_reported_dead(b"value", version, START_MS));
+        });
     }
 
     #[test]

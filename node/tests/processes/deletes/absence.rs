@@ -80,11 +80,11 @@ fn check_answered_reads(client: &mut Client) {
     });
 }
 
-fn nothing_returns_with_an_absent_node(moves_slots: bool) {
+fn nothing_returns_with_an_absent_node(policy: &str, moves_slots: bool) {
     let dir = TempDir::new();
     let nodes = settled_cluster(&dir, 5, |spec| {
         spec.with("--max-memory", "4mb")
-            .with("--eviction", "noeviction")
+            .with("--eviction", policy)
             .with("--rebalance-after", if moves_slots { "2s" } else { "1h" })
     });
     let (absent, present) = nodes.split_last().unwrap();
@@ -114,13 +114,19 @@ fn nothing_returns_with_an_absent_node(moves_slots: bool) {
 }
 
 #[test]
-#[ignore = "takes half a minute"]
+#[ignore = "takes a minute"]
 fn release_only_nothing_returns_with_a_node_that_kept_its_slots() {
-    nothing_returns_with_an_absent_node(false);
+    nothing_returns_with_an_absent_node("noeviction", false);
 }
 
 #[test]
-#[ignore = "takes half a minute"]
+#[ignore = "takes a minute"]
 fn release_only_nothing_returns_with_a_node_whose_slots_moved() {
-    nothing_returns_with_an_absent_node(true);
+    nothing_returns_with_an_absent_node("noeviction", true);
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn release_only_nothing_returns_with_a_node_under_volatile_ttl() {
+    nothing_returns_with_an_absent_node("volatile-ttl", false);
 }

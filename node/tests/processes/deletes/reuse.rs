@@ -185,7 +185,8 @@ fn reuse_while_tombstones_go(setting: &str) {
 }
 
 #[test]
-fn reused_keys_lose_no_quorum_write() {
+#[ignore = "takes half a minute"]
+fn release_only_reused_keys_lose_no_quorum_write() {
     reuse_while_tombstones_go(QUORUM);
 }
 
