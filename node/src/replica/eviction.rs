@@ -71,7 +71,7 @@ impl Replica {
             is_in_transit: Box::new(move |key| {
                 in_transit.upgrade().is_some_and(|replica| replica.is_in_transit(key))
             }),
-            has_share: Box::new(move |key| limits.now().limit(key).is_some()),
+            has_share: Box::new(move |key| limits.now().has_had_limit(key)),
             clock: Box::new(move || clock.upgrade().map_or(Hlc::ZERO, |replica| replica.clock.latest())),
             evicted: Box::new(move |key| {
                 if let Some(replica) = evicted.upgrade() {

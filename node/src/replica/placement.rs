@@ -171,19 +171,31 @@ impl Replica {
     /// Drops a foreign copy once its owners have all of it.
     pub(crate) fn release(&self, key: &[u8], version: Option<u64>) {
         if self.store.is_foreign(key) && !self.store.release(key, version, |key| self.owes(key)) {
-            self.evict_if_kept_for_absent(key);
+            self.drop_if_kept_for_absent(key);
         }
     }
 
-    /// Evicts a foreign copy that only disconnected owners lack, once the cluster evicts. The copy would take
-    /// memory from the cache for the whole outage. It also receives no writes, so it would bring back old
-    /// data after the owners have evicted the key.
-    fn evict_if_kept_for_absent(&self, key: &[u8]) {
-        if self.store.has_evicted_keys() && self.fanout.waits_only_for_absent(key) {
+    /// Drops a foreign copy that only disconnected owners lack, once the cluster evicts or removes tombstones without
+    /// a member. The copy receives no writes, so it would bring back old data after the owners have evicted the key or
+    /// removed its tombstone. It would also take memory from the cache for the whole outage.
+    fn drop_if_kept_for_absent(&self, key: &[u8]) {
+        let (evicts, removes) = (self.store.has_evicted_keys(), self.is_any_left_behind());
+        if (evicts || removes) && self.fanout.waits_only_for_absent(key) {
             self.fanout.give_up_on_absent(key);
             let is_needed = |key: &[u8]| !self.fanout.waits_only_for_absent(key) || self.is_unqueued(key);
-            self.store.evict_foreign(key, is_needed);
+            if evicts {
+                self.store.evict_foreign(key, is_needed);
+            }
+            if removes {
+                self.store.release(key, None, is_needed);
+            }
         }
+    }
+
+    /// Applies [`drop_if_kept_for_absent`](Self::drop_if_kept_for_absent) to all foreign copies.
+    pub(super) fn drop_copies_kept_for_absent(&self) {
+        let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
+        foreign_copies.iter().for_each(|key| self.drop_if_kept_for_absent(key));
     }
 
     /// Records a change that did not fit in any owner's queue. If other nodes own the key, it is kept until
@@ -262,7 +274,7 @@ impl Replica {
         // Each copy is dropped once the owners have it.
         for key in foreign_copies.iter().filter(|key| !self.store.is_pinned(key)) {
             match self.fanout.holds(key) {
-                true => self.evict_if_kept_for_absent(key),
+                true => self.drop_if_kept_for_absent(key),
                 false => had_room &= self.offer(key),
             }
         }

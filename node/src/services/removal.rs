@@ -8,6 +8,7 @@ use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::cluster::placement::Lineage;
 use crate::peers::{Jobs, PeerError, Peers, Rpc, Serve, VERSION_4, actor_of};
 use crate::replica::Replica;
 use crate::replica::removal::{DeliveryReport, DeliveryRequest};
@@ -22,12 +23,12 @@ impl Rpc for DeliveryRequest {
     type Reply = DeliveryReport;
 }
 
-/// Asks for the writes that the receiver has merged. Carries the keys that the sender may evict.
+/// Asks for the writes that the receiver has merged. Carries the sender's cluster, and the keys that it may evict.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct MergedRequest(Evictable);
+pub(crate) struct MergedRequest(Option<Lineage>, Evictable);
 
-/// The reply has the receiver's clock after it read the layers. It has no layers if the receiver may have evicted
-/// keys that the sender would take for deleted.
+/// The reply has the receiver's clock after it read the layers. It has no layers if they are from another cluster, or
+/// if the receiver may have evicted keys that the sender would take for deleted.
 impl Rpc for MergedRequest {
     const KIND: u8 = 52;
     const SINCE: u16 = VERSION_4;
@@ -37,7 +38,7 @@ impl Rpc for MergedRequest {
 
 impl MergedRequest {
     pub(crate) async fn ask(replica: &Replica, peer: &Peer) -> Result<(Hlc, Vec<Layer>), PeerError> {
-        Self(replica.store.evictable()).send(peer, REQUEST_TIMEOUT).await
+        Self(replica.merged_lineage(), replica.evictable()).send(peer, REQUEST_TIMEOUT).await
     }
 }
 
@@ -91,10 +92,9 @@ impl Serve<MergedRequest> for RemovalService {
     async fn serve(
         self: &Arc<Self>,
         _: &PeerInfo,
-        MergedRequest(theirs): MergedRequest,
+        MergedRequest(lineage, theirs): MergedRequest,
     ) -> Result<(Hlc, Vec<Layer>), RequestRefused> {
-        let store = &self.replica.store;
-        let layers = if theirs.includes(store.evictable()) { store.merged().layers() } else { Vec::new() };
+        let layers = self.replica.merged_for(lineage, theirs);
         Ok((self.replica.clock.send_time(), layers))
     }
 }

@@ -159,7 +159,7 @@ impl Store {
                 may_ask: is_held && matches!(brought, Delivery::ByReplication(_)),
                 fences: is_held
                     && !matches!(brought, Delivery::FromSnapshot | Delivery::FromDisk(_))
-                    && self.would_hold(&shard, at, &incoming),
+                    && self.would_hold(at, &incoming),
             };
             let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, checks, is_collected);
             if is_absent && matches!(applied, Applied::Merged(_) | Applied::Fenced(_)) {

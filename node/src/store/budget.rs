@@ -24,7 +24,7 @@ const DEAD_SLACK_BYTES: usize = 64;
 pub(crate) struct Hooks {
     /// Whether the latest change of a key is still in flight to a connected peer. Such keys are evicted last.
     pub(crate) is_in_transit: KeyHook<bool>,
-    /// Whether the namespace of a key has a memory limit of its own.
+    /// Whether the namespace of a key has had a memory limit of its own.
     pub(crate) has_share: KeyHook<bool>,
     /// The latest time that this node has stamped, sent or received.
     pub(crate) clock: Box<dyn Fn() -> Hlc + Send + Sync>,

@@ -1,7 +1,6 @@
 //! Keeps removed data from returning after its tombstone has gone: what this node has merged and no longer holds is dead.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering::Relaxed;
 
 use parking_lot::Mutex;
 use rumour_crdt::{Dot, Entry, Stamp, VersionVector};
@@ -9,13 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::apply::Located;
 use super::merged_writes::MergedWrites;
-use super::shard::Shard;
 use super::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
 use crate::caching::tracked_keys::Cause;
 
 /// Maximum number of keys whose pruned writers are remembered.
 const PRUNED_LIMIT: usize = 65_536;
+/// Stands for the hashes of a slot's further keys, which share their pruned writers.
+const OTHER_KEYS: u64 = 0;
 
 /// By slot and key hash, the replaced writes that no longer fit into their entry's version vector and do not count as
 /// merged yet. Only the merged writes may be locked under it.
@@ -26,14 +26,15 @@ pub(super) type PrunedDots = Mutex<BTreeMap<(usize, u64), VersionVector>>;
 pub(crate) struct Evictable {
     expiring: bool,
     all: bool,
-    /// Whether a namespace has its own memory limit.
-    by_namespace: bool,
+    /// A hash of the namespaces that have had their own memory limit.
+    by_namespace: Option<u64>,
 }
 
 impl Evictable {
     /// Returns whether a node with these settings takes no key for deleted that a node with `other` may have evicted.
     pub(crate) fn includes(self, other: Self) -> bool {
-        self.all || !other.all && self.expiring >= other.expiring && self.by_namespace >= other.by_namespace
+        let has_namespaces = other.by_namespace.is_none() || other.by_namespace == self.by_namespace;
+        self.all || !other.all && self.expiring >= other.expiring && has_namespaces
     }
 }
 
@@ -42,25 +43,24 @@ impl Store {
         &self.merged
     }
 
-    pub(crate) fn evictable(&self) -> Evictable {
+    pub(crate) fn evictable(&self, by_namespace: Option<u64>) -> Evictable {
         let limit = self.memory.limit;
         Evictable {
             expiring: limit.bytes.is_some() && limit.policy != EvictionPolicy::NoEviction,
             all: self.evicts_any(),
-            by_namespace: self.memory.has_shares.load(Relaxed),
+            by_namespace,
         }
     }
 
     /// Returns whether this node can have lost a merged part of `entry` only by its removal, and not by eviction.
-    pub(super) fn would_hold(&self, shard: &Shard, (slot, hash, key): Located<'_>, entry: &Entry) -> bool {
+    pub(super) fn would_hold(&self, (slot, _, key): Located<'_>, entry: &Entry) -> bool {
         if !self.has_evicted_keys() || !self.may_evict(key, || true) {
             return true;
         }
-        // The key may have been evicted while it had an expiry, which this copy may not have received.
+        // A purge spares a copy without an expiry, so only this rule can keep it from reviving a deleted key. If the
+        // copy has missed an expiry with which the key was evicted here, its removal is like an eviction.
         let has_had_expiry = || entry.expiry().at_ms.is_some() || entry.expiry().stamp != entry.stamp();
-        !self.may_evict(key, has_had_expiry)
-            && self.complete.contains(slot)
-            && self.doubts(shard, slot, hash).is_empty()
+        !self.may_evict(key, has_had_expiry) && self.complete.contains(slot)
     }
 
     /// Returns an entry from a peer without the parts that were removed here, or `None` if it has none.
@@ -82,23 +82,23 @@ impl Store {
     /// Returns whether every write that an entry contains or has replaced counts as merged.
     pub(super) fn has_merged(&self, slot: usize, hash: u64, entry: &Entry) -> bool {
         let pruned = self.pruned.lock();
-        let pruned = pruned.get(&(slot, hash)).into_iter().flat_map(VersionVector::iter);
+        let hashes = [hash].into_iter().chain(may_have_pruned(entry).then_some(OTHER_KEYS));
+        let pruned = hashes.filter_map(|hash| pruned.get(&(slot, hash))).flat_map(VersionVector::iter);
         self.merged.contains_all(slot, entry.dots().chain(pruned))
     }
 
     /// Remembers those of a key's `replaced` writes that its new `entry` does not show.
     #[inline]
     pub(crate) fn note_replaced(&self, key: &[u8], replaced: impl IntoIterator<Item = Dot>, entry: &Entry) {
-        if entry.seen().len() < rumour_crdt::ENTRY_DOTS_LIMIT {
+        if !may_have_pruned(entry) {
             return;
         }
         let (slot, hash) = self.place_of(key);
         for dot in replaced {
             if !entry.seen().covers(dot) && !self.merged.contains_all(slot, [dot]) {
                 let mut pruned = self.pruned.lock();
-                if pruned.len() < PRUNED_LIMIT {
-                    pruned.entry((slot, hash)).or_default().insert(dot);
-                }
+                let hash = if pruned.len() < PRUNED_LIMIT { hash } else { OTHER_KEYS };
+                pruned.entry((slot, hash)).or_default().insert(dot);
             }
         }
     }
@@ -135,4 +135,9 @@ impl Store {
         self.notify_ended(key, Cause::Deleted, None);
         true
     }
+}
+
+#[inline]
+fn may_have_pruned(entry: &Entry) -> bool {
+    entry.seen().len() >= rumour_crdt::ENTRY_DOTS_LIMIT
 }

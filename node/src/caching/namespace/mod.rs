@@ -134,6 +134,18 @@ mod tests {
     }
 
     #[test]
+    fn keys_count_as_evictable_after_their_limit_is_removed() {
+        let namespaces = Namespaces::new(&[NamespaceSettings::new("a", "a:").max_memory(1 << 20)]);
+        let before = namespaces.now().limits_fingerprint();
+        namespaces.change(|all| all.push(NamespaceSettings::new("inner", "a:b:"))).unwrap();
+        assert!(namespaces.now().has_had_limit(b"a:b:1"));
+        namespaces.change(Vec::clear).unwrap();
+        let rules = namespaces.now();
+        assert!(rules.has_had_limit(b"a:1") && !rules.has_had_limit(b"b:1") && !rules.have_limits());
+        assert!(rules.limits_fingerprint().is_some_and(|now| Some(now) != before));
+    }
+
+    #[test]
     fn zero_max_memory_means_no_limit() {
         let namespaces = Namespaces::new(&[NamespaceSettings::new("a", "a").max_memory(0)]);
         assert!(!namespaces.now().have_limits());

@@ -1,13 +1,13 @@
 //! An immutable snapshot of the rules of all namespaces, indexed by key prefix.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use hashbrown::HashTable;
 use rumour_crdt::{Entry, Expiry, ExpiryPolicy, Stamp};
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{Counted, DEFAULT_NAMESPACE, NamespaceCounts, NamespaceSettings, NamespaceStats};
 use crate::base::consistency::Consistency;
@@ -29,6 +29,8 @@ const STALE_WAIT_LIMIT: Duration = Duration::from_secs(1);
 
 /// The number of prefixes up to which a linear scan is faster than a search.
 const FEW: usize = 16;
+/// The number of prefixes whose former memory limit is remembered. Beyond it, every key may have had one.
+const FREED_LIMIT: usize = 256;
 
 /// The rules that apply to each key.
 #[derive(Debug)]
@@ -41,6 +43,8 @@ pub(crate) struct Rules {
     /// The length of the shortest prefix.
     start_bytes: usize,
     default: Rule,
+    /// The prefixes whose keys had a memory limit under earlier rules.
+    freed: BTreeSet<Vec<u8>>,
     /// Whether any namespace has a consistency level that involves other owners.
     asks: bool,
     /// Whether any namespace loads keys. `cascades` says whether any namespace cascades changes.
@@ -180,9 +184,9 @@ impl Rule {
 impl Rules {
     /// Builds the rules. The counters of `before` are carried over by namespace name.
     pub(super) fn new(namespaces: &[NamespaceSettings], before: Option<&Self>) -> Self {
-        let before = before.into_iter().flat_map(|before| before.rules.iter().chain([&before.default]));
-        let before: BTreeMap<&str, _> = before.map(|rule| (&*rule.name, &rule.counts)).collect();
-        let counts = |name: &str| before.get(name).copied().cloned().unwrap_or_default();
+        let earlier = before.into_iter().flat_map(Self::all);
+        let earlier: BTreeMap<&str, _> = earlier.map(|rule| (&*rule.name, &rule.counts)).collect();
+        let counts = |name: &str| earlier.get(name).copied().cloned().unwrap_or_default();
         let (others, named): (Vec<_>, Vec<_>) =
             namespaces.iter().partition(|settings| settings.prefix.is_empty());
         let mut rules: Vec<Rule> = { named.into_iter().enumerate() }
@@ -210,23 +214,49 @@ impl Rules {
         let slides = all().any(|rule| rule.keys.slides);
         #[cfg(feature = "redis")]
         let routes = all().any(|rule| rule.route > Some(Route::Local));
-        Self {
+        let built = Self {
             rules,
             starts,
             start_bytes,
             default,
+            freed: BTreeSet::new(),
             asks,
             loads,
             cascades,
             slides,
             #[cfg(feature = "redis")]
             routes,
-        }
+        };
+        Self { freed: before.map(|before| built.freed_since(before)).unwrap_or_default(), ..built }
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Rule> {
+        self.rules.iter().chain([&self.default])
+    }
+
+    fn freed_since(&self, before: &Self) -> BTreeSet<Vec<u8>> {
+        let prefixes = before.all().chain(self.all()).map(|rule| &rule.prefix);
+        let freed = prefixes.filter(|prefix| before.limit(prefix).is_some() && self.limit(prefix).is_none());
+        let freed = BTreeSet::from_iter(freed.chain(&before.freed).cloned());
+        if freed.len() > FREED_LIMIT { [Vec::new()].into() } else { freed }
+    }
+
+    /// Returns whether a key's namespace has a memory limit, or has had one since the node started.
+    pub(crate) fn has_had_limit(&self, key: &[u8]) -> bool {
+        self.limit(key).is_some() || self.freed.iter().any(|prefix| name_of(key).starts_with(prefix))
+    }
+
+    /// Returns a hash of the keys that [have had a limit](Self::has_had_limit), or `None` if there are none.
+    pub(crate) fn limits_fingerprint(&self) -> Option<u64> {
+        let rules = self.all().map(|rule| (&rule.prefix, 1 + u64::from(rule.max_bytes.is_some())));
+        let prefixes = rules.chain(self.freed.iter().map(|prefix| (prefix, 0)));
+        let hash = |hash: u64, (prefix, kind): (&Vec<u8>, u64)| xxh3_64_with_seed(prefix, hash ^ kind);
+        (self.have_limits() || !self.freed.is_empty()).then(|| prefixes.fold(0, hash))
     }
 
     /// Returns whether any namespace has a memory limit.
     pub(crate) fn have_limits(&self) -> bool {
-        self.rules.iter().chain([&self.default]).any(|rule| rule.max_bytes.is_some())
+        self.all().any(|rule| rule.max_bytes.is_some())
     }
 
     /// Returns the name hash and memory limit of a key's namespace, if it has a limit.

@@ -19,7 +19,7 @@ const SIGHTED_LIMIT: usize = 4096;
 
 #[derive(Debug)]
 pub(super) struct Coverage {
-    lineage: Option<Lineage>,
+    pub(super) lineage: Option<Lineage>,
     holds: SlotSet,
     /// The number of changes of `holds`, and this node's clock at the latest.
     pub(super) changes: u64,

@@ -14,7 +14,7 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    /// Returns the latest settled mark. `clock` must be read before `minted`. `oldest_transfer` returns the start of
+    /// Returns the latest settled mark. `clock`, `minted` and `now` must be read in this order. `oldest_transfer` returns the start of
     /// the oldest running transfer, and is called after the open writes were checked, because they begin transfers.
     pub(super) fn settle(
         &mut self,

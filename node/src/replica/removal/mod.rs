@@ -25,7 +25,7 @@ use super::Replica;
 use crate::cluster::placement::Lineage;
 use crate::cluster::slot_set::SlotSet;
 use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
-use crate::store::{Dead, Layer};
+use crate::store::{Dead, Evictable, Layer};
 use coverage::Coverage;
 use floor::{Absences, Floor};
 use marks::Marks;
@@ -62,6 +62,8 @@ struct State {
     complete: Hlc,
     /// Like `complete`, but for the members that are still awaited.
     removable: Hlc,
+    /// The time up to which records were removed without waiting for a member of wire version 3.
+    forced: Hlc,
     /// The awaited members that are furthest behind.
     slowest: Vec<ActorId>,
     /// When a peer last said that it has records to remove.
@@ -94,6 +96,22 @@ impl Replica {
     /// Returns a number that changes whenever this node gains or loses slots.
     pub(crate) fn slot_changes(&self) -> u64 {
         self.removals.state.lock().coverage.changes
+    }
+
+    /// Returns the cluster in which this node's merged writes were recorded.
+    pub(crate) fn merged_lineage(&self) -> Option<Lineage> {
+        self.removals.state.lock().coverage.lineage
+    }
+
+    pub(crate) fn evictable(&self) -> Evictable {
+        self.store.evictable(self.namespaces.now().limits_fingerprint())
+    }
+
+    /// Returns the merged writes that a peer in this cluster and with these settings may adopt.
+    pub(crate) fn merged_for(&self, lineage: Option<Lineage>, theirs: Evictable) -> Vec<Layer> {
+        let state = self.removals.state.lock();
+        let is_valid = state.coverage.lineage == lineage && theirs.includes(self.evictable());
+        if is_valid { self.store.merged().layers() } else { Vec::new() }
     }
 
     /// Adopts the writes that a peer had merged at its time `clock`, after a sync session in these slots. `changes`
@@ -140,13 +158,21 @@ impl Replica {
         }
     }
 
-    fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) {
+    /// Returns whether any node removes records without some members.
+    pub(super) fn is_any_left_behind(&self) -> bool {
+        !self.removals.apart.lock().is_empty()
+    }
+
+    /// Records the members that a node has left behind. Returns whether they have changed.
+    fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) -> bool {
         let mut apart = self.removals.apart.lock();
         let before =
             if left_behind.is_empty() { apart.remove(&node) } else { apart.insert(node, left_behind) };
-        if before.is_some_and(|before| apart.get(&node) != Some(&before)) {
+        let has_changed = apart.get(&node) != before.as_ref();
+        if has_changed && before.is_some() {
             self.progress_changed.notify_waiters();
         }
+        has_changed
     }
 
     /// Returns the time up to which the awaited members have each other's writes, so that none can still change an

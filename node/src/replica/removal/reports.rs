@@ -27,10 +27,10 @@ pub(super) struct Report {
 impl Replica {
     /// Advances this node's own mark and offers it to the peers' queues.
     pub(super) fn settle_mark(&self, state: &mut State) -> Mark {
-        let (now, clock) = (Instant::now(), self.clock.send_time());
+        // In this order, a transfer that has minted a stamp before the mark has also begun before it.
+        let (clock, minted, now) = (self.clock.send_time(), self.clock.minted(), Instant::now());
         let oldest_transfer = || self.watermarks.lock().oldest_transfer();
-        let mark =
-            state.marks.settle((now, clock, self.clock.minted()), self.store.open_writes(), oldest_transfer);
+        let mark = state.marks.settle((now, clock, minted), self.store.open_writes(), oldest_transfer);
         self.fanout.advance_marks(mark, || (self.clock.minted(), self.clock.latest()));
         mark
     }
@@ -65,7 +65,9 @@ impl Replica {
         mut request: DeliveryRequest,
     ) -> DeliveryReport {
         request.left_behind.truncate(MEMBERS_LIMIT);
-        self.note_apart(asker, request.left_behind);
+        if self.note_apart(asker, request.left_behind) {
+            self.drop_copies_kept_for_absent();
+        }
         let state = &mut *self.removals.state.lock();
         if request.is_waiting {
             state.peer_waited = Some(Instant::now());

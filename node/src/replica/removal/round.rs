@@ -26,6 +26,10 @@ const OVERFULL_LIMIT: Duration = Duration::from_secs(10);
 const PEER_WAIT: Duration = Duration::from_secs(2);
 /// A member is named in the status if it holds the floor this far back.
 const SLOW_MS: u64 = 5_000;
+/// Under pressure, a member is repaired if it lacks another writer's writes for this long.
+const PRESSED_LAG_MS: u64 = 1_000;
+/// Records that are older than this are forced out together.
+const FORCED_AGE_MS: u64 = 120_000;
 
 /// The other members at the start of a round.
 pub(crate) struct Members {
@@ -82,7 +86,10 @@ impl Replica {
         invalidations.forget_floors(state.removable, clock);
         state.overfull = (pressure == Pressure::Overfull).then(|| state.overfull.unwrap_or(now));
         // A member of version 3 cannot report in time, so it is not awaited under pressure.
-        let forces_all = is_pressed && members.has_version_3;
+        let forces_all = members.has_version_3 && store.has_excess_dead(tombstones_limit);
+        if forces_all {
+            state.forced = advance_forced(state.forced.max(agreed), clock);
+        }
         let forces = forces_all || state.overfull.is_some_and(|since| now - since >= OVERFULL_LIMIT);
         let is_review_due = state.reviewed.is_none_or(|at| now - at >= REVIEW_INTERVAL);
         if is_review_due {
@@ -92,14 +99,21 @@ impl Replica {
         store.review_kept(if forces || is_review_due { Hlc::MAX } else { state.complete });
         let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
         let is_waiting = store.tombstones() > 0 || invalidations.has_any() || has_returned || has_waited;
-        let until = if forces_all { clock } else { until(is_pressed) };
+        if is_waiting {
+            self.repair_around_broken_links(
+                &awaited,
+                if is_pressed { PRESSED_LAG_MS } else { SLOW_MS },
+                clock,
+            );
+        }
+        let until = if forces_all { state.forced } else { until(is_pressed) };
         Round {
             rule: Rule { complete: state.complete, until, lacks_members: leaves || forces_all, forces },
             known_at: ripe.known_at,
             is_waiting,
             needs_repairs: is_waiting || state.peer_waited.is_some_and(|at| now - at < PEER_WAIT),
             pressure: if lacks_room { pressure.max(Pressure::High) } else { pressure },
-            floor,
+            floor: floor.max(state.forced),
         }
     }
 
@@ -147,6 +161,18 @@ impl Replica {
             // Its queue will lack the keys whose tombstones are removed.
             self.fanout.give_up_on(member.get());
             self.store.peers().confirmations.request_repair(member, clock);
+        }
+    }
+
+    /// Requests a repair with the members that keep up with this node but not with another writer, because the link
+    /// between those two may be broken for good.
+    fn repair_around_broken_links(&self, awaited: &[ActorId], lag_ms: u64, clock: Hlc) {
+        let confirmations = &mut self.store.peers().confirmations;
+        for member in awaited.iter().copied() {
+            let (all, own) = (confirmations.delivered_until(member), confirmations.own_until(member));
+            if !confirmations.needs_repair(member) && all.millis().saturating_add(lag_ms) < own.millis() {
+                confirmations.request_repair(member, clock);
+            }
         }
     }
 
@@ -247,6 +273,12 @@ impl Replica {
         }
         (state.complete.max(watermarks.agreed()), watermarks.names_of(&delaying))
     }
+}
+
+/// Returns the time a quarter of the way from `forced` to `clock`, so that the oldest records are forced out first.
+fn advance_forced(forced: Hlc, clock: Hlc) -> Hlc {
+    let age_ms = clock.millis().saturating_sub(forced.millis()).min(FORCED_AGE_MS);
+    Hlc::from_parts(clock.millis().saturating_sub(age_ms * 3 / 4), 0)
 }
 
 #[cfg(test)]

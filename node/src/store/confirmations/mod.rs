@@ -238,7 +238,7 @@ impl Confirmations {
     pub(crate) fn delivered_until(&self, owner: ActorId) -> Hlc {
         let Some(known) = self.owners.get(&owner) else { return self.floor };
         let repaired = if self.needs_repair(owner) { known.repaired } else { Hlc::MAX };
-        self.merged_until(owner).min(repaired).max(self.floor)
+        self.merged_until(owner).max(known.repaired.min(known.before_relayed)).min(repaired).max(self.floor)
     }
 
     /// Returns the time through which an owner has acknowledged all that this node has queued for it.

@@ -9,7 +9,7 @@ use rumour_crdt::{Body, Entry, Hlc};
 
 use super::actors::Actors;
 use super::horizon::Cause;
-use super::record::Record;
+use super::record::{Held, Record};
 use super::shard::Shard;
 use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
@@ -143,6 +143,11 @@ impl Store {
             shard.change_tombstone_queue(|queue| queue.keep(queued));
             return None;
         }
+        let is_in_transit = |held: Held<'_>| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, key, held);
+        if !is_complete && rule.forces && record.look(shard.actors(), is_in_transit) {
+            shard.change_tombstone_queue(|queue| queue.put_back(queued));
+            return None;
+        }
         before();
         let why = if is_complete || is_guarded && !rule.lacks_members {
             Removal::Collected
@@ -195,6 +200,13 @@ impl Store {
         } else {
             Pressure::Low
         }
+    }
+
+    /// Returns whether dead records exceed `limit` or their room, or keep the store above its memory limit.
+    pub(crate) fn has_excess_dead(&self, limit: usize) -> bool {
+        let (dead, room) = (self.tombstones(), self.memory.bytes_limit() / TOMBSTONES_SHARE);
+        !self.evicts_any()
+            && (dead > limit || self.memory.dead_cost() > room || dead > 0 && self.memory.exceeded())
     }
 
     /// Returns whether the store is above its limit only until dead records are removed. Writes may then be delayed,
