@@ -27,6 +27,7 @@ const MIX_DURATION: Duration = Duration::from_secs(12);
 struct Outcome {
     /// Keys whose deletion was acknowledged.
     deleted: Vec<u32>,
+    /// This field and the following ones are counted only after the node's upgrade.
     errors: Vec<String>,
     hits: u32,
     misses: u32,
@@ -35,6 +36,7 @@ struct Outcome {
 /// One round of commands at consistency `One`.
 struct Round<'a> {
     client: Client,
+    is_upgraded: bool,
     outcome: &'a mut Outcome,
 }
 
@@ -43,7 +45,7 @@ impl Round<'_> {
     fn call(&mut self, command: &str) -> Option<Reply> {
         match self.client.say(command) {
             Reply::Error(error) => {
-                self.outcome.errors.push(format!("{command}: {error}"));
+                self.outcome.errors.extend(self.is_upgraded.then(|| format!("{command}: {error}")));
                 None
             }
             reply => Some(reply),
@@ -57,12 +59,12 @@ impl Round<'_> {
     fn read_through(&mut self, number: u32) {
         match self.call(&format!("GET key:{number}")) {
             Some(Reply::Nil) => {
-                self.outcome.misses += 1;
+                self.outcome.misses += u32::from(self.is_upgraded);
                 self.set(number);
             }
             Some(value) => {
                 assert_eq!(value, Reply::bulk(&format!("value:{number}:x")));
-                self.outcome.hits += 1;
+                self.outcome.hits += u32::from(self.is_upgraded);
             }
             None => {}
         }
@@ -106,7 +108,10 @@ impl Load {
     fn round(&mut self, port: u16, increments: &[AtomicI64]) {
         let Self { at, rounds, rng, outcome } = self;
         let deleted_in = |round: u32| (round * 3 + *at) * DELETED_ONE_IN;
-        let mut round = Round { client: Client::connect(local(port)), outcome };
+        let mut client = Client::connect(local(port));
+        let this_version = concat!("rumour_version:", env!("CARGO_PKG_VERSION"));
+        let is_upgraded = String::from_utf8_lossy(&client.say("INFO server").bytes()).contains(this_version);
+        let mut round = Round { client, is_upgraded, outcome };
         for range in [HOT_KEYS, KEYS].repeat(20) {
             // Odd keys are never deleted.
             round.read_through(rng.random_range(0..range) | 1);

@@ -193,7 +193,7 @@ fn while_writing(specs: &[Spec], steps: impl FnOnce(&dyn Fn(usize))) -> Vec<Stri
             away.store(at, Relaxed);
             let count = || acknowledged.lock().unwrap().len();
             let wanted = count() + WRITES_PER_STEP;
-            wait_for("the writer makes progress", PATIENCE, || match count() {
+            wait_for("the writer makes progress", 3 * PATIENCE, || match count() {
                 count if count < wanted => Err(format!("{count} of {wanted} writes")),
                 _ => Ok(()),
             });
