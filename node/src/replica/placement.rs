@@ -91,11 +91,29 @@ impl Replica {
             self.departing.lock().unsent.extend(written);
         }
         if moved_on && !given_up.is_empty() {
+            let missed = self.missed_by_owners(&given_up);
             let mut departing = self.departing.lock();
+            departing.unsent.extend(missed);
             departing.shown =
                 Some(departing.shown.as_ref().map_or(given_up.clone(), |shown| shown | &given_up));
         }
         *slot_state = new;
+    }
+
+    /// Returns the keys in slots that this node gives up whose writes may have been left to sync.
+    ///
+    /// This node's next repair with an owner no longer covers these slots, but confirms all its writes. If
+    /// keys are evicted, the other owners would then take the missing keys for evicted ones, and never send them.
+    fn missed_by_owners(&self, given_up: &SlotSet) -> Vec<Bytes> {
+        let mut missed = Vec::new();
+        for slot in given_up.iter().filter(|_| self.store.has_evicted_keys()) {
+            let Some(after) = self.fanout.missed_after(slot) else { continue };
+            let is_later = |key: &Bytes| {
+                self.store.newest_at(self.store.position(key)).iter().any(|stamp| stamp.time > after)
+            };
+            missed.extend(self.store.record_keys(slot).into_iter().filter(is_later));
+        }
+        missed
     }
 
     /// Returns whether an apparent merge conflict is a plain overwrite. A node that sets a key that it does
@@ -348,10 +366,31 @@ mod tests {
         set.expect("it serves");
     }
 
-    fn learn_configuration(here: &Replica, from: &Replica) {
+    fn receive_configuration(here: &Replica, from: &Replica) {
         let standing = from.cluster.lock().standing(&here.node, here.incarnation);
         here.cluster.lock().met(Standing { configuration: Some(configuration()), ..standing }, 1_000_000);
+    }
+
+    fn learn_configuration(here: &Replica, from: &Replica) {
+        receive_configuration(here, from);
         here.apply_configuration(false);
+    }
+
+    #[test]
+    fn write_that_an_owner_missed_is_sent_after_moving_on_if_the_cluster_evicts() {
+        for has_evicted in [true, false] {
+            let (here, owner, key) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), key_of_others());
+            if has_evicted {
+                here.store.note_evictions();
+            }
+            set(&here, &key);
+            receive_configuration(&here, &owner);
+            here.apply_configuration(true);
+            here.clear_foreign();
+            carry(&here, &owner);
+            // Without eviction, sync between the owners delivers it.
+            assert_eq!(owner.store.version(key.as_bytes()).is_some(), has_evicted);
+        }
     }
 
     #[test]

@@ -17,6 +17,14 @@ impl Fanout {
         self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().is_all_queued())
     }
 
+    /// Returns the timestamp after which an owner of `slot` may lack writes that are not in its queue, or `None`
+    /// if no owner lacks such a write.
+    pub(crate) fn missed_after(&self, slot: u16) -> Option<Hlc> {
+        let queues = self.queues.read();
+        let owners = queues.routing.as_ref()?.of(slot).filter(|(_, is_owners)| *is_owners);
+        owners.filter_map(|(queue, _)| queue.outbox.lock().missed_after()).min()
+    }
+
     /// Returns whether `incarnation` is a connected owner of `key` that has acknowledged every write that is
     /// not in its queue.
     pub(crate) fn is_up_to_date(&self, key: &[u8], incarnation: u64) -> bool {

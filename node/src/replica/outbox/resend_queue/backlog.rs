@@ -36,6 +36,12 @@ impl Outbox {
         self.acquainted && !self.overflowed() && self.refused.is_empty()
     }
 
+    /// Returns the timestamp after which the peer may lack writes that are not queued, or `None` if it lacks
+    /// no such write.
+    pub(crate) fn missed_after(&self) -> Option<Hlc> {
+        (!self.is_all_queued()).then(|| self.confirmed.until().map_or(Hlc::ZERO, |(_, mark)| mark.at))
+    }
+
     /// Returns whether the peer may lack the latest change of `key`: it is queued, in flight, refused, or may
     /// have been left to sync.
     pub(crate) fn is_queued(&self, key: &[u8]) -> bool {
