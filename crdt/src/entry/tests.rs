@@ -1,7 +1,7 @@
 use crdts::CvRDT;
 
 use super::*;
-use crate::{ActorId, Amount, Data, Dot, Hlc, Kind, Lattice, Origin};
+use crate::{ActorId, Amount, Data, Dot, Hlc, Kind, Lattice, List, Origin, Position};
 
 fn stamp(ms: u64, actor: u64, seq: u64) -> Stamp {
     Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(actor), seq }
@@ -470,4 +470,101 @@ fn parent_change_invalidates_value_regardless_of_its_stamp() {
         assert_eq!(tags.hide(made, |tag| if tag == 3 { changed } else { Stamp::ZERO }), hides);
         assert_eq!(tags.hide(made, |tag| if tag == 4 { changed } else { Stamp::ZERO }), made < changed);
     }
+}
+
+/// Returns a number that began with `SET`, was incremented, was given an expiry, and has expired.
+fn expired_number() -> Entry {
+    let mut number = counted(Some(value("5", stamp(10, 1, 1), None)), 1, stamp(30, 1, 2));
+    assert!(number.set_expiry(Some(50), stamp(40, 1, 3)) && number.expire(50));
+    number
+}
+
+#[test]
+fn expiry_of_an_expired_value_ends_with_it_in_every_form() {
+    let expired = expired_number();
+    let wire = bincode::serde::encode_to_vec(&expired, bincode::config::standard()).unwrap();
+    let (received, _): (Entry, _) =
+        bincode::serde::decode_from_slice(&wire, bincode::config::standard()).unwrap();
+    let mut bytes = Vec::new();
+    assert!(expired.pack(&mut bytes, &mut |actor| u16::try_from(actor.get()).ok()));
+    let unpacked = PackedEntry::new(&bytes).unpack(&|number| ActorId::new(number.into()));
+    let mut delta = Contents::delta(Kind::String);
+    delta.join(expired.contents().unwrap());
+    delta.set_on_value(false);
+    // One replica let the value expire without its increment, and another has only the increment.
+    let mut bare = value("5", stamp(10, 1, 1), None);
+    let incremented = counted(Some(bare.clone()), 1, stamp(30, 1, 2));
+    assert!(bare.set_expiry(Some(50), stamp(40, 1, 3)) && bare.expire(50));
+    for form in [expired.with_contents(delta), merged(&bare, &incremented), received, unpacked, expired] {
+        let both = merged(&value("100", stamp(20, 2, 1), None), &form);
+        assert_eq!(both.live_value(60), Some("101".into()), "{form:?}");
+    }
+}
+
+#[test]
+fn delete_ends_only_the_earlier_elements_of_a_list() {
+    let mut list = Entry::grounded(None, Kind::Values, Stamp::ZERO);
+    for at in [stamp(10, 1, 1), stamp(30, 1, 2)] {
+        if let Some(Data::Values(fields)) = list.contents_mut().map(|contents| contents.data_mut(at)) {
+            let origin = Origin { stamp: at, unbroken_since: 0 };
+            fields.put(Position::tail(at).as_ref(), "v".into(), None, origin, &mut crate::Fields::delta());
+        }
+    }
+    let both = merged(&list, &Entry::tombstone(stamp(20, 2, 1), None));
+    let kept = both.values().and_then(List::of).unwrap();
+    assert_eq!(Vec::from_iter(kept.iter().map(|element| element.stamp)), [stamp(30, 1, 2)]);
+}
+
+#[test]
+fn delete_ends_only_the_earlier_of_two_competing_expiries() {
+    let set = with_member(None, b"m", stamp(10, 1, 1));
+    let [early, late] = [(100, stamp(20, 2, 1)), (900, stamp(40, 3, 1))].map(|(at_ms, at)| {
+        let mut set = set.clone();
+        assert!(set.set_expiry_by(ExpiryPolicy::Shortest, Some(at_ms), at));
+        set
+    });
+    let both = merged(&early, &late);
+    assert_eq!(ends(&both), Some(100));
+    assert_eq!(ends(&merged(&both, &Entry::tombstone(stamp(30, 4, 1), None))), Some(900));
+}
+
+#[test]
+fn contributions_stamped_after_an_expiry_end_with_it() {
+    let mut set = with_member(None, b"early", stamp(10, 1, 1));
+    assert!(set.set_expiry(Some(50), stamp(20, 1, 2)));
+    let mut set = with_member(Some(set), b"late", stamp(60, 1, 3));
+    assert!(set.expire(70));
+    let next = with_member(Some(set.clone()), b"new", stamp(70, 2, 1));
+    assert_eq!(merged(&next, &set).members().map(crate::Fields::len), Some(1));
+}
+
+#[test]
+fn invalidation_removes_the_increments_of_its_value() {
+    let number = counted(Some(value("5", stamp(10, 1, 1), None)), 1, stamp(30, 1, 2));
+    assert!(!merged(&number, &number.invalidated()).is_visible());
+}
+
+#[test]
+fn empty_collection_does_not_expire() {
+    let mut set = with_member(None, b"m", stamp(10, 1, 1));
+    assert!(set.set_expiry(Some(50), stamp(20, 1, 2)));
+    if let Some(Data::Set(fields)) = set.contents_mut().map(|contents| contents.data_mut(stamp(30, 1, 3))) {
+        assert!(fields.remove(b"m", &mut crate::Fields::delta()));
+    }
+    assert!(!set.expire(60) && set.is_dead(60));
+}
+
+#[test]
+fn reset_share_is_closed_only_by_a_receiver_that_holds_the_key() {
+    let mut map = Entry::grounded(None, Kind::Map, Stamp::ZERO);
+    let origin = Origin { stamp: stamp(10, 1, 1), unbroken_since: 0 };
+    if let Some(Data::Map(fields)) = map.contents_mut().map(|contents| contents.data_mut(origin.stamp)) {
+        fields.add(b"f", Amount::Integer(1), origin, &mut crate::Fields::delta());
+        fields.remove(b"f", &mut crate::Fields::delta());
+    }
+    assert_eq!(map.without_removed(None, 60, |_| true), None);
+    let held = Entry::grounded(None, Kind::Map, Stamp::ZERO);
+    let closed = map.without_removed(Some(&held), 60, |_| true).unwrap();
+    assert_eq!(closed.without_removed(Some(&held), 60, |_| true), None);
+    assert_eq!(Vec::from_iter(closed.dots()), [origin.stamp.dot()]);
 }
