@@ -119,12 +119,17 @@ impl Replica {
 
     /// Updates the absent members. Returns all other members that may hold data, and how long to await absent ones.
     fn track_absences(&self, state: &mut State, members: &Members) -> (Vec<ActorId>, Option<Duration>) {
+        let is_connected = |owner: &ActorId| members.connected.iter().any(|(member, _)| member == owner);
         let (alive, accept_loss_after) = {
             let cluster = self.cluster.lock();
             let alive = cluster.other_members().into_iter().filter(|(_, is_dead)| !is_dead);
-            (Vec::from_iter(alive.map(|(member, _)| ActorId::new(member))), cluster.accept_loss_after())
+            let alive = Vec::from_iter(alive.map(|(member, _)| ActorId::new(member)));
+            // A majority that this node cannot reach may move its slots. No sync session would then compare them,
+            // so only the records can carry this node's deletes to the new owners.
+            let unreached = alive.iter().filter(|member| !is_connected(member)).count();
+            let may_lose_slots = cluster.is_partial() && 2 * unreached > cluster.other_members().len() + 1;
+            (alive, cluster.accept_loss_after().filter(|_| !may_lose_slots))
         };
-        let is_connected = |owner: &ActorId| members.connected.iter().any(|(member, _)| member == owner);
         let (owners, absent) = {
             let watermarks = self.watermarks.lock();
             let owners = watermarks.owners_with(alive);
