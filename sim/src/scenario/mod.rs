@@ -41,6 +41,7 @@ mod partition;
 mod placement;
 mod quorum;
 mod rate_limits;
+mod removal;
 mod restless;
 mod rewind;
 mod routing;
@@ -183,6 +184,9 @@ pub fn all() -> &'static [Scenario] {
         crash::SCENARIO,
         large::SCENARIO,
         deletes::SCENARIO,
+        removal::LEFT_BEHIND,
+        removal::NEVER_BACK,
+        removal::FULL_OF_TOMBSTONES,
         loading::SCENARIO,
         invalidation::SCENARIO,
         dependants::SCENARIO,

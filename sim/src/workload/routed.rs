@@ -20,7 +20,7 @@ impl RoutedClient {
         Self::connect_at(cluster, node, route, Consistency::One).await
     }
 
-    pub(super) async fn connect_at(
+    pub(crate) async fn connect_at(
         cluster: &Cluster,
         node: usize,
         route: &str,

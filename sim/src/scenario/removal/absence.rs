@@ -1,0 +1,204 @@
+//! A minority is partitioned until both sides have removed tombstones without the other. Both sides write and
+//! remove keys meanwhile, and the slots of the absent members move, move again, or are lost.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
+use serde::Serialize;
+use tokio::time::{Instant, sleep};
+
+use super::keys::{Keys, SESSION_TTL};
+use super::{FORCED, call, check_removal, end};
+use crate::check::SEQUENTIAL_MARK;
+use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::scenario::common::{
+    all_resumed, all_settled, draw_cluster_tuned, eventually, pass, skew_clocks, start,
+};
+use crate::scenario::{Evidence, Figures, Scenario, Script};
+
+pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
+    name: "left-behind",
+    summary: "both sides of a long partition write, delete and remove tombstones while slots move: nothing \
+              returns and nothing is lost",
+    nodes_default: 6,
+    nodes_min: 6,
+    evidence: &[
+        FORCED,
+        Evidence { what: "slots that moved twice", met: |report| report.figures.configurations > 3 },
+        Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
+    ],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const KEPT: &str = "removed data stays removed, and other writes stay";
+/// The time between two rounds of commands. It exceeds the clock skew and the time to replicate.
+const PAUSE: Duration = Duration::from_secs(2);
+/// Maximum time until the nodes agree once they are members again.
+const CONVERGENCE_BOUND: Duration = Duration::from_secs(60);
+/// Maximum time until the nodes have found that a member is unreachable, and have synced without it.
+const DETECTION: Duration = Duration::from_secs(30);
+/// A limit that the fillers exceed.
+const SMALL_BYTES: u64 = 400_000;
+
+#[derive(Debug, Serialize)]
+struct Plan {
+    /// `None` if every node holds every key.
+    owners: Option<NonZeroU16>,
+    /// With two of three owners absent, slots are lost.
+    absent: usize,
+    /// Whether tombstones go because there are too many, and not because time has passed.
+    is_crowded: bool,
+    /// Whether a node joins the majority and another leaves it.
+    moves_again: bool,
+    /// Whether the nodes have different memory limits and policies.
+    evicts: bool,
+    /// The latency between the sides when they meet again, so that sync takes a while.
+    return_latency_ms: u64,
+}
+
+impl Plan {
+    fn draw(rng: &mut SmallRng) -> Self {
+        let evicts = rng.random_ratio(1, 5);
+        Self {
+            owners: NonZeroU16::new(*[0, 2, 3, 3, 3].choose(rng).unwrap_or(&0)).filter(|_| !evicts),
+            absent: rng.random_range(1..=2),
+            is_crowded: rng.random(),
+            moves_again: rng.random() && !evicts,
+            evicts,
+            return_latency_ms: *[2, 40, 150].choose(rng).unwrap_or(&2),
+        }
+    }
+}
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("events");
+    let plan = Plan::draw(&mut rng);
+    world.parameter("plan", &plan);
+    let cluster = draw_cluster(world, nodes, &plan, &mut rng);
+    let spare = nodes - 1;
+    let mut majority = Vec::from_iter(0..spare);
+    for node in &majority {
+        start(&cluster, *node).await;
+    }
+    all_settled(&cluster, &majority).await;
+    // A minority that must drop its tombstones while its slots move cannot pass its deletes on.
+    let mut keys = Keys::draw(&cluster, !plan.is_crowded || plan.owners.is_none());
+    for _ in 0..2 {
+        keys.fill(&majority, 0.6).await;
+        pass(&cluster, Duration::from_millis(rng.random_range(1_000..8_000))).await;
+    }
+    majority.shuffle(&mut rng);
+    let minority = majority.split_off(spare - plan.absent);
+    // The first removals meet these writes before any sync session has covered them.
+    keys.fill(&minority, 0.3).await;
+    cluster.cut(Cut::BothWays, &[&majority[..], &[spare]].concat(), &minority);
+    let parted = Instant::now();
+    sleep(Duration::from_millis(600)).await;
+    keys.renew([&majority, &minority]).await;
+    both_write(&cluster, &mut keys, [&majority, &minority]).await;
+    if plan.evicts {
+        overfill(&cluster, [majority[0], minority[0]]).await;
+    }
+    pass(&cluster, SESSION_TTL.saturating_sub(parted.elapsed())).await;
+    both_write(&cluster, &mut keys, [&majority, &minority]).await;
+    if plan.moves_again {
+        replace_one(&cluster, &mut keys, &mut majority, spare).await;
+        both_write(&cluster, &mut keys, [&majority, &minority]).await;
+    }
+    if !plan.is_crowded || rng.random() {
+        pass(&cluster, (ACCEPT_LOSS_AFTER + DETECTION).saturating_sub(parted.elapsed())).await;
+        all_resumed(&cluster, &majority).await;
+        check_removal(&cluster, &majority, DETECTION).await;
+    }
+    both_write(&cluster, &mut keys, [&majority, &minority]).await;
+    pass(&cluster, Duration::from_millis(rng.random_range(0..15_000))).await;
+    // A node that wrote a key of other owners still has its copy, which waits for the absent one.
+    keys.check_quorum_reads(&majority).await;
+    reunite(&cluster, &mut keys, [&majority, &minority], plan.return_latency_ms).await;
+    end(&cluster, keys.acked_writes()).await
+}
+
+fn draw_cluster(world: World, nodes: usize, plan: &Plan, rng: &mut SmallRng) -> Cluster {
+    let world = match plan.owners {
+        Some(owners) => world.with_replicas(owners),
+        None => world,
+    };
+    let mut tuning =
+        Tuning { rebalance_after: Duration::from_secs(rng.random_range(2..=15)), ..Tuning::default() };
+    if plan.is_crowded {
+        tuning.tombstones_limit = rng.random_range(1..=5);
+    }
+    let cluster = draw_cluster_tuned(&world, nodes, &tuning);
+    skew_clocks(&cluster, rng);
+    // Node 0 has no limit, so that every key keeps a copy.
+    for node in (1..nodes).filter(|_| plan.evicts) {
+        let limit = match rng.random_range(0..4) {
+            0 => MemoryLimit { bytes: Some(100 * SMALL_BYTES), policy: EvictionPolicy::NoEviction },
+            1 => MemoryLimit { bytes: Some(SMALL_BYTES), policy: EvictionPolicy::VolatileTtl },
+            _ => MemoryLimit { bytes: Some(SMALL_BYTES), policy: EvictionPolicy::AllKeysLru },
+        };
+        cluster.limit_memory(node, limit);
+    }
+    cluster
+}
+
+async fn both_write(cluster: &Cluster, keys: &mut Keys, sides: [&[usize]; 2]) {
+    for (side, share) in [(0, 0.3), (1, 0.15)] {
+        keys.round(sides[side], side, share).await;
+        pass(cluster, PAUSE).await;
+    }
+}
+
+/// Writes more than the small limits allow, in keys that every policy but `noeviction` may evict.
+async fn overfill(cluster: &Cluster, writers: [usize; 2]) {
+    let value = ".".repeat(SMALL_BYTES as usize / 50);
+    for (number, node) in writers.into_iter().cycle().take(150).enumerate() {
+        let command = format!("SET {SEQUENTIAL_MARK}filler-{number} {value} EX 172800");
+        // A refused filler is harmless, because another one follows.
+        let _ = call(cluster, node, Consistency::One, &command).await;
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Lets `spare` join the majority, and another member leave it.
+async fn replace_one(cluster: &Cluster, keys: &mut Keys, majority: &mut Vec<usize>, spare: usize) {
+    start(cluster, spare).await;
+    majority.push(spare);
+    all_settled(cluster, majority).await;
+    if cluster.leave(majority.remove(0)).await.is_err() {
+        keys.doubt_all();
+    }
+    all_settled(cluster, majority).await;
+}
+
+/// Ends the partition, and checks the keys while the minority returns and afterwards.
+async fn reunite(cluster: &Cluster, keys: &mut Keys, [majority, minority]: [&[usize]; 2], latency_ms: u64) {
+    for (one, other) in majority.iter().flat_map(|one| minority.iter().map(move |other| (*one, *other))) {
+        for (from, to) in [(one, other), (other, one)] {
+            cluster.slow_down(from, to, Some(LinkFaults { latency_ms, ..LinkFaults::NONE }));
+        }
+    }
+    cluster.join_sides();
+    let (all, joined) = (cluster.running(), Instant::now());
+    while joined.elapsed() < DETECTION {
+        keys.check_quorum_reads(&all).await;
+        sleep(joined.elapsed() / 8 + Duration::from_millis(50)).await;
+    }
+    cluster.heal();
+    // The minority has missed the goodbye of a node that has left, and would list it for a long time.
+    for node in (0..cluster.len()).filter(|node| cluster.has_started(*node) && !all.contains(node)) {
+        start(cluster, node).await;
+    }
+    let all = cluster.running();
+    all_settled(cluster, &all).await;
+    cluster.converge(CONVERGENCE_BOUND).await;
+    eventually(cluster, KEPT, DETECTION, || keys.wrong(&all)).await;
+    cluster.forget_the_dead(CONVERGENCE_BOUND).await;
+    eventually(cluster, KEPT, Duration::ZERO, || keys.wrong(&all)).await;
+}

@@ -1,0 +1,65 @@
+//! Tombstones are removed while members are absent, memory is short or loads are slow. These scenarios judge
+//! only by what clients were told.
+
+mod absence;
+mod churn;
+mod keys;
+mod replacement;
+
+use std::time::Duration;
+
+use rumour::Consistency;
+
+use super::common::eventually;
+use super::{Evidence, Figures};
+use crate::cluster::{Cluster, REMOVAL_BOUND, node_name};
+use crate::workload::routed::RoutedClient;
+use crate::workload::{Failed, Reply};
+
+pub(super) use absence::SCENARIO as LEFT_BEHIND;
+pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
+pub(super) use replacement::SCENARIO as NEVER_BACK;
+
+const FORCED: Evidence = Evidence {
+    what: "a tombstone removed without a member",
+    met: |report| report.figures.removed.forced > 0,
+};
+const COLLECTED: Evidence =
+    Evidence { what: "a collected tombstone", met: |report| report.figures.removed.collected > 0 };
+
+/// Sends one command, whose words are separated by spaces.
+async fn call(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> Result<Reply, Failed> {
+    let mut client = RoutedClient::connect_at(cluster, node, "LOCAL", level).await?;
+    client.call(&Vec::from_iter(command.split(' '))).await
+}
+
+/// Checks that `nodes` remove their tombstones once `delay` has passed, apart from those that they report as kept
+/// for an absent writer.
+async fn check_removal(cluster: &Cluster, nodes: &[usize], delay: Duration) {
+    let left = |node: &usize| {
+        let status = cluster.engine(*node)?.status();
+        let (left, waiting) =
+            (status.tombstones.saturating_sub(status.collection.kept), status.collection.waiting_for);
+        (left > 0).then(|| format!("{} has {left} tombstones, and waits for {waiting:?}", node_name(*node)))
+    };
+    eventually(cluster, "removal needs no operator", delay + REMOVAL_BOUND, async || {
+        nodes.iter().find_map(left)
+    })
+    .await;
+}
+
+/// Stops all nodes and returns the measurements.
+async fn end(cluster: &Cluster, acked_writes: u64) -> Figures {
+    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    let collected_again = cluster.collected_again();
+    cluster.end().await;
+    let configurations = cluster.latest_epoch().map_or(0, |latest| latest.number);
+    Figures {
+        acked_writes,
+        evicted,
+        collected_again,
+        configurations,
+        removed: cluster.removals(),
+        ..Figures::default()
+    }
+}
