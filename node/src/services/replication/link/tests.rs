@@ -83,6 +83,12 @@ fn stale_delta_is_dropped_when_peer_retains_its_base() {
     assert_eq!(here.delete(KEY), Ok(true));
     carry(&a, &b);
     carry(&a, &absent);
+    {
+        let queue = a.fanout.queue(&absent.node);
+        let mut outbox = queue.outbox.lock();
+        let link = outbox.connected(absent.incarnation);
+        outbox.disconnected(link);
+    }
     add(&here, 2..3);
     carry(&a, &b);
     assert_eq!(there.delete(KEY), Ok(true));
