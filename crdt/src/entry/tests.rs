@@ -568,3 +568,33 @@ fn reset_share_is_closed_only_by_a_receiver_that_holds_the_key() {
     assert_eq!(closed.without_removed(Some(&held), 60, |_| true), None);
     assert_eq!(Vec::from_iter(closed.dots()), [origin.stamp.dot()]);
 }
+
+#[test]
+fn live_key_does_not_yield_to_a_replica_whose_clock_is_ahead() {
+    let mut set = with_member(None, b"old", stamp(10, 1, 1));
+    assert!(set.set_expiry(Some(50), stamp(20, 3, 1)));
+    assert!(set.dots().any(|dot| dot == stamp(20, 3, 1).dot()));
+    let _ = set.receive(&with_member(None, b"new", stamp(60, 2, 1)), 40);
+    assert_eq!((set.members().map(crate::Fields::len), ends(&set)), (Some(2), Some(50)));
+}
+
+#[test]
+fn expired_field_does_not_hide_its_next_life() {
+    let written = |at: Stamp, write: &dyn Fn(&mut crate::Fields<Bytes>, Origin)| {
+        let mut map = Entry::grounded(None, Kind::Map, Stamp::ZERO);
+        if let Some(Data::Map(fields)) = map.contents_mut().map(|contents| contents.data_mut(at)) {
+            write(fields, Origin { stamp: at, unbroken_since: 0 });
+        }
+        map
+    };
+    let mut old = written(stamp(10, 1, 1), &|fields, origin| {
+        fields.put(b"f", "5".into(), Some(30), origin, &mut crate::Fields::delta());
+    });
+    assert!(old.set_expiry(Some(900), stamp(20, 1, 2)));
+    let new = written(stamp(60, 2, 1), &|fields, origin| {
+        fields.add(b"f", Amount::Integer(1), origin, &mut crate::Fields::delta());
+    });
+    let _ = old.receive(&new, 70);
+    let shown = old.map().and_then(|fields| fields.get(b"f", 70)).map(crate::Field::text);
+    assert_eq!((shown, ends(&old)), (Some("1".into()), None));
+}
