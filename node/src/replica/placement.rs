@@ -64,6 +64,10 @@ impl Replica {
         self.watermarks.lock().set_pairwise(routes.is_some());
         if self.fanout.route(&self.node, routes) {
             self.note_undelivered();
+            // These keys were not queued for their new owners, whose queues would look as if they had delivered them.
+            let (mut waiting, _) = self.store.foreign_copies(0, usize::MAX);
+            waiting.retain(|key| self.fanout.holds(key));
+            self.departing.lock().unsent.extend(waiting);
         }
         let lineage = self.cluster.lock().configuration().map(Configuration::lineage);
         if new == *slot_state {

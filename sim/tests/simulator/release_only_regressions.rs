@@ -244,3 +244,18 @@ fn write_from_reconnecting_node_may_be_missed() {
 fn node_that_left_during_partition_counts_as_lost() {
     assert_excerpt_passes(717_205, 4, &[3, 5, 7, 26], 9_164);
 }
+
+/// A returning node dropped a write that was queued only for an owner that it had not reconnected to yet. It had
+/// never queued the write for the key's new owner, and took that owner's empty queue for a delivery.
+#[test]
+#[ignore = "slow"]
+fn write_of_a_returning_node_reaches_the_new_owners() {
+    assert_seed_passes("left-behind", 19);
+}
+
+/// An isolated owner removed its tombstones while the majority moved its slots.
+#[test]
+#[ignore = "slow"]
+fn deletes_of_a_minority_reach_the_new_owners() {
+    assert_seed_passes("left-behind", 3);
+}
