@@ -98,9 +98,9 @@ impl Entry {
             .iter_mut()
             .for_each(|kept| kept.set_unbroken_since(unbroken_since[0].max(unbroken_since[1])));
         if stays_delta {
-            high.unsettle()
+            high.unsettle();
         } else {
-            high.settle()
+            high.settle();
         }
         merged.changed = high != *self;
         *self = high;

@@ -108,7 +108,7 @@ impl Command {
             }
             Self::Delete => *entry = Some(Entry::tombstone(stamp, entry.as_ref())),
             Self::Expire(ttl, policy) => {
-                assert!(entry.as_mut()?.set_expiry_by(policy, turn.at_ms(ttl), stamp))
+                assert!(entry.as_mut()?.set_expiry_by(policy, turn.at_ms(ttl), stamp));
             }
             _ => {
                 let (data, origin) =
@@ -151,7 +151,7 @@ impl Command {
             Self::Put(_, ttl) => fields.put(&name, value, turn.at_ms(ttl), origin, delta),
             Self::IncrementField(_) => fields.add(&name, Amount::Integer(turn.amount()), origin, delta),
             Self::ExpireField(_, ttl) => {
-                assert!(fields.set_expiry(&name, turn.at_ms(ttl), origin.stamp, delta))
+                assert!(fields.set_expiry(&name, turn.at_ms(ttl), origin.stamp, delta));
             }
             _ => assert!(fields.remove(&name, delta)),
         }
@@ -174,11 +174,11 @@ impl Server {
         match command {
             Command::Delete => {}
             Command::Set(ttl) => {
-                (key.at_ms, key.elements) = (turn.at_ms(ttl), [(name, (turn.amount(), None))].into())
+                (key.at_ms, key.elements) = (turn.at_ms(ttl), [(name, (turn.amount(), None))].into());
             }
             Command::Expire(ttl, _) => key.at_ms = turn.at_ms(ttl),
             Command::Increment | Command::IncrementField(_) => {
-                key.elements.entry(name).or_default().0 += turn.amount()
+                key.elements.entry(name).or_default().0 += turn.amount();
             }
             Command::Put(_, ttl) => _ = key.elements.insert(name, (turn.amount(), turn.at_ms(ttl))),
             Command::Pop(_) => _ = key.elements.remove(&name),

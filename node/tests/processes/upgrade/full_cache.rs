@@ -162,7 +162,7 @@ fn release_only_full_cluster_is_upgraded_under_load() {
     });
     let round = |load: &mut Load, port| load.round(port, &increments);
     replace_under_load((&specs, &mut nodes), &[Spec::start], (&mut loads, round), |_| {
-        std::thread::sleep(MIX_DURATION)
+        std::thread::sleep(MIX_DURATION);
     });
     let outcomes = loads.map(|load| load.outcome);
 

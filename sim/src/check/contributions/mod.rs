@@ -348,7 +348,7 @@ impl History {
         let expiry = state.expiry().stamp;
         if expiry != state.stamp() {
             self.update(held, |one| {
-                one.end.iter_mut().for_each(|end| end.is_renewed |= end.expiry != expiry)
+                one.end.iter_mut().for_each(|end| end.is_renewed |= end.expiry != expiry);
             });
         }
         self.check_not_revived(site, state, held)

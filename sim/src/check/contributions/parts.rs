@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use rumour_crdt::{Body, Counter, Data, Entry, Field, FieldName, Fields, Kind, Payload, Score, Stamp};
+use rumour_crdt::{
+    Body, Contents, Counter, Data, Entry, Field, FieldName, Fields, Kind, Payload, Score, Stamp,
+};
 
 /// The visible contents of a key: element names with their values as text. A string or a counter is stored under
 /// the empty name, and set members have an empty value.
@@ -32,7 +34,7 @@ pub(super) fn visit_parts(entry: &Entry, visit: &mut dyn FnMut(Part<'_>)) {
     if *entry.body() != Body::Tombstone {
         visit(Part::Value(entry.stamp()));
     }
-    match entry.contents().map(|contents| contents.data()) {
+    match entry.contents().map(Contents::data) {
         None => {}
         Some(Data::Counter(counter)) => visit_shares(b"", counter, visit),
         Some(Data::Set(fields)) => visit_fields(fields, |()| Bytes::new(), visit),
@@ -60,7 +62,7 @@ fn visit_fields<P: Payload>(fields: &Fields<P>, text: fn(&P) -> Bytes, visit: &m
 
 /// Returns the sum of the increments of a counter, or of one of a collection's elements.
 pub(super) fn total(entry: &Entry, name: &[u8]) -> i128 {
-    let counter = match entry.contents().map(|contents| contents.data()) {
+    let counter = match entry.contents().map(Contents::data) {
         Some(Data::Counter(counter)) => Some(counter),
         Some(Data::SortedSet(fields)) => fields.get(name, 0).and_then(Field::counter),
         Some(Data::Map(fields)) => fields.get(name, 0).and_then(Field::counter),

@@ -184,7 +184,8 @@ impl History {
 
     /// Returns what these contributions show together: each element's latest put plus its increments.
     fn add_up(&self, held: &Held) -> Shown {
-        let mut elements: BTreeMap<&Bytes, (Option<(Stamp, &Bytes)>, Option<i128>)> = BTreeMap::new();
+        type Put<'a> = (Stamp, &'a Bytes);
+        let mut elements: BTreeMap<&Bytes, (Option<Put<'_>>, Option<i128>)> = BTreeMap::new();
         for one in held.iter().map(|dot| &self.made[dot]) {
             let (put, added) = elements.entry(&one.name).or_default();
             match &one.effect {

@@ -158,9 +158,9 @@ impl Keys {
             let client = key.client(nodes, side);
             key.is_touched = true;
             if !removes || key.rng.random_ratio(2, 5) {
-                key.add(client).await
+                key.add(client).await;
             } else {
-                key.remove(client).await
+                key.remove(client).await;
             }
         };
         join_all(self.keys.iter_mut().map(operate)).await;
