@@ -33,6 +33,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
 /// Maximum time for the nodes to converge, and to collect their tombstones.
 const FORGET_BOUND: Duration = Duration::from_secs(400);
 
+/// The time for which the watermark waits for messages in flight. Tombstones are removed sooner.
+const WATERMARK_DELAY: Duration = Duration::from_secs(30);
+
 /// The fixed size of a store's tables, regardless of the number of keys.
 const TABLES_BYTES: u64 = 40_000;
 /// The range of memory allowed per key.
@@ -110,7 +113,7 @@ pub(super) async fn finish(
     pass(cluster, Duration::from_millis(settings.ttl_ms_max) + sync_interval * 2).await;
     cluster.forget_the_dead(FORGET_BOUND).await;
     // Repairs may evict until the watermark has passed all writes, and the next routine session lists some slots.
-    pass(cluster, sync_interval * 2).await;
+    pass(cluster, WATERMARK_DELAY + sync_interval * 2).await;
     cluster.converge(Duration::ZERO).await;
     cluster.check_idle(sync_interval * 4).await;
     check_at_rest().await;

@@ -188,8 +188,9 @@ impl History {
         }
         let held = self.see(entry, site.now_ms)?;
         self.bury(site, held.iter(), entry);
-        self.was_forced |= why == Removal::Forced;
-        if why == Removal::Collected {
+        // A node that has not joined its cluster knows no members to wait for.
+        self.was_forced |= why == Removal::Forced || site.is_alone;
+        if why == Removal::Collected && !site.is_alone {
             let ends = self.made.values_mut().filter_map(|one| one.end.as_mut());
             ends.for_each(|end| end.is_collected |= end.witnesses.get(site.node) == Some(&true));
         }
