@@ -340,7 +340,13 @@ impl Store {
         slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
             let has_ended = |entry: &Entry| entry.expiry().at_ms.is_some() && entry.is_dead(now_ms);
-            if may_ask && incoming.is_delta() && present.as_ref().is_none_or(has_ended) {
+            // A delta does not show whether its expiry has ended a life that began before the one held here.
+            let brings_past_expiry = |entry: &Entry| {
+                let expiry = incoming.expiry();
+                expiry.at_ms.is_some_and(|at_ms| at_ms <= now_ms) && expiry.stamp != entry.expiry().stamp
+            };
+            let needs_whole = |entry: &Entry| has_ended(entry) || brings_past_expiry(entry);
+            if may_ask && incoming.is_delta() && present.as_ref().is_none_or(needs_whole) {
                 return Applied::NeedsWhole;
             }
             let kept = if fences { self.fence(at, present.as_ref(), &incoming, now_ms) } else { None };

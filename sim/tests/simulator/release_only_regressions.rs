@@ -259,3 +259,17 @@ fn write_of_a_returning_node_reaches_the_new_owners() {
 fn deletes_of_a_minority_reach_the_new_owners() {
     assert_seed_passes("left-behind", 3);
 }
+
+/// The owners of an expired counter with shares of crashed nodes removed it in turn, and took it back from each other.
+#[test]
+#[ignore = "slow"]
+fn expired_counter_of_crashed_writers_is_removed() {
+    assert_seed_passes("swarm", 218);
+}
+
+/// A late delta brought an expiry that had passed, and ended the increments of the key's next life.
+#[test]
+#[ignore = "slow"]
+fn late_expiry_spares_the_next_life() {
+    assert_seed_passes("swarm", 224);
+}

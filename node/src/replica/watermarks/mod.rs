@@ -451,12 +451,11 @@ impl Watermarks {
     /// newest stamp.
     fn has_seen(&self, entry: &Entry) -> bool {
         let newest = entry.newest().time;
-        // An incarnation that ended before this node started is unknown here. All owners know of its
-        // tombstones once the agreed time has passed them.
-        let is_settled = newest <= self.agreed;
-        let held = |actor: &ActorId| match self.held.get(actor) {
-            Some(held) => newest <= *held,
-            None => is_settled && !self.owners.contains_key(actor) && !self.ended.contains_key(actor),
+        // The progress of a writer that has ended stays behind later changes of its entries. All owners have those
+        // once the agreed time has passed them.
+        let held = |actor: &ActorId| {
+            self.held.get(actor).is_some_and(|held| newest <= *held)
+                || newest <= self.agreed && !self.owners.contains_key(actor)
         };
         let mut writers = match entry.contents() {
             // A plain value or a tombstone contains nothing of the writes that it replaced.

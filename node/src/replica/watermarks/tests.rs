@@ -188,7 +188,9 @@ fn fence_rejects_only_seen_and_collectable_entries() {
     assert!(one.is_collected(&entry(ms + 10, 0), false), "it has seen what it wrote itself");
     assert!(!one.is_collected(&entry(ms + 1, 1), false), "that was never seen");
     assert!(!one.is_collected(&entry(ms, 7), false), "nor was that writer");
+    one.completed(actor(1), clock, &[(actor(8), Hlc::from_parts(ms - 1, 0))]);
     one.agreed = Hlc::from_parts(ms, 0);
+    assert!(one.is_collected(&entry(ms, 8), false), "a peer's progress with an ended writer is no obstacle");
     assert!(
         one.is_collected(&entry(ms, 7), false),
         "all owners know of it, and who wrote it had ended before this one began"
