@@ -220,7 +220,8 @@ fn primary_applies_the_consistency_level_of_the_connection() {
 fn tracking_client_does_not_keep_a_forwarded_read() {
     let nodes = routed(Route::All);
     let mut reader = nodes[1].client();
-    pipelined(&mut reader, &["HELLO 3", "CLIENT TRACKING ON", "SET k v"]);
+    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut reader, "SET k v"));
+    pipelined(&mut reader, &["HELLO 3", "CLIENT TRACKING ON"]);
     assert_eq!(reader.say("GET k").text(), "v");
     let Reply::Many('>', push) = reader.reply() else { panic!("no push") };
     assert_eq!(push[1].items()[0].text(), "k");
