@@ -7,7 +7,7 @@
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
-use parking_lot::{ReentrantMutex, ReentrantMutexGuard};
+use parking_lot::ReentrantMutex;
 
 use super::worker;
 
@@ -28,7 +28,7 @@ pub(crate) struct StandstillGuard<'a> {
     standstill: &'a Standstill,
     /// The enclosing transaction's time, or `RUNNING`.
     before_ms: u64,
-    _locked: ReentrantMutexGuard<'a, ()>,
+    _locked: parking_lot::ReentrantMutexGuard<'a, ()>,
 }
 
 impl Default for Standstill {
