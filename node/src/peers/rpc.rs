@@ -245,7 +245,7 @@ impl<'a> Incoming<'a> {
             return Err(unavailable("this node does not know yet whether it starts from a snapshot"));
         }
         if members_only && !self.peers.is_met(&self.from.node) {
-            return Err(malformed("the sender has not reported its cluster yet"));
+            return Err(unavailable("the sender has not reported its cluster yet"));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use rumour_transport::{PeerInfo, RequestRefused};
 
 use crate::cluster::agreement::{Reply, Request};
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Standing};
-use crate::peers::{Rpc, Serve, VERSION_3, malformed};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_3, malformed, unavailable};
 use crate::runtime::Runtime;
 
 impl Rpc for Standing {
@@ -19,8 +19,11 @@ impl Rpc for Standing {
 /// Replies even to a node of another cluster, so that it finds that out too.
 impl Serve<Standing> for Runtime {
     async fn serve(self: &Arc<Self>, from: &PeerInfo, theirs: Standing) -> Result<Standing, RequestRefused> {
-        let peer = self.peers.sender(from).map_err(malformed)?;
-        self.stands(&peer, theirs).map_err(malformed)?;
+        let peer = self.peers.sender(from).map_err(unavailable)?;
+        self.stands(&peer, theirs).map_err(|error| match error {
+            PeerError::Disconnected => unavailable(error),
+            _ => malformed(error),
+        })?;
         Ok(self.standing(peer.node(), peer.info().incarnation))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::{quorum_client, replace_under_load, start_released_cluster, wait_collected};
+use super::{is_upgraded, quorum_client, replace_under_load, start_released_cluster, wait_collected};
 use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, local, wait_for, write_keys};
 
 const MAX_MEMORY: &str = "4mb";
@@ -109,9 +109,7 @@ impl Load {
         let Self { at, rounds, rng, outcome } = self;
         let deleted_in = |round: u32| (round * 3 + *at) * DELETED_ONE_IN;
         let mut client = Client::connect(local(port));
-        let this_version = concat!("rumour_version:", env!("CARGO_PKG_VERSION"));
-        let is_upgraded = String::from_utf8_lossy(&client.say("INFO server").bytes()).contains(this_version);
-        let mut round = Round { client, is_upgraded, outcome };
+        let mut round = Round { is_upgraded: is_upgraded(&mut client), client, outcome };
         for range in [HOT_KEYS, KEYS].repeat(20) {
             // Odd keys are never deleted.
             round.read_through(rng.random_range(0..range) | 1);

@@ -64,6 +64,11 @@ fn quorum_client(port: u16) -> Client {
     client
 }
 
+fn is_upgraded(client: &mut Client) -> bool {
+    let this_version = concat!("rumour_version:", env!("CARGO_PKG_VERSION"));
+    String::from_utf8_lossy(&client.say("INFO server").bytes()).contains(this_version)
+}
+
 /// Waits until all nodes are members and hold all keys that they own.
 fn wait_settled(nodes: &[Node]) {
     for node in nodes {
@@ -142,7 +147,8 @@ fn replace_under_load<T: Send>(
                 drop(turn);
                 wait_settled(nodes);
                 observe(nodes);
-                for node in &*nodes {
+                // 0.3.0 also counts a valid request that overtakes its sender's introduction.
+                for node in nodes.iter().filter(|node| is_upgraded(&mut node.client())) {
                     assert_eq!(node.refused("messages"), 0, "{}", node.spec.name);
                 }
             }
