@@ -18,18 +18,20 @@
 //! hold. Progress then cannot be passed on through third nodes, and every pair of nodes must sync. This
 //! module has no store and no clock.
 
+mod delay;
 mod messages;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::lock_order::{Rank, Ranked};
 use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
+use delay::DelayedWatermark;
+pub(crate) use delay::Transfer;
 pub(crate) use messages::{CollectedKey, OwnerRow, OwnerTable};
 
 /// The delay between reaching a watermark and publishing it.
@@ -40,8 +42,6 @@ pub(crate) const PUBLISH_DELAY: Duration = Duration::from_secs(30);
 pub(crate) const MESSAGE_AGE_LIMIT: Duration = Duration::from_secs(25);
 /// Interval at which the watermark is published even if no tombstone is waiting for it.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(30);
-/// Minimum interval between two watermarks that wait to be published.
-const PUBLISH_STEP: Duration = Duration::from_secs(2);
 /// Maximum number of owners, and of ended incarnations, that are remembered.
 const OWNERS_LIMIT: usize = 1024;
 /// Maximum number of incarnations in `held`.
@@ -80,63 +80,6 @@ pub(crate) struct Watermarks {
     agreed: Hlc,
     collected: Hlc,
     forced: Hlc,
-}
-
-/// A guard that delays tombstone collection during a slow transfer or operation, because the data that it
-/// delivers may be deleted in the meantime.
-pub(crate) struct Transfer {
-    watermarks: Arc<RankedMutex<Watermarks>>,
-    began: Instant,
-    delivers: bool,
-}
-
-impl Transfer {
-    pub(crate) fn begin(watermarks: &Arc<RankedMutex<Watermarks>>, began: Instant) -> Self {
-        let mut locked = watermarks.lock();
-        locked.transfer_began(began);
-        locked.deliveries.push(began);
-        Self { watermarks: Arc::clone(watermarks), began, delivers: true }
-    }
-
-    /// Begins a sweep of invalidated values, which holds back the agreed time but not the removal of tombstones.
-    pub(crate) fn begin_sweep(watermarks: &Arc<RankedMutex<Watermarks>>, began: Instant) -> Self {
-        watermarks.lock().transfer_began(began);
-        Self { watermarks: Arc::clone(watermarks), began, delivers: false }
-    }
-}
-
-impl Drop for Transfer {
-    fn drop(&mut self) {
-        let mut watermarks = self.watermarks.lock();
-        watermarks.transfer_ended(self.began, Instant::now());
-        if let Some(at) = watermarks.deliveries.iter().position(|began| self.delivers && *began == self.began)
-        {
-            watermarks.deliveries.swap_remove(at);
-        }
-    }
-}
-
-impl std::fmt::Debug for Transfer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Transfer").field("began", &self.began).finish_non_exhaustive()
-    }
-}
-
-/// A watermark whose increases take effect after a delay.
-#[derive(Default)]
-struct DelayedWatermark {
-    ripe: Hlc,
-    waiting: VecDeque<PendingWatermark>,
-    /// The start times of the transfers in progress.
-    transfers: Vec<Instant>,
-}
-
-struct PendingWatermark {
-    /// When this watermark was reached.
-    learned: Instant,
-    /// The start of the delay: when all transfers that began before `learned` had finished.
-    since: Instant,
-    watermark: Hlc,
 }
 
 impl Watermarks {
@@ -490,35 +433,6 @@ impl Watermarks {
     /// Returns the start of the oldest running transfer that is not a sweep.
     pub(crate) fn oldest_transfer(&self) -> Option<Instant> {
         self.deliveries.iter().min().copied()
-    }
-}
-
-impl DelayedWatermark {
-    /// Updates the watermark to `seen`. A decrease applies immediately, an increase only after the delay.
-    fn rise(&mut self, seen: Hlc, now: Instant) {
-        self.ripe = self.ripe.min(seen);
-        for unripe in &mut self.waiting {
-            unripe.watermark = unripe.watermark.min(seen);
-        }
-        while let Some(front) = self.waiting.front()
-            && now.saturating_duration_since(front.since) >= PUBLISH_DELAY
-            && self.transfers.iter().all(|began| front.learned <= *began)
-        {
-            self.ripe = front.watermark;
-            self.waiting.pop_front();
-        }
-        let last = self.waiting.back().map(|last| (last.learned, last.watermark));
-        let due = last.is_none_or(|(learned, _)| now.saturating_duration_since(learned) >= PUBLISH_STEP);
-        if due && seen > last.map_or(self.ripe, |(_, watermark)| watermark) {
-            self.waiting.push_back(PendingWatermark { learned: now, since: now, watermark: seen });
-        }
-    }
-
-    fn transfer_ended(&mut self, began: Instant, now: Instant) {
-        if let Some(at) = self.transfers.iter().position(|other| *other == began) {
-            self.transfers.swap_remove(at);
-        }
-        self.waiting.iter_mut().filter(|unripe| unripe.learned > began).for_each(|unripe| unripe.since = now);
     }
 }
 
