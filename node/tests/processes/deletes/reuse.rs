@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{
     QUORUM, REMOVAL_LIMIT, Step, check, client_with, settled_cluster, tombstones, wait_no_tombstones,
 };
-use crate::support::{Client, PATIENCE, Reply, TempDir};
+use crate::support::{Client, PATIENCE, Reply, TempDir, Type};
 
 const KEYS_PER_TYPE: usize = 100;
 /// The time between the ends of two groups of keys, so that their tombstones go in several rounds.
@@ -14,29 +14,6 @@ const END_INTERVAL: Duration = Duration::from_millis(30);
 /// The time between two reuses while all nodes hold the same tombstones.
 const REUSE_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-#[derive(Debug, Clone, Copy)]
-enum Type {
-    String,
-    Counter,
-    Hash,
-    Set,
-    SortedSet,
-    List,
-    Stream,
-    HyperLogLog,
-}
-
-const TYPES: [Type; 8] = [
-    Type::String,
-    Type::Counter,
-    Type::Hash,
-    Type::Set,
-    Type::SortedSet,
-    Type::List,
-    Type::Stream,
-    Type::HyperLogLog,
-];
 
 /// The contents of one server: each key's type and elements.
 #[derive(Default)]
@@ -105,7 +82,8 @@ impl Model {
 
 /// Returns the keys of a group, one of each type. Their types in this life are rotated by `shift`.
 fn keys(group: usize, shift: usize) -> impl Iterator<Item = (String, Type)> {
-    (0..TYPES.len()).map(move |at| (format!("{:?}:{group}", TYPES[at]), TYPES[(at + shift) % TYPES.len()]))
+    (0..Type::ALL.len())
+        .map(move |at| (format!("{:?}:{group}", Type::ALL[at]), Type::ALL[(at + shift) % Type::ALL.len()]))
 }
 
 /// A client of each node, and the contents that they must find.
@@ -138,7 +116,7 @@ impl Clients {
 
     /// Writes and reads the group's keys through each node in turn. Every other group changes its types.
     fn reuse(&mut self, group: usize, first: usize) {
-        let shift = if group.is_multiple_of(2) { 0 } else { 1 + group % (TYPES.len() - 1) };
+        let shift = if group.is_multiple_of(2) { 0 } else { 1 + group % (Type::ALL.len() - 1) };
         for turn in 0..self.clients.len() {
             let steps = keys(group, shift).flat_map(|(key, kind)| {
                 [self.model.add(&key, kind, &format!("new{turn}")), self.model.read(&key)]
@@ -166,7 +144,7 @@ fn reuse_while_tombstones_go(setting: &str) {
         let counts = tombstones(&nodes);
         assert!(began.elapsed() < REMOVAL_LIMIT, "tombstones remain: {counts:?}");
         let groups =
-            Vec::from_iter(counts.iter().map(|count| usize::try_from(*count).unwrap() / TYPES.len()));
+            Vec::from_iter(counts.iter().map(|count| usize::try_from(*count).unwrap() / Type::ALL.len()));
         let (fewest, most) = (*groups.iter().min().unwrap(), *groups.iter().max().unwrap());
         if fewest == most && most > 0 && reused_at.elapsed() < REUSE_INTERVAL {
             std::thread::sleep(POLL_INTERVAL);

@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 pub(crate) use node::{Node, Spec, cluster, cluster_with};
-pub(crate) use redis::{Client, Contents, Reply, write_keys, written};
+pub(crate) use redis::{Client, Contents, Reply, Type, write_keys, written};
 
 /// The default time limit for any wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);

@@ -183,3 +183,29 @@ pub(crate) fn contents(addr: SocketAddr) -> Result<Contents, String> {
         size => Err(format!("{} keys with a value and DBSIZE {size:?}", contents.len())),
     }
 }
+
+/// The types of key that behave differently when they are reused.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Type {
+    String,
+    Counter,
+    Hash,
+    Set,
+    SortedSet,
+    List,
+    Stream,
+    HyperLogLog,
+}
+
+impl Type {
+    pub(crate) const ALL: [Self; 8] = [
+        Self::String,
+        Self::Counter,
+        Self::Hash,
+        Self::Set,
+        Self::SortedSet,
+        Self::List,
+        Self::Stream,
+        Self::HyperLogLog,
+    ];
+}

@@ -10,7 +10,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{quorum_client, replace_under_load, start_released_cluster, wait_collected, words};
-use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, local, wait_for};
+use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, Type, local, wait_for};
 
 const SHARED_KEYS: u32 = 200;
 const OWN_KEYS: usize = 40;
@@ -19,37 +19,14 @@ const MIX_DURATION: Duration = Duration::from_secs(15);
 /// The time to live of an own key. Its client waits for it to pass.
 const SHORT_TTL: Duration = Duration::from_millis(20);
 
-#[derive(Debug, Clone, Copy)]
-enum Type {
-    Text,
-    Counter,
-    Hash,
-    Set,
-    SortedSet,
-    List,
-    Stream,
-    HyperLogLog,
-}
-
 impl Type {
-    const ALL: [Self; 8] = [
-        Self::Text,
-        Self::Counter,
-        Self::Hash,
-        Self::Set,
-        Self::SortedSet,
-        Self::List,
-        Self::Stream,
-        Self::HyperLogLog,
-    ];
-
     fn random(rng: &mut SmallRng) -> Self {
         Self::ALL[rng.random_range(0..Self::ALL.len())]
     }
 
     fn add(self, key: &str, number: u32) -> String {
         match self {
-            Self::Text => format!("SET {key} text:{number}"),
+            Self::String => format!("SET {key} text:{number}"),
             Self::Counter => format!("INCRBY {key} {number}"),
             Self::Hash => format!("HSET {key} {number} value"),
             Self::Set => format!("SADD {key} {number}"),
@@ -69,13 +46,13 @@ impl Type {
             Self::Set => Some(format!("SREM {key} {elements}")),
             Self::SortedSet => Some(format!("ZREM {key} {elements}")),
             Self::List => Some(format!("LPOP {key} {}", numbers.len())),
-            Self::Text | Self::Counter | Self::Stream | Self::HyperLogLog => None,
+            Self::String | Self::Counter | Self::Stream | Self::HyperLogLog => None,
         }
     }
 
     fn read(self, key: &str) -> String {
         match self {
-            Self::Text | Self::Counter => format!("GET {key}"),
+            Self::String | Self::Counter => format!("GET {key}"),
             Self::Hash => format!("HKEYS {key}"),
             Self::Set => format!("SMEMBERS {key}"),
             Self::SortedSet => format!("ZRANGE {key} 0 -1"),
@@ -88,7 +65,7 @@ impl Type {
     /// Returns the words that [`read`](Self::read) must give after these numbers were added.
     fn expected(self, numbers: &[u32]) -> Vec<String> {
         match self {
-            Self::Text => Vec::from_iter(numbers.last().map(|number| format!("text:{number}"))),
+            Self::String => Vec::from_iter(numbers.last().map(|number| format!("text:{number}"))),
             Self::Counter => vec![numbers.iter().sum::<u32>().to_string()],
             Self::Hash | Self::Set | Self::SortedSet | Self::List => {
                 numbers.iter().map(u32::to_string).collect()
@@ -119,7 +96,7 @@ struct OwnKey {
 
 impl OwnKey {
     fn new(name: String) -> Self {
-        Self { name, of: Type::Text, numbers: Vec::new(), history: Vec::new() }
+        Self { name, of: Type::String, numbers: Vec::new(), history: Vec::new() }
     }
 
     /// Adds to the key or ends it. Returns whether the change was acknowledged.
