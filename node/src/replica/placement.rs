@@ -32,6 +32,8 @@ pub(crate) struct Departing {
     next: u16,
     /// The foreign keys with changes that did not fit in any owner's queue.
     unsent: BTreeSet<Bytes>,
+    /// Whether the routes are changing, so that any foreign key may belong in `unsent`.
+    is_rerouting: bool,
     /// The last key of `unsent` that was examined.
     looked_at: Option<Bytes>,
     /// Suspended slots that this node has yet to drain. Their keys stay until it has.
@@ -39,6 +41,15 @@ pub(crate) struct Departing {
 }
 
 impl Departing {
+    /// Records that the owners of these slots have all local data, or that it is waiting in `unsent`.
+    pub(super) fn note_shown(&mut self, slots: &SlotSet) {
+        self.shown = Some(self.shown.iter().fold(slots.clone(), |slots, shown| &slots | shown));
+    }
+
+    fn is_unsent(&self, key: &[u8]) -> bool {
+        self.is_rerouting || self.unsent.contains(key)
+    }
+
     /// Returns at most `limit` unsent keys, in round-robin order.
     fn next_unsent(&mut self, limit: usize) -> Vec<Bytes> {
         let after = self.looked_at.take().map_or(Bound::Unbounded, Bound::Excluded);
@@ -60,7 +71,10 @@ impl Replica {
             let cluster = self.cluster.lock();
             (cluster.slot_state(), cluster.routes(), cluster.pending_drain().map(|(_, slots)| slots.clone()))
         };
-        self.departing.lock().undrained = undrained;
+        {
+            let mut departing = self.departing.lock();
+            (departing.undrained, departing.is_rerouting) = (undrained, true);
+        }
         self.watermarks.lock().set_pairwise(routes.is_some());
         if self.fanout.route(&self.node, routes) {
             self.note_undelivered();
@@ -69,6 +83,7 @@ impl Replica {
             waiting.retain(|key| self.fanout.holds(key));
             self.departing.lock().unsent.extend(waiting);
         }
+        self.departing.lock().is_rerouting = false;
         let lineage = self.cluster.lock().configuration().map(Configuration::lineage);
         if new == *slot_state {
             self.follow_slots(lineage, &new.holds);
@@ -82,6 +97,7 @@ impl Replica {
             self.watermarks.lock().reset_progress();
         }
         let given_up = &slot_state.holds & &!&new.holds;
+        self.keep_former_slots(&given_up);
         self.store.hold(&new.holds, &new.serves);
         self.follow_slots(lineage, &new.holds);
         // This node receives no more changes for the slots that it has given up.
@@ -98,8 +114,7 @@ impl Replica {
             let missed = self.missed_by_owners(&given_up);
             let mut departing = self.departing.lock();
             departing.unsent.extend(missed);
-            departing.shown =
-                Some(departing.shown.as_ref().map_or(given_up.clone(), |shown| shown | &given_up));
+            departing.note_shown(&given_up);
         }
         *slot_state = new;
     }
@@ -241,7 +256,7 @@ impl Replica {
     /// block, and returns `false` if it cannot take a lock.
     pub(super) fn is_delivered(&self, key: &[u8]) -> bool {
         self.fanout.waits_only_for_absent(key)
-            && self.departing.try_lock().is_some_and(|departing| !departing.unsent.contains(key))
+            && self.departing.try_lock().is_some_and(|departing| !departing.is_unsent(key))
     }
 
     /// Returns whether an owner may lack this node's state of a key.
@@ -252,7 +267,7 @@ impl Replica {
     /// Returns whether this node has yet to queue a key for its owners.
     fn is_unqueued(&self, key: &[u8]) -> bool {
         let departing = self.departing.lock();
-        departing.unsent.contains(key)
+        departing.is_unsent(key)
             || departing.undrained.as_ref().is_some_and(|slots| slots.contains(slot_of(key)))
     }
 
@@ -294,7 +309,8 @@ impl Replica {
         }
         let (foreign_copies, next) = self.store.foreign_copies(from, FOREIGN_COPIES_PER_PASS);
         // Each copy is dropped once the owners have it.
-        for key in foreign_copies.iter().filter(|key| !self.store.is_pinned(key)) {
+        let is_kept = |key: &Bytes| self.store.is_pinned(key) || self.store.is_former(slot_of(key).into());
+        for key in foreign_copies.iter().filter(|key| !is_kept(key)) {
             match self.fanout.holds(key) {
                 true => self.drop_if_kept_for_absent(key),
                 false => had_room &= self.offer(key),

@@ -99,8 +99,8 @@ pub(crate) struct Replica {
     /// The times up to which this node has received the peers' state of keys that sync handed over to
     /// replication.
     pub(crate) handed: HandedKeys,
-    /// The entries that sync found too large for its messages during the join, and that replication has yet
-    /// to deliver.
+    /// The entries that sync found too large for its messages during the join or in a former slot, and that
+    /// replication has yet to deliver.
     pub(crate) awaited: Mutex<BTreeSet<Position>>,
 }
 
@@ -163,7 +163,9 @@ impl Replica {
         match self.store.apply(key, entry, due_ms, brought, is_collected) {
             Applied::Fenced(merged) => {
                 self.counters.collected_again.add(1);
-                self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None);
+                if !self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None) {
+                    self.keep_unsent(key);
+                }
                 Applied::Merged(merged)
             }
             applied => applied,
@@ -195,12 +197,13 @@ impl Replica {
         }
     }
 
-    /// Records that these entries will arrive by replication. A joining node is not filled until they have.
-    /// Does nothing after the join.
+    /// Records that these entries will arrive by replication. A joining node is not filled until they have, and a
+    /// former slot is not compared.
     pub(crate) fn expect_arrival(&self, at: Vec<Position>) {
-        if self.phase.state() == MemberState::Joining {
-            self.awaited.lock().extend(at);
-        }
+        let is_joining = self.phase.state() == MemberState::Joining;
+        self.awaited
+            .lock()
+            .extend(at.into_iter().filter(|at| is_joining || self.store.is_former(at.slot.into())));
     }
 
     /// Records that replication has delivered a peer's whole state of a key, as of time `read` on the peer's
@@ -209,7 +212,7 @@ impl Replica {
         if self.handed.has_any() {
             self.handed.arrived(peer, self.store.position(key), read);
         }
-        if self.phase.state() == MemberState::Joining {
+        if self.phase.state() == MemberState::Joining || self.store.has_former_slots() {
             self.awaited.lock().remove(&self.store.position(key));
         }
     }

@@ -114,6 +114,7 @@ enum Outcome {
 enum Job {
     RecallMissed,
     Drain,
+    CompareFormerSlots,
 }
 
 impl Runtime {

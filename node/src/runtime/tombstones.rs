@@ -8,7 +8,7 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Runtime;
+use super::{Job, Runtime};
 use crate::base::worker;
 use crate::peers::{Rpc, actor_of};
 use crate::replica::removal::{DeliveryRequest, Members, Round};
@@ -21,6 +21,8 @@ const RISING_TICK: Duration = Duration::from_millis(100);
 const PRESSED_TICK: Duration = Duration::from_millis(5);
 /// Minimum time after a sync session with a peer before removal requests another.
 const SESSION_PAUSE: Duration = Duration::from_secs(2);
+/// The number of failed comparisons of former slots after which removal goes on until the next attempt.
+const FORMER_ATTEMPTS: usize = 3;
 /// Minimum time between two events about removal without the same members.
 const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -40,6 +42,7 @@ impl Runtime {
             if round.needs_repairs {
                 self.repair_for_removal(&peers, round.pressure, &mut synced);
             }
+            self.compare_former_slots();
             let forced = self.finish_round(&round).await;
             self.report_forced(forced, &mut reported);
             // Rounds slow down while a member or a transfer holds the floor back.
@@ -110,6 +113,29 @@ impl Runtime {
                 self.services.sync.request_sync(node);
             }
         }
+    }
+
+    /// Starts to compare the slots that this node has given up with their owners, if they may lack its removals.
+    fn compare_former_slots(self: &Arc<Self>) {
+        if !self.replica.store.has_former_slots() {
+            return;
+        }
+        let runtime = Arc::clone(self);
+        self.jobs.spawn(&self.peers, Job::CompareFormerSlots, async move {
+            let (replica, mut failures) = (&runtime.replica, 0);
+            let hold = replica.hold_for_former_slots();
+            while failures < FORMER_ATTEMPTS
+                && let Some((owner, slots)) = replica.next_former_slots()
+                && let Some(link) = runtime.peers.by_name(&owner)
+            {
+                match runtime.services.sync.compare_former(&link, &slots).await {
+                    true => replica.release_former_slots(|_| slots),
+                    false => failures += 1,
+                }
+            }
+            drop(hold);
+            sleep(TICK).await;
+        });
     }
 
     fn report_forced(&self, records: u64, reported: &mut Option<(Instant, Vec<NodeId>)>) {

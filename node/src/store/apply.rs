@@ -157,7 +157,7 @@ impl Store {
             let is_held = self.held.contains(slot);
             let checks = Checks {
                 may_ask: is_held && matches!(brought, Delivery::ByReplication(_)),
-                fences: is_held
+                fences: (is_held || self.is_former(slot))
                     && !matches!(brought, Delivery::FromSnapshot | Delivery::FromDisk(_))
                     && self.would_hold(at, &incoming),
             };
@@ -339,22 +339,30 @@ impl Store {
         slot.change = Some((writer, self.floor_time()));
         slot.modify(hash, key, now_ms, |present| {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
-            let has_ended = |entry: &Entry| entry.expiry().at_ms.is_some() && entry.is_dead(now_ms);
+            // A write that follows an expiry starts a new life, even if this node's clock has not reached the expiry.
+            let life_ms = match present {
+                Some(held) if held.expiry().at_ms.or(incoming.expiry().at_ms).is_some() => {
+                    now_ms.max(held.newest().max(incoming.newest()).time.millis())
+                }
+                _ => now_ms,
+            };
+            let has_ended = |entry: &Entry| entry.expiry().at_ms.is_some() && entry.is_dead(life_ms);
             // A delta does not show whether its expiry has ended a life that began before the one held here.
             let brings_past_expiry = |entry: &Entry| {
                 let expiry = incoming.expiry();
-                expiry.at_ms.is_some_and(|at_ms| at_ms <= now_ms) && expiry.stamp != entry.expiry().stamp
+                expiry.at_ms.is_some_and(|at_ms| at_ms <= life_ms) && expiry.stamp != entry.expiry().stamp
             };
             let needs_whole = |entry: &Entry| has_ended(entry) || brings_past_expiry(entry);
             if may_ask && incoming.is_delta() && present.as_ref().is_none_or(needs_whole) {
                 return Applied::NeedsWhole;
             }
-            let kept = if fences { self.fence(at, present.as_ref(), &incoming, now_ms) } else { None };
+            let kept = if fences { self.fence(at, present.as_ref(), &incoming, life_ms) } else { None };
             if present.is_none() {
                 let was_live = !incoming.is_dead(now_ms);
                 let is_removed = match was_live {
-                    true => kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)),
-                    false => is_collected(&incoming, self.has_merged(at.0, hash, &incoming)),
+                    // The other owners of a former slot would not hear of the removal without a tombstone.
+                    true => kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.0),
+                    false => is_collected(&incoming, self.has_had(at.0, hash, &incoming)),
                 };
                 if is_removed {
                     return Applied::Collected(Dead {
@@ -385,7 +393,7 @@ impl Store {
             if entry.stamp() != incoming.stamp() {
                 replaced.extend(if entry.stamp() < incoming.stamp() { &*entry } else { &incoming }.dots());
             }
-            let merged = entry.receive(&incoming, now_ms);
+            let merged = entry.receive(&incoming, life_ms);
             if !replaced.is_empty() {
                 self.note_replaced(key, replaced, entry);
             }

@@ -1,6 +1,6 @@
 //! Keeps removed data from returning after its tombstone has gone: what this node has merged and no longer holds is dead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use rumour_crdt::{Dot, Entry, Stamp, VersionVector};
@@ -14,12 +14,19 @@ use crate::caching::tracked_keys::Cause;
 
 /// Maximum number of keys whose pruned writers are remembered.
 const PRUNED_LIMIT: usize = 65_536;
+/// Maximum number of removed records that are remembered in one period.
+const REMOVED_LIMIT: usize = 65_536;
 /// Stands for the hashes of a slot's further keys, which share their pruned writers.
 const OTHER_KEYS: u64 = 0;
 
 /// By slot and key hash, the replaced writes that no longer fit into their entry's version vector and do not count as
 /// merged yet. Only the merged writes may be locked under it.
 pub(super) type PrunedDots = Mutex<BTreeMap<(usize, u64), VersionVector>>;
+
+/// The dead records that were removed in this period and the one before, although their writes did not count as
+/// merged. The other owners remove theirs a moment later, and would otherwise send them back in turn. Each is the sum
+/// of a key's hash and version. No lock is taken under this one.
+pub(super) type RemovedRecords = Mutex<[BTreeSet<u64>; 2]>;
 
 /// The keys that a node's settings let it evict.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +94,22 @@ impl Store {
         self.merged.contains_all(slot, entry.dots().chain(pruned))
     }
 
+    /// Returns whether this node is known to have had a dead entry.
+    pub(super) fn has_had(&self, slot: usize, hash: u64, entry: &Entry) -> bool {
+        self.has_merged(slot, hash, entry)
+            || self.removed.lock().iter().any(|period| period.contains(&hash.wrapping_add(entry.version())))
+    }
+
+    /// Records the removal of a dead entry that every member has.
+    pub(super) fn note_removed(&self, slot: usize, hash: u64, entry: &Entry) {
+        if !self.has_merged(slot, hash, entry) {
+            let [latest, _] = &mut *self.removed.lock();
+            if latest.len() < REMOVED_LIMIT {
+                latest.insert(hash.wrapping_add(entry.version()));
+            }
+        }
+    }
+
     /// Remembers those of a key's `replaced` writes that its new `entry` does not show.
     #[inline]
     pub(crate) fn note_replaced(&self, key: &[u8], replaced: impl IntoIterator<Item = Dot>, entry: &Entry) {
@@ -103,8 +126,12 @@ impl Store {
         }
     }
 
-    /// Forgets the replaced writes that now count as merged, or whose slots this node does not hold.
+    /// Forgets the replaced writes that now count as merged, or whose slots this node does not hold. Also starts a
+    /// new period of removed records.
     pub(crate) fn review_replaced(&self) {
+        let mut removed = self.removed.lock();
+        *removed = [BTreeSet::new(), std::mem::take(&mut removed[0])];
+        drop(removed);
         self.pruned.lock().retain(|(slot, _), dots| {
             self.held.contains(*slot) && !self.merged.contains_all(*slot, dots.iter())
         });

@@ -33,6 +33,12 @@ impl Marked {
         Self { words, all: AtomicBool::new(true) }
     }
 
+    pub(super) fn none() -> Self {
+        let marked = Self::all();
+        marked.replace(&SlotSet::none());
+        marked
+    }
+
     fn replace(&self, slots: &SlotSet) {
         // Clear the flag first, so that no unmarked slot appears marked while the words change.
         self.all.store(false, SeqCst);
@@ -62,6 +68,21 @@ impl Store {
     pub(crate) fn hold(&self, holds: &SlotSet, serves: &SlotSet) {
         self.held.replace(holds);
         self.served.replace(serves);
+    }
+
+    /// Sets the former slots. Their keys are not released, so that an absent key still counts as removed.
+    pub(crate) fn set_former(&self, slots: &SlotSet) {
+        self.former.replace(slots);
+        self.has_former.store(!slots.is_empty(), SeqCst);
+    }
+
+    /// Returns whether there is any former slot. This check is cheap.
+    pub(crate) fn has_former_slots(&self) -> bool {
+        self.has_former.load(Relaxed)
+    }
+
+    pub(crate) fn is_former(&self, slot: usize) -> bool {
+        self.former.contains(slot)
     }
 
     /// Returns whether this node holds a key's slot completely.
@@ -227,7 +248,10 @@ impl Store {
     }
 
     fn is_in_use(&self, slot: usize, hash: u64, key: &[u8], is_queued: impl Fn(&[u8]) -> bool) -> bool {
-        self.pins.contains(hash) || self.memory.is_changing(slot / SLOTS_PER_SHARD) || is_queued(key)
+        self.is_former(slot)
+            || self.pins.contains(hash)
+            || self.memory.is_changing(slot / SLOTS_PER_SHARD)
+            || is_queued(key)
     }
 
     /// How many keys there are in slots that this node does not hold.

@@ -52,6 +52,7 @@ mod tombstone_queue;
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -85,7 +86,7 @@ pub(crate) use digest::{Found, VersionItem};
 pub(crate) use doubt::{Copy, Doubt, Evidence, Verdict};
 pub(crate) use expiry::ExpiryCursor;
 pub(crate) use fence::Evictable;
-use fence::PrunedDots;
+use fence::{PrunedDots, RemovedRecords};
 use foreign_copies::Marked;
 pub(crate) use hints::Hint;
 use hints::Hints;
@@ -137,11 +138,15 @@ pub(crate) struct Store {
     held: Marked,
     /// The held slots that this node holds completely.
     served: Marked,
+    /// The slots that this node has given up, and whose keys it keeps until it has compared them with an owner's.
+    former: Marked,
+    has_former: AtomicBool,
     standstill: Arc<Standstill>,
     /// The slots in which this node has discarded no write to a key that it may not evict.
     complete: Marked,
     merged: MergedWrites,
     pruned: PrunedDots,
+    removed: RemovedRecords,
     open_writes: OpenWrites,
 }
 
@@ -195,10 +200,13 @@ impl Store {
             hints,
             held: Marked::all(),
             served: Marked::all(),
+            former: Marked::none(),
+            has_former: AtomicBool::new(false),
             standstill: Arc::default(),
             complete: Marked::all(),
             merged: MergedWrites::default(),
             pruned: PrunedDots::default(),
+            removed: RemovedRecords::default(),
             open_writes: OpenWrites::default(),
         }
     }

@@ -20,7 +20,7 @@ const SIGHTED_LIMIT: usize = 4096;
 #[derive(Debug)]
 pub(super) struct Coverage {
     pub(super) lineage: Option<Lineage>,
-    holds: SlotSet,
+    pub(super) holds: SlotSet,
     /// The number of changes of `holds`, and this node's clock at the latest.
     pub(super) changes: u64,
     changed: Hlc,
@@ -59,17 +59,15 @@ fn run(slots: SlotSet, writer: ActorId, since: u64, until: u64) -> Layer {
 }
 
 impl Coverage {
-    /// Follows the configuration. Returns the slots whose merged writes stay valid.
-    ///
-    /// None do in another cluster: its members were not part of the earlier agreements.
-    pub(super) fn follow(&mut self, lineage: Option<Lineage>, holds: &SlotSet, clock: Hlc) -> SlotSet {
+    /// Follows the configuration. Returns whether the cluster is the same as before.
+    pub(super) fn follow(&mut self, lineage: Option<Lineage>, holds: &SlotSet, clock: Hlc) -> bool {
         let is_same_cluster = std::mem::replace(&mut self.lineage, lineage) == lineage;
         if !is_same_cluster || self.holds != *holds {
             (self.holds, self.changes, self.changed) = (holds.clone(), self.changes + 1, clock);
             self.held.values_mut().chain([&mut self.held_from_start]).for_each(|runs| _ = runs.retain(holds));
             self.offered.clear();
         }
-        if is_same_cluster { holds.clone() } else { SlotSet::none() }
+        is_same_cluster
     }
 
     /// Forgets the writers that are not in `owners`.

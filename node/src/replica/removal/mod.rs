@@ -7,6 +7,7 @@
 
 mod coverage;
 mod floor;
+mod former_slots;
 mod marks;
 mod messages;
 mod reports;
@@ -28,6 +29,7 @@ use crate::replica::watermarks::{CollectedKey, MESSAGE_AGE_LIMIT};
 use crate::store::{Dead, Evictable, Layer};
 use coverage::Coverage;
 use floor::{Absences, Floor};
+use former_slots::FormerSlots;
 use marks::Marks;
 pub(crate) use messages::{DeliveryReport, DeliveryRequest};
 use reports::Report;
@@ -38,7 +40,7 @@ pub(crate) use round::{Members, Round};
 pub(crate) struct Removals {
     /// Lock it after `slot_state`, and before the cluster configuration, the watermarks, the store and the outboxes.
     state: Mutex<State>,
-    /// For each node, including this one, the members that it has left behind. No lock is taken under this one.
+    /// For each node, including this one, the members that it does not await. No lock is taken under this one.
     apart: Mutex<BTreeMap<ActorId, Vec<ActorId>>>,
     /// Entries that were read before this time, in Unix milliseconds, may have been deleted and their tombstones
     /// removed.
@@ -54,7 +56,10 @@ struct State {
     marks: Marks,
     coverage: Coverage,
     absences: Absences,
+    /// The members that are left behind, and those that have ended but still own slots.
+    unawaited: Vec<ActorId>,
     floor: Floor,
+    former: Option<FormerSlots>,
     reports: BTreeMap<ActorId, Report>,
     /// For each owner, the latest overflow of a writer's queue for which this node has requested a repair.
     overflows: BTreeMap<ActorId, Hlc>,
@@ -66,6 +71,8 @@ struct State {
     forced: Hlc,
     /// The awaited members that are furthest behind.
     slowest: Vec<ActorId>,
+    /// Since when this node has asked for reports in every round.
+    waiting_since: Option<Hlc>,
     /// When a peer last said that it has records to remove.
     peer_waited: Option<Instant>,
     /// Since when dead records have kept the store above its limit.
@@ -79,9 +86,14 @@ impl Replica {
     pub(super) fn follow_slots(&self, lineage: Option<Lineage>, holds: &SlotSet) {
         let state = &mut *self.removals.state.lock();
         let before = state.coverage.changes;
-        let valid = state.coverage.follow(lineage, holds, self.clock.send_time());
+        let is_same_cluster = state.coverage.follow(lineage, holds, self.clock.send_time());
         if state.coverage.changes != before {
-            self.store.merged().retain(&valid);
+            // The members of another cluster were not part of the earlier agreements.
+            self.store.merged().retain(&if is_same_cluster {
+                state.covered_slots()
+            } else {
+                SlotSet::none()
+            });
             state.coverage.note_minted(ActorId::new(self.incarnation), self.clock.minted());
             self.removals.wanted.notify_one();
         }
@@ -163,16 +175,17 @@ impl Replica {
         !self.removals.apart.lock().is_empty()
     }
 
-    /// Records the members that a node has left behind. Returns whether they have changed.
-    fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) -> bool {
+    /// Records the members without which a node removes records.
+    fn note_apart(&self, node: ActorId, left_behind: Vec<ActorId>) {
         let mut apart = self.removals.apart.lock();
         let before =
             if left_behind.is_empty() { apart.remove(&node) } else { apart.insert(node, left_behind) };
         let has_changed = apart.get(&node) != before.as_ref();
-        if has_changed && before.is_some() {
+        drop(apart);
+        if has_changed {
+            self.drop_copies_kept_for_absent();
             self.progress_changed.notify_waiters();
         }
-        has_changed
     }
 
     /// Returns the time up to which the awaited members have each other's writes, so that none can still change an

@@ -18,7 +18,7 @@ pub(super) struct Report {
     pub(super) settled: Mark,
     pub(super) delivered: Mark,
     runs: (u64, SlotRuns),
-    /// The members that the writer knows this node to have left behind.
+    /// The members that the writer knows this node not to await.
     pub(super) knows: Vec<ActorId>,
     /// The number of changes of this node's slots when it asked.
     changes: u64,
@@ -44,7 +44,7 @@ impl Replica {
     ) -> Option<(DeliveryRequest, u64)> {
         let state = self.removals.state.lock();
         let (left_behind, changes, report) =
-            (state.absences.left_behind(), state.coverage.changes, state.reports.get(&writer));
+            (state.unawaited.clone(), state.coverage.changes, state.reports.get(&writer));
         let received = self.store.peers().confirmations.received_at(writer);
         let is_current = |report: &Report| {
             report.knows == left_behind && report.changes == changes && received <= report.delivered.at
@@ -65,9 +65,7 @@ impl Replica {
         mut request: DeliveryRequest,
     ) -> DeliveryReport {
         request.left_behind.truncate(MEMBERS_LIMIT);
-        if self.note_apart(asker, request.left_behind) {
-            self.drop_copies_kept_for_absent();
-        }
+        self.note_apart(asker, request.left_behind);
         let state = &mut *self.removals.state.lock();
         if request.is_waiting {
             state.peer_waited = Some(Instant::now());

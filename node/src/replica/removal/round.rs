@@ -99,12 +99,10 @@ impl Replica {
         store.review_kept(if forces || is_review_due { Hlc::MAX } else { state.complete });
         let has_returned = members.connected.iter().any(|(member, _)| state.absences.is_left_behind(*member));
         let is_waiting = store.tombstones() > 0 || invalidations.has_any() || has_returned || has_waited;
-        if is_waiting {
-            self.repair_around_broken_links(
-                &awaited,
-                if is_pressed { PRESSED_LAG_MS } else { SLOW_MS },
-                clock,
-            );
+        state.waiting_since = is_waiting.then(|| state.waiting_since.unwrap_or(clock));
+        if let Some(since) = state.waiting_since {
+            let lag_ms = if is_pressed { PRESSED_LAG_MS } else { SLOW_MS };
+            self.repair_around_broken_links(&awaited, (since, lag_ms), clock);
         }
         let until = if forces_all { state.forced } else { until(is_pressed) };
         Round {
@@ -120,16 +118,12 @@ impl Replica {
     /// Updates the absent members. Returns all other members that may hold data, and how long to await absent ones.
     fn track_absences(&self, state: &mut State, members: &Members) -> (Vec<ActorId>, Option<Duration>) {
         let is_connected = |owner: &ActorId| members.connected.iter().any(|(member, _)| member == owner);
-        let (alive, accept_loss_after) = {
+        let (configured, accept_loss_after) = {
             let cluster = self.cluster.lock();
-            let alive = cluster.other_members().into_iter().filter(|(_, is_dead)| !is_dead);
-            let alive = Vec::from_iter(alive.map(|(member, _)| ActorId::new(member)));
-            // A majority that this node cannot reach may move its slots. No sync session would then compare them,
-            // so only the records can carry this node's deletes to the new owners.
-            let unreached = alive.iter().filter(|member| !is_connected(member)).count();
-            let may_lose_slots = cluster.is_partial() && 2 * unreached > cluster.other_members().len() + 1;
-            (alive, cluster.accept_loss_after().filter(|_| !may_lose_slots))
+            (cluster.other_members(), cluster.accept_loss_after())
         };
+        let alive =
+            configured.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
         let (owners, absent) = {
             let watermarks = self.watermarks.lock();
             let owners = watermarks.owners_with(alive);
@@ -152,16 +146,27 @@ impl Replica {
         state.overflows.retain(|owner, _| is_owner(owner));
         state.coverage.retain(|writer| *writer == me || is_owner(writer));
         self.removals.apart.lock().retain(|node, _| *node == me || is_owner(node));
-        self.note_apart(me, state.absences.left_behind());
+        let ended =
+            configured.iter().map(|(member, _)| ActorId::new(*member)).filter(|member| !is_owner(member));
+        self.set_unawaited(state, ended.collect());
         if !were_left_behind.is_empty() && state.absences.left_behind().is_empty() {
             self.store.invalidations().take_owed();
         }
         (owners, accept_loss_after)
     }
 
+    /// Sets the members without which records are removed: these, and those that are left behind.
+    fn set_unawaited(&self, state: &mut State, mut members: Vec<ActorId>) {
+        members.extend(state.absences.left_behind());
+        members.sort_unstable();
+        members.dedup();
+        state.unawaited.clone_from(&members);
+        self.note_apart(ActorId::new(self.incarnation), members);
+    }
+
     fn leave_behind(&self, state: &mut State, clock: Hlc) {
         state.absences.leave_behind();
-        self.note_apart(ActorId::new(self.incarnation), state.absences.left_behind());
+        self.set_unawaited(state, state.unawaited.clone());
         for member in state.absences.absent() {
             // Its queue will lack the keys whose tombstones are removed.
             self.fanout.give_up_on(member.get());
@@ -170,11 +175,12 @@ impl Replica {
     }
 
     /// Requests a repair with the members that keep up with this node but not with another writer, because the link
-    /// between those two may be broken for good.
-    fn repair_around_broken_links(&self, awaited: &[ActorId], lag_ms: u64, clock: Hlc) {
+    /// between those two may be broken for good. Lag counts only from `since`, because idle writers were not asked before.
+    fn repair_around_broken_links(&self, awaited: &[ActorId], (since, lag_ms): (Hlc, u64), clock: Hlc) {
         let confirmations = &mut self.store.peers().confirmations;
         for member in awaited.iter().copied() {
-            let (all, own) = (confirmations.delivered_until(member), confirmations.own_until(member));
+            let (all, own) =
+                (confirmations.delivered_until(member).max(since), confirmations.own_until(member));
             if !confirmations.needs_repair(member) && all.millis().saturating_add(lag_ms) < own.millis() {
                 confirmations.request_repair(member, clock);
             }
@@ -205,10 +211,11 @@ impl Replica {
     /// Returns the time through which the awaited members have all that this node has, and this node has all their
     /// writes. Also returns the time before which none of them has a running transfer.
     fn floor_of(&self, state: &mut State, awaited: &[ActorId], clock: Hlc) -> (Hlc, Hlc) {
-        let (own, left_behind) = (state.marks.settled().at, state.absences.left_behind());
+        let own = state.marks.settled().at;
         let confirmations = &self.store.peers().confirmations;
         let of_member = |member: &ActorId| {
-            let knows = |report: &&super::Report| left_behind.iter().all(|left| report.knows.contains(left));
+            let knows =
+                |report: &&super::Report| state.unawaited.iter().all(|left| report.knows.contains(left));
             let Some(report) = state.reports.get(member).filter(knows) else { return (Hlc::ZERO, Hlc::ZERO) };
             let floor = confirmations.delivered_until(*member).min(confirmations.received_until(*member));
             (floor.min(report.delivered.at), report.settled.at)

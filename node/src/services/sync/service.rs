@@ -13,13 +13,14 @@ use rand::RngExt;
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::messages::{Stage, SyncReply};
-use super::{Report, Scope, Step, SyncRequest};
+use super::{Report, STALE, Scope, Step, SyncRequest};
 use crate::base::worker;
 use crate::cluster::placement::Configuration;
-use crate::peers::{PeerError, Peers, Rpc, Serve, actor_of, malformed};
+use crate::cluster::slot_set::SlotSet;
+use crate::peers::{PeerError, Peers, Rpc, Serve, actor_of, malformed, unavailable};
 use crate::replica::Replica;
 use crate::replica::watermarks::Transfer;
 use crate::services::invalidation::InvalidationService;
@@ -31,6 +32,9 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time limit for a whole session. Entries merged before the timeout are kept.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// How long the comparison of former slots waits for large entries before it starts again.
+const ARRIVAL_WAIT: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent sessions started by this node. Further sessions wait.
 const SESSIONS_LIMIT: usize = 4;
@@ -170,7 +174,49 @@ impl SyncService {
             // Keys that overflow from now on may come too late for this session.
             self.replica.fanout.begin_repair(node);
         }
-        let (began, mut capacity) = (self.replica.clock.send_time(), self.replica.capacity());
+        let began = self.replica.clock.send_time();
+        let report = self.drive(&mut session, link, scope, began).await?;
+        if let Some((changes, merged)) = merged {
+            self.replica.inherit_merged(owner, merged, session.slots(), changes);
+        }
+        if scope.is_none() {
+            self.finish_comparison(link, report, began);
+        }
+        if let Some(epoch) = epoch.filter(|_| report.shown) {
+            self.replica.cluster.lock().showed(link.info().incarnation, epoch);
+        }
+        Ok(report)
+    }
+
+    /// Compares slots that this node has given up with an owner. Returns whether all differing entries have arrived.
+    pub(crate) async fn compare_former(&self, link: &Peer, slots: &SlotSet) -> bool {
+        let salt = self.peers.rng.lock().random();
+        let mut session =
+            SyncSession::new((link.node().clone(), actor_of(link)), salt, false).over_former(slots);
+        let compared = async {
+            self.drive(&mut session, link, Some(Scope::Former), Hlc::ZERO).await.ok()?;
+            let is_awaited = || self.replica.awaited.lock().iter().any(|at| slots.contains(at.slot));
+            let deadline = Instant::now() + ARRIVAL_WAIT;
+            while is_awaited() {
+                (Instant::now() < deadline).then_some(())?;
+                sleep(ARRIVAL_WAIT / 100).await;
+            }
+            Some(())
+        };
+        let is_complete = matches!(timeout(SESSION_TIMEOUT, compared).await, Ok(Some(())));
+        self.replica.awaited.lock().retain(|at| !slots.contains(at.slot));
+        is_complete
+    }
+
+    /// Sends a session's requests and hands it the replies until it is over. It started at the local time `began`.
+    async fn drive(
+        &self,
+        session: &mut SyncSession,
+        link: &Peer,
+        scope: Option<Scope>,
+        began: Hlc,
+    ) -> Result<Report, PeerError> {
+        let mut capacity = self.replica.capacity();
         let (mut replies, mut owed) = (FuturesUnordered::new(), 0);
         loop {
             if !self.pace.try_acquire(owed) {
@@ -181,17 +227,17 @@ impl SyncService {
                         worker::yield_between_steps().await;
                     }
                     let Some(reply) = replies.next().await else { break };
-                    owed += self.take(&mut session, link, reply?).await?;
+                    owed += self.take(session, link, reply?).await?;
                 }
                 self.pace.acquire(owed).await;
             }
             owed = 0;
             // Without settlements, the session would count keys as delivered that were evicted before their turn.
             if scope.is_none() && self.replica.store.has_evicted_keys() {
-                self.request_sync(node);
+                self.request_sync(link.node());
                 return Err(PeerError::Protocol("eviction began during the session"));
             }
-            let step = self.next_step(&mut session).await.map_err(PeerError::Protocol)?;
+            let step = self.next_step(session).await.map_err(PeerError::Protocol)?;
             let must_wait = matches!(step, Step::Wait);
             match step {
                 Step::Working | Step::Wait => {}
@@ -201,18 +247,7 @@ impl SyncService {
                     // Settling has waited for the entries that were left to replication.
                     self.note_repaired(link, Report { handed: 0, ..session.report() }, began);
                 }
-                Step::Done(report) => {
-                    if let Some((changes, merged)) = merged {
-                        self.replica.inherit_merged(owner, merged, session.slots(), changes);
-                    }
-                    if scope.is_none() {
-                        self.finish_comparison(link, report, began);
-                    }
-                    if let Some(epoch) = epoch.filter(|_| report.shown) {
-                        self.replica.cluster.lock().showed(link.info().incarnation, epoch);
-                    }
-                    return Ok(report);
-                }
+                Step::Done(report) => return Ok(report),
             }
             // A node that has run out of room must not be sent the rest of a larger peer's keys.
             if scope.is_some()
@@ -223,7 +258,7 @@ impl SyncService {
             }
             tokio::select! {
                 biased;
-                Some(reply) = replies.next() => owed = self.take(&mut session, link, reply?).await?,
+                Some(reply) = replies.next() => owed = self.take(session, link, reply?).await?,
                 () = worker::yield_between_steps(), if !must_wait => {}
                 else => return Err(PeerError::Protocol("the session waits, but no request is in flight")),
             }
@@ -349,7 +384,8 @@ impl Serve<SyncRequest> for SyncService {
         }
         self.peers.timer("sync-step");
         let peer = (&from.node, ActorId::new(from.incarnation));
-        let mut answer = respond(&self.replica, peer, request, Instant::now()).map_err(malformed)?;
+        let refuse = |reason| if reason == STALE { unavailable(reason) } else { malformed(reason) };
+        let mut answer = respond(&self.replica, peer, request, Instant::now()).map_err(refuse)?;
         loop {
             match answer {
                 Answer::Ready(reply) => return Ok(reply),

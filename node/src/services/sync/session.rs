@@ -72,6 +72,8 @@ pub(crate) enum Scope {
     List,
     /// Examines no keys, or lists the group of common slots that this turn number selects.
     Routine(Option<usize>),
+    /// Lists slots that this node has given up. Such a session proves nothing about the slots that both hold.
+    Former,
 }
 
 /// A request type. The type of the latest request is the phase of the session.
@@ -154,6 +156,12 @@ impl SyncSession {
         Self { scope, settles, ..self }
     }
 
+    /// Makes this a session over slots that this node has given up. It needs no common terms.
+    pub(crate) fn over_former(self, slots: &SlotSet) -> Self {
+        let listing = Some(Listing::new(&Vec::from_iter(slots.iter())));
+        Self { scope: Scope::Former, latest: Latest::Versions, listing, ..self }
+    }
+
     /// Returns the slots that the session covers.
     pub(crate) fn slots(&self) -> &SlotSet {
         &self.slots
@@ -217,7 +225,7 @@ impl SyncSession {
                 let to_list = match self.scope {
                     Scope::Compare => self.comparison.to_list().to_vec(),
                     Scope::List => self.slots.iter().collect(),
-                    Scope::Routine(None) => Vec::new(),
+                    Scope::Routine(None) | Scope::Former => Vec::new(),
                     Scope::Routine(Some(turn)) => {
                         let first = turn % self.slots.len().div_ceil(ROUTINE_SLOTS).max(1) * ROUTINE_SLOTS;
                         self.slots.iter().skip(first).take(ROUTINE_SLOTS).collect()
@@ -261,6 +269,9 @@ impl SyncSession {
 
     /// Returns the next action once all entries are exchanged.
     fn finish(&mut self, replica: &Replica, now: Instant) -> Result<Step, &'static str> {
+        if self.scope == Scope::Former {
+            return Ok(Step::Done(self.report()));
+        }
         if std::mem::take(&mut self.settles) {
             return Ok(Step::Settle);
         }
@@ -376,7 +387,7 @@ impl SyncSession {
         let gone = std::mem::take(&mut self.exchange.gone);
         let until = match self.scope {
             // The root request of a routine session has already proved all that the session can.
-            Scope::Routine(_) => Hlc::ZERO,
+            Scope::Routine(_) | Scope::Former => Hlc::ZERO,
             Scope::Compare | Scope::List => {
                 self.exchange.mine.until.min(self.given).min(replica.confirmed_for(self.peer))
             }

@@ -23,7 +23,7 @@ impl Store {
     #[inline(always)]
     pub(super) fn lock_for_merge(&self, at: Located<'_>, incoming: &Entry) -> ShardGuard<'_> {
         self.lock_unless_held(at, move |record, actors| {
-            let follows_end = |end_ms| !incoming.is_visible() || incoming.stamp().time.millis() >= end_ms;
+            let follows_end = |end_ms| !incoming.is_visible() || incoming.newest().time.millis() >= end_ms;
             // Only a delta of the same epoch says nothing about the fields that its sender has dropped.
             let may_lack_fields = || !incoming.is_delta() || incoming.stamp() != record.stamp(actors);
             record.is_live() && *incoming.body() == Body::Expired

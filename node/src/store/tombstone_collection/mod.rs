@@ -149,6 +149,9 @@ impl Store {
             return None;
         }
         before();
+        if is_complete && is_held {
+            self.note_removed(slot, hash, &entry);
+        }
         let why = if is_complete || is_guarded && !rule.lacks_members {
             Removal::Collected
         } else {

@@ -3,7 +3,7 @@ use rumour_crdt::{ActorId, Minter, Stamp};
 
 use super::*;
 use crate::cluster::slot_set::SlotSet;
-use crate::store::{Delivery, EvictionPolicy, Layer, MemoryLimit};
+use crate::store::{Applied, Delivery, EvictionPolicy, Layer, MemoryLimit};
 
 fn store() -> Store {
     Store::new(
@@ -135,6 +135,22 @@ fn tombstone_goes_without_a_member_only_once_the_writes_that_it_removed_count_as
         store.review_kept(Hlc::MAX);
     }
     assert_eq!(store.collect(rule, 100, || at(500), (&|| (), &|_| false)).forced, 1);
+}
+
+#[test]
+fn removed_tombstone_of_an_ended_writer_is_recognised_until_the_other_owners_have_removed_theirs() {
+    let (store, tombstone) = (store(), Entry::tombstone(Minter::new(ActorId::new(2)).mint(1, None), None));
+    let is_taken = || {
+        let applied = store.apply(b"k", tombstone.clone(), 1, Delivery::AsHeld, |_, has_had| has_had);
+        matches!(applied, Applied::Merged(_))
+    };
+    assert!(is_taken());
+    assert_eq!(collect(&store, Hlc::MAX, 100, at(500)), 1);
+    for _ in 0..2 {
+        assert!(!is_taken());
+        store.review_replaced();
+    }
+    assert!(is_taken());
 }
 
 #[test]

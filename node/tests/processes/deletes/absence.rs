@@ -1,9 +1,8 @@
-//! One of five nodes is away while keys are deleted, popped and expire, and while their tombstones are forced
-//! out.
+//! A node is away while keys are deleted, popped and expire, and while their tombstones are forced out.
 
 use std::time::Duration;
 
-use super::{QUORUM, REMOVAL_LIMIT, Step, check, client_with, figure, settled_cluster};
+use super::{QUORUM, REMOVAL_LIMIT, Step, check, client_with, figure, settled_cluster, wait_no_tombstones};
 use crate::slots::wait_settled;
 use crate::support::{Client, Node, PATIENCE, Reply, TempDir, wait_for};
 
@@ -50,18 +49,19 @@ fn reads_after() -> Vec<Step> {
     ])
 }
 
-/// Creates and deletes keys with long names until every node has forced out its earlier tombstones.
-fn force_tombstones_out(nodes: &[Node]) {
+/// Creates and deletes keys with long names until every node has forced out its earlier tombstones. The
+/// names start with `prefix`.
+fn force_tombstones_out(nodes: &[Node], prefix: &str) {
     let (mut clients, mut fillers) = (Vec::from_iter(nodes.iter().map(Node::client)), 0..);
     wait_for("tombstones are forced out", REMOVAL_LIMIT, || {
         for filler in fillers.by_ref().take(12) {
-            let key = format!("{filler:0FILLER_BYTES$}");
+            let key = format!("{prefix}{filler:0FILLER_BYTES$}");
             // A full node may refuse the write, which is not the subject here.
             clients[filler % nodes.len()].say_all(&[format!("SET {key} x"), format!("DEL {key}")]);
         }
         let counts = |node| (figure(node, "/collection/forced"), figure(node, "/tombstones"));
         let counts = Vec::from_iter(nodes.iter().map(counts));
-        let are_out = counts.iter().all(|(forced, left)| *forced > 0 && *left < KEYS / 2);
+        let are_out = counts.iter().all(|(forced, left)| *forced > KEYS && *left < KEYS / 2);
         if are_out { Ok(()) } else { Err(format!("forced and left: {counts:?}")) }
     });
 }
@@ -99,7 +99,7 @@ fn nothing_returns_with_an_absent_node(policy: &str, moves_slots: bool) {
         wait_settled(present);
     }
     check(&mut clients[1], writes_meanwhile());
-    force_tombstones_out(present);
+    force_tombstones_out(present, "");
 
     absent.signal("CONT");
     std::thread::scope(|scope| {
@@ -129,4 +129,48 @@ fn release_only_nothing_returns_with_a_node_whose_slots_moved() {
 #[ignore = "takes a minute"]
 fn release_only_nothing_returns_with_a_node_under_volatile_ttl() {
     nothing_returns_with_an_absent_node("volatile-ttl", false);
+}
+
+/// The two sides of the partition run in turn.
+#[test]
+#[ignore = "takes a minute"]
+fn release_only_deletes_of_an_isolated_node_survive_two_moves_of_its_slots() {
+    let dir = TempDir::new();
+    let mut nodes = settled_cluster(&dir, 6, |spec| {
+        spec.with("--max-memory", "4mb").with("--eviction", "noeviction").with("--rebalance-after", "2s")
+    });
+    let writes =
+        [("SET key:# old", Reply::ok()), ("SET brief:# x", Reply::ok()), ("DEL brief:#", Reply::Number(1))];
+    check(&mut client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL"), for_each_key(&writes));
+    // By then the writes count as merged, so their tombstones will not be kept for the absent writer.
+    wait_no_tombstones(&nodes, REMOVAL_LIMIT);
+
+    nodes[..5].iter().for_each(|node| node.signal("STOP"));
+    nodes[5].wait_members(&["a down", "b down", "c down", "d down", "e down", "f healthy"], PATIENCE);
+    let (mut client, keys) = (nodes[5].client(), Vec::from_iter((0..KEYS).map(|key| format!("key:{key}"))));
+    let values = client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("GET {key}"))));
+    let is_owned = Vec::from_iter(values.iter().map(|value| *value == Reply::bulk("old")));
+    let owned =
+        Vec::from_iter(keys.iter().zip(&is_owned).filter(|(_, is_owned)| **is_owned).map(|(key, _)| key));
+    check(&mut client, owned.iter().map(|key| (format!("DEL {key}"), Reply::Number(1))));
+    force_tombstones_out(&nodes[5..], &format!("{{{}}}", owned[0]));
+
+    nodes[5].signal("STOP");
+    nodes[..5].iter().for_each(|node| node.signal("CONT"));
+    wait_settled(&nodes[..5]);
+    nodes.remove(4).kill();
+    wait_settled(&nodes[..4]);
+    nodes[4].signal("CONT");
+    wait_settled(&nodes);
+    let mut client = client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL");
+    wait_for("exactly the deleted keys are gone", RETURN_LIMIT, || {
+        let values = client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("GET {key}"))));
+        let expected = |is_deleted: bool| if is_deleted { Reply::Nil } else { Reply::bulk("old") };
+        let wrong =
+            values.iter().zip(&is_owned).filter(|(value, is_deleted)| **value != expected(**is_deleted));
+        match wrong.count() {
+            0 => Ok(()),
+            wrong => Err(format!("{wrong} wrong keys, of {} deleted", owned.len())),
+        }
+    });
 }

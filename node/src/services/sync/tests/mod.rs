@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::messages::SyncReply;
 use super::*;
 use crate::base::trials::effort;
+use crate::cluster::slot_set::SlotSet;
 use crate::config::HANDED_KEYS_LIMIT;
 use crate::engine::testing::{JUST_SENT, engine_at, engine_with, engine_within};
 use crate::engine::{Engine, SetOptions};
@@ -423,6 +424,46 @@ fn forced_out_delete_spares_a_rewritten_key() {
     assert_eq!(a.remove_dead_without_members(), 1);
     run_to(&b, &a, false);
     assert_eq!(Engine::offline(a).get(b"k").as_deref(), Some(&b"again"[..]));
+}
+
+#[test]
+fn life_that_began_after_an_expiry_survives_on_a_node_whose_clock_is_behind() {
+    for is_held_first in [true, false] {
+        let (old, new) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS + 200));
+        add(&old, "set", 0..2);
+        Engine::offline(old.clone()).expire_at(b"set", Some(WRITTEN_MS + 100)).expect("serves");
+        add(&new, "set", 2..3);
+        let behind = engine_at(3, WRITTEN_MS + 50);
+        for from in if is_held_first { [&old, &new] } else { [&new, &old] } {
+            behind.apply(b"set", entry(from, "set"), Delivery::AsHeld).expect("not in the future");
+        }
+        let merged = entry(&behind, "set");
+        assert_eq!((merged.members().map(rumour_crdt::Fields::len), merged.expiry().at_ms), (Some(1), None));
+    }
+}
+
+#[test]
+fn removals_in_a_former_slot_get_new_tombstones_and_spare_the_owners_other_data() {
+    let (former, owner) = acquainted_pair();
+    add(&former, "set", 0..3);
+    set(&former, "kept", "v");
+    run_to(&former, &owner, false);
+    for key in ["k", "set"] {
+        Engine::offline(former.clone()).delete(key.as_bytes()).expect("serves");
+    }
+    assert_eq!(former.remove_dead_without_members(), 2);
+    former.fanout.queue(&owner.node).outbox.lock().clear(|_| false);
+    add(&owner, "set", 3..4);
+    former.store.set_former(&SlotSet::all());
+    former.store.hold(&SlotSet::none(), &SlotSet::none());
+    former.release(b"kept", None);
+    for (key, entry) in owner.export() {
+        former.apply(&key, entry, Delivery::AsHeld).expect("not in the future");
+    }
+    carry(&former, &owner);
+    assert_eq!(entry(&owner, "set").members().map(rumour_crdt::Fields::len), Some(1));
+    let owner = Engine::offline(owner);
+    assert!(!owner.exists(b"k") && owner.exists(b"kept"));
 }
 
 #[test]

@@ -1,0 +1,84 @@
+//! Passes on the removals in slots that this node gives up.
+//!
+//! If this node has removed tombstones without the majority, and the majority has moved its slots meanwhile, no sync
+//! session covers those slots any more. The node therefore keeps their keys and merged writes until it has compared
+//! them with an owner's keys. The data that it finds to be removed gets a new tombstone, which replicates.
+
+use rumour_transport::NodeId;
+use tokio::time::Instant;
+
+use super::State;
+use crate::cluster::slot_set::SlotSet;
+use crate::replica::Replica;
+use crate::replica::watermarks::Transfer;
+
+/// The slots that wait for their comparison.
+pub(super) struct FormerSlots {
+    slots: SlotSet,
+    /// Delays removal until the comparison begins, because the kept keys receive no writes.
+    hold: Option<Transfer>,
+}
+
+impl State {
+    /// Returns the slots in which merged writes stay valid.
+    pub(super) fn covered_slots(&self) -> SlotSet {
+        self.former.iter().fold(self.coverage.holds.clone(), |holds, former| &holds | &former.slots)
+    }
+}
+
+impl Replica {
+    /// Handles slots that this node is about to give up. A store that evicts every key records debts instead.
+    pub(in crate::replica) fn keep_former_slots(&self, given_up: &SlotSet) {
+        let may_lack_removals = {
+            let watermarks = self.watermarks.lock();
+            watermarks.forced() > watermarks.agreed()
+        };
+        if may_lack_removals && !given_up.is_empty() && !self.store.evicts_any() {
+            let former = &mut self.removals.state.lock().former;
+            let slots = former.iter().fold(given_up.clone(), |slots, former| &slots | &former.slots);
+            self.store.set_former(&slots);
+            *former =
+                Some(FormerSlots { slots, hold: Some(Transfer::begin(&self.watermarks, Instant::now())) });
+        }
+    }
+
+    /// If there are former slots, returns a guard to hold while they are compared.
+    pub(crate) fn hold_for_former_slots(&self) -> Option<Transfer> {
+        let hold = self.removals.state.lock().former.as_mut()?.hold.take();
+        Some(hold.unwrap_or_else(|| Transfer::begin(&self.watermarks, Instant::now())))
+    }
+
+    /// Returns a connected owner, and the former slots for which it has every acknowledged write.
+    pub(crate) fn next_former_slots(&self) -> Option<(NodeId, SlotSet)> {
+        // The sessions that have filled a slot again have also compared it.
+        self.release_former_slots(|serves| serves.clone());
+        let former = self.removals.state.lock().former.as_ref()?.slots.clone();
+        let (cluster, mut owner, mut slots) = (self.cluster.lock(), None, SlotSet::none());
+        for slot in former.iter() {
+            let (sources, counting) = cluster.sources(slot);
+            if sources[..counting].iter().any(|source| owner.get_or_insert_with(|| source.clone()) == source)
+            {
+                slots.insert(slot);
+            }
+        }
+        Some((owner?, slots))
+    }
+
+    /// Lets the keys of former slots go. `select` is given the slots that this node serves.
+    pub(crate) fn release_former_slots(&self, select: impl FnOnce(&SlotSet) -> SlotSet) {
+        let slot_state = self.slot_state.lock();
+        let released = {
+            let state = &mut *self.removals.state.lock();
+            let Some(former) = &mut state.former else { return };
+            let released = &former.slots & &select(&slot_state.serves);
+            let left = &former.slots & &!&released;
+            former.slots.clone_from(&left);
+            state.former.take_if(|_| left.is_empty());
+            // A released key must not count as removed, so its merged writes go first.
+            self.store.merged().retain(&state.covered_slots());
+            self.store.set_former(&left);
+            released
+        };
+        self.departing.lock().note_shown(&(&released & &!&slot_state.holds));
+    }
+}
