@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rumour::EvictionPolicy;
 use rumour::config::HANDED_KEYS_LIMIT;
 use rumour::placement::SLOTS;
 use rumour_crdt::{Entry, Stamp};
@@ -63,7 +64,12 @@ impl Cluster {
             // cannot be evicted until they are released.
             let is_over = memory.max_bytes > 0 && memory.used_bytes > memory.max_bytes && status.keys > 0;
             let mut over = self.shared.over_limit.lock();
-            if !is_over {
+            // Tombstones that may not be evicted wait for a member behind a bad link, and slow the writers down.
+            let awaits_link = memory.policy == EvictionPolicy::NoEviction
+                && status.tombstones > 0
+                && memory.used_bytes <= 2 * memory.max_bytes
+                && self.world().network().is_impaired();
+            if !is_over || awaits_link {
                 over.remove(name);
             } else if over.entry(name.to_owned()).or_insert_with(Instant::now).elapsed() > USE_BOUND {
                 self.world().violation("memory stays within its limit", format!("{name}: {memory:?}"));

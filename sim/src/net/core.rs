@@ -154,6 +154,11 @@ impl Core {
             && self.inboxes.values().all(|inbox| inbox.stalled.is_none())
     }
 
+    /// Returns whether links lose datagrams, which also limits their throughput.
+    pub(crate) fn is_lossy(&self) -> bool {
+        self.faults.loss_share + self.faults.corrupt_share > 0.0
+    }
+
     pub(crate) fn traffic(&self) -> Traffic {
         self.traffic
     }

@@ -182,6 +182,12 @@ impl Network {
         self.shared.core.lock().is_calm().then(|| *self.shared.disturbed.lock())
     }
 
+    /// Returns whether some link is broken, slow or lossy.
+    pub(crate) fn is_impaired(&self) -> bool {
+        let core = self.shared.core.lock();
+        !core.is_calm() || core.is_lossy()
+    }
+
     fn note(&self, remark: std::fmt::Arguments<'_>) {
         *self.shared.disturbed.lock() = Instant::now();
         self.shared.trace.note(remark);

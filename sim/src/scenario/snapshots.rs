@@ -71,8 +71,17 @@ async fn script(world: World, nodes: usize) -> Figures {
             world.violation("a healthy cluster takes a snapshot", error);
         }
     }
-    let endings =
-        ["cut", "disk", "midway", "stopped", "stopped in turn", "rolling restart", "one by one", "lives"];
+    let endings = [
+        "cut",
+        "disk",
+        "midway",
+        "stopped",
+        "stopped in turn",
+        "rolling restart",
+        "one by one",
+        "survivor",
+        "lives",
+    ];
     let ending = endings[run.rng.random_range(0..endings.len())];
     world.parameter("ending", ending);
     match ending {
@@ -85,6 +94,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         "stopped in turn" => run.stop_in_turn().await,
         "rolling restart" => run.restart_in_turn().await,
         "one by one" => run.crash_while_others_start().await,
+        "survivor" => run.restore_beside_survivor().await,
         _ => run.restart_one().await,
     }
     let reads = run.crash_and_start().await;
@@ -208,6 +218,38 @@ impl Run {
         if let Some((_, states)) = self.confirmed.last() {
             self.check("a cluster does not outlive its data", states).await;
         }
+    }
+
+    /// Restores a majority from its snapshot while a partitioned member keeps running with later writes. Neither side
+    /// may take the other's writes for removed.
+    async fn restore_beside_survivor(&mut self) {
+        let (cluster, history) = (&self.cluster, &self.history);
+        // With partial replication, the survivor would have only some of the later writes.
+        let Some(engine) = cluster.engine(0).filter(|_| cluster.owners() == cluster.len()) else { return };
+        cluster.converge(START_BOUND).await;
+        let Ok(taken) = engine.take_cluster_snapshot().await else { return };
+        drop(engine);
+        self.confirmed.push((taken.number, history.now()));
+        let write_all = async || _ = join_all(history.keys().map(|key| history.change(key, false))).await;
+        write_all().await;
+        sleep(Duration::from_secs(self.rng.random_range(2..80))).await;
+        let (survivor, others) = (cluster.len() - 1, Vec::from_iter(0..cluster.len() - 1));
+        cluster.cut(Cut::BothWays, &[survivor], &others);
+        others.iter().for_each(|node| cluster.crash(*node));
+        join_all(others.iter().map(|node| start(cluster, *node))).await;
+        let is_waiting = async || {
+            others
+                .iter()
+                .find(|node| !cluster.engine(**node).is_some_and(|engine| engine.is_serving()))
+                .map(|node| format!("n{node}"))
+        };
+        eventually(cluster, "a majority starts from its snapshot", START_BOUND, is_waiting).await;
+        write_all().await;
+        sleep(Duration::from_secs(self.rng.random_range(2..80))).await;
+        cluster.join_sides();
+        self.supervise().await;
+        cluster.converge(START_BOUND).await;
+        self.check("a restored cluster and a survivor keep each other's writes", &history.now()).await;
     }
 
     /// Restarts a node without seeds and partitioned from its peers, which have collected the deletes made

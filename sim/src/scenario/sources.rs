@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::common::{all_settled, draw_cluster, eventually, skew_clocks, start};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut};
+use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -195,7 +195,7 @@ async fn disturb(cluster: &Cluster, table: &Table, trial: &str, books: &RefCell<
                 let written = cache.delete(name(key)).await;
                 books.borrow_mut().tried.push(Tried::new((key, others[0]), None, began, written.is_ok()));
             }
-            sleep(Duration::from_secs(150)).await;
+            sleep(ACCEPT_LOSS_AFTER + Duration::from_secs(30)).await;
             table.shared.lock().down_for.clear();
             sleep(time).await;
             cluster.join_sides();

@@ -116,6 +116,10 @@ impl History {
         self.note_write(after);
         self.note_contributions(site, before, after);
         let held = self.held(after)?;
+        let is_after_epoch = held.iter().all(|dot| self.made[dot].started >= after.stamp());
+        require(is_after_epoch, "a write continues nothing that its node has seen replaced", || {
+            format!("{after:?}")
+        })?;
         if let Some(before) = before {
             let observed = self.see(before, site.now_ms)?;
             self.bury(site, observed.difference(&held), before);
@@ -137,10 +141,16 @@ impl History {
     ) -> Checked {
         let (held, mut offered) = (self.held(after)?, Held::new());
         let is_hidden = self.note_expiry(after, site.now_ms);
+        for (side, other) in before.into_iter().flat_map(|before| [(before, incoming), (incoming, before)]) {
+            // The other side's writer may have seen the expiry pass before this node does.
+            if after.stamp() > side.stamp() || after.expiry().stamp != side.expiry().stamp {
+                self.see(side, other.newest().time.millis())?;
+            }
+        }
         for side in before.into_iter().chain([incoming]) {
             let theirs = self.see(side, site.now_ms)?;
             let lost = theirs.iter().filter(|dot| is_hidden || !held.contains(dot));
-            self.check_lost(lost, side, after)?;
+            self.check_lost(lost, side, (after, is_hidden))?;
             self.bury(site, theirs.difference(&held), side);
             offered.extend(theirs);
         }

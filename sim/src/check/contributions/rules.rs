@@ -92,13 +92,17 @@ impl History {
         &self,
         mut lost: impl Iterator<Item = &'a Dot>,
         side: &Entry,
-        merged: &Entry,
+        (merged, is_hidden): (&Entry, bool),
     ) -> Checked {
         lost.try_for_each(|dot| {
             let one = &self.made[dot];
-            require(self.may_be_gone(one), KEPT, || {
-                format!("{} of {} is missing from {}", describe(*dot, one), State(side), State(merged))
-            })
+            // An expiry that was renewed in time explains nothing: one that takes effect hides the key or ends its epoch.
+            let shows_expiry = is_hidden || merged.stamp() > one.started;
+            require(
+                self.is_removed(one) || self.is_beaten(one) || shows_expiry && self.has_lapsed(one),
+                KEPT,
+                || format!("{} of {} is missing from {}", describe(*dot, one), State(side), State(merged)),
+            )
         })
     }
 
@@ -111,7 +115,7 @@ impl History {
     ) -> Checked {
         dropped.try_for_each(|dot| {
             let one = &self.made[dot];
-            require(self.is_removed(one), "only removed data is taken for removed", || {
+            require(self.is_removed(one) || one.has_expired, "only removed data is taken for removed", || {
                 format!("{} of {}", describe(*dot, one), State(sent))
             })
         })
@@ -162,15 +166,16 @@ impl History {
     fn is_removed(&self, one: &Contribution) -> bool {
         // A node that no longer knows how much of a share it has removed ends the whole share.
         let continues_removed = || self.made.get(&one.started.dot()).is_some_and(|first| first.end.is_some());
-        one.end.is_some()
-            || one.has_expired
-            || one.epoch < self.swept
-            || self.was_forced && continues_removed()
+        one.end.is_some() || one.epoch < self.swept || self.was_forced && continues_removed()
     }
 
     fn may_be_gone(&self, one: &Contribution) -> bool {
-        let has_ended_life = self.expired_ms.is_some_and(|expired_ms| one.life.millis() <= expired_ms);
-        self.is_removed(one) || has_ended_life || self.is_beaten(one)
+        self.is_removed(one) || self.has_lapsed(one) || self.is_beaten(one)
+    }
+
+    /// Whether a node has seen an expiry pass that ends the contribution's life.
+    fn has_lapsed(&self, one: &Contribution) -> bool {
+        one.has_expired || self.expired_ms.is_some_and(|expired_ms| one.life.millis() <= expired_ms)
     }
 
     /// Whether a write that replaces the key, or one of another type, is later than the contribution's start.

@@ -1,5 +1,5 @@
 //! A minority is partitioned until both sides have removed tombstones without the other. Both sides write and
-//! remove keys meanwhile, and the slots of the absent members move, move again, or are lost.
+//! remove keys meanwhile, and the slots of the absent members stay, move, move again, or are lost.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -54,6 +54,8 @@ struct Plan {
     absent: usize,
     /// Whether tombstones go because there are too many, and not because time has passed.
     is_crowded: bool,
+    /// Whether the absent members keep their slots, so that quorum reads ask them as soon as they return.
+    keeps_slots: bool,
     /// Whether a node joins the majority and another leaves it.
     moves_again: bool,
     /// Whether the nodes have different memory limits and policies.
@@ -65,11 +67,13 @@ struct Plan {
 impl Plan {
     fn draw(rng: &mut SmallRng) -> Self {
         let evicts = rng.random_ratio(1, 5);
+        let keeps_slots = rng.random_ratio(1, 4);
         Self {
+            keeps_slots,
             owners: NonZeroU16::new(*[0, 2, 3, 3, 3].choose(rng).unwrap_or(&0)).filter(|_| !evicts),
             absent: rng.random_range(1..=2),
             is_crowded: rng.random(),
-            moves_again: rng.random() && !evicts,
+            moves_again: rng.random() && !evicts && !keeps_slots,
             evicts,
             return_latency_ms: *[2, 40, 150].choose(rng).unwrap_or(&2),
         }
@@ -87,8 +91,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         start(&cluster, *node).await;
     }
     all_settled(&cluster, &majority).await;
-    // A minority that must drop its tombstones while its slots move cannot pass its deletes on.
-    let mut keys = Keys::draw(&cluster, !plan.is_crowded || plan.owners.is_none());
+    let mut keys = Keys::draw(&cluster);
     for _ in 0..2 {
         keys.fill(&majority, 0.6).await;
         pass(&cluster, Duration::from_millis(rng.random_range(1_000..8_000))).await;
@@ -120,7 +123,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     pass(&cluster, Duration::from_millis(rng.random_range(0..15_000))).await;
     // A node that wrote a key of other owners still has its copy, which waits for the absent one.
     keys.check_quorum_reads(&majority).await;
-    reunite(&cluster, &mut keys, [&majority, &minority], plan.return_latency_ms).await;
+    reunite(&cluster, &mut keys, [&majority, &minority], &plan).await;
     end(&cluster, keys.acked_writes()).await
 }
 
@@ -131,6 +134,9 @@ fn draw_cluster(world: World, nodes: usize, plan: &Plan, rng: &mut SmallRng) -> 
     };
     let mut tuning =
         Tuning { rebalance_after: Duration::from_secs(rng.random_range(2..=15)), ..Tuning::default() };
+    if plan.keeps_slots {
+        tuning.rebalance_after = Duration::from_secs(3_600);
+    }
     if plan.is_crowded {
         tuning.tombstones_limit = rng.random_range(1..=5);
     }
@@ -178,11 +184,18 @@ async fn replace_one(cluster: &Cluster, keys: &mut Keys, majority: &mut Vec<usiz
 }
 
 /// Ends the partition, and checks the keys while the minority returns and afterwards.
-async fn reunite(cluster: &Cluster, keys: &mut Keys, [majority, minority]: [&[usize]; 2], latency_ms: u64) {
-    for (one, other) in majority.iter().flat_map(|one| minority.iter().map(move |other| (*one, *other))) {
-        for (from, to) in [(one, other), (other, one)] {
+async fn reunite(cluster: &Cluster, keys: &mut Keys, [majority, minority]: [&[usize]; 2], plan: &Plan) {
+    let slow_down = |one, others: &[usize], latency_ms| {
+        for (from, to) in others.iter().flat_map(|other| [(one, *other), (*other, one)]) {
             cluster.slow_down(from, to, Some(LinkFaults { latency_ms, ..LinkFaults::NONE }));
         }
+    };
+    majority.iter().for_each(|one| slow_down(*one, minority, plan.return_latency_ms));
+    if plan.keeps_slots {
+        // One node's reads prefer the minority, which the other owners have not repaired yet.
+        slow_down(majority[0], minority, 1);
+        slow_down(majority[0], &majority[1..], 100);
+        majority[1..].iter().for_each(|one| slow_down(*one, minority, 600));
     }
     cluster.join_sides();
     let (all, joined) = (cluster.running(), Instant::now());

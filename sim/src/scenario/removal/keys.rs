@@ -49,7 +49,6 @@ const TYPES: [Type; 7] = [
 pub(super) struct Keys {
     cluster: Cluster,
     keys: Vec<Key>,
-    minority_removes: bool,
 }
 
 struct Key {
@@ -93,7 +92,7 @@ struct Client {
 }
 
 impl Keys {
-    pub(super) fn draw(cluster: &Cluster, minority_removes: bool) -> Self {
+    pub(super) fn draw(cluster: &Cluster) -> Self {
         let key = |number: usize| {
             let mut rng = cluster.world().rng(&format!("key {number}"));
             Key {
@@ -109,7 +108,7 @@ impl Keys {
                 rng,
             }
         };
-        Self { cluster: cluster.clone(), keys: (0..KEYS).map(key).collect(), minority_removes }
+        Self { cluster: cluster.clone(), keys: (0..KEYS).map(key).collect() }
     }
 
     pub(super) fn acked_writes(&self) -> u64 {
@@ -150,14 +149,13 @@ impl Keys {
     /// Lets one side write or remove `share` of the keys. Leave a second between two rounds, so that the later
     /// round is later by every clock.
     pub(super) async fn round(&mut self, nodes: &[usize], side: usize, share: f64) {
-        let removes = side == 0 || self.minority_removes;
         let operate = async |key: &mut Key| {
             if key.is_session || !key.rng.random_bool(share) {
                 return;
             }
             let client = key.client(nodes, side);
             key.is_touched = true;
-            if !removes || key.rng.random_ratio(2, 5) {
+            if key.rng.random_ratio(2, 5) {
                 key.add(client).await;
             } else {
                 key.remove(client).await;

@@ -45,7 +45,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         start(&cluster, *node).await;
     }
     all_settled(&cluster, &members).await;
-    let mut keys = Keys::draw(&cluster, true);
+    let mut keys = Keys::draw(&cluster);
     keys.fill(&members, 0.9).await;
     pass(&cluster, Duration::from_millis(rng.random_range(600..5_000))).await;
     keys.renew([&members, &members]).await;
