@@ -51,7 +51,7 @@ impl Replica {
     /// Returns a connected owner, and the former slots for which it has every acknowledged write.
     pub(crate) fn next_former_slots(&self) -> Option<(NodeId, SlotSet)> {
         // The sessions that have filled a slot again have also compared it.
-        self.release_former_slots(|serves| serves.clone());
+        self.release_former_slots(SlotSet::clone);
         let former = self.removals.state.lock().former.as_ref()?.slots.clone();
         let (cluster, mut owner, mut slots) = (self.cluster.lock(), None, SlotSet::none());
         for slot in former.iter() {
