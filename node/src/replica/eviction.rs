@@ -156,9 +156,11 @@ impl Replica {
     /// Returns the incarnations that may be owed purges, whether any of them may be running, and the watermark.
     fn other_owners(&self) -> (Vec<ActorId>, bool, Hlc) {
         // A node that has just started may know a member only from the configuration.
-        let members = self.cluster.lock().other_members();
+        let (clock, cluster) = (self.clock.send_time(), self.cluster.lock());
+        let members = cluster.other_members();
         let alive = members.iter().filter(|(_, is_dead)| !is_dead).map(|(member, _)| ActorId::new(*member));
-        let watermarks = self.watermarks.lock();
+        let mut watermarks = self.watermarks.lock();
+        watermarks.retire_dead(|actor| cluster.has_ended(actor.get()), clock);
         let mut actors = watermarks.owners_with(alive);
         let is_any_alive = !actors.is_empty();
         // A dead member stands for its successor, which inherits the debts. The successor may already accept

@@ -341,7 +341,10 @@ impl Store {
             present.iter_mut().for_each(|entry| self.hide(key, entry));
             // A write that follows an expiry starts a new life, even if this node's clock has not reached the expiry.
             let life_ms = match present {
-                Some(held) if held.expiry().at_ms.or(incoming.expiry().at_ms).is_some() => {
+                Some(held)
+                    if held.expiry().at_ms.or(incoming.expiry().at_ms).is_some()
+                        && held.contents().or(incoming.contents()).is_some() =>
+                {
                     now_ms.max(held.newest().max(incoming.newest()).time.millis())
                 }
                 _ => now_ms,

@@ -312,6 +312,19 @@ impl Watermarks {
         }
     }
 
+    /// Retires the incarnations that are known to be dead and whose successor is reachable. A node that has just
+    /// started may have heard of them from a peer that had not noticed their end.
+    pub(crate) fn retire_dead(&mut self, is_dead: impl Fn(ActorId) -> bool, clock: Hlc) {
+        let has_successor = |row: &&OwnerRow| match self.present.get(&row.node) {
+            Some((actor, is_reachable)) => *is_reachable && *actor != row.actor,
+            None => row.node == self.node,
+        };
+        let replaced = self.owners.values().filter(has_successor).map(|row| row.actor);
+        for actor in Vec::from_iter(replaced.filter(|actor| is_dead(*actor))) {
+            self.retire(actor, clock);
+        }
+    }
+
     /// Records the start of a transfer of entries read at `began`, which may outlast the message age limit.
     /// The delay of watermarks reached from then on starts only when the transfer ends.
     pub(crate) fn transfer_began(&mut self, began: Instant) {
