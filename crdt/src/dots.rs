@@ -76,6 +76,12 @@ impl DotSet {
         runs.map(|(_, run)| Dot { actor: run.actor, seq: run.last })
     }
 
+    /// Returns the first and the last sequence number of each of an actor's runs, in order.
+    pub fn runs_of(&self, actor: ActorId) -> impl Iterator<Item = (u64, u64)> {
+        let runs = self.runs[self.runs.partition_point(|run| run.actor < actor)..].iter();
+        runs.take_while(move |run| run.actor == actor).map(|run| (run.first, run.last))
+    }
+
     /// Adds all dots of another set. Returns whether any were new.
     pub fn join(&mut self, other: &Self) -> bool {
         let mut grew = false;

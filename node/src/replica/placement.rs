@@ -216,7 +216,7 @@ impl Replica {
     /// a member. The copy receives no writes, so it would bring back old data after the owners have evicted the key or
     /// removed its tombstone. It would also take memory from the cache for the whole outage.
     fn drop_if_kept_for_absent(&self, key: &[u8]) {
-        let (evicts, removes) = (self.store.has_evicted_keys(), self.is_any_left_behind());
+        let (evicts, removes) = (self.store.has_evicted_keys(), self.is_removing_without_absent());
         if (evicts || removes) && self.fanout.waits_only_for_absent(key) {
             self.fanout.give_up_on_absent(key);
             let is_needed = |key: &[u8]| !self.fanout.waits_only_for_absent(key) || self.is_unqueued(key);

@@ -35,8 +35,9 @@ impl LastWrites {
     /// Each writer with its latest write in the entry.
     pub(super) fn of(&self, entry: &Entry) -> impl Iterator<Item = (ActorId, Hlc)> {
         let (stamp, newest) = (entry.stamp(), entry.newest());
-        // The epoch that follows an expiry is not a write.
-        let epoch = (!stamp.is_derived() || entry.contents().is_none()).then(|| (stamp.writer(), stamp.time));
+        // The epoch that follows an expiry is not a write. One that follows a write of another type stands for it.
+        let follows_expiry = stamp.writer() != stamp.actor;
+        let epoch = (!follows_expiry || entry.contents().is_none()).then(|| (stamp.writer(), stamp.time));
         let unknown = (self.0.is_empty() && newest != stamp).then_some((ANY_WRITER, newest.time));
         epoch.into_iter().chain(unknown).chain(self.0.iter().copied())
     }

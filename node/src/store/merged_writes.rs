@@ -6,9 +6,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rumour_crdt::{Dot, DotSet, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use crate::cluster::slot_set::SlotSet;
 
@@ -30,6 +31,8 @@ pub(crate) struct MergedWrites {
     layers: RwLock<Vec<Layer>>,
     /// The bits of a time that no merged write exceeds. It lets new writes pass without the lock.
     until: AtomicU64,
+    /// While members are absent, the merged writes when the last of them went. Lock it before `layers`.
+    before_absence: Mutex<DotSet>,
 }
 
 impl Layer {
@@ -73,6 +76,35 @@ impl MergedWrites {
         });
     }
 
+    /// Records that a member has become absent.
+    pub(crate) fn begin_absence(&self) {
+        let mut merged = self.before_absence.lock();
+        self.layers.read().iter().for_each(|layer| _ = merged.join(&layer.dots));
+    }
+
+    pub(crate) fn end_absences(&self) {
+        *self.before_absence.lock() = DotSet::default();
+    }
+
+    /// Returns whether an absent member may hold a write that precedes one of `dots` and lies in a gap of the merged
+    /// writes. An entry names only each writer's latest write, so that one may have been to the same key.
+    pub(super) fn has_gap_before(&self, slot: usize, mut dots: impl Iterator<Item = Dot>) -> bool {
+        let before_absence = self.before_absence.lock();
+        if before_absence.is_empty() {
+            return false;
+        }
+        let layers = self.layers.read();
+        dots.any(|Dot { actor, seq }| {
+            let of_slot = layers.iter().filter(|layer| layer.slots.contains(slot as u16));
+            let mut runs: SmallVec<[_; 4]> = of_slot.flat_map(|layer| layer.dots.runs_of(actor)).collect();
+            runs.sort_unstable();
+            let join = |(first, end), (next, last): (u64, u64)| {
+                (first, if next - 1 <= end { last.max(end) } else { end })
+            };
+            runs.into_iter().reduce(join).is_some_and(|(_, end)| end < seq.min(before_absence.last_of(actor)))
+        })
+    }
+
     pub(crate) fn layers(&self) -> Vec<Layer> {
         self.layers.read().clone()
     }
@@ -104,6 +136,20 @@ mod tests {
 
     fn seqs(merged: &MergedWrites, slot: usize) -> Vec<u64> {
         (1..10).filter(|seq| merged.contains_all(slot, [Dot { actor: ActorId::new(1), seq: *seq }])).collect()
+    }
+
+    #[test]
+    fn gap_matters_only_if_an_absent_member_may_have_received_its_writes() {
+        let merged = MergedWrites::default();
+        let has_gap = |seq| merged.has_gap_before(1, [Dot { actor: ActorId::new(1), seq }].into_iter());
+        add(&merged, &[1], 1, 2);
+        merged.begin_absence();
+        add(&merged, &[1, 2], 5, 9);
+        assert!(!has_gap(6));
+        merged.begin_absence();
+        assert_eq!([2, 6].map(has_gap), [false, true]);
+        add(&merged, &[1, 3], 3, 4);
+        assert!(!has_gap(6));
     }
 
     #[test]

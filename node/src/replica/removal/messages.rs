@@ -16,6 +16,8 @@ pub(crate) struct DeliveryRequest {
     pub(crate) left_behind: Vec<ActorId>,
     /// Whether the sender has records to remove, so that the receiver should repair the owners that lack its writes.
     pub(crate) is_waiting: bool,
+    /// Whether those records need their room, so that the receiver should keep no foreign copies for absent owners.
+    pub(crate) is_pressed: bool,
     /// The version of the runs that the sender has, or 0.
     pub(crate) runs_version: u64,
 }
@@ -30,6 +32,9 @@ pub(crate) struct DeliveryReport {
     pub(crate) settled: Mark,
     /// The asker has acknowledged everything that was queued for it up to this mark.
     pub(crate) delivered: Mark,
+    /// The writer has dropped the foreign copies that it last wrote before this time. A copy receives no deletes, so
+    /// it must not outlive its key's tombstone.
+    pub(crate) released: Hlc,
     /// For which slots, and since when, every write was queued for the asker. `None` if the asker has this version.
     pub(crate) runs: Option<(u64, SlotRuns)>,
     pub(crate) confirmed: Confirmed,

@@ -14,7 +14,7 @@ mod reports;
 mod round;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -45,6 +45,8 @@ pub(crate) struct Removals {
     /// Entries that were read before this time, in Unix milliseconds, may have been deleted and their tombstones
     /// removed.
     stale_before_ms: AtomicU64,
+    /// Whether a peer's records have just needed their room.
+    is_peer_pressed: AtomicBool,
     /// Notified when a round is needed before it is due.
     pub(crate) wanted: Notify,
     /// Notified after each round.
@@ -75,6 +77,9 @@ struct State {
     waiting_since: Option<Hlc>,
     /// When a peer last said that it has records to remove.
     peer_waited: Option<Instant>,
+    /// Whether this node's records need their room, and when a peer last said so of its own.
+    is_pressed: bool,
+    peer_pressed: Option<Instant>,
     /// Since when dead records have kept the store above its limit.
     overfull: Option<Instant>,
     /// When the records that were kept for absent members were last examined again.
@@ -170,9 +175,9 @@ impl Replica {
         }
     }
 
-    /// Returns whether any node removes records without some members.
-    pub(super) fn is_any_left_behind(&self) -> bool {
-        !self.removals.apart.lock().is_empty()
+    /// Returns whether any node may remove records without a member that this node cannot reach.
+    pub(super) fn is_removing_without_absent(&self) -> bool {
+        self.removals.is_peer_pressed.load(Relaxed) || !self.removals.apart.lock().is_empty()
     }
 
     /// Records the members without which a node removes records.

@@ -1,5 +1,7 @@
 //! Both sides of a [`DeliveryRequest`].
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
@@ -17,6 +19,7 @@ const MEMBERS_LIMIT: usize = 1024;
 pub(super) struct Report {
     pub(super) settled: Mark,
     pub(super) delivered: Mark,
+    pub(super) released: Hlc,
     runs: (u64, SlotRuns),
     /// The members that the writer knows this node not to await.
     pub(super) knows: Vec<ActorId>,
@@ -50,12 +53,11 @@ impl Replica {
             report.knows == left_behind && report.changes == changes && received <= report.delivered.at
         };
         let runs_version = report.map_or(0, |report| report.runs.0);
-        (is_waiting || !report.is_some_and(is_current)).then(|| {
-            (
-                DeliveryRequest { clock: self.clock.send_time(), left_behind, is_waiting, runs_version },
-                changes,
-            )
-        })
+        let (clock, is_pressed) = (self.clock.send_time(), state.is_pressed);
+        (is_waiting || !report.is_some_and(is_current)).then_some((
+            DeliveryRequest { clock, left_behind, is_waiting, is_pressed, runs_version },
+            changes,
+        ))
     }
 
     /// Answers a peer. The store's confirmations must be up to date.
@@ -70,12 +72,17 @@ impl Replica {
         if request.is_waiting {
             state.peer_waited = Some(Instant::now());
         }
+        if request.is_pressed && state.peer_pressed.replace(Instant::now()).is_none() {
+            self.removals.is_peer_pressed.store(true, Relaxed);
+            self.drop_copies_kept_for_absent();
+        }
         let settled = self.settle_mark(state);
+        let released = self.fanout.released_until(!self.is_removing_without_absent());
         let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
         let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };
         let confirmed = self.store.peers().confirmations.own_report();
         let (minted, clock) = (self.clock.minted(), self.clock.send_time());
-        DeliveryReport { clock, minted, settled, delivered, runs, confirmed, overflows }
+        DeliveryReport { clock, minted, settled, delivered, released, runs, confirmed, overflows }
     }
 
     /// Handles the answer to a [request](Self::delivery_request). `clock` must be past the clock in the answer.
@@ -102,6 +109,7 @@ impl Replica {
         *report = Report {
             settled: answer.settled,
             delivered: answer.delivered,
+            released: answer.released,
             runs,
             knows: request.left_behind,
             changes,

@@ -63,7 +63,11 @@ impl Replica {
         let (pressure, lacks_room) = (store.pressure(tombstones_limit), invalidations.is_full());
         let has_waited = state.absences.have_lasted(accept_loss_after, clock);
         let is_pressed = pressure >= Pressure::High;
-        let leaves = (has_waited || is_pressed || lacks_room) && state.absences.absent().next().is_some();
+        state.is_pressed = is_pressed || lacks_room;
+        if state.peer_pressed.take_if(|at| now - *at >= PEER_WAIT).is_some() {
+            self.removals.is_peer_pressed.store(false, Relaxed);
+        }
+        let leaves = (has_waited || state.is_pressed) && state.absences.absent().next().is_some();
         if leaves {
             self.leave_behind(state, clock);
         }
@@ -137,6 +141,11 @@ impl Replica {
                 owners.contains(actor)
             });
         let were_left_behind = state.absences.left_behind();
+        if absent.iter().any(|(member, _)| !state.absences.is_absent(*member)) {
+            self.store.merged().begin_absence();
+        } else if absent.is_empty() && were_left_behind.is_empty() {
+            self.store.merged().end_absences();
+        }
         state.absences.track(&absent, is_owner, clock);
         state.absences.readmit(clock, |member| {
             let confirmations = &self.store.peers().confirmations;
@@ -218,7 +227,7 @@ impl Replica {
                 |report: &&super::Report| state.unawaited.iter().all(|left| report.knows.contains(left));
             let Some(report) = state.reports.get(member).filter(knows) else { return (Hlc::ZERO, Hlc::ZERO) };
             let floor = confirmations.delivered_until(*member).min(confirmations.received_until(*member));
-            (floor.min(report.delivered.at), report.settled.at)
+            (floor.min(report.delivered.at).min(report.released), report.settled.at)
         };
         let all = Vec::from_iter(awaited.iter().map(of_member));
         let (floor, settled) = all.iter().fold((own, own), |low, one| (low.0.min(one.0), low.1.min(one.1)));

@@ -17,6 +17,7 @@ use super::record::Record;
 use super::shard::Shard;
 use super::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
+use crate::cluster::slot_set::SlotSet;
 
 /// Two nodes that recreate a key within this time cannot be expected to know of each other's write.
 const CONCURRENT_START_MS: u64 = 1_000;
@@ -256,6 +257,10 @@ impl Store {
         open.record_ghost(hash, &record);
         drop(open);
         self.note_lost(shard, (slot, hash), &record, cause);
+        if self.is_former(slot) {
+            // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
+            self.merged.retain(&!&SlotSet::from_iter([slot as u16]));
+        }
         self.pins.with(hash, |pin| {
             pin.absent_since = None;
             pin.note_removed(record.version(shard.actors()));

@@ -135,7 +135,8 @@ impl Store {
             && (rule.lacks_members || self.has_evicted_keys())
             && self.may_evict(key, || true);
         let is_guarded = || match is_held {
-            true => needs_debt && self.may_evict(key, || false) || self.has_merged(slot, hash, &entry),
+            true if needs_debt && self.may_evict(key, || false) => true,
+            true => self.has_merged(slot, hash, &entry) && !self.merged.has_gap_before(slot, entry.dots()),
             false => is_delivered(key),
         };
         let is_guarded = is_complete || is_guarded();

@@ -34,6 +34,18 @@ impl Fanout {
         report.unwrap_or_default()
     }
 
+    /// Returns a time before which no write keeps a foreign copy waiting for a connected peer, or for any peer if
+    /// `counts_absent` is set.
+    pub(crate) fn released_until(&self, counts_absent: bool) -> Hlc {
+        let queues = self.queues.read();
+        let waiting = queues.routing.iter().flat_map(|routing| routing.queues()).filter_map(|queue| {
+            let outbox = queue.outbox.lock();
+            let until = outbox.delivery.acknowledged.until().map_or(Hlc::ZERO, |(_, mark)| mark.at);
+            (outbox.len() > 0 && (counts_absent || outbox.linked().is_some())).then_some(until)
+        });
+        waiting.min().unwrap_or(Hlc::MAX)
+    }
+
     /// Returns when each peer's queue was last seen to have dropped a write.
     pub(crate) fn overflows(&self) -> Vec<(ActorId, Hlc)> {
         let queues = self.queues.read();
