@@ -63,7 +63,8 @@ impl Cluster {
             return;
         }
         let was_suspended = self.suspension_among(&group).is_some();
-        let bound = self.accept_loss_after().unwrap_or_default() + HEALING_BOUND;
+        // A node that has just died may still be admitted, and its removal then suspends the slots.
+        let bound = tuning.rebalance_after + self.accept_loss_after().unwrap_or_default() + HEALING_BOUND;
         self.expect_within("quorums succeed again in every slot", bound, || {
             self.suspension_among(&group).or_else(|| self.unsettled(&majority()?))
         })

@@ -110,7 +110,8 @@ impl Outcome<'_> {
             let is_lost = ledger.crashed_with(key) >= Some(rank) || ledger.slot_lost(key).is_some();
             let is_gone =
                 ledger.is_removed(key, rank) && (should_be_dead || ledger.is_invalidated(key, rank.0));
-            face == Some(Face::at(wanted, self.now_ms))
+            // A clock that was ahead may have expired the value, which the node's own model has checked.
+            [self.now_ms, u64::MAX - 1].iter().any(|now_ms| face == Some(Face::at(wanted, *now_ms)))
                 || is_dead && (should_be_dead || has_expired || ledger.is_invalidated(key, rank.0))
                 || (is_lost || is_gone) && (is_dead || face.map(|face| face.rank()) < Some(rank))
         };

@@ -200,8 +200,10 @@ impl History {
         }
         let text = |put: Option<(Stamp, &Bytes)>, added: Option<i128>| {
             let put = put.map(|(_, text)| text.clone()).unwrap_or_default();
-            let base = || String::from_utf8_lossy(&put).parse::<i128>().unwrap_or(0);
-            added.map(|added| (base() + added).to_string().into()).unwrap_or(put)
+            // Increments that are concurrent with a value other than a number leave it as it is.
+            let base =
+                if put.is_empty() { Some(0) } else { String::from_utf8_lossy(&put).parse::<i128>().ok() };
+            base.zip(added).map_or(put, |(base, added)| (base + added).to_string().into())
         };
         elements.into_iter().map(|(name, (put, added))| (name.clone(), text(put, added))).collect()
     }
