@@ -2,8 +2,11 @@
 
 use std::ops::Range;
 
-use super::{Action, Command, Control, Handler, Introspection, KeyUse, Keys, Routing};
-use crate::redis::protocol::Args;
+use super::{
+    Action, BlockTimeout, Channels, Command, Control, Handler, Introspection, KeyUse, Keys, Repeatable,
+    Routing, SourceUse, StrongUse, TargetDatabase,
+};
+use crate::redis::protocol::{Args, OwnedArgs};
 use crate::redis::session::Session;
 
 impl Command {
@@ -35,6 +38,18 @@ impl Command {
             pattern_option: |_| None,
             reads_all: None,
             routing: Routing::WithAll,
+            block_timeout: None,
+            before_blocking: None,
+            repeatable: None,
+            strong_use: StrongUse::ByGroup,
+            source_use: None,
+            target_database: None,
+            channels: None,
+            key_prefix: None,
+            is_credential: |_, _| false,
+            keeps_expiry: |_| false,
+            sets_expiry: |_| false,
+            event: None,
         }
     }
 
@@ -172,6 +187,73 @@ impl Command {
     /// Marks the command as executed by the primary under every `route` setting.
     pub(crate) const fn always_routed(mut self) -> Self {
         self.routing = Routing::Always;
+        self
+    }
+
+    /// Marks the command as executed by the node that receives it, under every `route` setting.
+    pub(crate) const fn never_routed(mut self) -> Self {
+        self.routing = Routing::Never;
+        self
+    }
+
+    /// Sets how a blocking request states its timeout, and how it is rewritten before its first attempt.
+    pub(crate) const fn blocks(
+        mut self,
+        timeout: BlockTimeout,
+        rewrite: fn(&Session, Args<'_>) -> OwnedArgs,
+    ) -> Self {
+        self.block_timeout = Some(timeout);
+        self.before_blocking = Some(rewrite);
+        self
+    }
+
+    pub(crate) const fn repeatable(mut self, change: Repeatable) -> Self {
+        self.repeatable = Some(change);
+        self
+    }
+
+    pub(crate) const fn strong_use(mut self, strong_use: StrongUse) -> Self {
+        self.strong_use = strong_use;
+        self
+    }
+
+    pub(crate) const fn source_use(mut self, source_use: SourceUse) -> Self {
+        self.source_use = Some(source_use);
+        self
+    }
+
+    pub(crate) const fn target_database(mut self, place: TargetDatabase) -> Self {
+        self.target_database = Some(place);
+        self
+    }
+
+    pub(crate) const fn channels(mut self, channels: Channels) -> Self {
+        self.channels = Some(channels);
+        self
+    }
+
+    pub(crate) const fn key_prefix(mut self, find: fn(Args<'_>) -> &[u8]) -> Self {
+        self.key_prefix = Some(find);
+        self
+    }
+
+    pub(crate) const fn credentials(mut self, is_credential: fn(Args<'_>, usize) -> bool) -> Self {
+        self.is_credential = is_credential;
+        self
+    }
+
+    pub(crate) const fn keeps_expiry(mut self, keeps: fn(Args<'_>) -> bool) -> Self {
+        self.keeps_expiry = keeps;
+        self
+    }
+
+    pub(crate) const fn sets_expiry(mut self, sets: fn(Args<'_>) -> bool) -> Self {
+        self.sets_expiry = sets;
+        self
+    }
+
+    pub(crate) const fn event(mut self, name: fn(Args<'_>, usize) -> &'static str) -> Self {
+        self.event = Some(name);
         self
     }
 

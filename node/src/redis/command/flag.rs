@@ -29,6 +29,25 @@ pub(crate) const NO_MANDATORY_KEYS: u32 = 1 << 17;
 /// The command may write or publish, although it lacks [`WRITE`]. As in Redis, this flag is not reported.
 pub(crate) const MAY_REPLICATE: u32 = 1 << 18;
 
+// Redis does not have the following flags, and they are not reported.
+
+/// The command selects the database of the commands that follow it.
+pub(crate) const SELECTS_DATABASE: u32 = 1 << 19;
+/// The command removes the keys of a whole database.
+pub(crate) const FLUSHES: u32 = 1 << 20;
+/// The command moves an element from its first key to its second.
+pub(crate) const MOVES_ELEMENT: u32 = 1 << 21;
+/// Allowed while the connection receives messages in place of replies.
+pub(crate) const WHILE_SUBSCRIBED: u32 = 1 << 22;
+/// The arguments may contain data that other clients must not see.
+pub(crate) const CONFIDENTIAL: u32 = 1 << 23;
+/// The command caches the script in its last argument.
+#[cfg(feature = "scripts")]
+pub(crate) const LOADS_SCRIPT: u32 = 1 << 24;
+/// The first argument is the SHA-1 of a script, and not its source.
+#[cfg(feature = "scripts")]
+pub(crate) const BY_SHA: u32 = 1 << 25;
+
 /// The flag names, in the order in which Redis lists them.
 pub(crate) const NAMES: [(u32, &str); 18] = [
     (WRITE, "write"),

@@ -4,16 +4,19 @@ mod builder;
 pub(crate) mod category;
 pub(crate) mod flag;
 mod keys;
+mod rules;
 mod table;
 
 use std::ops::Range;
+use std::time::Duration;
 
 use crate::base::operations::OperationGroup;
 use crate::engine::Access;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
 use crate::redis::session::Session;
 
 pub(crate) use keys::{KeyUse, Keys, counted_keys};
+pub(crate) use rules::{Channels, Repeatable, SourceUse, StrongUse, TargetDatabase};
 pub(crate) use table::CommandTable;
 
 /// Executes a command whose arity has been checked.
@@ -21,6 +24,10 @@ pub(crate) type Handler = fn(&mut Session, Args<'_>, &mut Reply<'_>) -> Result<(
 
 /// A handler that replies using only the command table.
 pub(crate) type Introspection = fn(&CommandTable, Args<'_>, &mut Reply<'_>) -> Result<(), CommandError>;
+
+/// Returns how long a request may wait for an element, where `Some(None)` means without a limit. Returns `None`
+/// if the request does not block, or is invalid.
+pub(crate) type BlockTimeout = fn(Args<'_>) -> Option<Option<Duration>>;
 
 /// The way that a command is executed.
 #[derive(Debug, Clone, Copy)]
@@ -49,6 +56,8 @@ pub(crate) enum Control {
 /// The settings under which a command is sent to the primary of its keys.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Routing {
+    /// With no setting: the node that receives the command executes it.
+    Never,
     /// Only with `route = all`.
     WithAll,
     /// Also with `route = decisions`, if the test says that the request's effect depends on the current
@@ -105,11 +114,35 @@ pub(crate) struct Command {
     /// Whether the command may read every element of its keys, where its flags and categories suggest otherwise.
     reads_all: Option<bool>,
     pub(crate) routing: Routing,
+    /// Finds the timeout of a blocking request, if it is not an argument in seconds.
+    pub(crate) block_timeout: Option<BlockTimeout>,
+    /// Rewrites a blocking request once, after its keys have been fetched and before its first attempt.
+    pub(crate) before_blocking: Option<fn(&Session, Args<'_>) -> OwnedArgs>,
+    pub(crate) repeatable: Option<Repeatable>,
+    pub(crate) strong_use: StrongUse,
+    /// `None` means that a read uses only the cache, and that a write to a key with a source is refused.
+    pub(crate) source_use: Option<SourceUse>,
+    pub(crate) target_database: Option<TargetDatabase>,
+    pub(crate) channels: Option<Channels>,
+    /// Returns the prefix of the keys that a request changes without naming them, for access control.
+    pub(crate) key_prefix: Option<fn(Args<'_>) -> &[u8]>,
+    /// Tests whether the argument of the given index is a credential, which monitors must not see.
+    pub(crate) is_credential: fn(Args<'_>, usize) -> bool,
+    /// Tests whether a write leaves the expiry of its key as it is. Only strong keys need to know this.
+    pub(crate) keeps_expiry: fn(Args<'_>) -> bool,
+    /// Tests whether a request sets an expiry together with a value, which is notified as a second event.
+    pub(crate) sets_expiry: fn(Args<'_>) -> bool,
+    /// Returns the keyspace event for the key of the given index. `None` means the command's name.
+    pub(crate) event: Option<fn(Args<'_>, usize) -> &'static str>,
 }
 
 impl Command {
     pub(crate) fn has(&self, flag: u32) -> bool {
         self.flags & flag != 0
+    }
+
+    pub(crate) fn is(&self, control: Control) -> bool {
+        matches!(self.action, Some(Action::Control(own)) if own == control)
     }
 
     /// Returns whether the command may have an effect, so that it must not be executed twice.
@@ -168,7 +201,7 @@ impl Command {
 
     /// Returns whether the arguments may contain a password or other data that other clients must not see.
     pub(crate) fn is_confidential(&self) -> bool {
-        self.has(flag::NO_AUTH) || ["acl|setuser", "config|set"].contains(&self.name)
+        self.has(flag::NO_AUTH | flag::CONFIDENTIAL)
     }
 
     #[inline]

@@ -2,7 +2,7 @@
 
 use super::common::{ALL_NODES, ANYWHERE, UNSTABLE, help};
 use super::cost;
-use crate::redis::command::flag::{ADMIN, READONLY};
+use crate::redis::command::flag::{ADMIN, CONFIDENTIAL, READONLY};
 use crate::redis::command::{Command, Keys};
 use crate::redis::commands::server::{acl, diagnostics};
 
@@ -52,7 +52,7 @@ const ACL: &[Command] = &[
     Command::new("acl|save", 2, ADMIN | ANYWHERE, 0)
         .doc("server", "6.0.0", cost::USERS, "Writes all users to the users file.")
         .run(acl::save),
-    Command::new("acl|setuser", -3, ADMIN | ANYWHERE, 0)
+    Command::new("acl|setuser", -3, ADMIN | ANYWHERE | CONFIDENTIAL, 0)
         .doc("server", "6.0.0", cost::RULES, "Applies rules to a user, creating it if needed.")
         .run(acl::set_user),
     Command::new("acl|users", 2, ADMIN | ANYWHERE, 0)

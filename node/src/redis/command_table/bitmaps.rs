@@ -21,6 +21,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_before(|_, args| usize::from(!bitfield::writes(args)))
         .key_use(|args, _| if bitfield::writes(args) { KeyUse::ReadWrite } else { KeyUse::Read })
         .decides_if(bitfield::writes)
+        .event(|_, _| "setbit")
         .run(bitfield::bitfield),
     Command::new("bitfield_ro", -2, READONLY | FAST, BITMAP)
         .doc(GROUP, "6.0.0", READ, "Reads integers that are packed into a string.")
@@ -36,6 +37,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys { first: 2, last: -1, step: 1 })
         .stores_result()
         .decides()
+        .event(|_, _| "set")
         .run(bitop::bitop),
     Command::new("bitpos", -3, READONLY, BITMAP)
         .doc(GROUP, "2.8.7", READ, "Returns the offset of a string's first zero or one.")

@@ -23,8 +23,24 @@ pub(super) const fn help(name: &'static str, categories: u16) -> Command {
 }
 
 /// Returns whether `word` is one of the `options`, ignoring case.
-pub(super) fn is_any(word: &[u8], options: &[&str]) -> bool {
+fn is_any(word: &[u8], options: &[&str]) -> bool {
     options.iter().any(|option| word.eq_ignore_ascii_case(option.as_bytes()))
+}
+
+/// Returns whether an argument from index `from` on is one of the `options`.
+pub(super) fn has_option(args: Args<'_>, from: usize, options: &[&str]) -> bool {
+    args.from(from).any(|word| is_any(word, options))
+}
+
+/// Returns whether a request like `SET` has an option that sets an expiry.
+pub(super) fn has_expiry_option(args: Args<'_>) -> bool {
+    has_option(args, 3, &["ex", "px", "exat", "pxat"])
+}
+
+/// Returns whether a request like `LMPOP` names `side`, which follows the keys and may be followed by `COUNT n`.
+pub(super) fn pops_from(args: Args<'_>, side: &str) -> bool {
+    let is = |from_end: usize, word: &str| is_any(args.at(args.len() - from_end), &[word]);
+    is(1, side) || is(2, "count") && is(3, side)
 }
 
 /// Returns whether `word` is an option that makes a write depend on the current value.

@@ -1,10 +1,12 @@
 //! Commands about connections.
 
-use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNSTABLE, help};
+use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNSTABLE, has_option, help};
 use super::cost;
 use crate::redis::command::category::CONNECTION;
-use crate::redis::command::flag::{ADMIN, FAST, LOADING, NO_MULTI, NOSCRIPT, STALE};
-use crate::redis::command::{Command, Control};
+use crate::redis::command::flag::{
+    ADMIN, FAST, LOADING, NO_MULTI, NOSCRIPT, SELECTS_DATABASE, STALE, WHILE_SUBSCRIBED,
+};
+use crate::redis::command::{Command, Control, StrongUse};
 use crate::redis::commands::connection::{
     auth, client, consistency, ping, quit, route, select, tracking, wait,
 };
@@ -12,12 +14,14 @@ use crate::redis::commands::connection::{
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("auth", -2, GREETING, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Logs the connection in as a user.")
+        .credentials(|_, _| true)
         .run(auth::auth),
     Command::new("client", -2, 0, 0)
         .doc("connection", "2.4.0", cost::BY_SUBCOMMAND, "Inspects and configures connections.")
         .containing(CLIENT),
     Command::new("echo", 2, LOADING | STALE | FAST, CONNECTION)
         .doc("connection", "1.0.0", cost::VALUE, "Replies with its argument.")
+        .strong_use(StrongUse::Keyless)
         .run(ping::echo),
     Command::new("hello", -1, GREETING, CONNECTION)
         .doc(
@@ -26,16 +30,18 @@ pub(super) static COMMANDS: &[Command] = &[
             cost::CONSTANT,
             "Selects RESP2 or RESP3, and can log in and name the connection.",
         )
+        .credentials(|args, at| has_option(args.until(at), at.saturating_sub(2), &["auth"]))
         .run(auth::hello),
-    Command::new("ping", -1, FAST, CONNECTION)
+    Command::new("ping", -1, FAST | WHILE_SUBSCRIBED, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Replies with PONG, or with its argument.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
+        .strong_use(StrongUse::Keyless)
         .run(ping::ping),
-    Command::new("quit", -1, GREETING, CONNECTION)
+    Command::new("quit", -1, GREETING | WHILE_SUBSCRIBED, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Replies OK and disconnects.")
         .never_queued()
         .run(quit::quit),
-    Command::new("reset", 1, GREETING, CONNECTION)
+    Command::new("reset", 1, GREETING | WHILE_SUBSCRIBED, CONNECTION)
         .doc("connection", "6.2.0", cost::CONSTANT, "Returns the connection to its initial state.")
         .never_queued()
         .controls(Control::Reset),
@@ -50,7 +56,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Shows or sets which of this connection's commands are routed.",
         )
         .run(route::route),
-    Command::new("select", 2, LOADING | STALE | FAST, CONNECTION)
+    Command::new("select", 2, LOADING | STALE | FAST | SELECTS_DATABASE, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Switches to one of the 16 databases.")
         .run(select::select),
     Command::new("wait", 3, NOSCRIPT, CONNECTION)

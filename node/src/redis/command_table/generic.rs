@@ -6,7 +6,7 @@ use super::common::{
 use super::cost;
 use crate::redis::command::category::{DANGEROUS, KEYSPACE, LIST, SET, SORTED_SET};
 use crate::redis::command::flag::{DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
-use crate::redis::command::{Command, KeyUse, Keys};
+use crate::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse, TargetDatabase};
 use crate::redis::commands::generic::sort::options::{destination_position, pattern_option};
 use crate::redis::commands::generic::{
     copy, del, exists, expire, key_type, object, randomkey, rename, scan, sort,
@@ -21,12 +21,15 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         .key_use(writes_later_keys)
         .decides()
+        .target_database(TargetDatabase::InOption)
+        .event(|_, _| "copy_to")
         .run(copy::copy),
     Command::new("del", -2, WRITE, KEYSPACE)
         .doc("generic", "1.0.0", cost::DELETE, "Deletes keys and returns how many existed.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
         .deletes()
+        .source_use(SourceUse::Delete)
         .run(del::del),
     Command::new("exists", -2, READONLY | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::KEYS, "Counts the given keys that exist, repeats included.")
@@ -43,6 +46,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "1.2.0", cost::CONSTANT, "Makes a key expire at a Unix time in seconds.")
         .keys(Keys::ONE)
         .decides_if(has_expiry_condition)
+        .event(|_, _| "expire")
         .run(expire::expireat),
     Command::new("expiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix seconds.")
@@ -61,6 +65,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .prepare(rename::build)
         .returns_content()
         .decides()
+        .target_database(TargetDatabase::InArgument)
+        .event(|_, at| ["move_from", "move_to"][at.min(1)])
         .run(rename::move_key),
     Command::new("object", -2, 0, 0)
         .doc("generic", "2.2.3", cost::BY_SUBCOMMAND, "Inspects how a key is stored and used.")
@@ -73,11 +79,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire after a number of milliseconds.")
         .keys(Keys::ONE)
         .decides_if(has_expiry_condition)
+        .event(|_, _| "expire")
         .run(expire::pexpire),
     Command::new("pexpireat", -3, WRITE | FAST, KEYSPACE)
         .doc("generic", "2.6.0", cost::CONSTANT, "Makes a key expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
         .decides_if(has_expiry_condition)
+        .event(|_, _| "expire")
         .run(expire::pexpireat),
     Command::new("pexpiretime", 2, READONLY | FAST, KEYSPACE)
         .doc("generic", "7.0.0", cost::CONSTANT, "Returns when a key expires, in Unix milliseconds.")
@@ -104,6 +112,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .prepare(rename::build)
         .key_use(|_, at| KeyUse::written(at == 0))
         .decides()
+        .event(|_, at| ["rename_from", "rename_to"][at.min(1)])
         .run(rename::rename),
     Command::new("renamenx", 3, WRITE | FAST, KEYSPACE)
         .doc("generic", "1.0.0", cost::COPY, "Gives a key a new name, unless that name is taken.")
@@ -112,6 +121,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .prepare(rename::build)
         .key_use(|_, at| KeyUse::written(at == 0))
         .decides()
+        .event(|_, at| ["rename_from", "rename_to"][at.min(1)])
         .run(rename::renamenx),
     Command::new("scan", -2, READONLY, KEYSPACE)
         .doc(
@@ -137,6 +147,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .key_use(writes_later_keys)
         // `STORE` writes a list.
         .always_routed()
+        .event(|_, _| "sortstore")
         .run(sort::sort),
     Command::new("sort_ro", -2, READONLY | MOVABLE_KEYS, SET | SORTED_SET | LIST | DANGEROUS)
         .doc("generic", "7.0.0", SORT, "Orders a collection by its elements or by other keys.")
@@ -167,6 +178,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD, SUM])
         .deletes()
+        .source_use(SourceUse::Delete)
         .run(del::del),
 ];
 
@@ -181,12 +193,14 @@ const OBJECT: &[Command] = &[
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .reads_metadata()
+        .strong_use(StrongUse::Refused)
         .run(object::encoding),
     Command::new("object|freq", 3, READONLY, KEYSPACE)
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns a key's use count under allkeys-lfu.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .reads_metadata()
+        .strong_use(StrongUse::Refused)
         .run(object::freq),
     help("object|help", KEYSPACE),
     Command::new("object|idletime", 3, READONLY, KEYSPACE)
@@ -194,11 +208,13 @@ const OBJECT: &[Command] = &[
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .reads_metadata()
+        .strong_use(StrongUse::Refused)
         .run(object::idletime),
     Command::new("object|refcount", 3, READONLY, KEYSPACE)
         .doc("generic", "2.2.3", cost::CONSTANT, "Returns 1 for any key that exists.")
         .keys(Keys::SECOND)
         .tips(&[UNSTABLE])
         .reads_metadata()
+        .strong_use(StrongUse::Refused)
         .run(object::refcount),
 ];

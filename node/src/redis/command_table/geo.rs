@@ -17,6 +17,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .decides_if(|args| args.from(2).take(2).any(is_condition))
         .reads_all(false)
+        .event(|_, _| "zadd")
         .run(members::geoadd),
     Command::new("geodist", -4, READONLY, GEO)
         .doc(GROUP, "3.2.0", cost::ELEMENT, "Measures how far apart two members are.")
@@ -40,6 +41,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         .reads_before(|_, _| 1)
         .key_use(writes_later_keys)
+        .event(|_, _| "georadiusstore")
         .run(search::georadius),
     Command::new("georadius_ro", -6, READONLY, GEO)
         .doc(GROUP, "3.2.10", SEARCH, "Lists the members in a circle around a point.")
@@ -52,6 +54,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .stores_result()
         .reads_before(|_, _| 1)
         .key_use(writes_later_keys)
+        .event(|_, _| "georadiusstore")
         .run(search::georadiusbymember),
     Command::new("georadiusbymember_ro", -5, READONLY, GEO)
         .doc(GROUP, "3.2.10", SEARCH, "Lists the members in a circle around a member.")

@@ -26,6 +26,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in seconds.")
         .keys(Keys::ONE)
         .decides_if(has_expiry_condition)
+        .event(|_, _| "hexpire")
         .run(expire::hexpireat),
     Command::new("hexpiretime", -5, READONLY | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix seconds.")
@@ -74,6 +75,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("hmset", -4, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENTS, "Writes hash fields and replies OK.")
         .keys(Keys::ONE)
+        .event(|_, _| "hset")
         .run(set::hmset),
     Command::new("hpersist", -5, WRITE | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Stops hash fields from expiring.")
@@ -83,11 +85,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire after a number of milliseconds.")
         .keys(Keys::ONE)
         .decides_if(has_expiry_condition)
+        .event(|_, _| "hexpire")
         .run(expire::hpexpire),
     Command::new("hpexpireat", -6, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Makes hash fields expire at a Unix time in milliseconds.")
         .keys(Keys::ONE)
         .decides_if(has_expiry_condition)
+        .event(|_, _| "hexpire")
         .run(expire::hpexpireat),
     Command::new("hpexpiretime", -5, READONLY | FAST, HASH)
         .doc("hash", "7.4.0", cost::ELEMENTS, "Returns when hash fields expire, in Unix milliseconds.")
@@ -116,6 +120,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("hash", "2.0.0", cost::ELEMENT, "Writes a hash field unless it exists.")
         .keys(Keys::ONE)
         .decides()
+        .event(|_, _| "hset")
         .run(set::hsetnx),
     Command::new("hstrlen", 3, READONLY | FAST, HASH)
         .doc("hash", "3.2.0", cost::ELEMENT, "Returns the size of a hash field's value in bytes.")

@@ -34,5 +34,6 @@ pub(super) static COMMANDS: &[Command] = &[
         .key_use(|_, at| if at == 0 { KeyUse::ReadWrite } else { KeyUse::Read })
         .reads_before(|_, args| args.len() - 1)
         .exclusive()
+        .event(|_, _| "pfadd")
         .run(hyperloglog::pfmerge),
 ];

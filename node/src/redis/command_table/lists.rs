@@ -2,11 +2,16 @@
 //!
 //! Writes are always routed, because two nodes would otherwise pop the same element as a matter of course.
 
+use super::common::pops_from;
 use super::cost;
+use crate::engine::End;
 use crate::redis::command::category::LIST;
-use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, NOSCRIPT, READONLY, WRITE};
-use crate::redis::command::{Command, KeyUse, Keys, counted_keys};
+use crate::redis::command::flag::{
+    BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, MOVES_ELEMENT, NOSCRIPT, READONLY, WRITE,
+};
+use crate::redis::command::{Command, KeyUse, Keys, Repeatable, counted_keys};
 use crate::redis::commands::lists::{edit, moves, pop, position, push, read};
+use crate::redis::protocol::Args;
 
 const GROUP: &str = "list";
 const BEFORE_TIMEOUT: Keys = Keys { first: 1, last: -2, step: 1 };
@@ -19,7 +24,7 @@ const RANGE: &str =
 
 /// Returns the row of a command that moves an element from its first key to its second.
 const fn moving(name: &'static str, arity: i8, flags: u32) -> Command {
-    Command::new(name, arity, WRITE | DENYOOM | flags, LIST)
+    Command::new(name, arity, WRITE | DENYOOM | MOVES_ELEMENT | flags, LIST)
         .keys(Keys::TWO)
         .exclusive()
         .reads_all(false)
@@ -27,9 +32,17 @@ const fn moving(name: &'static str, arity: i8, flags: u32) -> Command {
         .always_routed()
 }
 
+/// Returns the keyspace event for the key of index `at` in a request like `LMOVE`.
+fn move_event(args: Args<'_>, at: usize) -> &'static str {
+    let is_left = args.at(3 + at).eq_ignore_ascii_case(b"left");
+    let events = if is_left { ["lpop", "lpush"] } else { ["rpop", "rpush"] };
+    events[at.min(1)]
+}
+
 pub(super) static COMMANDS: &[Command] = &[
     moving("blmove", 6, NOSCRIPT | BLOCKING)
         .doc(GROUP, "6.2.0", cost::CONSTANT, "Waits until a list has an element, then acts like LMOVE.")
+        .event(move_event)
         .run(moves::blmove),
     Command::new("blmpop", -5, WRITE | BLOCKING | MOVABLE_KEYS, LIST)
         .doc(GROUP, "7.0.0", POP_FIRST, "Waits until one of the lists has an element, then acts like LMPOP.")
@@ -37,6 +50,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .exclusive()
         .returns_content()
         .always_routed()
+        .event(|args, _| if pops_from(args, "left") { "lpop" } else { "rpop" })
         .run(pop::blmpop),
     Command::new("blpop", -3, WRITE | NOSCRIPT | BLOCKING, LIST)
         .doc(
@@ -49,6 +63,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .exclusive()
         .returns_content()
         .always_routed()
+        .event(|_, _| "lpop")
         .run(pop::blpop),
     Command::new("brpop", -3, WRITE | NOSCRIPT | BLOCKING, LIST)
         .doc(
@@ -61,9 +76,11 @@ pub(super) static COMMANDS: &[Command] = &[
         .exclusive()
         .returns_content()
         .always_routed()
+        .event(|_, _| "rpop")
         .run(pop::brpop),
     moving("brpoplpush", 4, NOSCRIPT | BLOCKING)
         .doc(GROUP, "2.2.0", cost::CONSTANT, "Waits until a list has an element, then acts like RPOPLPUSH.")
+        .event(|_, at| ["rpop", "lpush"][at.min(1)])
         .run(moves::brpoplpush),
     Command::new("lindex", 3, READONLY, LIST)
         .doc(GROUP, "1.0.0", SEEK, "Reads the list element at an index.")
@@ -87,6 +104,7 @@ pub(super) static COMMANDS: &[Command] = &[
             cost::CONSTANT,
             "Transfers an element from an end of one list to an end of another.",
         )
+        .event(move_event)
         .run(moves::lmove),
     Command::new("lmpop", -4, WRITE | MOVABLE_KEYS, LIST)
         .doc(GROUP, "7.0.0", POP_FIRST, "Takes elements from one end of the first list that exists.")
@@ -94,12 +112,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .always_routed()
         .reads_all(false)
+        .event(|args, _| if pops_from(args, "left") { "lpop" } else { "rpop" })
         .run(pop::lmpop),
     Command::new("lpop", -2, WRITE | FAST, LIST)
         .doc(GROUP, "1.0.0", AT_END, "Takes elements from the head of a list.")
         .keys(Keys::ONE)
         .returns_content()
         .always_routed()
+        .repeatable(Repeatable::Pop(End::Head))
         .run(pop::lpop),
     Command::new("lpos", -3, READONLY, LIST)
         .doc(GROUP, "6.0.6", cost::COLLECTION, "Finds the indexes at which a list has a value.")
@@ -109,11 +129,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "1.0.0", AT_END, "Adds elements at the head of a list.")
         .keys(Keys::ONE)
         .always_routed()
+        .repeatable(Repeatable::Push(End::Head))
         .run(push::lpush),
     Command::new("lpushx", -3, WRITE | DENYOOM | FAST, LIST)
         .doc(GROUP, "2.2.0", AT_END, "Adds elements at the head of a list, unless the key is missing.")
         .keys(Keys::ONE)
         .always_routed()
+        .event(|_, _| "lpush")
         .run(push::lpushx),
     Command::new("lrange", 4, READONLY, LIST)
         .doc(GROUP, "1.0.0", RANGE, "Reads the list elements between two indexes.")
@@ -150,6 +172,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .returns_content()
         .always_routed()
+        .repeatable(Repeatable::Pop(End::Tail))
         .run(pop::rpop),
     moving("rpoplpush", 3, 0)
         .doc(
@@ -158,15 +181,18 @@ pub(super) static COMMANDS: &[Command] = &[
             cost::CONSTANT,
             "Transfers an element from the tail of one list to the head of another.",
         )
+        .event(|_, at| ["rpop", "lpush"][at.min(1)])
         .run(moves::rpoplpush),
     Command::new("rpush", -3, WRITE | DENYOOM | FAST, LIST)
         .doc(GROUP, "1.0.0", AT_END, "Adds elements at the tail of a list.")
         .keys(Keys::ONE)
         .always_routed()
+        .repeatable(Repeatable::Push(End::Tail))
         .run(push::rpush),
     Command::new("rpushx", -3, WRITE | DENYOOM | FAST, LIST)
         .doc(GROUP, "2.2.0", AT_END, "Adds elements at the tail of a list, unless the key is missing.")
         .keys(Keys::ONE)
         .always_routed()
+        .event(|_, _| "rpush")
         .run(push::rpushx),
 ];

@@ -2,15 +2,15 @@
 
 use super::common::{ANYWHERE, help};
 use super::cost;
-use crate::redis::command::flag::{FAST, LOADING, MAY_REPLICATE, PUBSUB, STALE};
-use crate::redis::command::{Command, Keys};
+use crate::redis::command::flag::{FAST, LOADING, MAY_REPLICATE, PUBSUB, STALE, WHILE_SUBSCRIBED};
+use crate::redis::command::{Channels, Command, Keys};
 use crate::redis::commands::pubsub::census::{channels, patterns, subscribers};
 use crate::redis::commands::pubsub::publish::publish;
 use crate::redis::commands::pubsub::subscribe::{subscribe, unsubscribe};
 use crate::services::pubsub::{Audience, Topic};
 
 const GROUP: &str = "pubsub";
-const SUBSCRIBES: u32 = PUBSUB | ANYWHERE;
+const SUBSCRIBES: u32 = PUBSUB | ANYWHERE | WHILE_SUBSCRIBED;
 const COUNTS: u32 = PUBSUB | LOADING | STALE;
 const PUBLISHES: u32 = COUNTS | FAST | MAY_REPLICATE;
 const NAMES: &str = "O(N) for N names with subscribers on each node.";
@@ -18,6 +18,7 @@ const NAMES: &str = "O(N) for N names with subscribers on each node.";
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("psubscribe", -2, SUBSCRIBES, 0)
         .doc(GROUP, "2.0.0", cost::ARGUMENTS, "Receives the messages of all channels that match patterns.")
+        .channels(Channels::Patterns)
         .run(|session, args, reply| subscribe(Topic::Pattern, session, args, reply)),
     Command::new("publish", 3, PUBLISHES, 0)
         .doc(
@@ -27,6 +28,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Sends a message to the subscribers at all nodes and returns their number.",
         )
         .decides()
+        .channels(Channels::Published)
         .run(|session, args, reply| publish(Audience::Channel, session, args, reply)),
     Command::new("pubsub", -2, 0, 0)
         .doc(GROUP, "2.8.0", cost::BY_SUBCOMMAND, "Describes the subscriptions at all nodes.")
@@ -38,13 +40,16 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "7.0.0", "O(S) for S subscribers of the channel.", "Like PUBLISH, for a shard channel.")
         .shard_channels(Keys::ONE)
         .decides()
+        .channels(Channels::Published)
         .run(|session, args, reply| publish(Audience::ShardChannel, session, args, reply)),
     Command::new("ssubscribe", -2, SUBSCRIBES, 0)
         .doc(GROUP, "7.0.0", cost::ARGUMENTS, "Like SUBSCRIBE, for shard channels.")
         .shard_channels(Keys::ALL)
+        .channels(Channels::Subscribed)
         .run(|session, args, reply| subscribe(Topic::ShardChannel, session, args, reply)),
     Command::new("subscribe", -2, SUBSCRIBES, 0)
         .doc(GROUP, "2.0.0", cost::ARGUMENTS, "Receives the messages of channels, from all nodes.")
+        .channels(Channels::Subscribed)
         .run(|session, args, reply| subscribe(Topic::Channel, session, args, reply)),
     Command::new("sunsubscribe", -1, SUBSCRIBES, 0)
         .doc(GROUP, "7.0.0", cost::ARGUMENTS, "Like UNSUBSCRIBE, for shard channels.")

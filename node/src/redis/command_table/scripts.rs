@@ -4,7 +4,8 @@ use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, help};
 use super::cost;
 use crate::redis::command::category::SCRIPTING;
 use crate::redis::command::flag::{
-    MAY_REPLICATE, MOVABLE_KEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, SKIP_MONITOR, STALE,
+    BY_SHA, LOADS_SCRIPT, MAY_REPLICATE, MOVABLE_KEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, SKIP_MONITOR,
+    STALE,
 };
 use crate::redis::command::{Command, counted_keys};
 use crate::redis::commands::scripts;
@@ -15,9 +16,9 @@ pub(super) static COMMANDS: &[Command] = &[
     script("eval", MAY_REPLICATE, "2.6.0", "Runs a Lua script at the primary while its other clients wait.")
         .returns_content(),
     script("eval_ro", READONLY, "7.0.0", "Like EVAL, for a script that must not write."),
-    script("evalsha", MAY_REPLICATE, "2.6.0", "Like EVAL, for a script that any node has cached.")
+    script("evalsha", MAY_REPLICATE | BY_SHA, "2.6.0", "Like EVAL, for a script that any node has cached.")
         .returns_content(),
-    script("evalsha_ro", READONLY, "7.0.0", "Like EVALSHA, for a script that must not write."),
+    script("evalsha_ro", READONLY | BY_SHA, "7.0.0", "Like EVALSHA, for a script that must not write."),
     Command::new("script", -2, 0, 0)
         .doc(GROUP, "2.6.0", cost::BY_SUBCOMMAND, "Manages the cached scripts.")
         .containing(SCRIPT_COMMANDS),
@@ -33,7 +34,7 @@ const SCRIPT_COMMANDS: &[Command] = &[
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(scripts::flush),
     help("script|help", SCRIPTING),
-    Command::new("script|load", 3, NOSCRIPT | STALE, SCRIPTING)
+    Command::new("script|load", 3, NOSCRIPT | STALE | LOADS_SCRIPT, SCRIPTING)
         .doc(GROUP, "2.6.0", "O(L) for a script of L bytes.", "Caches a script and returns its SHA-1.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(scripts::load),

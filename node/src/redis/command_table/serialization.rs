@@ -4,7 +4,7 @@ use super::common::UNSTABLE;
 use super::cost;
 use crate::redis::command::category::{DANGEROUS, KEYSPACE};
 use crate::redis::command::flag::{DENYOOM, READONLY, WRITE};
-use crate::redis::command::{Command, Keys};
+use crate::redis::command::{Command, Keys, StrongUse};
 use crate::redis::commands::serialization::{dump, restore};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -20,5 +20,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("generic", "2.6.0", cost::COPY, "Stores a value that DUMP encoded, here or in Redis.")
         .keys(Keys::ONE)
         .always_routed()
+        // The payload may hold a type that the lock group cannot store.
+        .strong_use(StrongUse::Refused)
         .run(restore::restore),
 ];

@@ -2,11 +2,12 @@
 
 use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, SUM, UNORDERED, UNSTABLE, help};
 use super::cost;
-use crate::redis::command::Command;
 use crate::redis::command::category::{ADMINISTRATION, CONNECTION, DANGEROUS, KEYSPACE};
 use crate::redis::command::flag::{
-    ADMIN, ALLOW_BUSY, FAST, LOADING, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, READONLY, STALE, WRITE,
+    ADMIN, ALLOW_BUSY, CONFIDENTIAL, FAST, FLUSHES, LOADING, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, READONLY,
+    STALE, WRITE,
 };
+use crate::redis::command::{Command, StrongUse};
 use crate::redis::commands::connection::select;
 use crate::redis::commands::server::{command, config, dbsize, flush, info, namespace, save, slowlog, time};
 
@@ -31,11 +32,11 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("server", "1.0.0", cost::CONSTANT, "Counts this node's keys in the selected database.")
         .tips(&[ALL_SHARDS, SUM])
         .run(dbsize::dbsize),
-    Command::new("flushall", -1, WRITE, KEYSPACE | DANGEROUS)
+    Command::new("flushall", -1, WRITE | FLUSHES, KEYSPACE | DANGEROUS)
         .doc("server", "1.0.0", cost::NODE_KEYS, "Empties every database on every node.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
         .run(flush::flush_all),
-    Command::new("flushdb", -1, WRITE, KEYSPACE | DANGEROUS)
+    Command::new("flushdb", -1, WRITE | FLUSHES, KEYSPACE | DANGEROUS)
         .doc("server", "1.0.0", cost::NODE_KEYS, "Empties the selected database on every node.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
         .run(flush::flush_database),
@@ -70,6 +71,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("time", 1, LOADING | STALE | FAST, 0)
         .doc("server", "2.6.0", cost::CONSTANT, "Returns the clock by which this node expires keys.")
         .tips(&[UNSTABLE])
+        .strong_use(StrongUse::Keyless)
         .run(time::time),
 ];
 
@@ -96,7 +98,7 @@ const CONFIG: &[Command] = &[
         .doc("server", "2.0.0", cost::SETTINGS, "Returns the settings that match names or patterns.")
         .run(config::get),
     help("config|help", 0),
-    Command::new("config|set", -4, ADMIN | ANYWHERE, 0)
+    Command::new("config|set", -4, ADMIN | ANYWHERE | CONFIDENTIAL, 0)
         .doc("server", "2.0.0", cost::SETTINGS, "Changes settings of this node until it stops.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(config::set),

@@ -62,6 +62,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .exclusive()
         .key_use(|_, at| KeyUse::written(at == 0))
         .decides()
+        .event(|_, at| ["srem", "sadd"][at.min(1)])
         .run(add::smove),
     Command::new("spop", -2, WRITE | FAST, SET)
         .doc(

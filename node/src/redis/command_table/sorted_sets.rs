@@ -1,6 +1,6 @@
 //! Commands about sorted sets.
 
-use super::common::{UNSTABLE, is_any, is_condition};
+use super::common::{UNSTABLE, has_option, is_condition, pops_from};
 use super::cost;
 use crate::redis::command::category::SORTED_SET;
 use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, NOSCRIPT, READONLY, WRITE};
@@ -23,6 +23,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .extra_key_positions(|args| counted_keys(args, 2))
         .returns_content()
         .always_routed()
+        .event(|args, _| if pops_from(args, "min") { "zpopmin" } else { "zpopmax" })
         .run(pop::bzmpop),
     Command::new("bzpopmax", -3, WRITE | NOSCRIPT | BLOCKING | FAST, SORTED_SET)
         .doc(
@@ -34,6 +35,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys { first: 1, last: -2, step: 1 })
         .returns_content()
         .always_routed()
+        .event(|_, _| "zpopmax")
         .run(pop::bzpopmax),
     Command::new("bzpopmin", -3, WRITE | NOSCRIPT | BLOCKING | FAST, SORTED_SET)
         .doc(
@@ -45,12 +47,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys { first: 1, last: -2, step: 1 })
         .returns_content()
         .always_routed()
+        .event(|_, _| "zpopmin")
         .run(pop::bzpopmin),
     Command::new("zadd", -4, WRITE | DENYOOM | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::ELEMENTS, "Sets the scores of members and returns how many are new.")
         .keys(Keys::ONE)
-        .key_use(|args, _| KeyUse::written(args.from(2).any(|word| is_any(word, &["incr"]))))
+        .key_use(|args, _| KeyUse::written(has_option(args, 2, &["incr"])))
         .decides_if(|args| args.from(2).take(2).any(is_condition))
+        .event(|args, _| if has_option(args, 2, &["incr"]) { "zincr" } else { "zadd" })
         .run(add::zadd),
     Command::new("zcard", 2, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "1.2.0", cost::CONSTANT, "Counts the members of a sorted set.")
@@ -74,6 +78,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .returns_content()
         .decides()
+        .event(|_, _| "zincr")
         .run(add::zincrby),
     Command::new("zinter", -3, READONLY | MOVABLE_KEYS, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::INTERSECTION, "Lists the members that all the sorted sets share.")
@@ -95,6 +100,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .decides()
         .reads_all(false)
+        .event(|args, _| if pops_from(args, "min") { "zpopmin" } else { "zpopmax" })
         .run(pop::zmpop),
     Command::new("zmscore", -3, READONLY | FAST, SORTED_SET)
         .doc(GROUP, "6.2.0", cost::ELEMENTS, "Reads the scores of several members.")

@@ -43,6 +43,7 @@ pub(super) static COMMANDS: &[Command] = &[
             "Lists the entries that follow an ID in each stream, and optionally waits for one.",
         )
         .extra_key_positions(read::key_positions)
+        .blocks(read::block_timeout, read::resolve_last_ids)
         .run(read::xread),
     Command::new("xrevrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, newest first.")

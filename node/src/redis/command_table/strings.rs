@@ -1,10 +1,10 @@
 //! Commands about strings and numbers.
 
-use super::common::{ALL_SUCCEED, MULTI_SHARD, is_any};
+use super::common::{ALL_SUCCEED, MULTI_SHARD, has_expiry_option, has_option};
 use super::cost;
 use crate::redis::command::category::STRING;
 use crate::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
-use crate::redis::command::{Command, KeyUse, Keys};
+use crate::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse};
 use crate::redis::commands::generic::del;
 use crate::redis::commands::strings::{fence, get, incr, lcs, range, set, throttle};
 
@@ -18,6 +18,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .keys(Keys::ONE)
         .decides()
+        .keeps_expiry(|_| true)
         .run(range::append),
     Command::new("cl.throttle", -5, WRITE | DENYOOM | FAST, STRING)
         .doc(
@@ -29,18 +30,24 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .returns_content()
         .always_routed()
+        .strong_use(StrongUse::Refused)
+        .event(|_, _| "set")
         .run(throttle::throttle),
     Command::new("decr", 2, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::COUNTER, "Subtracts 1 from a counter.")
         .keys(Keys::ONE)
         .returns_content()
         .decides()
+        .keeps_expiry(|_| true)
+        .event(|_, _| "incrby")
         .run(incr::decr),
     Command::new("decrby", 3, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::COUNTER, "Subtracts an integer from a counter.")
         .keys(Keys::ONE)
         .returns_content()
         .decides()
+        .keeps_expiry(|_| true)
+        .event(|_, _| "incrby")
         .run(incr::decrby),
     Command::new("delex", -2, WRITE | FAST, STRING)
         .doc(
@@ -56,6 +63,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("get", 2, READONLY | FAST, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Returns the value of a key.")
         .keys(Keys::ONE)
+        .source_use(SourceUse::Get)
         .run(get::get),
     Command::new("getdel", 2, WRITE | FAST, STRING)
         .doc("string", "6.2.0", cost::VALUE, "Reads a string and deletes its key.")
@@ -69,6 +77,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .reads_before(|_, _| 1)
         .returns_content()
+        .event(|args, _| if has_option(args, 2, &["persist"]) { "persist" } else { "expire" })
         .run(get::getex),
     Command::new("getrange", 4, READONLY, STRING)
         .doc("string", "2.4.0", cost::SUBSTRING, "Reads a byte range of a string.")
@@ -80,12 +89,15 @@ pub(super) static COMMANDS: &[Command] = &[
         .reads_before(|_, _| 1)
         .returns_content()
         .decides()
+        .event(|_, _| "set")
         .run(get::getset),
     Command::new("incr", 2, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::COUNTER, "Adds 1 to a counter. Concurrent additions are summed.")
         .keys(Keys::ONE)
         .returns_content()
         .decides()
+        .keeps_expiry(|_| true)
+        .event(|_, _| "incrby")
         .run(incr::incr),
     Command::new("incrby", 3, WRITE | DENYOOM | FAST, STRING)
         .doc(
@@ -97,12 +109,14 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .returns_content()
         .decides()
+        .keeps_expiry(|_| true)
         .run(incr::incrby),
     Command::new("incrbyfloat", 3, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "2.6.0", cost::COUNTER, "Adds a float to a counter. Concurrent additions are summed.")
         .keys(Keys::ONE)
         .returns_content()
         .decides()
+        .keeps_expiry(|_| true)
         .run(incr::incrbyfloat),
     Command::new("lcs", -3, READONLY, STRING)
         .doc(
@@ -117,6 +131,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("string", "1.0.0", cost::VALUES, "Reads several strings.")
         .keys(Keys::ALL)
         .tips(&[MULTI_SHARD])
+        .source_use(SourceUse::GetMany)
         .run(get::mget),
     Command::new("mset", -3, WRITE | DENYOOM, STRING)
         .doc("string", "1.0.1", cost::VALUES, "Writes several strings, atomically on this node.")
@@ -124,6 +139,8 @@ pub(super) static COMMANDS: &[Command] = &[
         .tips(&[MULTI_SHARD, ALL_SUCCEED])
         .exclusive()
         .blind_write(|_| true)
+        .source_use(SourceUse::SetMany)
+        .event(|_, _| "set")
         .run(set::mset),
     Command::new("msetnx", -3, WRITE | DENYOOM, STRING)
         .doc("string", "1.0.1", cost::VALUES, "Writes several strings unless one of the keys exists.")
@@ -132,11 +149,15 @@ pub(super) static COMMANDS: &[Command] = &[
         .if_absent(|_| true)
         .exclusive()
         .decides()
+        .event(|_, _| "set")
         .run(set::msetnx),
     Command::new("psetex", 4, WRITE | DENYOOM, STRING)
         .doc("string", "2.6.0", cost::VALUE, "Writes a string that expires after a number of milliseconds.")
         .keys(Keys::ONE)
         .blind_write(|_| true)
+        .source_use(SourceUse::SetForMilliseconds)
+        .sets_expiry(|_| true)
+        .event(|_, _| "set")
         .run(set::psetex),
     Command::new("rumour.fence", 3, READONLY | FAST | NO_MULTI, STRING)
         .doc(
@@ -146,6 +167,8 @@ pub(super) static COMMANDS: &[Command] = &[
             "Returns the fencing token of a strong key if it has the given value.",
         )
         .keys(Keys::ONE)
+        .never_routed()
+        .strong_use(StrongUse::ByHandler)
         .run(fence::fence),
     Command::new("set", -3, WRITE | DENYOOM, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Writes a string, replacing a value of any type.")
@@ -153,19 +176,26 @@ pub(super) static COMMANDS: &[Command] = &[
         .blind_write(set::is_blind_set)
         .if_absent(set::sets_if_absent)
         .reads_before(|_, args| usize::from(args.from(3).any(|option| option.eq_ignore_ascii_case(b"get"))))
-        .key_use(|args, _| KeyUse::written(args.from(3).any(|word| is_any(word, &["get", "ifeq", "ifne"]))))
+        .key_use(|args, _| KeyUse::written(has_option(args, 3, &["get", "ifeq", "ifne"])))
         .decides_if(|args| !set::is_blind_set(args))
+        .source_use(SourceUse::Set)
+        .keeps_expiry(|args| has_option(args, 3, &["keepttl"]))
+        .sets_expiry(has_expiry_option)
         .run(set::set),
     Command::new("setex", 4, WRITE | DENYOOM, STRING)
         .doc("string", "2.0.0", cost::VALUE, "Writes a string that expires after a number of seconds.")
         .keys(Keys::ONE)
         .blind_write(|_| true)
+        .source_use(SourceUse::SetForSeconds)
+        .sets_expiry(|_| true)
+        .event(|_, _| "set")
         .run(set::setex),
     Command::new("setnx", 3, WRITE | DENYOOM | FAST, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Writes a string unless the key exists.")
         .keys(Keys::ONE)
         .if_absent(|_| true)
         .decides()
+        .event(|_, _| "set")
         .run(set::setnx),
     Command::new("setrange", 4, WRITE | DENYOOM, STRING)
         .doc(
@@ -176,6 +206,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .keys(Keys::ONE)
         .decides()
+        .keeps_expiry(|_| true)
         .run(range::setrange),
     Command::new("strlen", 2, READONLY | FAST, STRING)
         .doc(

@@ -4,7 +4,7 @@ use super::common::ANYWHERE;
 use super::cost;
 use crate::redis::command::category::TRANSACTION;
 use crate::redis::command::flag::{ALLOW_BUSY, FAST, SKIP_SLOWLOG};
-use crate::redis::command::{Command, Control, Keys};
+use crate::redis::command::{Command, Control, Keys, StrongUse};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("discard", 1, ANYWHERE | FAST | ALLOW_BUSY, TRANSACTION)
@@ -33,6 +33,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .controls(Control::Multi),
     Command::new("unwatch", 1, ANYWHERE | FAST | ALLOW_BUSY, TRANSACTION)
         .doc("transactions", "2.2.0", "O(K) for K watched keys.", "Stops watching all keys.")
+        .strong_use(StrongUse::Keyless)
         .controls(Control::Unwatch),
     Command::new("watch", -2, ANYWHERE | FAST | ALLOW_BUSY, TRANSACTION)
         .doc(

@@ -6,7 +6,7 @@ use super::strong;
 use super::unknown_command::{unknown_command, unknown_subcommand};
 use crate::base::route::Route;
 use crate::error::CacheError;
-use crate::redis::command::{Command, flag};
+use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, CommandError};
 use crate::redis::server_state::RedisStats;
@@ -60,9 +60,7 @@ impl Executor {
     /// Refuses commands whose replies the client could mistake for the messages or monitor lines that it receives.
     #[inline]
     fn check_mode(&self, command: &Command) -> Result<(), CommandError> {
-        let is_allowed =
-            || command.name.ends_with("subscribe") || ["ping", "quit", "reset"].contains(&command.name);
-        if self.session.expects_messages() && !is_allowed() {
+        if self.session.expects_messages() && !command.has(flag::WHILE_SUBSCRIBED) {
             return Err(CommandError::WhileSubscribed { command: command.name });
         }
         if self.session.is_monitor && command.has(flag::READONLY | flag::WRITE) {
@@ -97,8 +95,9 @@ impl Executor {
 
     /// Counts a refused request. It makes an open transaction fail, and a refused `EXEC` discards the transaction.
     pub(crate) fn refuse(&mut self, args: Args<'_>, error: CommandError) -> CommandError {
-        self.stats.reject(&self.session, COMMANDS.named(args), args);
-        if args.at(0).eq_ignore_ascii_case(b"exec") {
+        let command = COMMANDS.named(args);
+        self.stats.reject(&self.session, command, args);
+        if command.is_some_and(|command| command.is(Control::Exec)) {
             self.transaction.reset();
             self.session.strong_watches.clear();
             return CommandError::ExecRefused(Box::new(error));

@@ -2,7 +2,7 @@
 
 use crate::base::database::name_of;
 use crate::redis::acl::{KeyAccess, Refusal, Request};
-use crate::redis::command::{Command, KeyUse, flag};
+use crate::redis::command::{Channels, Command, KeyUse, TargetDatabase, flag};
 use crate::redis::protocol::{Args, CommandError};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::Session;
@@ -68,8 +68,8 @@ impl Request for Asked<'_> {
 
     fn keys(&self) -> impl Iterator<Item = (&[u8], KeyAccess)> {
         // The second key of `MOVE` is the same name in another database.
-        let keys =
-            self.command.key_args(self.args).take(if self.command.name == "move" { 1 } else { usize::MAX });
+        let repeats_name = self.command.target_database == Some(TargetDatabase::InArgument);
+        let keys = self.command.key_args(self.args).take(if repeats_name { 1 } else { usize::MAX });
         keys.enumerate().map(|(at, key)| {
             let key_use = self.command.use_of_key(self.args, at);
             let reads = matches!(key_use, KeyUse::Read | KeyUse::ReadWrite);
@@ -78,19 +78,17 @@ impl Request for Asked<'_> {
     }
 
     fn prefix(&self) -> Option<&[u8]> {
-        // A tag or a pattern can match any key, so it needs permission for the empty prefix.
-        let prefix = || if self.args.at(1).eq_ignore_ascii_case(b"prefix") { self.args.at(2) } else { b"" };
-        (self.command.name == "rumour.invalidate").then(prefix)
+        self.command.key_prefix.map(|find| find(self.args))
     }
 
     fn channels(&self) -> impl Iterator<Item = (&[u8], bool)> {
-        let (name, channels) = (self.command.name, self.args.from(1));
-        let count = match name {
-            "subscribe" | "psubscribe" | "ssubscribe" => usize::MAX,
-            "publish" | "spublish" => 1,
-            _ => 0,
+        let (count, are_patterns) = match self.command.channels {
+            Some(Channels::Published) => (1, false),
+            Some(Channels::Subscribed) => (usize::MAX, false),
+            Some(Channels::Patterns) => (usize::MAX, true),
+            None => (0, false),
         };
-        channels.take(count).map(move |channel| (channel, name == "psubscribe"))
+        self.args.from(1).take(count).map(move |channel| (channel, are_patterns))
     }
 }
 

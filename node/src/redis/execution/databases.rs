@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::base::database::{NO_DATABASE, RESERVED, key_in};
-use crate::redis::command::flag;
+use crate::redis::command::{TargetDatabase, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::arguments::database_index;
 use crate::redis::commands::generic::copy::CopyOptions;
@@ -13,6 +13,7 @@ use crate::redis::protocol::{Args, CommandError, OwnedArgs};
 #[inline(always)]
 pub(super) fn in_database(args: Args<'_>, database: u8) -> Result<Option<OwnedArgs>, CommandError> {
     let (name, first) = (args.at(0), Some(&RESERVED[0]));
+    // Comparing the names of the commands with a target database spares all other requests a lookup.
     let may_name_another = name.len() == 4
         && (name.eq_ignore_ascii_case(b"copy") && args.len() > 3 || name.eq_ignore_ascii_case(b"move"));
     if database == 0 && !may_name_another && args.from(1).all(|argument| argument.first() != first) {
@@ -28,17 +29,17 @@ fn rewrite(args: Args<'_>, database: u8) -> Result<Option<OwnedArgs>, CommandErr
     };
     let places: Vec<usize> = command.key_positions(args).collect();
     // `COPY` and `MOVE` may have a target key in another database.
-    let target = match command.name {
+    let target = match command.target_database {
         // Invalid options are reported later, when `COPY` is executed.
-        "copy" => CopyOptions::parse(args)
+        Some(TargetDatabase::InOption) => CopyOptions::parse(args)
             .ok()
             .and_then(|options| options.database)
             .map(|target| (target, args.at(2))),
-        "move" => Some(match database_index(args.at(2)) {
+        Some(TargetDatabase::InArgument) => Some(match database_index(args.at(2)) {
             Ok(target) => (target, args.at(1)),
             Err(_) => (NO_DATABASE, args.at(2)),
         }),
-        _ => None,
+        None => None,
     };
     let here = places.iter().map(|place| (database, args.at(*place)));
     if here.chain(target).any(|(database, name)| database == 0 && name.starts_with(RESERVED)) {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::transaction::TransactionState;
 use crate::engine::{PinGuard, QueryAnswer};
 use crate::error::CacheError;
-use crate::redis::command::{Command, flag};
+use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::Args;
 
@@ -46,7 +46,7 @@ impl FetchedKeys {
             command.key_args(args).filter(|_| reads).try_for_each(|key| pins.check(key))
         };
         match (COMMANDS.named(args), transaction.open()) {
-            (Some(command), Some(transaction)) if command.name == "exec" => {
+            (Some(command), Some(transaction)) if command.is(Control::Exec) => {
                 transaction.queued().try_for_each(|queued| check(queued.command, queued.args.args()))
             }
             (Some(command), None) => check(command, args),

@@ -10,7 +10,7 @@ use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use crate::base::consistency::Consistency;
 use crate::engine::{Access, Engine, Query};
-use crate::redis::command::{Command, Keys, flag};
+use crate::redis::command::{Command, Control, Keys, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
 use crate::redis::session::Session;
@@ -75,7 +75,7 @@ impl PendingRequest {
             // The keys of queued commands are fetched for `EXEC`.
             Some(_) if !command.never_queued => return None,
             Some(_) if is_strong_transaction(session, transaction) => return None,
-            Some(open) if command.name == "exec" => {
+            Some(open) if command.is(Control::Exec) => {
                 open.queued().for_each(|queued| add(queued.command, queued.args.args()));
                 // The check for changes to a watched key must use the read consistency level.
                 for key in transaction.watched_keys() {

@@ -39,7 +39,7 @@ impl Executor {
             }
             let answer = split_reply(&mut rest);
             reply.written(answer);
-            if queued.command.name == "select" {
+            if queued.command.has(flag::SELECTS_DATABASE) {
                 let database = database_index(args.at(1));
                 self.session.select_refused = database.is_err();
                 database.into_iter().for_each(|database| self.session.select(database));

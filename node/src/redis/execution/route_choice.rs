@@ -6,9 +6,8 @@ use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::{Queued, TransactionState};
 use crate::base::route::Route;
 use crate::cluster::slot::slot_of;
-use crate::redis::command::{Command, Routing, flag};
+use crate::redis::command::{Command, Control, Routing, flag};
 use crate::redis::commands::arguments::blocking_timeout;
-use crate::redis::commands::streams::read::block_timeout;
 use crate::redis::protocol::Args;
 use crate::redis::session::Session;
 
@@ -38,7 +37,7 @@ pub(super) fn routed_slot(
             || is_routed(command, args, is_decision(command, args)) || key.is_some() && is_watching();
         return (may_route && is_routed()).then(|| key.map_or(0, slot_of));
     };
-    if command.name != "exec" || open.has_failed() || is_strong_transaction(session, transaction) {
+    if !command.is(Control::Exec) || open.has_failed() || is_strong_transaction(session, transaction) {
         return None;
     }
     let commands = || open.queued().filter(|it| !runs_at_receiver(it.command, it.args.args()));
@@ -55,17 +54,16 @@ pub(super) fn routed_slot(
 pub(super) fn runs_at_receiver(command: &Command, args: Args<'_>) -> bool {
     let uses_data =
         command.may_write() || command.has(flag::READONLY) || command.key_args(args).next().is_some();
-    command.name.starts_with("rumour.") || !uses_data && command.name != "select"
+    matches!(command.routing, Routing::Never) || !uses_data && !command.has(flag::SELECTS_DATABASE)
 }
 
-/// Returns how long a request may wait for an element, where `Some(None)` means without a limit. Returns `None`
-/// if the request does not block, or is invalid.
+/// Returns the [timeout](crate::redis::command::BlockTimeout) of any request.
 pub(super) fn time_to_block(command: &Command, args: Args<'_>) -> Option<Option<Duration>> {
-    match command.name {
+    match command.block_timeout {
         _ if !command.has(flag::BLOCKING) || !command.accepts(args.len()) => None,
-        "xread" => block_timeout(args),
-        _ if command.has(flag::MOVABLE_KEYS) => blocking_timeout(args.at(1)).ok(),
-        _ => blocking_timeout(args.at(args.len() - 1)).ok(),
+        Some(find) => find(args),
+        None if command.has(flag::MOVABLE_KEYS) => blocking_timeout(args.at(1)).ok(),
+        None => blocking_timeout(args.at(args.len() - 1)).ok(),
     }
 }
 
@@ -77,4 +75,19 @@ fn routing_keys<'a>(command: &Command, args: Args<'a>) -> impl Iterator<Item = &
 
 fn is_decision(command: &Command, args: Args<'_>) -> bool {
     matches!(command.routing, Routing::Decides(decides) if decides(args))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::redis::command_table::COMMANDS;
+    use crate::redis::protocol::OwnedArgs;
+
+    #[test]
+    fn extension_commands_run_at_the_receiver() {
+        for name in COMMANDS.names().filter(|name| name.starts_with("rumour.")) {
+            let command = COMMANDS.find_by_full_name(name.as_bytes()).unwrap();
+            assert!(runs_at_receiver(command, OwnedArgs::of(&[name, "key", "value"]).args()), "{name}");
+        }
+    }
 }

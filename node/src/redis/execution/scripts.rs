@@ -10,7 +10,7 @@ use crate::base::database::name_of;
 use crate::base::worker;
 use crate::engine::Engine;
 use crate::error::CacheError;
-use crate::redis::command::{Command, flag};
+use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::scripts::{cached, compiled, key_count, script_id};
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Protocol, Reply};
@@ -40,7 +40,7 @@ pub(super) fn eval(
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
     let (session, keys) = (target.session(), key_count(args)?);
-    let script = match is_by_sha(command) {
+    let script = match command.has(flag::BY_SHA) {
         true => cached(session, args.at(1))?,
         false => compiled(session, args.at(1), Origin::Evaluated)?,
     };
@@ -74,10 +74,6 @@ pub(super) fn eval(
     (session.in_script, session.last_command) = (false, command.name);
     session.send_messages();
     result
-}
-
-fn is_by_sha(command: &Command) -> bool {
-    command.name.starts_with("evalsha")
 }
 
 fn other(problem: &str) -> CommandError {
@@ -190,19 +186,19 @@ impl Executor {
     /// Defers a search among the peers for the scripts of a request that this node lacks. Returns whether
     /// there are any.
     pub(super) fn seek_scripts(&mut self, args: Args<'_>) -> bool {
-        let Self { session, transaction, .. } = self;
+        let Self { session, transaction, finder, .. } = self;
         if !session.engine.has_peers() || !session.authenticated {
             return false;
         }
-        let lacking = |args: Args<'_>| {
-            let is_by_sha = args.at(0).get(..7).is_some_and(|name| name.eq_ignore_ascii_case(b"evalsha"));
-            script_id(args.get(1).filter(|_| is_by_sha)?)
+        let Some(command) = finder.find(args.at(0)) else { return false };
+        let lacking = |command: &Command, args: Args<'_>| {
+            script_id(args.get(1).filter(|_| command.has(flag::BY_SHA))?)
                 .filter(|id| session.engine.scripts().get(id).is_none())
         };
         let mut ids = match transaction.open() {
-            None => Vec::from_iter(lacking(args)),
-            Some(_) if !args.at(0).eq_ignore_ascii_case(b"exec") => return false,
-            Some(open) => open.queued().filter_map(|queued| lacking(queued.args.args())).collect(),
+            None => Vec::from_iter(lacking(command, args)),
+            Some(_) if !command.is(Control::Exec) => return false,
+            Some(open) => open.queued().filter_map(|it| lacking(it.command, it.args.args())).collect(),
         };
         if ids.is_empty() {
             return false;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use crate::base::database::{NO_DATABASE, database_of, database_prefix, name_of};
-use crate::redis::command::Command;
+use crate::redis::command::{Command, TargetDatabase};
 use crate::redis::protocol::{Args, OwnedArgs};
 
 /// Undoes [`in_database`](super::databases::in_database) and hides credentials.
@@ -12,22 +12,14 @@ pub(super) fn for_display(command: &Command, args: Args<'_>) -> OwnedArgs {
     for place in command.key_positions(args) {
         words[place] = name_of(args.at(place)).into();
     }
-    match command.name {
-        "move" if command.accepts(args.len()) => {
-            words[2] = match args.at(2).strip_prefix(&database_prefix(NO_DATABASE)[..]) {
-                Some(invalid_index) => invalid_index.into(),
-                None => database_of(args.at(2)).to_string().into_bytes().into(),
-            };
-        }
-        "auth" | "hello" => {
-            let is_auth = |word: &[u8]| word.eq_ignore_ascii_case(b"auth");
-            for (place, word) in words.iter_mut().enumerate().skip(1) {
-                if command.name == "auth" || args.until(place).from(place.saturating_sub(2)).any(is_auth) {
-                    *word = b"(redacted)"[..].into();
-                }
-            }
-        }
-        _ => {}
+    if command.target_database == Some(TargetDatabase::InArgument) && command.accepts(args.len()) {
+        words[2] = match args.at(2).strip_prefix(&database_prefix(NO_DATABASE)[..]) {
+            Some(invalid_index) => invalid_index.into(),
+            None => database_of(args.at(2)).to_string().into_bytes().into(),
+        };
+    }
+    for place in (1..args.len()).filter(|place| (command.is_credential)(args, *place)) {
+        words[place] = b"(redacted)"[..].into();
     }
     OwnedArgs::of(&words)
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::engine::{KeyChange, SetExpiry};
 use crate::error::CacheError;
-use crate::redis::command::{Command, flag};
+use crate::redis::command::{Command, SourceUse, flag};
 use crate::redis::commands::arguments::{integer, owned};
 use crate::redis::commands::expiry_options::TimeUnit;
 use crate::redis::commands::strings::set::pairs;
@@ -20,35 +20,36 @@ pub(super) fn defer(
 ) -> Result<Option<DeferredReply>, CommandError> {
     // A transaction cannot wait.
     let (engine, may_wait) = (&session.engine, !session.in_transaction);
-    if may_wait && matches!(command.name, "get" | "mget") {
+    if may_wait && let Some(read @ (SourceUse::Get | SourceUse::GetMany)) = command.source_use {
         let is_needed = args
             .from(1)
             .any(|key| engine.needs_source(key, false) && engine.needs_source(key, engine.shows(key)));
         let found = || args.from(1).map(|key| (owned(key), engine.get(key))).collect();
-        return Ok(is_needed.then(|| read_through(found(), command.name == "mget")));
+        return Ok(is_needed.then(|| read_through(found(), read == SourceUse::GetMany)));
     }
     if !command.key_args(args).any(|key| engine.goes_to_source(key)) {
         return Ok(None);
     }
     let set = |(key, value): (&[u8], &[u8])| -> KeyChange { (owned(key), Some(owned(value))) };
-    let (changes, ends_at_ms) = match command.name {
+    let (changes, ends_at_ms) = match command.source_use {
         _ if !command.has(flag::WRITE) => return Ok(None),
         _ if !may_wait => return Err(CacheError::NotForSource.into()),
-        "set" if command.is_blind_write(args) => {
-            match Options::parse(args, 3, Verb::Set)?.expiry(engine.now_ms(), "set")? {
+        Some(SourceUse::Set) if command.is_blind_write(args) => {
+            match Options::parse(args, 3, Verb::Set)?.expiry(engine.now_ms(), command.name)? {
                 SetExpiry::At(at_ms) => (vec![set((args.at(1), args.at(2)))], Some(at_ms)),
                 SetExpiry::Clear | SetExpiry::Keep => (vec![set((args.at(1), args.at(2)))], None),
             }
         }
-        name @ ("setex" | "psetex") => {
-            let unit = if name == "setex" { TimeUnit::SECONDS } else { TimeUnit::MILLISECONDS };
+        Some(set_for @ (SourceUse::SetForSeconds | SourceUse::SetForMilliseconds)) => {
+            let unit =
+                if set_for == SourceUse::SetForSeconds { TimeUnit::SECONDS } else { TimeUnit::MILLISECONDS };
             (
                 vec![set((args.at(1), args.at(3)))],
-                Some(unit.resolve_positive(integer(args.at(2))?, engine.now_ms(), name)?),
+                Some(unit.resolve_positive(integer(args.at(2))?, engine.now_ms(), command.name)?),
             )
         }
-        "mset" => (pairs(args, "mset")?.map(set).collect(), None),
-        "del" | "unlink" => (args.from(1).map(|key| (owned(key), None)).collect(), None),
+        Some(SourceUse::SetMany) => (pairs(args, command.name)?.map(set).collect(), None),
+        Some(SourceUse::Delete) => (args.from(1).map(|key| (owned(key), None)).collect(), None),
         // Refuse the whole command, because the engine would refuse this key only after other keys were
         // changed.
         _ => return Err(CacheError::NotForSource.into()),

@@ -9,9 +9,8 @@ use super::authorization::authorize;
 use super::scripts;
 use super::transaction::{Queued, TransactionState};
 use crate::engine::{Engine, StrongRequest};
-use crate::redis::command::{Action, Command, Keys, category, flag};
+use crate::redis::command::{Action, Command, Control, Keys, StrongUse, category, flag};
 use crate::redis::commands::arguments::owned;
-use crate::redis::commands::strings::fence::fence;
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::Session;
 
@@ -19,10 +18,6 @@ use crate::redis::session::Session;
 const WATCHED_LIMIT: usize = 2048;
 /// A version that no key has. A key keeps it if `WATCH` fails, so that the transaction is not executed.
 const UNKNOWN_VERSION: u64 = u64::MAX;
-/// The commands without keys that a transaction on strong keys may contain. They can be repeated after a conflict.
-const KEYLESS_COMMANDS: [&str; 4] = ["echo", "ping", "time", "unwatch"];
-/// The write commands that leave an expiry as it is.
-const KEEP_EXPIRY: [&str; 7] = ["append", "decr", "decrby", "incr", "incrby", "incrbyfloat", "setrange"];
 
 /// Returns whether a request names a strong key.
 #[inline(always)]
@@ -47,10 +42,14 @@ pub(super) fn defer(
     if session.in_transaction || !command.key_args(args).all(|key| session.engine.is_strong(key)) {
         return Err(CommandError::MixedKeys);
     }
-    match command.name {
-        "watch" if transaction.open().is_some() => Err(CommandError::WatchInsideMulti),
-        "watch" => watch(session, args),
-        "rumour.fence" => fence(session, args, reply),
+    match command.action {
+        Some(Action::Control(Control::Watch)) if transaction.open().is_some() => {
+            Err(CommandError::WatchInsideMulti)
+        }
+        Some(Action::Control(Control::Watch)) => watch(session, args),
+        Some(Action::Handler(handler)) if command.strong_use == StrongUse::ByHandler => {
+            handler(session, args, reply)
+        }
         _ => {
             let commands = vec![Queued { command, args: args.to_owned() }];
             let request = StrongRequest { is_blind: command.is_blind_write(args), ..request_for(&commands)? };
@@ -81,10 +80,11 @@ pub(super) fn exec(session: &mut Session, transaction: &mut TransactionState) ->
 }
 
 fn is_supported(command: &Command) -> bool {
-    let is_for_strings = matches!(command.group, "string" | "generic") && command.keys != Keys::NONE;
-    // `RESTORE` can create other types, which the lock group cannot store.
-    is_for_strings && !command.name.contains(['.', '|']) && command.name != "restore"
-        || KEYLESS_COMMANDS.contains(&command.name)
+    match command.strong_use {
+        StrongUse::ByGroup => matches!(command.group, "string" | "generic") && command.keys != Keys::NONE,
+        StrongUse::Keyless => true,
+        StrongUse::Refused | StrongUse::ByHandler => false,
+    }
 }
 
 fn request_for(commands: &[Queued]) -> Result<StrongRequest, CommandError> {
@@ -95,8 +95,7 @@ fn request_for(commands: &[Queued]) -> Result<StrongRequest, CommandError> {
             return Err(CommandError::NotForStrongKeys { command: command.name });
         }
         let (args, may_write) = (args.args(), command.has(flag::WRITE));
-        let keeps_expiry = KEEP_EXPIRY.contains(&command.name)
-            || command.name == "set" && args.from(3).any(|option| option.eq_ignore_ascii_case(b"keepttl"));
+        let keeps_expiry = (command.keeps_expiry)(args);
         request.keys.extend(command.key_args(args).map(owned));
         request.may_expire.extend(command.key_args(args).filter(|_| may_write && !keeps_expiry).map(owned));
         request.may_write |= command.may_write();
@@ -188,8 +187,9 @@ impl scripts::Target for OnScratch<'_> {
         if !command.key_args(args).all(|key| declared.from(0).any(|declared| declared == key)) {
             return Err(CommandError::Other("a script on strong keys must declare all its keys".to_owned()));
         }
+        let publishes = command.has(flag::PUBSUB) && command.may_write();
         match command.action {
-            Some(Action::Handler(handler)) if is_supported(command) || command.name.ends_with("publish") => {
+            Some(Action::Handler(handler)) if is_supported(command) || publishes => {
                 handler(self.0, args, reply)
             }
             _ => Err(CommandError::NotForStrongKeys { command: command.name }),

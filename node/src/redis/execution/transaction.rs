@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::engine::{Engine, Version};
 use crate::error::CacheError;
-use crate::redis::command::Command;
+use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::database_index;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, REQUEST_BYTES_LIMIT};
 
@@ -146,7 +146,7 @@ impl Transaction {
             return Err(CommandError::TransactionTooLong { limit: BYTES_LIMIT });
         }
         self.bytes = bytes;
-        if command.name == "select" {
+        if command.has(flag::SELECTS_DATABASE) {
             self.database = database_index(args.at(1)).ok().or(self.database);
         }
         self.queue.push(Queued { command, args: args.to_owned() });

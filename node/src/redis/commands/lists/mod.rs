@@ -8,5 +8,3 @@ pub(crate) mod position;
 pub(crate) mod push;
 pub(crate) mod read;
 mod repeated;
-
-pub(crate) use repeated::Repeatable;

@@ -1,27 +1,12 @@
 //! Several requests that each push or pop one element of the same list, executed as one write.
 
 use super::elements::from_end;
-use crate::engine::{End, Engine};
+use crate::engine::Engine;
 use crate::error::CacheError;
+use crate::redis::command::Repeatable;
 use crate::redis::protocol::{Args, Reply};
 
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Repeatable {
-    Push(End),
-    Pop(End),
-}
-
 impl Repeatable {
-    pub(crate) fn of(command: &str) -> Option<Self> {
-        match command {
-            "lpush" => Some(Self::Push(End::Head)),
-            "rpush" => Some(Self::Push(End::Tail)),
-            "lpop" => Some(Self::Pop(End::Head)),
-            "rpop" => Some(Self::Pop(End::Tail)),
-            _ => None,
-        }
-    }
-
     /// Returns the number of words of a request for one element.
     pub(crate) fn arity(self) -> usize {
         match self {

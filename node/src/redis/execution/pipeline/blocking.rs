@@ -14,7 +14,6 @@ use crate::cluster::slot::slot_of;
 use crate::engine::Access;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::owned;
-use crate::redis::commands::streams::read::resolve_last_ids;
 use crate::redis::execution::route_choice::time_to_block;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
 use crate::redis::server_state::Unblock;
@@ -35,7 +34,7 @@ pub(super) struct Blocked {
 impl Blocked {
     /// Returns whether the second key is a destination, and not a further source.
     fn moves(&self) -> bool {
-        matches!(self.command.name, "blmove" | "brpoplpush")
+        self.command.has(flag::MOVES_ELEMENT)
     }
 
     /// Plans one attempt, or one for each key if the keys may have different primaries.
@@ -65,7 +64,7 @@ impl Pipeline {
         let may_block = session.authenticated && self.executor.transaction.open().is_none();
         let Some(timeout) = time_to_block(command, args).filter(|_| may_block) else { return false };
         let interest = if command.has(flag::READONLY) { Interest::Read } else { Interest::Take };
-        let sources = if matches!(command.name, "blmove" | "brpoplpush") { 1 } else { usize::MAX };
+        let sources = if command.has(flag::MOVES_ELEMENT) { 1 } else { usize::MAX };
         let waiter =
             session.engine.add_waiter(command.key_args(args).take(sources).map(owned).collect(), interest);
         let deadline = timeout.and_then(|timeout: Duration| Instant::now().checked_add(timeout));
@@ -96,10 +95,12 @@ impl Pipeline {
     /// cancelled and called again.
     pub(crate) async fn unblock(&mut self, output: &mut BytesMut) {
         let (Some(blocked), session) = (&mut self.blocked, &mut self.executor.session) else { return };
-        if blocked.rounds == 0 && blocked.command.name == "xread" {
+        if blocked.rounds == 0
+            && let Some(rewrite) = blocked.command.before_blocking
+        {
             let _pins =
                 session.engine.recall(blocked.command.key_args(blocked.request.args()), Access::Read).await;
-            blocked.request = resolve_last_ids(session, blocked.request.args());
+            blocked.request = rewrite(session, blocked.request.args());
         }
         // A node that is about to stop lets the request wait. Once it has stopped, an attempt sends the client away.
         let is_paused = !blocked.waiter.may_attempt() && session.engine.is_serving();

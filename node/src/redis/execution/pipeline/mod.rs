@@ -283,7 +283,7 @@ impl Pipeline {
         let session = &self.executor.session;
         let waits = |command: &Command| {
             // A pipeline that adds and deletes keys may end with any command that changes something.
-            let may_write = command.has(flag::WRITE) || command.is_coordinated() || command.name == "exec";
+            let may_write = command.has(flag::WRITE) || command.is_coordinated();
             command.has(flag::DENYOOM) || may_write && session.engine.awaits_removal()
         };
         session.engine.write_backlog().is_some()

@@ -10,7 +10,7 @@ use super::{Batch, Pipeline};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
-use crate::redis::command::{Command, category, flag};
+use crate::redis::command::{Command, Control, category, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::databases::in_database;
 use crate::redis::execution::executor::Executor;
@@ -82,12 +82,12 @@ impl Pipeline {
         }
         let Some((command, slot)) = self.slot_of(args) else {
             // Later commands may go to any primary, so all nodes must have a flush.
-            self.routing.needs_barrier |= COMMANDS.named(args).is_some_and(|it| it.name.starts_with("flush"));
+            self.routing.needs_barrier |= COMMANDS.named(args).is_some_and(|it| it.has(flag::FLUSHES));
             return true;
         };
         let Primary::Here(term) = self.primary(command, slot) else { return false };
         self.routing.term.get_or_insert(term);
-        let writes = command.may_write() || command.name == "exec";
+        let writes = command.may_write() || command.is(Control::Exec);
         self.routing.has_written |= writes;
         self.routing.needs_barrier |= writes;
         self.routing.held_since = None;
@@ -294,7 +294,7 @@ impl Pipeline {
                 only_reads &= !queued.command.may_write();
             }
             #[cfg(feature = "scripts")]
-            for load in open.queued().filter(|it| it.command.name == "script|load") {
+            for load in open.queued().filter(|it| it.command.has(flag::LOADS_SCRIPT)) {
                 // A later `EVALSHA` of the transaction needs the source. `SCRIPT LOAD` reports errors when it runs.
                 let _ = compiled(&self.executor.session, load.args.args().at(2), Origin::Loaded);
             }

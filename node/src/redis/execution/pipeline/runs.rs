@@ -4,8 +4,7 @@
 use bytes::BytesMut;
 
 use super::Pipeline;
-use crate::redis::command::Command;
-use crate::redis::commands::lists::Repeatable;
+use crate::redis::command::{Command, Repeatable};
 use crate::redis::protocol::{Args, Parser, Reply};
 
 /// The size of a request or a reply above which its followers are executed one by one.
@@ -24,8 +23,7 @@ impl Run {
     pub(super) fn after(command: &'static Command, args: Args<'_>, reply: &[u8]) -> Option<Self> {
         let has_succeeded =
             matches!(reply, [b':' | b'$', b'0'..=b'9', ..]) && reply.len() <= ELEMENT_BYTES_LIMIT;
-        let operation =
-            Repeatable::of(command.name).filter(|it| has_succeeded && args.len() == it.arity())?;
+        let operation = command.repeatable.filter(|it| has_succeeded && args.len() == it.arity())?;
         Some(Self { command, operation, key: args.at(1).to_vec() })
     }
 
