@@ -26,4 +26,4 @@ mod transaction;
 mod unknown_command;
 
 pub(crate) use answerer::QueryExecutor;
-pub(crate) use pipeline::{Batch, Pipeline};
+pub(crate) use pipeline::{Batch, Pipeline, Waited};

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use futures_util::FutureExt;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
@@ -21,7 +20,7 @@ use tokio_util::sync::WaitForCancellationFuture;
 use super::encryption::Encryption;
 use super::unsent::{BUFFER_BYTES_KEPT, Unsent};
 use crate::door::{ConnectionPermit, DoorTls};
-use crate::redis::execution::{Batch, Pipeline};
+use crate::redis::execution::{Batch, Pipeline, Waited};
 use crate::redis::protocol::Parser;
 use crate::redis::server_state::{Client, RedisStats, ServerState, TCP_KEEPALIVE};
 
@@ -203,61 +202,37 @@ impl Connection<'_> {
             }
             let batch = self.pipeline.answer(&mut self.parser, &mut self.input, &mut self.output);
             self.admitted.seat.spend(self.pipeline.take_requests(), self.pipeline.is_unauthenticated());
-            if batch == Batch::Unconfirmed {
-                self.unsent.write_during(&self.stream, self.pipeline.confirm(&mut self.output)).await?;
-                continue;
-            }
-            if self.pipeline.needs_barrier() {
-                self.unsent
-                    .write_during(&self.stream, Box::pin(self.pipeline.pass_barrier(&mut self.output)))
-                    .await?;
-            }
-            self.pipeline.write_pushes(&mut self.output);
-            if batch == Batch::Closing {
-                // The connection outlives its last reply, and publishers must not count it meanwhile.
-                self.pipeline.unsubscribe();
-            }
-            self.pipeline.flush_stats(self.output.len());
-            self.send(false)?;
-            let Self { admitted, stream, pipeline, output, unsent, .. } = self;
-            while !pipeline.set_backlog(unsent.len()) || unsent.len() >= UNSENT_BYTES_LIMIT {
-                unsent.write(stream).await?;
-            }
-            match batch {
-                Batch::Drained => return Ok(true),
-                Batch::Closing => return Ok(false),
-                Batch::Full | Batch::Unconfirmed => {}
-                Batch::LacksKeys => unsent.write_during(stream, pipeline.fetch()).await?,
-                Batch::Routed => {
-                    unsent.write_during(stream, Box::pin(pipeline.forward(output))).await?;
-                    // The client may have left while its pop was waiting for a primary.
-                    if pipeline.is_blocked() && gone(stream).now_or_never().is_some() {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
+            // The replies to unconfirmed writes may still be replaced by errors.
+            if batch != Batch::Unconfirmed {
+                if self.pipeline.needs_barrier() {
+                    self.unsent
+                        .write_during(&self.stream, Box::pin(self.pipeline.pass_barrier(&mut self.output)))
+                        .await?;
                 }
-                Batch::Blocked => {
-                    let has_left = tokio::select! {
-                        biased;
-                        () = &mut closed => return Ok(false),
-                        waited = unsent.write_during(stream, Box::pin(pipeline.unblock(output))) => waited.is_err(),
-                        () = admitted.client.inbox.news() => false,
-                        () = gone(stream) => true,
-                    };
-                    // An element that is popped for a client that has left would be lost.
-                    if has_left || pipeline.has_waited() && gone(stream).now_or_never().is_some() {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
+                self.pipeline.write_pushes(&mut self.output);
+                if batch == Batch::Closing {
+                    // The connection outlives its last reply, and publishers must not count it meanwhile.
+                    self.pipeline.unsubscribe();
                 }
-                // A client may have closed its sending side and still read replies.
-                Batch::Deferred if !pipeline.may_block() => {
-                    unsent.write_during(stream, pipeline.finish_deferred(output)).await?;
+                self.pipeline.flush_stats(self.output.len());
+                self.send(false)?;
+                while !self.pipeline.set_backlog(self.unsent.len()) || self.unsent.len() >= UNSENT_BYTES_LIMIT
+                {
+                    self.unsent.write(&self.stream).await?;
                 }
-                Batch::Deferred => tokio::select! {
-                    biased;
-                    () = &mut closed => return Ok(false),
-                    waited = unsent.write_during(stream, pipeline.finish_deferred(output)) => waited?,
-                    () = gone(stream) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                },
+                if matches!(batch, Batch::Drained | Batch::Closing) {
+                    return Ok(batch == Batch::Drained);
+                }
+            }
+            let stream = &self.stream;
+            match self
+                .unsent
+                .write_during(stream, self.pipeline.wait(batch, &mut self.output, move || gone(stream)))
+                .await?
+            {
+                Waited::Ready => {}
+                Waited::Closed => return Ok(false),
+                Waited::ClientLeft => return Err(io::ErrorKind::UnexpectedEof.into()),
             }
         }
     }

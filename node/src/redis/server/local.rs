@@ -1,5 +1,6 @@
 //! Connections without a socket, through which the simulator drives the same pipeline as a client.
 
+use std::future::pending;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::engine::Engine;
 use crate::redis::command_table::COMMANDS;
-use crate::redis::execution::{Batch, Pipeline};
+use crate::redis::execution::{Batch, Pipeline, Waited};
 use crate::redis::protocol::Parser;
 use crate::redis::server_state::{Client, ServerState};
 
@@ -47,6 +48,17 @@ impl LocalConnection {
     /// Sends bytes of the Redis protocol, and returns the replies to all requests that they complete. Drop the
     /// connection if this future is dropped.
     pub async fn exchange(&mut self, requests: &[u8]) -> Bytes {
+        self.exchange_until(requests, pending).await.unwrap_or_default()
+    }
+
+    /// Like [`exchange`](Self::exchange), for a client that may disconnect. `has_left` returns a future that
+    /// completes once it has. Returns `None` if the server noticed that while a request was blocked, in which case
+    /// the connection must be dropped.
+    pub async fn exchange_until<F: Future<Output = ()>>(
+        &mut self,
+        requests: &[u8],
+        has_left: impl Fn() -> F,
+    ) -> Option<Bytes> {
         let Self { pipeline, parser, input, .. } = self;
         let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
         input.extend_from_slice(requests);
@@ -58,17 +70,19 @@ impl LocalConnection {
             match batch {
                 Batch::Drained | Batch::Closing => break,
                 Batch::Full => replies.unsplit(output.split()),
-                Batch::Routed => pipeline.forward(&mut output).await,
-                Batch::Blocked => pipeline.unblock(&mut output).await,
-                Batch::LacksKeys => pipeline.fetch().await,
-                Batch::Unconfirmed => pipeline.confirm(&mut output).await,
-                Batch::Deferred => pipeline.finish_deferred(&mut output).await,
+                Batch::Blocked => pipeline.write_pushes(&mut output),
+                _ => {}
+            }
+            match pipeline.wait(batch, &mut output, &has_left).await {
+                Waited::Ready => {}
+                Waited::Closed => break,
+                Waited::ClientLeft => return None,
             }
         }
         pipeline.write_pushes(&mut output);
         replies.unsplit(output);
         pipeline.flush_stats(replies.len());
-        replies.freeze()
+        Some(replies.freeze())
     }
 
     /// Waits for messages that the server pushes, and returns their bytes. Returns `None` once the server has

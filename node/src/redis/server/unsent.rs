@@ -101,21 +101,20 @@ impl Unsent {
     }
 
     /// Writes queued replies while awaiting `work`, and returns when `work` completes.
-    pub(super) async fn write_during(
+    pub(super) async fn write_during<T>(
         &mut self,
         stream: &TcpStream,
-        work: impl Future<Output = ()>,
-    ) -> io::Result<()> {
+        work: impl Future<Output = T>,
+    ) -> io::Result<T> {
         let mut work = pin!(work);
         while !self.is_empty() {
             tokio::select! {
                 biased;
-                () = &mut work => return Ok(()),
+                done = &mut work => return Ok(done),
                 written = self.write(stream) => written?,
             }
         }
-        work.await;
-        Ok(())
+        Ok(work.await)
     }
 }
 

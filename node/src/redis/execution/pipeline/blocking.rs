@@ -73,7 +73,7 @@ impl Pipeline {
         true
     }
 
-    pub(crate) fn is_blocked(&self) -> bool {
+    pub(super) fn is_blocked(&self) -> bool {
         self.blocked.is_some()
     }
 
@@ -87,13 +87,13 @@ impl Pipeline {
     }
 
     /// Returns whether the blocked request has found its keys empty before.
-    pub(crate) fn has_waited(&self) -> bool {
+    pub(super) fn has_waited(&self) -> bool {
         self.blocked.as_ref().is_some_and(|blocked| blocked.rounds > 1)
     }
 
     /// Waits until the blocked request has another attempt, or replies that it has timed out. This may be
     /// cancelled and called again.
-    pub(crate) async fn unblock(&mut self, output: &mut BytesMut) {
+    pub(super) async fn unblock(&mut self, output: &mut BytesMut) {
         let (Some(blocked), session) = (&mut self.blocked, &mut self.executor.session) else { return };
         if blocked.rounds == 0
             && let Some(rewrite) = blocked.command.before_blocking

@@ -1,7 +1,7 @@
 //! The requests of one connection, which are executed in batches. No batch ever waits for the network.
 //!
-//! A request that has to wait ends its batch. The connection's task writes the replies so far, awaits what
-//! the request needs, and continues with the next batch.
+//! A request that has to wait ends its batch. The connection's task writes the replies so far,
+//! [awaits](Pipeline::wait) what the request needs, and continues with the next batch.
 
 mod blocking;
 mod primary;
@@ -16,6 +16,7 @@ use bytes::BytesMut;
 use tokio::time::Instant;
 
 use self::runs::Run;
+pub(crate) use self::waits::Waited;
 use super::command_spans::CommandSpans;
 use super::databases::{all_in_database, in_database};
 use super::executor::Executor;
@@ -37,15 +38,15 @@ pub(crate) enum Batch {
     Drained,
     /// The replies have reached the batch size limit: write them and continue.
     Full,
-    /// Write the replies, [fetch](Pipeline::fetch) the keys of the next request, and continue.
+    /// Write the replies, fetch the keys of the next request, and continue.
     LacksKeys,
-    /// [Confirm](Pipeline::confirm) what the latest requests wrote, and continue.
+    /// Confirm what the latest requests wrote, and continue.
     Unconfirmed,
-    /// Write the replies, [finish](Pipeline::finish_deferred) the latest one, and continue.
+    /// Write the replies, finish the latest one, and continue.
     Deferred,
-    /// Write the replies, [forward](Pipeline::forward) the next requests to their primary, and continue.
+    /// Write the replies, route the next requests to their primary, and continue.
     Routed,
-    /// Write the replies, wait until the latest request is [unblocked](Pipeline::unblock), and continue.
+    /// Write the replies, wait until the latest request is unblocked, and continue.
     Blocked,
     /// Write the replies and close the connection.
     Closing,

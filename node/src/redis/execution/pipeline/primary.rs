@@ -1,5 +1,7 @@
 //! Executes the commands that another node has routed to this one.
 
+use std::future::pending;
+
 use bytes::BytesMut;
 use tokio::time::Instant;
 
@@ -35,14 +37,14 @@ impl Pipeline {
                     self.executor.session.settle_messages(&mut output).await;
                     replies.unsplit(output.split());
                 }
-                Batch::LacksKeys => self.fetch().await,
-                Batch::Unconfirmed => self.confirm(&mut output).await,
-                Batch::Deferred => self.finish_deferred(&mut output).await,
+                // A job is never routed on: it waits for this node to become the primary, or returns to its sender.
                 Batch::Routed => {
                     if !routing.await_claim(job.slot, deadline).await {
                         break;
                     }
                 }
+                // A job has no client that could leave or be disconnected.
+                batch => _ = self.wait(batch, &mut output, pending).await,
             }
         }
         if self.needs_barrier() {

@@ -15,7 +15,7 @@ use crate::redis::protocol::{Args, CommandError, ProtocolError};
 use crate::redis::server_state::RedisStats;
 
 impl Pipeline {
-    /// Executes the request whose keys were [fetched](Self::fetch).
+    /// Executes the request whose keys were fetched.
     pub(super) fn execute_pending(
         &mut self,
         pending: PendingRequest,

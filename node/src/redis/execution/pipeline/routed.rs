@@ -202,7 +202,7 @@ impl Pipeline {
     }
 
     /// Makes one attempt to have the held requests executed by their primary.
-    pub(crate) async fn forward(&mut self, output: &mut BytesMut) {
+    pub(super) async fn forward(&mut self, output: &mut BytesMut) {
         let routing = self.executor.session.engine.routing().clone();
         self.has_sought_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };

@@ -1,14 +1,83 @@
-//! What a request waits for between two batches: its keys, its scripts, a confirmation or a deferred reply.
+//! The wait between two batches, which all kinds of connection share.
+
+use std::sync::Arc;
 
 use bytes::BytesMut;
+use futures_util::FutureExt;
 
-use super::Pipeline;
+use super::{Batch, Pipeline};
 use crate::redis::execution::executor::Executor;
 use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::server_state::Client;
+
+/// The end of a [wait](Pipeline::wait).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Waited {
+    /// The next batch may begin.
+    Ready,
+    /// The server has disconnected the client.
+    Closed,
+    /// The client has left. The pipeline must be dropped, or it would pop an element that nobody receives.
+    ClientLeft,
+}
 
 impl Pipeline {
+    /// Awaits what `batch` needs before the next one can begin. A blocked request also stops waiting when there
+    /// are [pushes](Self::write_pushes), which the caller must write before it waits again.
+    ///
+    /// `has_left` returns a future that completes once the client has left. That future may be slow to notice a
+    /// later departure, so a new one is polled before each further attempt to pop an element.
+    pub(crate) async fn wait<F: Future<Output = ()>>(
+        &mut self,
+        batch: Batch,
+        output: &mut BytesMut,
+        has_left: impl Fn() -> F,
+    ) -> Waited {
+        // The rare futures are boxed, or they would enlarge the task of every connection.
+        match batch {
+            Batch::Drained | Batch::Full | Batch::Closing => {}
+            Batch::LacksKeys => self.fetch().await,
+            Batch::Unconfirmed => self.confirm(output).await,
+            Batch::Routed => {
+                Box::pin(self.forward(output)).await;
+                // The client may have left while its pop was waiting for a primary.
+                if self.is_blocked() && has_left().now_or_never().is_some() {
+                    return Waited::ClientLeft;
+                }
+            }
+            Batch::Blocked => return Box::pin(self.wait_blocked(output, has_left)).await,
+            // A client may have closed its sending side and still read replies.
+            Batch::Deferred if !self.may_block() => self.finish_deferred(output).await,
+            Batch::Deferred => {
+                let client = Arc::clone(&self.executor.session.client);
+                return Box::pin(while_connected(&client, self.finish_deferred(output), has_left())).await;
+            }
+        }
+        Waited::Ready
+    }
+
+    async fn wait_blocked<F: Future<Output = ()>>(
+        &mut self,
+        output: &mut BytesMut,
+        has_left: impl Fn() -> F,
+    ) -> Waited {
+        let client = Arc::clone(&self.executor.session.client);
+        let woken = async {
+            tokio::select! {
+                biased;
+                () = self.unblock(output) => {}
+                () = client.inbox.news() => {}
+            }
+        };
+        match while_connected(&client, woken, has_left()).await {
+            // An element that is popped for a client that has left would be lost.
+            Waited::Ready if self.has_waited() && has_left().now_or_never().is_some() => Waited::ClientLeft,
+            waited => waited,
+        }
+    }
+
     /// Fetches the keys that the next request needs from their owners.
-    pub(crate) async fn fetch(&mut self) {
+    async fn fetch(&mut self) {
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
@@ -18,7 +87,7 @@ impl Pipeline {
 
     /// Waits until enough owners have acknowledged the latest writes. On failure, errors replace their
     /// replies.
-    pub(crate) async fn confirm(&mut self, output: &mut BytesMut) {
+    async fn confirm(&mut self, output: &mut BytesMut) {
         if let Err(error) = self.executor.session.engine.confirm().await {
             // The error replaces the deferred reply as well.
             self.executor.session.deferred = None;
@@ -35,12 +104,12 @@ impl Pipeline {
     }
 
     /// Returns whether the latest request may wait without a limit, as `WAIT` does.
-    pub(crate) fn may_block(&self) -> bool {
+    fn may_block(&self) -> bool {
         self.executor.session.deferred.as_ref().is_some_and(|deferred| deferred.may_block)
     }
 
     /// Completes the deferred work of the latest request and writes its reply.
-    pub(crate) async fn finish_deferred(&mut self, output: &mut BytesMut) {
+    async fn finish_deferred(&mut self, output: &mut BytesMut) {
         let Executor { session, stats, .. } = &mut self.executor;
         let Some(deferred) = session.deferred.take() else { return };
         let mut reply = Reply::new(output, session.protocol);
@@ -57,5 +126,19 @@ impl Pipeline {
             self.has_sought_scripts = self.executor.seek_scripts(args);
         }
         self.has_sought_scripts
+    }
+}
+
+/// Awaits `work` that has no time limit, unless the connection ends first.
+async fn while_connected(
+    client: &Client,
+    work: impl Future<Output = ()>,
+    left: impl Future<Output = ()>,
+) -> Waited {
+    tokio::select! {
+        biased;
+        () = client.closed.cancelled() => Waited::Closed,
+        () = work => Waited::Ready,
+        () = left => Waited::ClientLeft,
     }
 }
