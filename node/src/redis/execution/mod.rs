@@ -1,7 +1,8 @@
 //! Executes requests: finds their commands, queues transactions, fetches keys that this node does not hold,
 //! and routes commands to their primary.
 //!
-//! A `Pipeline` holds the requests of one connection in order, and passes each to its `Executor`.
+//! A `Pipeline` holds the requests of one connection in order, makes a `Plan` for each, and passes those that
+//! run here to its `Executor`.
 
 mod admission;
 mod answerer;
@@ -14,6 +15,7 @@ mod fetched_keys;
 mod notifications;
 mod pending_request;
 mod pipeline;
+mod plan;
 mod relay;
 mod remote_read;
 mod route_choice;

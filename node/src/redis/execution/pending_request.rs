@@ -41,7 +41,7 @@ impl PendingRequest {
     /// Returns the request with the keys to fetch because they were evicted here or belong to other owners.
     /// Returns `None` if it can be executed now.
     #[inline]
-    pub(crate) fn of(args: Args<'_>, session: &Session, transaction: &TransactionState) -> Option<Self> {
+    pub(crate) fn of(args: Args<'_>, session: &Session, transaction: &TransactionState) -> Option<Box<Self>> {
         let engine = &session.engine;
         // This check is inlined, because it is all that most requests need.
         let may_lack = engine.has_evicted_keys() || !engine.serves_all() || engine.asks_others();
@@ -49,7 +49,11 @@ impl PendingRequest {
     }
 
     #[inline(never)]
-    fn if_lacking<'a>(args: Args<'a>, session: &Session, transaction: &'a TransactionState) -> Option<Self> {
+    fn if_lacking<'a>(
+        args: Args<'a>,
+        session: &Session,
+        transaction: &'a TransactionState,
+    ) -> Option<Box<Self>> {
         let engine = &session.engine;
         let command = COMMANDS.named(args).filter(|command| !is_strong(engine, command, args))?;
         let level_of = |command: &Command, args: Args<'_>| {
@@ -98,7 +102,7 @@ impl PendingRequest {
         }
         let owned = |keys: KeyList<'_>| keys.into_iter().map(Bytes::copy_from_slice).collect();
         let (keys, depends) = (owned(keys), owned(depending));
-        let mut pending = Self {
+        let mut pending = Box::new(Self {
             args: args.to_owned(),
             keys,
             queries: Vec::new(),
@@ -107,7 +111,7 @@ impl PendingRequest {
             level,
             depends,
             fetched: FetchedKeys::default(),
-        };
+        });
         let query = pending.query_of(args, engine).filter(|_| transaction.open().is_none());
         if query.is_some() {
             pending.keys.clear();

@@ -185,7 +185,7 @@ impl Target for Executor {
 impl Executor {
     /// Defers a search among the peers for the scripts of a request that this node lacks. Returns whether
     /// there are any.
-    pub(super) fn seek_scripts(&mut self, args: Args<'_>) -> bool {
+    pub(super) fn fetch_scripts(&mut self, args: Args<'_>) -> bool {
         let Self { session, transaction, finder, .. } = self;
         if !session.engine.has_peers() || !session.authenticated {
             return false;

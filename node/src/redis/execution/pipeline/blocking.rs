@@ -14,7 +14,6 @@ use crate::cluster::slot::slot_of;
 use crate::engine::Access;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::owned;
-use crate::redis::execution::route_choice::time_to_block;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
 use crate::redis::server_state::Unblock;
 
@@ -58,21 +57,24 @@ impl Blocked {
 }
 
 impl Pipeline {
-    /// Takes over a request if it may have to wait for an element. Returns whether it did.
-    pub(super) fn begin_blocking(&mut self, command: &'static Command, args: Args<'_>) -> bool {
+    /// Takes over a request that may have to wait for an element.
+    pub(super) fn begin_blocking(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        timeout: Option<Duration>,
+    ) {
         let session = &self.executor.session;
-        let may_block = session.authenticated && self.executor.transaction.open().is_none();
-        let Some(timeout) = time_to_block(command, args).filter(|_| may_block) else { return false };
         let interest = if command.has(flag::READONLY) { Interest::Read } else { Interest::Take };
         let sources = if command.has(flag::MOVES_ELEMENT) { 1 } else { usize::MAX };
         let waiter =
             session.engine.add_waiter(command.key_args(args).take(sources).map(owned).collect(), interest);
-        let deadline = timeout.and_then(|timeout: Duration| Instant::now().checked_add(timeout));
+        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let (request, attempts) = (args.to_owned(), VecDeque::new());
         self.blocked = Some(Box::new(Blocked { command, request, waiter, deadline, attempts, rounds: 0 }));
-        true
     }
 
+    #[inline]
     pub(super) fn is_blocked(&self) -> bool {
         self.blocked.is_some()
     }

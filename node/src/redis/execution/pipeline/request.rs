@@ -9,20 +9,30 @@ use super::{Pipeline, Unconfirmed};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::error::CacheError;
 use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::fetched_keys::FetchedKeys;
 use crate::redis::execution::pending_request::PendingRequest;
 use crate::redis::execution::shown_request::for_display;
 use crate::redis::protocol::{Args, CommandError, ProtocolError};
 use crate::redis::server_state::RedisStats;
 
 impl Pipeline {
-    /// Executes the request whose keys were fetched.
-    pub(super) fn execute_pending(
+    /// Executes the request whose keys were fetched, unless it now needs another primary. Returns whether it did.
+    pub(super) fn resume_pending(
         &mut self,
         pending: PendingRequest,
+        routes_by_default: bool,
         output: &mut BytesMut,
         guard: &mut ExecutionGuard<'_>,
         began: Instant,
-    ) {
+    ) -> bool {
+        // The primary may have changed during the fetch.
+        let args = pending.args.args();
+        if (self.may_route(routes_by_default) || self.executor.coordinated(args).is_some())
+            && !self.runs_here(args)
+        {
+            self.hold(pending.args);
+            return false;
+        }
         let PendingRequest { args, depends, fetched, .. } = pending;
         let (args, engine) = (args.args(), &self.executor.session.server.engine);
         let lacks = |key: &Bytes| engine.is_state_uncertain(key);
@@ -35,11 +45,41 @@ impl Pipeline {
             self.execute(args, None, output, guard, false);
             self.log_if_slow(args, began.elapsed());
         }
+        true
+    }
+
+    /// Executes a request that was planned to run here. Returns `false` if it must recall a key first.
+    #[inline(always)]
+    pub(super) fn run(
+        &mut self,
+        args: Args<'_>,
+        refused: Option<CommandError>,
+        output: &mut BytesMut,
+        guard: &mut ExecutionGuard<'_>,
+    ) -> bool {
+        self.execute(args, refused, output, guard, true) || self.run_after_eviction(args, output, guard)
+    }
+
+    /// An eviction since the plan was made, even by an earlier request of this batch, can make an absent key
+    /// doubtful.
+    #[cold]
+    fn run_after_eviction(
+        &mut self,
+        args: Args<'_>,
+        output: &mut BytesMut,
+        guard: &mut ExecutionGuard<'_>,
+    ) -> bool {
+        self.pending = PendingRequest::of(args, &self.executor.session, &self.executor.transaction);
+        if self.pending.is_some() {
+            self.fetched = FetchedKeys::default();
+            return false;
+        }
+        self.execute(args, None, output, guard, false)
     }
 
     /// Executes one request, unless it was `refused` or its keys could not be fetched. Returns whether it
     /// was answered; see [`Executor::execute`].
-    pub(super) fn execute(
+    fn execute(
         &mut self,
         args: Args<'_>,
         refused: Option<CommandError>,
@@ -89,8 +129,16 @@ impl Pipeline {
         self.end_blocking();
     }
 
-    /// Replies with an error to a request that the parser skipped as too long.
-    pub(super) fn refuse_skipped(&mut self, error: ProtocolError, output: &mut BytesMut) {
+    /// Replies with an error to a request that the parser skipped as too long, or to malformed input, which also
+    /// closes the connection.
+    #[cold]
+    pub(super) fn refuse_unparsed(&mut self, error: ProtocolError, output: &mut BytesMut) {
+        if !error.is_skipped() {
+            RedisStats::add(&self.executor.session.server.stats.protocol_errors, 1);
+            tracing::debug!(client = self.executor.session.client.id, %error, "closing a Redis connection");
+            self.executor.session.closing = true;
+            return self.executor.reply_error(&format!("ERR {error}"), output);
+        }
         self.executor.transaction.fail();
         let code = match error {
             ProtocolError::NoRoom => {

@@ -15,7 +15,7 @@ use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::databases::in_database;
 use crate::redis::execution::executor::Executor;
 use crate::redis::execution::fetched_keys::FetchedKeys;
-use crate::redis::execution::pending_request::PendingRequest;
+use crate::redis::execution::plan::Plan;
 use crate::redis::execution::route_choice::{routed_slot, runs_at_receiver};
 use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
@@ -75,7 +75,7 @@ impl Pipeline {
     }
 
     /// Returns whether this node may execute a request now. It must then do so within the current batch.
-    pub(super) fn runs_here(&mut self, args: Args<'_>) -> bool {
+    pub(in crate::redis::execution) fn runs_here(&mut self, args: Args<'_>) -> bool {
         self.executor.session.is_routed = false;
         if !self.executor.session.engine.has_peers() && self.routing.forwarded_for.is_none() {
             return true;
@@ -152,29 +152,21 @@ impl Pipeline {
         guard: &mut ExecutionGuard<'_>,
     ) -> Option<Batch> {
         let args = request.args();
-        if !self.runs_here(args) {
+        let plan = self.plan_attempt(args);
+        if matches!(plan, Plan::Route | Plan::FetchScripts) {
             self.hold(request);
-            return Some(Batch::Routed);
-        }
-        if self.seeks_scripts(args) {
-            self.hold(request);
-            return None;
+            return matches!(plan, Plan::Route).then_some(Batch::Routed);
         }
         if self.routing.forwarded_for.is_some()
             && let Some(command) = COMMANDS.named(args).filter(|command| command.has(flag::BLOCKING))
         {
             command.key_args(args).for_each(|key| self.executor.session.engine.pubsub().watch_for_peers(key));
         }
-        let pending =
-            |this: &Self| PendingRequest::of(args, &this.executor.session, &this.executor.transaction);
-        self.pending = pending(self);
-        if self.pending.is_none() && !self.execute(args, None, output, guard, true) {
-            self.pending = pending(self);
-            if self.pending.is_none() {
-                self.execute(args, None, output, guard, false);
-            }
+        if let Plan::Fetch(pending) = plan {
+            self.pending = Some(pending);
+            return Some(Batch::LacksKeys);
         }
-        self.pending.is_some().then_some(Batch::LacksKeys)
+        (!self.run(args, None, output, guard)).then_some(Batch::LacksKeys)
     }
 
     /// Returns whether the replies must not be sent before [`pass_barrier`](Self::pass_barrier).
@@ -204,7 +196,7 @@ impl Pipeline {
     /// Makes one attempt to have the held requests executed by their primary.
     pub(super) async fn forward(&mut self, output: &mut BytesMut) {
         let routing = self.executor.session.engine.routing().clone();
-        self.has_sought_scripts = false;
+        self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
         let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT;
         if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {

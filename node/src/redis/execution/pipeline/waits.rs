@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 
 use super::{Batch, Pipeline};
 use crate::redis::execution::executor::Executor;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{CommandError, Reply};
 use crate::redis::server_state::Client;
 
 /// The end of a [wait](Pipeline::wait).
@@ -115,17 +115,6 @@ impl Pipeline {
         let mut reply = Reply::new(output, session.protocol);
         let finished = deferred.finish(session, &mut reply).await;
         stats.error(reply.complete(|_| finished).as_deref());
-    }
-
-    /// Starts asking the peers for the scripts of a request that this node lacks. Returns whether the request
-    /// must wait for that.
-    #[cfg_attr(not(feature = "scripts"), allow(unused_variables, reason = "there are no scripts to seek"))]
-    pub(super) fn seeks_scripts(&mut self, args: Args<'_>) -> bool {
-        #[cfg(feature = "scripts")]
-        if !std::mem::take(&mut self.has_sought_scripts) {
-            self.has_sought_scripts = self.executor.seek_scripts(args);
-        }
-        self.has_sought_scripts
     }
 }
 

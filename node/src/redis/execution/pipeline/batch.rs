@@ -1,0 +1,230 @@
+//! The loop that executes one batch of requests.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use tokio::time::Instant;
+
+use super::runs::Run;
+use super::{Batch, Pipeline};
+use crate::base::execution_lock::ExecutionGuard;
+use crate::redis::command::{Command, flag};
+use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::databases::{all_in_database, in_database};
+use crate::redis::execution::executor::Executor;
+use crate::redis::execution::pending_request::{PendingRequest, blind_writes};
+use crate::redis::execution::plan::Plan;
+use crate::redis::protocol::{Args, OwnedArgs, Parser};
+use crate::redis::server_state::RedisStats;
+
+/// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
+const BATCH_BYTES_LIMIT: usize = 64 * 1024;
+
+impl Pipeline {
+    /// Executes and removes the requests in `input` until one has to wait, none is left, or `output` reaches
+    /// the batch size limit.
+    pub(crate) fn answer(
+        &mut self,
+        parser: &mut Parser,
+        input: &mut BytesMut,
+        output: &mut BytesMut,
+    ) -> Batch {
+        let server = Arc::clone(&self.executor.session.server);
+        self.executor.session.refresh_namespaces();
+        self.executor.session.refresh_user();
+        let mut guard = server.execution_lock.shared();
+        let (began, mut ended) = (Instant::now(), None);
+        let (mut commands, routes_by_default) = (0, self.executor.session.engine.routes_any());
+        self.executor.session.is_routed = false;
+        if let Some(pending) = self.pending.take().filter(|_| !self.executor.session.closing) {
+            commands +=
+                u64::from(self.resume_pending(*pending, routes_by_default, output, &mut guard, began));
+        }
+        let batch = loop {
+            if let Some(batch) = self.finish_earlier(output, &mut guard) {
+                break batch;
+            }
+            let (ahead, database) = self.look_ahead(parser, input);
+            let args = match parser.next(input, self.executor.session.authenticated) {
+                Ok(Some(args)) => args,
+                Ok(None) if commands > 0 && self.defers_for_backlog() => continue,
+                Ok(None) => break Batch::Drained,
+                Err(error) => {
+                    commands += u64::from(error.is_skipped());
+                    self.refuse_unparsed(error, output);
+                    continue;
+                }
+            };
+            let (rewritten, refused) = match in_database(args, database) {
+                Ok(rewritten) => (rewritten, None),
+                Err(error) => (None, Some(error)),
+            };
+            let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
+            self.spans.arrive(&self.executor.session, args);
+            let coordinated = self.executor.coordinated(args).filter(|_| refused.is_none());
+            let plan =
+                if refused.is_some() { Plan::Run } else { self.plan(args, coordinated, routes_by_default) };
+            match plan {
+                Plan::Run => {
+                    self.fetched.followers = self.fetched.followers.saturating_sub(1);
+                    let start = output.len();
+                    if !self.run(args, refused, output, &mut guard) {
+                        break Batch::LacksKeys;
+                    }
+                    commands += 1;
+                    if (ahead, commands) == (1, 1) {
+                        self.log_if_slow(args, *ended.insert(Instant::now()) - began);
+                    } else if let Some(run) =
+                        coordinated.and_then(|it| Run::after(it, args, &output[start..]))
+                    {
+                        commands += self.continue_run(&run, parser, input, output);
+                    }
+                }
+                Plan::Fetch(pending) => {
+                    self.postpone(pending, parser.ahead(input), database);
+                    break Batch::LacksKeys;
+                }
+                Plan::Route | Plan::FetchScripts => {
+                    self.hold(args.to_owned());
+                    self.hold_following(parser, input);
+                    commands += self.routing.held.len() as u64;
+                }
+                Plan::Block(command, timeout) => {
+                    self.begin_blocking(command, args, timeout);
+                    commands += 1;
+                }
+            }
+        };
+        self.release(&mut guard);
+        parser.discard(input);
+        self.count_batch(commands, began, ended.filter(|_| commands == 1).unwrap_or_else(Instant::now));
+        batch
+    }
+
+    /// Executes the held requests. Returns the end of the batch, unless the next request may be read.
+    #[inline(always)]
+    fn finish_earlier(&mut self, output: &mut BytesMut, guard: &mut ExecutionGuard<'_>) -> Option<Batch> {
+        loop {
+            let session = &self.executor.session;
+            // Requests that were fetched together are confirmed together.
+            if session.engine.is_unconfirmed()
+                && (self.fetched.followers == 0
+                    || session.deferred.is_some()
+                    || output.len() >= BATCH_BYTES_LIMIT)
+            {
+                return Some(Batch::Unconfirmed);
+            }
+            if self.fetched.followers == 0 {
+                self.fetched.pins = None;
+            }
+            if session.closing {
+                return Some(Batch::Closing);
+            }
+            if session.deferred.is_some() {
+                return Some(Batch::Deferred);
+            }
+            if output.len() >= BATCH_BYTES_LIMIT {
+                return Some(Batch::Full);
+            }
+            let Some(request) = self.routing.held.pop_front() else {
+                return self.is_blocked().then_some(Batch::Blocked);
+            };
+            if let Some(batch) = self.resume(request, output, guard) {
+                return Some(batch);
+            }
+        }
+    }
+
+    /// Parses the next requests, and prepares for them together. Returns the number that it parsed, and the
+    /// database of the first.
+    #[inline(always)]
+    fn look_ahead(&mut self, parser: &mut Parser, input: &mut BytesMut) -> (usize, u8) {
+        let Executor { session, transaction, .. } = &mut self.executor;
+        let ahead = parser.look_ahead(input, session.authenticated);
+        if ahead > 1 {
+            // For nearly all commands the first argument is a key. Prefetching any other word is harmless.
+            session.engine.prefetch(parser.ahead(input).filter_map(|args| args.get(1)));
+            session.engine.freeze_time();
+        }
+        let database = transaction.database(session.database);
+        if self.fetched.followers == 0 && session.engine.asks_others() {
+            self.fetched.followers = match database {
+                0 => blind_writes(parser.ahead(input), session, transaction),
+                _ => {
+                    let next = all_in_database(parser.ahead(input), database);
+                    blind_writes(next.iter().map(OwnedArgs::args), session, transaction)
+                }
+            };
+        }
+        (ahead, database)
+    }
+
+    /// Keeps a request until its keys are fetched, together with those of the `next` requests.
+    fn postpone<'a>(
+        &mut self,
+        mut pending: Box<PendingRequest>,
+        next: impl Iterator<Item = Args<'a>>,
+        database: u8,
+    ) {
+        let engine = &self.executor.session.engine;
+        match database {
+            0 => pending.add_following_keys(next, engine),
+            _ => pending
+                .add_following_keys(all_in_database(next, database).iter().map(OwnedArgs::args), engine),
+        }
+        self.pending = Some(pending);
+    }
+
+    /// Makes the client wait for room before more of its requests are read, if it has caused a backlog. Returns
+    /// whether it must wait.
+    #[inline(always)]
+    fn defers_for_backlog(&mut self) -> bool {
+        let must_wait = self.routing.forwarded_for.is_none() && self.has_write_backlog();
+        if must_wait {
+            // The deferred work writes no reply.
+            self.executor.session.defer(|session, _| {
+                Box::pin(async move {
+                    if let Some(backlog) = session.engine.write_backlog() {
+                        backlog.await;
+                    }
+                    Ok(())
+                })
+            });
+        }
+        must_wait
+    }
+
+    /// Returns whether this client's writes cause evictions faster than the disk tier can store them, or tombstones
+    /// faster than they are removed.
+    fn has_write_backlog(&self) -> bool {
+        let session = &self.executor.session;
+        let waits = |command: &Command| {
+            // A pipeline that adds and deletes keys may end with any command that changes something.
+            let may_write = command.has(flag::WRITE) || command.is_coordinated();
+            command.has(flag::DENYOOM) || may_write && session.engine.awaits_removal()
+        };
+        session.engine.write_backlog().is_some()
+            && COMMANDS.find(session.last_command.as_bytes()).is_some_and(waits)
+    }
+
+    /// Releases what the requests of a batch have shared.
+    #[inline(always)]
+    fn release(&mut self, guard: &mut ExecutionGuard<'_>) {
+        // A write is visible before it is queued, and the barrier waits only for queued writes.
+        if std::mem::take(&mut self.routing.shows_unqueued) {
+            guard.exclusive(|| ());
+        }
+        self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
+        self.executor.session.engine.unfreeze_time();
+    }
+
+    #[inline(always)]
+    fn count_batch(&mut self, commands: u64, began: Instant, ended: Instant) {
+        self.executor.stats.worked(began, ended);
+        self.requests += commands;
+        if commands > 0 {
+            RedisStats::add(&self.executor.session.server.stats.commands, commands);
+            self.executor.publish(ended);
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Decides where a request runs, and what it needs first.
+//!
+//! The lock group and the sources need no plan. A transaction or a script can reach them too, so the executor
+//! chooses them for each command, after it has checked the permissions.
+
+use std::time::Duration;
+
+use super::pending_request::PendingRequest;
+use super::pipeline::Pipeline;
+use super::route_choice::time_to_block;
+use crate::redis::command::Command;
+use crate::redis::protocol::Args;
+
+/// The next step of a request.
+pub(super) enum Plan {
+    /// Execute it on this node now.
+    Run,
+    /// Fetch its keys, recall them or forward its read first.
+    Fetch(Box<PendingRequest>),
+    /// Hold it until the peers were asked for its scripts.
+    FetchScripts,
+    /// Hold it for its primary.
+    Route,
+    /// Make attempts until one finds an element or the timeout passes. Each attempt gets its own plan.
+    Block(&'static Command, Option<Duration>),
+}
+
+// The planning methods are inlined, so that a local request costs only a few tests and its plan is never stored.
+impl Pipeline {
+    /// Plans a request that was just read. `coordinated` is its command, if that is
+    /// [coordinated](Command::is_coordinated). The plan is valid only within the current batch.
+    #[inline(always)]
+    pub(super) fn plan(
+        &mut self,
+        args: Args<'_>,
+        coordinated: Option<&'static Command>,
+        routes_by_default: bool,
+    ) -> Plan {
+        match coordinated {
+            Some(command) => match time_to_block(command, args).filter(|_| self.may_wait_for_element()) {
+                Some(timeout) => Plan::Block(command, timeout),
+                None => self.plan_attempt(args),
+            },
+            None if self.may_route(routes_by_default) && !self.runs_here(args) => Plan::Route,
+            None => self.plan_here(args),
+        }
+    }
+
+    /// Plans a request that may need a primary, and that does not block.
+    #[inline(always)]
+    pub(super) fn plan_attempt(&mut self, args: Args<'_>) -> Plan {
+        if !self.runs_here(args) {
+            Plan::Route
+        } else if self.fetches_scripts(args) {
+            Plan::FetchScripts
+        } else {
+            self.plan_here(args)
+        }
+    }
+
+    #[inline(always)]
+    fn plan_here(&self, args: Args<'_>) -> Plan {
+        if self.fetched.followers > 0 {
+            return Plan::Run;
+        }
+        PendingRequest::of(args, &self.executor.session, &self.executor.transaction)
+            .map_or(Plan::Run, Plan::Fetch)
+    }
+
+    fn may_wait_for_element(&self) -> bool {
+        self.executor.session.authenticated && self.executor.transaction.open().is_none()
+    }
+
+    /// Starts asking the peers for the scripts of a request that this node lacks. Returns whether the request
+    /// must wait for that.
+    #[cfg_attr(not(feature = "scripts"), allow(unused_variables, reason = "there are no scripts to fetch"))]
+    fn fetches_scripts(&mut self, args: Args<'_>) -> bool {
+        #[cfg(feature = "scripts")]
+        if !std::mem::take(&mut self.has_fetched_scripts) {
+            self.has_fetched_scripts = self.executor.fetch_scripts(args);
+        }
+        self.has_fetched_scripts
+    }
+}
