@@ -128,7 +128,7 @@ impl Engine {
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
         let answered = self.services().reads.read_quorum(keys.clone(), level, access).await;
-        let (differing, mut recalled) = answered.map_err(|tally| {
+        let (differing, mut fetched) = answered.map_err(|tally| {
             self.inner.counters.no_quorum.add(1);
             CacheError::NoQuorum { level, tally }
         })?;
@@ -136,17 +136,17 @@ impl Engine {
             let others = || keys.iter().filter(|key| !self.inner.store.serves(key));
             // Owners that differed are being sent the local copy, which is dropped once they have it.
             let same = others().filter(|key| !differing.contains(*key));
-            recalled.copies =
+            fetched.copies =
                 same.filter_map(|key| Some((key.clone(), self.inner.store.version(key)?))).collect();
-            let is_open = |key: &&Bytes| !recalled.unsure.contains(*key) && !recalled.stale.contains(*key);
+            let is_open = |key: &&Bytes| !fetched.unsure.contains(*key) && !fetched.stale.contains(*key);
             let answered: Vec<Bytes> = others().filter(is_open).cloned().collect();
-            recalled.absent.extend(answered);
+            fetched.absent.extend(answered);
         }
         if let Some(tracker) = &self.tracker {
             tracker.set_blind_write(None);
             tracker.doubt(differing);
         }
-        self.apply_recalled(&mut kept, recalled, access);
+        self.apply_fetched(&mut kept, fetched, access);
         Ok(kept)
     }
 

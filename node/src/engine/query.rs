@@ -22,7 +22,7 @@ impl Engine {
 
     /// Returns an owner's answer to each query for a key that other nodes own, and [recalls](Self::recall) the
     /// keys of the other queries. Unless `forwards` is set, owners answer only for large keys.
-    pub(crate) async fn query(
+    pub(crate) async fn forward(
         &self,
         queries: &[&Query],
         resp3: bool,
@@ -35,10 +35,11 @@ impl Engine {
         };
         let open = Vec::from_iter((0..queries.len()).filter(|at| answers[*at].is_none()));
         let keys = open.iter().map(|at| &queries[*at].key[..]);
-        let mut kept = self.bring(keys, Access::Read, Wanted::Small).await;
+        let mut kept = self.fetch(keys, Access::Read, Wanted::Small).await;
         let large = Vec::from_iter(open.into_iter().filter(|at| kept.large.contains(&queries[*at].key)));
         if !large.is_empty() {
-            let replies = reads.query(large.iter().map(|at| queries[*at].clone()).collect(), resp3).await;
+            let replies =
+                reads.forward_large(large.iter().map(|at| queries[*at].clone()).collect(), resp3).await;
             for (at, reply) in large.iter().zip(replies) {
                 // An owner has just reported the key as large, so it exists.
                 answers[*at] = reply.map(|reply| QueryAnswer { reply, is_hit: true });

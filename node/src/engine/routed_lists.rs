@@ -73,7 +73,7 @@ impl Engine {
             match routing.primary(slot_of(&operation.key)) {
                 Primary::Here(_) => continue,
                 Primary::Other(primary) => {
-                    if let Some(result) = self.forward_to(&primary, operation).await {
+                    if let Some(result) = self.route_to(&primary, operation).await {
                         return result;
                     }
                 }
@@ -150,12 +150,12 @@ impl Engine {
     }
 
     /// Returns `None` if the operation was certainly not executed.
-    async fn forward_to(&self, primary: &Peer, operation: &ListOperation) -> Option<ListResult> {
+    async fn route_to(&self, primary: &Peer, operation: &ListOperation) -> Option<ListResult> {
         let (Levels { read, write }, slot) = (self.levels, slot_of(&operation.key));
         let commands = codec::encode(operation).ok()?;
         let job = Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() };
-        let outcome = self.routing().forward(primary, job).await;
-        self.routing().count_forwarded(&outcome);
+        let outcome = self.routing().route(primary, job).await;
+        self.routing().count_routed(&outcome);
         self.forget_copies(operation.keys());
         let reply = match outcome {
             Ok(JobResult { executed: 0, .. }) => return None,

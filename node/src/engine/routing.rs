@@ -18,7 +18,7 @@ impl Engine {
         &self.services().routing
     }
 
-    /// Returns the lock that all Redis commands and list operations of this node take, including forwarded ones.
+    /// Returns the lock that all Redis commands and list operations of this node take, including routed ones.
     pub(crate) fn execution_lock(&self) -> Arc<ExecutionLock> {
         self.services().execution_lock.clone()
     }

@@ -93,11 +93,9 @@ impl Runtime {
         let keys = self.replica.store.take_missed();
         if !keys.is_empty() {
             let engine = self.engine();
-            self.jobs.spawn(
-                &self.peers,
-                Job::RecallMissed,
-                async move { drop(engine.bring_back(keys).await) },
-            );
+            self.jobs.spawn(&self.peers, Job::RecallMissed, async move {
+                drop(engine.recall_existing(keys).await);
+            });
         }
     }
 }

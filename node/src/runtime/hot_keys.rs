@@ -49,7 +49,7 @@ impl Runtime {
         let chunks = keys.len().div_ceil(KEYS_PER_BATCH);
         for (done, keys) in keys.chunks(KEYS_PER_BATCH).enumerate() {
             let keys = || keys.iter().map(|(_, key)| &key[..]);
-            let pinned = engine.bring_back(keys().map(Bytes::copy_from_slice).collect()).await;
+            let pinned = engine.recall_existing(keys().map(Bytes::copy_from_slice).collect()).await;
             for _ in 0..(USES_MAX * (done + 1)).div_ceil(chunks) {
                 keys().for_each(|key| _ = store.look(key, || self.replica.clock.due_ms(), |_, _| ()));
             }

@@ -143,7 +143,7 @@ impl Runtime {
     async fn end(self: &Arc<Self>, for_good: bool, hurry: StopDeadline<'_>) -> Result<(), NodeError> {
         self.replica.phase.close();
         #[cfg(feature = "redis")]
-        self.services.routing.await_forwarded().await;
+        self.services.routing.await_routed().await;
         self.services.locks.retire().await;
         self.replica.cluster.lock().close();
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;

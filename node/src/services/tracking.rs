@@ -119,7 +119,7 @@ impl TrackingService {
             // Changes of this node's own keys are reported when they arrive by replication.
             keys.retain(|(key, _)| !self.replica.store.serves(key));
         }
-        self.reads.mark_recalls_stale(&changed);
+        self.reads.mark_fetches_stale(&changed);
         self.replica.tracked.hear(&changed);
     }
 }

@@ -14,7 +14,7 @@ use rumour_crdt::Kind;
 use super::Engine;
 use crate::error::CacheError;
 use crate::replica::Replica;
-use crate::services::reads::{Access, Listed, Recalled, Wanted};
+use crate::services::reads::{Access, Fetched, Listed, Wanted};
 
 impl Engine {
     /// Like [`scan`](Self::scan), over one database of the whole cluster. Keys in slots that this node does
@@ -94,11 +94,11 @@ impl Engine {
     ///
     /// The keys are not evicted until the returned guard is dropped, so use them before dropping it.
     pub async fn recall(&self, keys: impl IntoIterator<Item = &[u8]>, access: Access) -> PinGuard {
-        self.bring(keys, access, Wanted::Latest).await
+        self.fetch(keys, access, Wanted::Latest).await
     }
 
     /// Like `recall`, but `wanted` can restrict foreign keys to [small](Wanted::Small) ones.
-    pub(super) async fn bring(
+    pub(super) async fn fetch(
         &self,
         keys: impl IntoIterator<Item = &[u8]>,
         access: Access,
@@ -130,35 +130,35 @@ impl Engine {
             return kept;
         }
         let notices = self.inner.tracked.notices();
-        let recalled = self.services().reads.recall(lacking.clone(), wanted, access).await;
+        let fetched = self.services().reads.fetch(lacking.clone(), wanted, access).await;
         if access == Access::Read {
-            recalled.copies.iter().for_each(|(key, version)| self.inner.keep_near(key, *version, notices));
+            fetched.copies.iter().for_each(|(key, version)| self.inner.keep_near(key, *version, notices));
         }
-        self.count_recalled(&lacking, &recalled);
-        self.apply_recalled(&mut kept, recalled, access);
+        self.count_fetched(&lacking, &fetched);
+        self.apply_fetched(&mut kept, fetched, access);
         kept
     }
 
-    /// Fetches evicted keys that another owner holds. Unlike a recall for a write, this changes nothing if no
+    /// Recalls evicted keys that another owner holds. Unlike a recall for a write, this changes nothing if no
     /// owner holds a key.
-    pub(crate) async fn bring_back(&self, mut keys: Vec<Bytes>) -> PinGuard {
+    pub(crate) async fn recall_existing(&self, mut keys: Vec<Bytes>) -> PinGuard {
         let kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
         keys.retain(|key| self.inner.store.serves(key) && self.inner.store.may_be_evicted(key));
         if !keys.is_empty() {
-            let recalled = self.services().reads.recall(keys.clone(), Wanted::Latest, Access::Write).await;
-            self.count_recalled(&keys, &recalled);
+            let fetched = self.services().reads.fetch(keys.clone(), Wanted::Latest, Access::Write).await;
+            self.count_fetched(&keys, &fetched);
         }
         kept
     }
 
-    fn count_recalled(&self, keys: &[Bytes], recalled: &Recalled) {
+    fn count_fetched(&self, keys: &[Bytes], fetched: &Fetched) {
         let counters = &self.inner.counters;
         let is_missing = |key: &Bytes| {
-            [&recalled.large, &recalled.absent, &recalled.stale].iter().any(|keys| keys.contains(key))
+            [&fetched.large, &fetched.absent, &fetched.stale].iter().any(|keys| keys.contains(key))
         };
         for key in keys.iter().filter(|key| !is_missing(key)) {
-            match (recalled.unsure.contains(key), self.inner.store.serves(key)) {
+            match (fetched.unsure.contains(key), self.inner.store.serves(key)) {
                 (true, _) => counters.recalls_failed.add(1),
                 (false, true) => counters.recalled.add(1),
                 (false, false) => counters.fetched.add(1),
@@ -166,21 +166,21 @@ impl Engine {
         }
     }
 
-    /// Applies a recall result to `kept`, and prepares the pinned keys that no owner returned for use.
-    pub(super) fn apply_recalled(&self, kept: &mut PinGuard, recalled: Recalled, access: Access) {
+    /// Applies the result of a fetch to `kept`, and prepares the pinned keys that no owner returned for use.
+    pub(super) fn apply_fetched(&self, kept: &mut PinGuard, fetched: Fetched, access: Access) {
         let store = &self.inner.store;
-        for key in recalled.stale.iter().filter(|_| access == Access::Write) {
+        for key in fetched.stale.iter().filter(|_| access == Access::Write) {
             // If this fails, so does the write.
             let _ = self.change(key, |key, lacks| lacks.then(|| key.replace()));
         }
-        for key in recalled.absent.iter().chain(&recalled.stale) {
+        for key in fetched.absent.iter().chain(&fetched.stale) {
             if access == Access::Write || !store.serves(key) {
-                store.note_absent(key, recalled.asked, self.inner.clock.due_ms());
+                store.note_absent(key, fetched.asked, self.inner.clock.due_ms());
             }
         }
-        kept.copies.extend(recalled.copies);
-        kept.unsure.extend(recalled.unsure.into_iter().filter(|key| self.is_state_uncertain(key)));
-        kept.large = recalled.large;
+        kept.copies.extend(fetched.copies);
+        kept.unsure.extend(fetched.unsure.into_iter().filter(|key| self.is_state_uncertain(key)));
+        kept.large = fetched.large;
     }
 }
 

@@ -34,8 +34,8 @@ fn recall_from(from: &Replica, to: &Arc<Replica>, key: &[u8]) {
         Evidence { copies: Vec::from_iter(from.store.version(key).map(copy)), ..Evidence::default() };
     if to.store.conclude(key, &evidence, 0) != Verdict::Held {
         let absent = [Bytes::copy_from_slice(key)].into_iter().collect();
-        let recalled = Recalled { absent, ..Recalled::default() };
-        Engine::offline(to.clone()).apply_recalled(&mut pinned, recalled, Access::Write);
+        let recalled = Fetched { absent, ..Fetched::default() };
+        Engine::offline(to.clone()).apply_fetched(&mut pinned, recalled, Access::Write);
     }
 }
 
@@ -126,7 +126,7 @@ async fn failed_recall_refuses_an_increment_but_allows_set() {
     evict(&here, b"counted");
     let key = Bytes::from("counted");
     let mut pinned = PinGuard::new(&small, vec![key.clone()]);
-    here.apply_recalled(&mut pinned, Recalled { unsure: [key].into(), ..Recalled::default() }, Access::Write);
+    here.apply_fetched(&mut pinned, Fetched { unsure: [key].into(), ..Fetched::default() }, Access::Write);
     assert_eq!(pinned.check(b"counted"), Err(CacheError::Unanswered));
     assert_eq!(here.write(b"counted", |key| key.add(1)), Err(CacheError::Evicted));
     here.set(b"counted", "7".into(), SetOptions::default()).expect("nothing of what was there matters");
@@ -155,7 +155,7 @@ async fn dropping_one_guard_keeps_the_recall_result_for_another() {
     let [reads, writes] = [Access::Read, Access::Write].map(|access| {
         let key = Bytes::from("counted");
         let mut pinned = PinGuard::new(&here.inner, vec![key.clone()]);
-        here.apply_recalled(&mut pinned, Recalled { absent: [key].into(), ..Recalled::default() }, access);
+        here.apply_fetched(&mut pinned, Fetched { absent: [key].into(), ..Fetched::default() }, access);
         pinned
     });
     drop(reads);

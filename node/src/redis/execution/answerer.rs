@@ -1,4 +1,4 @@
-//! Executes the commands that other nodes forward: reads of keys that this node owns, and routed commands.
+//! Executes commands for other nodes: forwarded reads of keys that this node owns, and routed commands.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -159,7 +159,7 @@ impl PendingRequest {
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
         let (pins, (answered, answers)) = tokio::join!(
             engine.prepare(keys, self.access, self.level),
-            engine.query(&queries, protocol == Protocol::Resp3, forwards),
+            engine.forward(&queries, protocol == Protocol::Resp3, forwards),
         );
         let mut answers = answers.into_iter();
         self.fetched.answers =

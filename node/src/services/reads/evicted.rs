@@ -10,7 +10,7 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::Peer;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Given, KeyAnswer, RECHECK_INTERVAL, ReadService, Recalled, Wanted};
+use super::{Fetched, Given, KeyAnswer, RECHECK_INTERVAL, ReadService, Wanted};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Probe, Rpc, actor_of};
@@ -30,13 +30,13 @@ pub(super) struct RecallState {
     /// The latest clock among the owners' first answers. Every write acknowledged before the request is
     /// older.
     until: Hlc,
-    recalled: Recalled,
+    fetched: Fetched,
 }
 
 impl RecallState {
     pub(super) fn new(keys: impl IntoIterator<Item = Bytes>, asked: Hlc) -> Self {
         let open = keys.into_iter().map(|key| (key, BTreeMap::new())).collect();
-        Self { open, until: asked, recalled: Recalled { asked, ..Recalled::default() } }
+        Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() } }
     }
 
     pub(super) fn take(&mut self, owner: ActorId, keys: &[Bytes], given: &Given) {
@@ -71,7 +71,7 @@ impl RecallState {
                     .store
                     .version(key)
                     .filter(|own| evidence.copies.iter().any(|copy| copy.version == *own));
-                self.recalled.copies.extend(same.map(|version| (key.clone(), version)));
+                self.fetched.copies.extend(same.map(|version| (key.clone(), version)));
             } else if verdict != Verdict::Held && ends(verdict) {
                 ended.push((key.clone(), verdict, evidence.answered));
             }
@@ -85,7 +85,7 @@ impl RecallState {
         for (key, verdict, _) in self.conclude(replica, |verdict| accepts_misses && verdict != Verdict::Stale)
         {
             let missing =
-                if verdict == Verdict::Absent { &mut self.recalled.absent } else { &mut self.recalled.stale };
+                if verdict == Verdict::Absent { &mut self.fetched.absent } else { &mut self.fetched.stale };
             missing.insert(key);
         }
     }
@@ -93,34 +93,34 @@ impl RecallState {
 
 impl ReadService {
     /// Queries the owners until each key is held or it is clear that no current copy is reachable.
-    pub(super) async fn inquire(self: &Arc<Self>, mut inquiry: RecallState, deadline: Instant) -> Recalled {
+    pub(super) async fn recall(self: &Arc<Self>, mut state: RecallState, deadline: Instant) -> Fetched {
         let began = Instant::now();
-        while !inquiry.open.is_empty() {
-            let rtt = self.query_holders(&mut inquiry, deadline).await;
+        while !state.open.is_empty() {
+            let rtt = self.recall_round(&mut state, deadline).await;
             let is_last = Instant::now() >= deadline.min(began + CONFIRMATION_TIMEOUT + 6 * rtt);
             for (key, verdict, answered) in
-                inquiry.conclude(&self.replica, |verdict| is_last || verdict != Verdict::Stale)
+                state.conclude(&self.replica, |verdict| is_last || verdict != Verdict::Stale)
             {
-                let recalled = &mut inquiry.recalled;
+                let fetched = &mut state.fetched;
                 if verdict == Verdict::Stale {
                     self.replica.store.drop_stale(&key);
                 }
                 match verdict {
-                    Verdict::Stale if self.is_any_silent(&key, &answered) => _ = recalled.unsure.insert(key),
-                    Verdict::Stale | Verdict::StaleElsewhere => _ = recalled.stale.insert(key),
-                    Verdict::Absent | Verdict::Held => _ = recalled.absent.insert(key),
+                    Verdict::Stale if self.is_any_silent(&key, &answered) => _ = fetched.unsure.insert(key),
+                    Verdict::Stale | Verdict::StaleElsewhere => _ = fetched.stale.insert(key),
+                    Verdict::Absent | Verdict::Held => _ = fetched.absent.insert(key),
                 }
             }
-            if !inquiry.open.is_empty() {
+            if !state.open.is_empty() {
                 sleep(RECHECK_INTERVAL).await;
             }
         }
-        inquiry.recalled
+        state.fetched
     }
 
     /// Asks every connected holder once, and waits until all keys are held or all have answered or are late. Returns the longest round trip.
-    async fn query_holders(self: &Arc<Self>, inquiry: &mut RecallState, deadline: Instant) -> Duration {
-        let mut holders = self.nodes_to_query(&Vec::from_iter(inquiry.open.keys().cloned()));
+    async fn recall_round(self: &Arc<Self>, state: &mut RecallState, deadline: Instant) -> Duration {
+        let mut holders = self.connected_holders(&Vec::from_iter(state.open.keys().cloned()));
         holders.retain(|(peer, _)| !self.probes.is_running(actor_of(peer)));
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
         let patience = OWNER_TIMEOUT + 3 * rtt;
@@ -133,13 +133,13 @@ impl ReadService {
         let (parts, mut until) =
             (&self.replica.counters.replication_parts_received, Instant::now() + patience);
         let mut parts_before = parts.get();
-        while !inquiry.open.is_empty() {
+        while !state.open.is_empty() {
             match timeout_at(until.min(deadline), asking.next()).await {
                 Ok(Some((index, given))) => {
                     late.remove(&index);
                     if let Ok(given) = given {
-                        inquiry.take(actor_of(&holders[index].0), &holders[index].1, &given);
-                        inquiry.conclude(&self.replica, |_| false);
+                        state.take(actor_of(&holders[index].0), &holders[index].1, &given);
+                        state.conclude(&self.replica, |_| false);
                     }
                 }
                 Ok(None) => break,
@@ -179,7 +179,7 @@ impl ReadService {
             !answered.contains(&actor_of(peer))
                 && self.peers.view.lock().state(peer.node()) != Some(MemberState::Down)
         };
-        self.nodes_to_query(std::slice::from_ref(key)).iter().any(is_silent)
+        self.connected_holders(std::slice::from_ref(key)).iter().any(is_silent)
             || self.replica.cluster.lock().has_unknown_holder(slot_of(key))
     }
 }

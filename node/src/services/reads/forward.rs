@@ -40,7 +40,7 @@ impl Read for Protocol {
         commands: Vec<Bytes>,
         deadline: Instant,
     ) -> Result<Self::Answer, PeerError> {
-        service.prepare_for_queries(peer, deadline).await?;
+        service.prepare_to_forward(peer, deadline).await?;
         let (clock, flushed) = (service.replica.clock.send_time(), service.replica.store.flushed());
         let request = Forward { clock, flushed, resp3: self.resp3, commands: commands.concat().into() };
         let reply = request.send(peer, deadline.saturating_duration_since(Instant::now())).await?;
@@ -74,22 +74,22 @@ impl ReadService {
         queries: &[&Query],
         resp3: bool,
     ) -> Vec<Option<QueryAnswer>> {
-        let routes = self.route(queries);
-        let ask = |(peer, routed): &(Peer, Vec<usize>)| {
-            let commands = routed.iter().map(|at| queries[*at].command.clone()).collect();
+        let assigned = self.assign_owners(queries);
+        let ask = |(peer, indices): &(Peer, Vec<usize>)| {
+            let commands = indices.iter().map(|at| queries[*at].command.clone()).collect();
             self.forward_to(peer.clone(), commands, Protocol { resp3 })
         };
-        let answered = join_all(routes.iter().map(ask)).await;
+        let answered = join_all(assigned.iter().map(ask)).await;
         let mut answers = vec![None; queries.len()];
-        for ((_, routed), answered) in routes.iter().zip(answered) {
-            routed.iter().zip(answered).for_each(|(at, answer)| answers[*at] = answer);
+        for ((_, indices), answered) in assigned.iter().zip(answered) {
+            indices.iter().zip(answered).for_each(|(at, answer)| answers[*at] = answer);
         }
         answers
     }
 
     /// Chooses an owner for each query that can be forwarded. Returns the owners with the indices of their
     /// queries.
-    fn route(&self, queries: &[&Query]) -> Vec<(Peer, Vec<usize>)> {
+    fn assign_owners(&self, queries: &[&Query]) -> Vec<(Peer, Vec<usize>)> {
         let (store, mut open) = (&self.replica.store, Vec::with_capacity(queries.len()));
         for (at, Query { key, command }) in queries.iter().enumerate() {
             // A foreign copy may hold a write that its owners lack. Dependent values need the version that
@@ -112,11 +112,11 @@ impl ReadService {
         self.sort_by_preference(&mut owners, |peer| peer);
         let cluster = self.replica.cluster.lock();
         let owns = |peer: &Peer, slot| cluster.owns(peer.info().incarnation, slot);
-        let routes = owners.into_iter().map(|peer| {
-            let routed = open.extract_if(.., |(_, slot)| owns(&peer, *slot)).map(|(at, _)| at).collect();
-            (peer, routed)
+        let assigned = owners.into_iter().map(|peer| {
+            let indices = open.extract_if(.., |(_, slot)| owns(&peer, *slot)).map(|(at, _)| at).collect();
+            (peer, indices)
         });
-        routes.filter(|(_, routed): &(Peer, Vec<usize>)| !routed.is_empty()).collect()
+        assigned.filter(|(_, indices): &(Peer, Vec<usize>)| !indices.is_empty()).collect()
     }
 
     /// Returns an owner's answers, or none at all if it fails or another owner should be tried.

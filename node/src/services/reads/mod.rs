@@ -35,7 +35,7 @@ use batch::Batches;
 use bytes::Bytes;
 use large::Large;
 use parking_lot::Mutex;
-use recall::Recalls;
+use recall::Fetches;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::{NodeId, Peer};
 use search::PeerLatencies;
@@ -53,7 +53,7 @@ pub(crate) use messages::{
     ReadRequest, RequestedKey, Wanted,
 };
 pub use outcome::Access;
-pub(crate) use outcome::{Listed, QuorumRead, Recalled};
+pub(crate) use outcome::{Fetched, Listed, QuorumRead};
 #[cfg(feature = "redis")]
 pub(crate) use {
     messages::Outcome,
@@ -109,7 +109,7 @@ pub(crate) struct ReadService {
     peers: Arc<Peers>,
     replica: Arc<Replica>,
     invalidation: Arc<InvalidationService>,
-    recalls: Mutex<Recalls>,
+    fetches: Mutex<Fetches>,
     batches: Mutex<Batches<Wanted>>,
     #[cfg(feature = "redis")]
     forwarded: Mutex<Batches<forward::Protocol>>,
@@ -121,13 +121,13 @@ pub(crate) struct ReadService {
 
 impl ReadService {
     pub(super) fn new(peers: &Arc<Peers>, invalidation: Arc<InvalidationService>) -> Self {
-        let (recalls, batches, paces, large, probes) = Default::default();
+        let (fetches, batches, paces, large, probes) = Default::default();
         let (peers, replica) = (peers.clone(), peers.replica.clone());
         Self {
             peers,
             replica,
             invalidation,
-            recalls,
+            fetches,
             batches,
             #[cfg(feature = "redis")]
             forwarded: Mutex::default(),

@@ -16,7 +16,7 @@ pub enum Access {
 
 /// The result of requesting keys from peers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Recalled {
+pub(crate) struct Fetched {
     /// The keys that no peer returned while a reachable owner failed to respond, or no owner was reachable.
     pub(crate) unsure: BTreeSet<Bytes>,
     /// The keys that no reachable node holds.
@@ -32,7 +32,7 @@ pub(crate) struct Recalled {
     pub(crate) large: BTreeSet<Bytes>,
 }
 
-impl Recalled {
+impl Fetched {
     /// Merges in the result of a request for other keys.
     pub(crate) fn join(&mut self, other: Self) {
         self.unsure.extend(other.unsure);
@@ -44,8 +44,8 @@ impl Recalled {
 }
 
 /// The result of a quorum read: the keys for which some owner's state differed from the merged local state,
-/// and the recall result.
-pub(crate) type QuorumRead = (BTreeSet<Bytes>, Recalled);
+/// and the result of the fetch.
+pub(crate) type QuorumRead = (BTreeSet<Bytes>, Fetched);
 
 /// One page of a cluster-wide scan: the next cursor, which is 0 at the end, and the keys with their types.
 pub(crate) type Listed<T = ValueType> = (u64, Vec<(Bytes, T)>);

@@ -9,7 +9,7 @@ use rand::seq::SliceRandom;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Given, ReadService, Recalled, Wanted};
+use super::{Fetched, Given, ReadService, Wanted};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::services::reads::search::{Search, Sources};
@@ -22,31 +22,31 @@ impl ReadService {
     /// the slot. If no such owner is reachable, all peers are asked, because any of them may have accepted
     /// writes in place of the owners. The combined answers of all reachable owners count as complete. Also
     /// returns the keys that the answering owner may have evicted.
-    pub(super) async fn read_owners(
+    pub(super) async fn fetch_from_owners(
         self: &Arc<Self>,
         keys: BTreeSet<Bytes>,
         wanted: Wanted,
         deadline: Instant,
-    ) -> (Recalled, BTreeSet<Bytes>) {
+    ) -> (Fetched, BTreeSet<Bytes>) {
         let is_large = |key: &Bytes| wanted == Wanted::Small && self.is_large(key);
         let (large, keys) = keys.into_iter().partition(is_large);
-        let mut recalled = Recalled { large, ..Recalled::default() };
-        let ask = |source, keys| self.ask_source(source, keys, wanted, deadline);
+        let mut fetched = Fetched { large, ..Fetched::default() };
+        let ask = |source, keys| self.fetch_from_node(source, keys, wanted, deadline);
         let mut evicted = BTreeSet::new();
         let take = |answered, search: &mut Search| {
-            self.record_answer(answered, search, (&mut recalled, &mut evicted));
+            self.record_answer(answered, search, (&mut fetched, &mut evicted));
         };
-        let ended = self.seek(self.search(keys), deadline, ask, take).await;
+        let ended = self.run_search(self.search(keys), deadline, ask, take).await;
         for (key, in_doubt) in ended {
-            let ended = if in_doubt { &mut recalled.unsure } else { &mut recalled.absent };
+            let ended = if in_doubt { &mut fetched.unsure } else { &mut fetched.absent };
             ended.insert(key);
         }
-        (recalled, evicted)
+        (fetched, evicted)
     }
 
     /// Sends the requests that `search` chooses until it is over. Returns the unresolved keys, each with
     /// whether a node that did not answer might have resolved it.
-    pub(super) async fn seek<A, Asked: Future<Output = A>>(
+    pub(super) async fn run_search<A, Asked: Future<Output = A>>(
         &self,
         mut search: Search,
         deadline: Instant,
@@ -92,7 +92,7 @@ impl ReadService {
         &self,
         (source, keys, given): Answered,
         search: &mut Search,
-        (recalled, evicted): (&mut Recalled, &mut BTreeSet<Bytes>),
+        (fetched, evicted): (&mut Fetched, &mut BTreeSet<Bytes>),
     ) {
         let Some(given) = given else {
             return self.record_no_answer(&source, &keys, search);
@@ -104,14 +104,14 @@ impl ReadService {
             }
             if given.large.contains(&key) {
                 self.large.lock().note(store.position(&key).hash, Instant::now());
-                recalled.large.insert(key);
+                fetched.large.insert(key);
                 continue;
             }
             match (held.version, store.version(&key)) {
                 (None, _) if held.doubts.is_some() => drop(evicted.insert(key)),
-                (None, None) => drop(recalled.absent.insert(key)),
+                (None, None) => drop(fetched.absent.insert(key)),
                 (theirs, ours) if theirs == ours => {
-                    recalled.copies.extend(ours.map(|ours| (key, ours)));
+                    fetched.copies.extend(ours.map(|ours| (key, ours)));
                 }
                 // This node has writes that the owner lacks. Replication is delivering them.
                 _ => {}
@@ -150,7 +150,7 @@ impl ReadService {
         search
     }
 
-    async fn ask_source(
+    async fn fetch_from_node(
         self: &Arc<Self>,
         source: NodeId,
         keys: Vec<Bytes>,

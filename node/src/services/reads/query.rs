@@ -38,7 +38,11 @@ pub(crate) struct QueryAnswer {
 impl ReadService {
     /// Sends queries to the owners of their keys, which this node does not hold. Returns `None` for each
     /// query that no owner answered.
-    pub(crate) fn query<'a>(&'a self, queries: Vec<Query>, resp3: bool) -> BoxFuture<'a, Vec<Option<Bytes>>> {
+    pub(crate) fn forward_large<'a>(
+        &'a self,
+        queries: Vec<Query>,
+        resp3: bool,
+    ) -> BoxFuture<'a, Vec<Option<Bytes>>> {
         Box::pin(async move {
             let deadline = Instant::now() + ANSWER_TIMEOUT;
             let mut about: BTreeMap<Bytes, Vec<usize>> = BTreeMap::new();
@@ -51,7 +55,7 @@ impl ReadService {
             let ask = async |owner: NodeId, keys: Vec<Bytes>| -> Answered {
                 let asked = keys.iter().flat_map(|key| &about[key]);
                 let commands = asked.map(|at| queries[*at].command.clone()).collect();
-                let replies = self.send_queries(&owner, (&keys, commands), resp3, deadline).await;
+                let replies = self.forward_large_to(&owner, (&keys, commands), resp3, deadline).await;
                 let replies = replies.inspect_err(|error| {
                     tracing::debug!(peer = %owner, %error, "an owner did not answer queries");
                 });
@@ -70,13 +74,13 @@ impl ReadService {
                 }
             };
             // If no owner answered, the caller fetches the key, which shows whether it exists.
-            self.seek(search, deadline, ask, take).await;
+            self.run_search(search, deadline, ask, take).await;
             answers
         })
     }
 
     /// Sends an owner the invalidations that it lacks, because it would return invalidated data otherwise.
-    pub(super) async fn prepare_for_queries(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
+    pub(super) async fn prepare_to_forward(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
         match self.invalidation.bring_up_to_date(owner, deadline).await {
             true => Ok(()),
             false => Err(PeerError::Protocol("the owner has not acknowledged all invalidations")),
@@ -85,7 +89,7 @@ impl ReadService {
 
     /// Sends commands to one owner for execution. Returns `None` for each command that the owner cannot
     /// answer.
-    async fn send_queries(
+    async fn forward_large_to(
         &self,
         owner: &NodeId,
         (keys, commands): (&[Bytes], Vec<Bytes>),
@@ -93,7 +97,7 @@ impl ReadService {
         deadline: Instant,
     ) -> Result<Vec<Option<Bytes>>, PeerError> {
         let (peer, asked) = (self.peers.by_name(owner).ok_or(PeerError::Disconnected)?, commands.len());
-        self.prepare_for_queries(&peer, deadline).await?;
+        self.prepare_to_forward(&peer, deadline).await?;
         let (clock, flushed) = (self.replica.clock.send_time(), self.replica.store.flushed());
         let request = QueryRequest { clock, flushed, resp3, commands };
         let asked_at = Instant::now();

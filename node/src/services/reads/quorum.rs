@@ -12,7 +12,7 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Access, Given, QuorumRead, ReadService, Recalled, Wanted};
+use super::{Access, Fetched, Given, QuorumRead, ReadService, Wanted};
 use crate::base::consistency::{Consistency, Tally};
 use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
 use crate::cluster::slot::slot_of;
@@ -52,9 +52,8 @@ impl ReadService {
             loop {
                 let (tally, answers) = self.ask_owners(&keys, level, deadline, pause).await;
                 if tally.is_reached() {
-                    let recalled =
-                        self.check_copies_current(&keys, &answers, (asked, access), deadline).await;
-                    return Ok((self.repair(&answers), recalled));
+                    let fetched = self.check_copies_current(&keys, &answers, (asked, access), deadline).await;
+                    return Ok((self.repair(&answers), fetched));
                 }
                 self.repair(&answers);
                 if tally.answered >= best.answered {
@@ -83,22 +82,24 @@ impl ReadService {
         answers: &[Answer],
         (asked, access): (Hlc, Access),
         deadline: Instant,
-    ) -> Recalled {
+    ) -> Fetched {
         if !self.replica.store.has_evicted_keys() {
-            return Recalled { asked, ..Recalled::default() };
+            return Fetched { asked, ..Fetched::default() };
         }
-        let mut inquiry = RecallState::new(keys.iter().cloned(), asked);
+        let mut state = RecallState::new(keys.iter().cloned(), asked);
         answers
             .iter()
-            .for_each(|answer| inquiry.take(ActorId::new(answer.incarnation), &answer.keys, &answer.given));
-        inquiry
-            .close(&self.replica, access == Access::Read || answers.len() == self.nodes_to_query(keys).len());
-        let mut recalled = self.inquire(inquiry, deadline).await;
+            .for_each(|answer| state.take(ActorId::new(answer.incarnation), &answer.keys, &answer.given));
+        state.close(
+            &self.replica,
+            access == Access::Read || answers.len() == self.connected_holders(keys).len(),
+        );
+        let mut fetched = self.recall(state, deadline).await;
         if access == Access::Read {
             // A cache miss is always a valid answer to a read.
-            recalled.stale.append(&mut recalled.unsure);
+            fetched.stale.append(&mut fetched.unsure);
         }
-        recalled
+        fetched
     }
 
     /// Returns whether enough owners of each key can still answer to reach `level`. Owners that are down
@@ -156,7 +157,7 @@ impl ReadService {
 
     /// Splits the nodes to query into those whose answers are enough for `level` if they all count, and the rest.
     fn choose_owners(&self, keys: &[Bytes], level: Consistency) -> (Vec<Holder>, Vec<Holder>) {
-        let mut holders = self.nodes_to_query(keys);
+        let mut holders = self.connected_holders(keys);
         self.sort_by_preference(&mut holders, |(peer, _)| peer);
         self.replica.retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
         let mut tallies = self.tallies(keys, level, &[]);
@@ -169,7 +170,7 @@ impl ReadService {
     /// Returns the connected nodes that hold any of the keys, each with the keys that it holds. A node that
     /// has dropped a slot is left out: its answer would not count, and read repair would send it the keys
     /// again.
-    pub(super) fn nodes_to_query(&self, keys: &[Bytes]) -> Vec<Holder> {
+    pub(super) fn connected_holders(&self, keys: &[Bytes]) -> Vec<Holder> {
         let (peers, slots) = (self.peers.connected(), Vec::from_iter(keys.iter().map(|key| slot_of(key))));
         let cluster = self.replica.cluster.lock();
         let peers = peers.into_iter().filter(|peer| cluster.is_met(peer.node()));

@@ -1,4 +1,4 @@
-//! Recalling keys for requests at consistency `One`. Requests that need the same key at the same time share one recall.
+//! Fetches keys for requests at consistency `One`. Requests that need the same key at the same time share one fetch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,39 +10,39 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Access, RECHECK_INTERVAL, ReadService, Recalled, Wanted};
+use super::{Access, Fetched, RECHECK_INTERVAL, ReadService, Wanted};
 use crate::caching::tracked_keys::Notices;
 
-/// How long a recall may take, over all peers.
-const RECALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a recall waits for this node to catch up if no other node answers. Catching up is quick in a new
+/// How long a fetch may take, over all peers.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a fetch waits for this node to catch up if no other node answers. Catching up is quick in a new
 /// cluster.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
-/// The purpose of a recall.
+/// The purpose of a fetch.
 type Need = (Wanted, Access);
-/// Recalls in flight. Requests with the same key and need wait for the same answer.
-pub(super) type Recalls = BTreeMap<(Bytes, Need), watch::Receiver<Option<Recalled>>>;
+/// Fetches in flight. Requests with the same key and need wait for the same answer.
+pub(super) type Fetches = BTreeMap<(Bytes, Need), watch::Receiver<Option<Fetched>>>;
 
-/// The keys that this recall requests, and those that other recalls already request. Dropping it unregisters
+/// The keys that this fetch requests, and those that other fetches already request. Dropping it unregisters
 /// its keys, so cancellation is safe.
 struct Asking<'a> {
     service: &'a ReadService,
     wanted: Need,
     keys: BTreeSet<Bytes>,
-    answer: watch::Sender<Option<Recalled>>,
-    others: Vec<(Bytes, watch::Receiver<Option<Recalled>>)>,
+    answer: watch::Sender<Option<Fetched>>,
+    others: Vec<(Bytes, watch::Receiver<Option<Fetched>>)>,
 }
 
 impl<'a> Asking<'a> {
     fn begin(service: &'a ReadService, keys: Vec<Bytes>, wanted: Need) -> Self {
         let (answer, answered) = watch::channel(None);
         let mut asking = Self { service, wanted, keys: BTreeSet::new(), answer, others: Vec::new() };
-        let mut recalls = service.recalls.lock();
+        let mut fetches = service.fetches.lock();
         for key in keys {
-            match recalls.get(&(key.clone(), wanted)) {
+            match fetches.get(&(key.clone(), wanted)) {
                 Some(other) => asking.others.push((key, other.clone())),
                 None => {
-                    recalls.insert((key.clone(), wanted), answered.clone());
+                    fetches.insert((key.clone(), wanted), answered.clone());
                     asking.keys.insert(key);
                 }
             }
@@ -53,83 +53,83 @@ impl<'a> Asking<'a> {
 
 impl Drop for Asking<'_> {
     fn drop(&mut self) {
-        let mut recalls = self.service.recalls.lock();
+        let mut fetches = self.service.fetches.lock();
         std::mem::take(&mut self.keys).into_iter().for_each(|key| {
-            recalls.remove(&(key, self.wanted));
+            fetches.remove(&(key, self.wanted));
         });
     }
 }
 
 impl ReadService {
-    /// Keeps later reads of changed keys from sharing a recall that began before the change.
-    pub(crate) fn mark_recalls_stale(&self, changed: &Notices) {
-        let mut recalls = self.recalls.lock();
-        let Notices::Keys(keys) = changed else { return recalls.clear() };
+    /// Keeps later reads of changed keys from sharing a fetch that began before the change.
+    pub(crate) fn mark_fetches_stale(&self, changed: &Notices) {
+        let mut fetches = self.fetches.lock();
+        let Notices::Keys(keys) = changed else { return fetches.clear() };
         for (key, _) in keys {
             for need in [
                 (Wanted::Latest, Access::Read),
                 (Wanted::Latest, Access::Write),
                 (Wanted::Small, Access::Read),
             ] {
-                recalls.remove(&(key.clone(), need));
+                fetches.remove(&(key.clone(), need));
             }
         }
     }
 
     /// Asks peers until no key is missing. If only [small](Wanted::Small) keys are wanted, large foreign keys
     /// are not fetched.
-    pub(crate) fn recall<'a>(
+    pub(crate) fn fetch<'a>(
         self: &'a Arc<Self>,
         keys: Vec<Bytes>,
         wanted: Wanted,
         access: Access,
-    ) -> BoxFuture<'a, Recalled> {
+    ) -> BoxFuture<'a, Fetched> {
         Box::pin(async move {
-            let deadline = Instant::now() + RECALL_TIMEOUT;
+            let deadline = Instant::now() + FETCH_TIMEOUT;
             let mut asking = Asking::begin(self, keys, (wanted, access));
             let asked = self.replica.clock.send_time();
             let (served, others): (BTreeSet<Bytes>, BTreeSet<Bytes>) =
                 asking.keys.iter().cloned().partition(|key| self.replica.store.serves(key));
-            let fetch = async {
-                let (mut recalled, evicted) = self.read_owners(others, wanted, deadline).await;
+            let foreign = async {
+                let (mut fetched, evicted) = self.fetch_from_owners(others, wanted, deadline).await;
                 // One owner's miss is enough for a read, unless a copy here still waits for another owner and may have been replaced.
                 let is_open =
                     |key: &Bytes| access == Access::Write || self.replica.store.version(key).is_some();
                 let (open, missing): (BTreeSet<Bytes>, _) = evicted.into_iter().partition(is_open);
-                recalled.absent.extend(missing);
-                recalled.join(self.inquire(RecallState::new(open, asked), deadline).await);
-                self.wait_until_serving(&recalled.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT))
+                fetched.absent.extend(missing);
+                fetched.join(self.recall(RecallState::new(open, asked), deadline).await);
+                self.wait_until_serving(&fetched.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT))
                     .await;
-                recalled
+                fetched
             };
-            let (fetched, mut recalled) =
-                tokio::join!(fetch, self.inquire(RecallState::new(served, asked), deadline));
-            recalled.join(fetched);
+            let (foreign, mut fetched) =
+                tokio::join!(foreign, self.recall(RecallState::new(served, asked), deadline));
+            fetched.join(foreign);
             // There may be no waiters.
-            let _ = asking.answer.send(Some(recalled.clone()));
+            let _ = asking.answer.send(Some(fetched.clone()));
             let others = std::mem::take(&mut asking.others);
-            // Unregister first, so that other requests do not wait while this one waits for other recalls.
+            // Unregister first, so that other requests do not wait while this one waits for other fetches.
             drop(asking);
             for (key, mut answered) in others {
-                // There is no answer if the other recall was cancelled.
+                // There is no answer if the other fetch was cancelled.
                 let answer = match timeout_at(deadline, answered.wait_for(Option::is_some)).await {
                     Ok(Ok(answer)) => answer.clone(),
                     Ok(Err(_)) | Err(_) => None,
                 };
-                let unanswered = || Recalled { unsure: BTreeSet::from([key.clone()]), ..Recalled::default() };
+                let unanswered = || Fetched { unsure: BTreeSet::from([key.clone()]), ..Fetched::default() };
                 let answer = answer.unwrap_or_else(unanswered);
-                recalled.copies.extend(answer.copies.iter().filter(|(copy, _)| *copy == key).cloned());
+                fetched.copies.extend(answer.copies.iter().filter(|(copy, _)| *copy == key).cloned());
                 if answer.unsure.contains(&key) {
-                    recalled.unsure.insert(key);
+                    fetched.unsure.insert(key);
                 } else if answer.absent.contains(&key) {
-                    recalled.absent.insert(key);
+                    fetched.absent.insert(key);
                 } else if answer.stale.contains(&key) {
-                    recalled.stale.insert(key);
+                    fetched.stale.insert(key);
                 } else if answer.large.contains(&key) {
-                    recalled.large.insert(key);
+                    fetched.large.insert(key);
                 }
             }
-            recalled
+            fetched
         })
     }
 

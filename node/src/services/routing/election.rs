@@ -82,9 +82,9 @@ impl RoutingService {
         }
     }
 
-    /// Waits for the replies to the jobs that this node has forwarded, before it closes its connections.
+    /// Waits for the replies to the jobs that this node has routed, before it closes its connections.
     #[cfg(feature = "redis")]
-    pub(crate) async fn await_forwarded(&self) {
+    pub(crate) async fn await_routed(&self) {
         let peers = self.state.read().connected.clone();
         poll_until(Instant::now() + HANDOVER_LIMIT, || !peers.iter().any(|peer| self.links.awaits(peer)))
             .await;

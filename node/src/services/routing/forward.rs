@@ -90,9 +90,9 @@ pub(crate) struct JobResult {
 
 /// The primary did not reply, and may have executed the job.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct ForwardError;
+pub(crate) struct RouteError;
 
-pub(super) type Outcome = Result<JobResult, ForwardError>;
+pub(super) type Outcome = Result<JobResult, RouteError>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RoutedRequest {
@@ -104,7 +104,7 @@ pub(crate) struct RoutedRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RoutedReply {
     clock: Hlc,
-    results: Vec<Result<(JobResult, Payload), ForwardError>>,
+    results: Vec<Result<(JobResult, Payload), RouteError>>,
 }
 
 impl Rpc for RoutedRequest {
@@ -181,12 +181,12 @@ impl RoutingService {
     }
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
-    pub(crate) async fn forward(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
+    pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
         let (link, (done, outcome)) = (self.link(primary), oneshot::channel());
         if link.queue.send((job, done)).is_err() {
             return Ok(JobResult::default());
         }
-        outcome.await.unwrap_or(Err(ForwardError))
+        outcome.await.unwrap_or(Err(RouteError))
     }
 
     fn link(self: &Arc<Self>, peer: &Peer) -> Arc<Link> {
@@ -251,7 +251,7 @@ impl RoutingService {
         replica.follow(reply.clock, Stamp::ZERO);
         join_all(reply.results.into_iter().map(|result| async move {
             let (result, replies) = result?;
-            Ok(JobResult { replies: replies.fetch(peer).await.map_err(|_| ForwardError)?, ..result })
+            Ok(JobResult { replies: replies.fetch(peer).await.map_err(|_| RouteError)?, ..result })
         }))
         .await
     }
@@ -280,7 +280,7 @@ impl RoutingService {
             match self.primary(job.slot) {
                 // The sender may be unable to reach the earlier candidate.
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
-                    self.forward(&earlier, Job { commands, is_relayed: true, ..job }).await
+                    self.route(&earlier, Job { commands, is_relayed: true, ..job }).await
                 }
                 _ => Ok(execute(Job { commands, ..job }).await),
             }

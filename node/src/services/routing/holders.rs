@@ -1,4 +1,4 @@
-//! Asks a primary how many members hold its writes, for `WAIT` after a forwarded write.
+//! Asks a primary how many members hold its writes, for `WAIT` after a routed write.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,4 +1,4 @@
-//! Routing: chooses a primary for each slot, forwards commands to it, and waits for their writes to replicate.
+//! Routing: chooses a primary for each slot, sends commands to it, and waits for their writes to replicate.
 //!
 //! A node sends no message of this service until it, or a peer, has a command to route.
 

@@ -20,8 +20,8 @@ pub(super) struct Counts {
 }
 
 impl RoutingService {
-    /// Counts the outcome of a job that this node forwarded for one of its clients.
-    pub(crate) fn count_forwarded(&self, outcome: &Outcome) {
+    /// Counts the outcome of a job that this node routed for one of its clients.
+    pub(crate) fn count_routed(&self, outcome: &Outcome) {
         match outcome {
             Ok(result) => self.counts.forwarded.add(result.executed.into()),
             Err(_) => self.counts.unanswered.add(1),

@@ -179,7 +179,7 @@ impl Pipeline {
     /// whether it must wait.
     #[inline(always)]
     fn defers_for_backlog(&mut self) -> bool {
-        let must_wait = self.routing.forwarded_for.is_none() && self.has_write_backlog();
+        let must_wait = self.routing.routed_for.is_none() && self.has_write_backlog();
         if must_wait {
             // The deferred work writes no reply.
             self.executor.session.defer(|session, _| {

@@ -90,7 +90,7 @@ impl Pipeline {
     #[inline]
     pub(super) fn may_route(&self, by_default: bool) -> bool {
         self.executor.session.route.map_or(by_default, |route| route != Route::Local)
-            || self.routing.forwarded_for.is_some()
+            || self.routing.routed_for.is_some()
     }
 
     /// Writes the pending messages and invalidations. All earlier reads have their replies by then, so no reply

@@ -67,7 +67,7 @@ impl Pipeline {
         if let Some(user) = &job.user {
             session.log_in(User::restored(user)?.into());
         }
-        self.routing.forwarded_for = Some(job.slot);
+        self.routing.routed_for = Some(job.slot);
         if let Some(watched) = &job.transaction {
             transaction.adopt_watched(watched.clone());
             transaction.multi().ok()?;

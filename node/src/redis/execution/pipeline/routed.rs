@@ -1,4 +1,4 @@
-//! Requests that wait for a primary: holding them, forwarding them, and relaying their replies.
+//! Requests that wait for a primary: holding them, routing them, and relaying their replies.
 
 use std::collections::VecDeque;
 
@@ -24,7 +24,7 @@ use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobKind, JobResult, 
 #[cfg(feature = "scripts")]
 use crate::{redis::commands::scripts::compiled, services::scripts::Origin};
 
-/// The maximum number of requests that are forwarded together.
+/// The maximum number of requests that are routed together.
 const HELD_LIMIT: usize = 1024;
 
 /// The routing state of one connection.
@@ -34,8 +34,8 @@ pub(super) struct Routing {
     pub(super) held: VecDeque<OwnedArgs>,
     /// Since when the oldest request has waited for a primary.
     held_since: Option<Instant>,
-    /// If another node forwarded the requests, the slot that this node must lead to execute them.
-    pub(super) forwarded_for: Option<u16>,
+    /// If another node routed the requests, the slot that this node must lead to execute them.
+    pub(super) routed_for: Option<u16>,
     /// Delays a handover until the end of the batch, and until its messages are delivered.
     pub(super) term: Option<TermGuard>,
     /// Whether the replies must wait until the other nodes have what they show.
@@ -55,7 +55,7 @@ impl Routing {
 impl Pipeline {
     fn slot_of(&self, args: Args<'_>) -> Option<(&'static Command, u16)> {
         let (command, executor) = (COMMANDS.named(args)?, &self.executor);
-        let slot = self.routing.forwarded_for;
+        let slot = self.routing.routed_for;
         Some((
             command,
             slot.or_else(|| routed_slot(&executor.session, &executor.transaction, command, args))?,
@@ -77,7 +77,7 @@ impl Pipeline {
     /// Returns whether this node may execute a request now. It must then do so within the current batch.
     pub(in crate::redis::execution) fn runs_here(&mut self, args: Args<'_>) -> bool {
         self.executor.session.is_routed = false;
-        if !self.executor.session.engine.has_peers() && self.routing.forwarded_for.is_none() {
+        if !self.executor.session.engine.has_peers() && self.routing.routed_for.is_none() {
             return true;
         }
         let Some((command, slot)) = self.slot_of(args) else {
@@ -157,7 +157,7 @@ impl Pipeline {
             self.hold(request);
             return matches!(plan, Plan::Route).then_some(Batch::Routed);
         }
-        if self.routing.forwarded_for.is_some()
+        if self.routing.routed_for.is_some()
             && let Some(command) = COMMANDS.named(args).filter(|command| command.has(flag::BLOCKING))
         {
             command.key_args(args).for_each(|key| self.executor.session.engine.pubsub().watch_for_peers(key));
@@ -194,7 +194,7 @@ impl Pipeline {
     }
 
     /// Makes one attempt to have the held requests executed by their primary.
-    pub(super) async fn forward(&mut self, output: &mut BytesMut) {
+    pub(super) async fn route(&mut self, output: &mut BytesMut) {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
@@ -216,7 +216,7 @@ impl Pipeline {
         routing.barrier().await;
         let has_progressed = match self.primary(command, slot) {
             Primary::Here(_) => true,
-            Primary::Other(primary) => self.forward_to(&primary, slot, output).await,
+            Primary::Other(primary) => self.route_to(&primary, slot, output).await,
             Primary::Undecided => false,
         };
         if !has_progressed {
@@ -225,13 +225,13 @@ impl Pipeline {
         }
     }
 
-    /// Forwards the leading requests that share a primary. Returns whether any was answered.
-    async fn forward_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
+    /// Routes the leading requests that share a primary. Returns whether any was answered.
+    async fn route_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
         let (job, count, only_reads) = self.job(primary, slot);
         let routing = self.executor.session.engine.routing().clone();
         let began = Instant::now();
-        let outcome = routing.forward(primary, job).await;
-        routing.count_forwarded(&outcome);
+        let outcome = routing.route(primary, job).await;
+        routing.count_routed(&outcome);
         let JobResult { executed, watched, hits, misses, replies } = match outcome {
             Ok(result) => result,
             Err(_) if only_reads => return false,

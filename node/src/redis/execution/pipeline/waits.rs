@@ -39,7 +39,7 @@ impl Pipeline {
             Batch::LacksKeys => self.fetch().await,
             Batch::Unconfirmed => self.confirm(output).await,
             Batch::Routed => {
-                Box::pin(self.forward(output)).await;
+                Box::pin(self.route(output)).await;
                 // The client may have left while its pop was waiting for a primary.
                 if self.is_blocked() && has_left().now_or_never().is_some() {
                     return Waited::ClientLeft;
