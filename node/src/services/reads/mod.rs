@@ -1,8 +1,8 @@
 //! Reads from other nodes. These modules all use one request, [`ReadRequest`], which a peer answers in
 //! `respond`:
 //!
-//! - `recall`: fetches the keys that a request at consistency `One` needs, using the next two modules,
-//! - `evicted`: fetches keys that may have been evicted, from all owners,
+//! - `fetch`: fetches the keys that a request at consistency `One` needs, using the next two modules,
+//! - `evicted`: recalls keys that may have been evicted, from all owners,
 //! - `owner`: fetches keys that other nodes own, from the first owner that answers; `search` picks the next
 //!   node to ask,
 //! - `quorum`: fetches the latest state that a quorum of the owners knows,
@@ -13,6 +13,7 @@
 
 mod batch;
 mod evicted;
+mod fetch;
 #[cfg(feature = "redis")]
 mod forward;
 mod large;
@@ -22,7 +23,6 @@ mod owner;
 #[cfg(feature = "redis")]
 mod query;
 mod quorum;
-mod recall;
 mod respond;
 mod scan;
 mod search;
@@ -33,9 +33,9 @@ use std::time::Duration;
 
 use batch::Batches;
 use bytes::Bytes;
+use fetch::Fetches;
 use large::Large;
 use parking_lot::Mutex;
-use recall::Fetches;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::{NodeId, Peer};
 use search::PeerLatencies;

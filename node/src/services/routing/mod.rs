@@ -5,8 +5,8 @@
 mod barrier;
 mod capability;
 mod election;
-mod forward;
 mod holders;
+mod jobs;
 mod payload;
 mod primaries;
 mod report;
@@ -25,10 +25,10 @@ use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use capability::Capability;
 pub(crate) use election::Announcement;
-pub(crate) use forward::{
+pub(crate) use holders::Holders;
+pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
 };
-pub(crate) use holders::Holders;
 pub(crate) use payload::PayloadPart;
 use primaries::Primaries;
 
@@ -57,7 +57,7 @@ pub(crate) struct RoutingService {
     counts: report::Counts,
     invalidation: Arc<InvalidationService>,
     barrier: barrier::BarrierState,
-    links: forward::Links,
+    links: jobs::Links,
     payloads: payload::Payloads,
 }
 
@@ -96,7 +96,7 @@ impl RoutingService {
             counts: report::Counts::default(),
             invalidation,
             barrier: barrier::BarrierState::default(),
-            links: forward::Links::default(),
+            links: jobs::Links::default(),
             payloads: payload::Payloads::default(),
         }
     }

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::RoutingService;
-use super::forward::Outcome;
+use super::jobs::Outcome;
 use super::primaries::Choice;
 use crate::base::counters::Counter;
 use crate::report::status::RoutingStatus;
