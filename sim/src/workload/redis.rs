@@ -49,14 +49,28 @@ impl RedisClient {
             .map(Some)
     }
 
-    async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
-        let mut request = format!("*{}\r\n", command.len());
-        for word in command {
-            // Writing to a string cannot fail.
-            let _ = write!(request, "${}\r\n{word}\r\n", word.len());
-        }
-        parse(&mut self.connection.exchange(request.as_bytes()).await)
+    /// Sends a command as a client that may disconnect. Returns `None` if the node noticed that before it replied.
+    pub(super) async fn call_until<F: Future<Output = ()>>(
+        mut self,
+        command: &[&str],
+        has_left: impl Fn() -> F,
+    ) -> Result<Option<Reply>, Failed> {
+        let reply = self.connection.exchange_until(encode(command).as_bytes(), has_left).await;
+        reply.map(|mut reply| parse(&mut reply)).transpose()
     }
+
+    async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
+        parse(&mut self.connection.exchange(encode(command).as_bytes()).await)
+    }
+}
+
+fn encode(command: &[&str]) -> String {
+    let mut request = format!("*{}\r\n", command.len());
+    for word in command {
+        // Writing to a string cannot fail.
+        let _ = write!(request, "${}\r\n{word}\r\n", word.len());
+    }
+    request
 }
 
 /// Takes one reply from the front of `input`.

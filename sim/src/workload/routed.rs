@@ -38,6 +38,16 @@ impl RoutedClient {
         reply.map_err(|_| Failed::Other(format!("no reply to {command:?} within {REPLY_BOUND:?}")))?
     }
 
+    /// Sends a blocking command, and disconnects once a future of `has_left` completes. Returns `None` if the node
+    /// noticed that before it replied.
+    pub(crate) async fn call_until<F: Future<Output = ()>>(
+        self,
+        command: &[&str],
+        has_left: impl Fn() -> F,
+    ) -> Result<Option<Reply>, Failed> {
+        self.0.call_until(command, has_left).await
+    }
+
     /// Waits for messages on the subscribed channels. Returns `None` once the node has closed the connection.
     pub(crate) async fn messages(&mut self) -> Result<Option<Vec<String>>, Failed> {
         let payload = |push: Reply| {

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rand::Rng;
 use rand::rngs::SmallRng;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::faults::{Fault, repeat_during};
-use super::key_named;
+use super::{SECOND, key_named};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::common::require;
@@ -21,6 +21,18 @@ use crate::workload::{Failed, Reply};
 const WAITERS_HEAD_START: Duration = Duration::from_millis(200);
 /// Maximum time from a push until all waiters have an element. It ends before their retry after one second.
 const WAKE_BOUND: Duration = Duration::from_millis(700);
+/// When a second client blocks behind the one that will disconnect. Its first retry comes too late for `WAKE_BOUND`.
+const SUCCESSOR_DELAY: Duration = Duration::from_millis(400);
+/// When a blocked client disconnects: after its first attempt has ended, and before its retry.
+const DISCONNECT_DELAY: Duration = Duration::from_millis(600);
+
+/// When a node notices that a blocked client has disconnected.
+#[derive(Debug, Clone, Copy)]
+enum Noticed {
+    BeforePush,
+    /// Only when a push wakes the client. The server checks a socket that has unread requests once a second.
+    OnWakeUp,
+}
 
 /// When a command was sent, and when it was answered, if it was.
 #[derive(Debug, Clone, Copy)]
@@ -64,7 +76,13 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
             queue.check_order().await?;
         }
     }
-    check_waiters(cluster, "last").await
+    check_waiters(cluster, "last").await?;
+    // One of the nodes is the key's primary.
+    for node in 0..cluster.len() {
+        check_disconnect(cluster, node, Noticed::BeforePush).await?;
+        check_disconnect(cluster, node, Noticed::OnWakeUp).await?;
+    }
+    Ok(())
 }
 
 impl Queue<'_> {
@@ -96,14 +114,9 @@ impl Queue<'_> {
         Ok(())
     }
 
-    async fn elements(&self, key: &str) -> Result<Vec<usize>, Failed> {
-        let elements = call_once(self.cluster, 0, "all", &["LRANGE", key, "0", "-1"]).await?.items()?;
-        elements.into_iter().map(|element| Ok(element.number()? as usize)).collect()
-    }
-
     /// Counts the remaining elements as delivered.
     async fn drain(&self) -> Result<(), Failed> {
-        for element in self.elements(&self.key).await? {
+        for element in elements(self.cluster, &self.key).await? {
             let call = Call { sent: Instant::now(), answered: Some(Instant::now()) };
             self.history.borrow_mut().deliveries.entry(element).or_default().push(call);
         }
@@ -146,7 +159,7 @@ impl Queue<'_> {
     }
 
     async fn check_order(&self) -> Result<(), Failed> {
-        let mut shown = self.elements(&self.moved_key).await?;
+        let mut shown = elements(self.cluster, &self.moved_key).await?;
         let History { pushes, deliveries, moved, .. } = &mut *self.history.borrow_mut();
         shown.sort_unstable();
         moved.sort_unstable();
@@ -164,6 +177,11 @@ impl Queue<'_> {
         }
         Ok(())
     }
+}
+
+async fn elements(cluster: &Cluster, key: &str) -> Result<Vec<usize>, Failed> {
+    let elements = call_once(cluster, 0, "all", &["LRANGE", key, "0", "-1"]).await?.items()?;
+    elements.into_iter().map(|element| Ok(element.number()? as usize)).collect()
 }
 
 /// Returns the element in the reply to a pop or a move.
@@ -196,5 +214,50 @@ async fn check_waiters(cluster: &Cluster, name: &str) -> Result<(), Failed> {
             format!("{key} at {}: {elements:?} after {took:?}", node_name(node))
         });
     }
+    Ok(())
+}
+
+/// Blocks two clients of `node` on one list, disconnects the first, and pushes two elements through another node.
+async fn check_disconnect(cluster: &Cluster, node: usize, noticed: Noticed) -> Result<(), Failed> {
+    let key = key_named(format_args!("abandoned-{noticed:?}-{node}"));
+    let (pop, leaves_at) = (["BLPOP", &key, "5"], Instant::now() + DISCONNECT_DELAY);
+    let leave = async |recheck_interval| {
+        let has_left = || async move {
+            while Instant::now() < leaves_at {
+                sleep(recheck_interval).await;
+            }
+        };
+        RoutedClient::connect(cluster, node, "local").await?.call_until(&pop, has_left).await
+    };
+    let push = async {
+        sleep_until(leaves_at).await;
+        let pushed_at = Instant::now();
+        call_once(cluster, (node + 1) % cluster.len(), "local", &["RPUSH", &key, "0", "1"])
+            .await
+            .map(|_| pushed_at)
+    };
+    let leave_and_push = async {
+        match noticed {
+            Noticed::BeforePush => (leave(Duration::from_millis(10)).await, push.await),
+            Noticed::OnWakeUp => join(leave(SECOND), push).await,
+        }
+    };
+    let succeed = async {
+        sleep(SUCCESSOR_DELAY).await;
+        (call_once(cluster, node, "local", &pop).await, Instant::now())
+    };
+    let ((abandoned, pushed_at), (served, served_at)) = join(leave_and_push, succeed).await;
+    let (abandoned, served, took) = (abandoned?, popped(served?)?, served_at - pushed_at?);
+    let rest = elements(cluster, &key).await?;
+    let detail = || {
+        format!(
+            "{key} at {}: {abandoned:?}, then {served:?} after {took:?}, leaving {rest:?}",
+            node_name(node)
+        )
+    };
+    let is_complete = abandoned.is_none() && served == Some(0) && rest == [1];
+    require(cluster, is_complete, "no element is popped for a client that has left", detail);
+    // A waiter that stayed in the queue would take the wake-up of the one behind it.
+    require(cluster, took <= WAKE_BOUND, "a client that has left leaves no waiter", detail);
     Ok(())
 }
