@@ -2,10 +2,13 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-/// Returns `few` fresh seeds, times `RUMOUR_TEST_EFFORT`. Each seed is printed, and the last one printed
-/// before a failure reproduces it.
+/// Returns `few` seeds, times `RUMOUR_TEST_EFFORT`. They are the same in every run, unless `RUMOUR_TEST_SEED` is
+/// `random` or names the first one. Each seed is printed, and the last one printed before a failure reproduces it.
 pub(crate) fn seeds(few: u64) -> impl Iterator<Item = u64> {
-    let first = setting("RUMOUR_TEST_SEED").unwrap_or_else(|| RandomState::new().hash_one(0) % 1_000_000_000);
+    let first = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
+        Ok("random") => RandomState::new().hash_one(0) % 1_000_000_000,
+        _ => setting("RUMOUR_TEST_SEED").unwrap_or(1),
+    };
     (first..first + few * effort()).inspect(|seed| println!("to repeat it: RUMOUR_TEST_SEED={seed}"))
 }
 

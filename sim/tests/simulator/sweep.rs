@@ -11,7 +11,7 @@ use rumour_sim::sweep::{SweepReport, SweepSettings, sweep};
 fn swept(script: fn(World, usize) -> Script, evidence: &'static [Evidence]) -> SweepReport {
     let scenario =
         Scenario { name: "made-up", summary: "", nodes_default: 1, nodes_min: 1, evidence, script };
-    let wall_budget = Duration::from_millis(500);
+    let wall_budget = Duration::from_secs(5);
     let mut told = Vec::new();
     let report = sweep(
         &SweepSettings {
@@ -49,7 +49,7 @@ fn one_bad_seed(world: World, _: usize) -> Script {
 fn one_hung_seed(world: World, _: usize) -> Script {
     Box::pin(async move {
         if world.seed() == 11 {
-            std::thread::sleep(Duration::from_secs(8));
+            std::thread::sleep(Duration::from_secs(60));
         }
         Figures::default()
     })

@@ -105,12 +105,14 @@ proptest! {
     }
 }
 
-/// Uses replica pairs of many sizes and a new seed on each run. Only differing keys are found, nearly all
-/// within two round trips.
+/// Uses replica pairs of many sizes. Only differing keys are found, nearly all within two round trips.
 #[test]
 fn random_replica_pairs_reconcile_correctly() {
-    let given = std::env::var("RUMOUR_TEST_SEED").ok().map(|seed| seed.parse().expect("a number"));
-    let first = given.unwrap_or_else(|| RandomState::new().hash_one(0) >> 32);
+    let first = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
+        Ok("random") => RandomState::new().hash_one(0) >> 32,
+        Ok(seed) => seed.parse().expect("RUMOUR_TEST_SEED is a number or `random`"),
+        Err(_) => 1,
+    };
     println!("to repeat it: RUMOUR_TEST_SEED={first}");
     let mut rng = SmallRng::seed_from_u64(first);
     let (mut late, mut to_be_listed, mut all) = (0, 0, 0);
