@@ -3,20 +3,23 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
+#[path = "../../node/tests/support/mod.rs"]
+mod shared;
+
 use std::collections::BTreeSet;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+use shared::process::Process;
+use shared::{PATIENCE, eventually, http};
 
 struct Replica {
-    process: Mutex<Child>,
-    http: String,
+    process: Mutex<Process>,
+    port: u16,
     peer: String,
     is_killed: AtomicBool,
 }
@@ -31,23 +34,26 @@ impl Replica {
         let mut command = Command::new(env!("CARGO_BIN_EXE_service"));
         command.env("RUMOUR_NAME", name).env("RUMOUR_KEY_FILE", key).env("RUMOUR_LISTEN", "127.0.0.1:0");
         command.env("SHOP_LISTEN", "127.0.0.1:0").envs(seed.map(|seed| ("RUMOUR_SEEDS", &seed.peer)));
-        let mut process = command.stdout(Stdio::piped()).spawn().unwrap();
-        let line = BufReader::new(process.stdout.take().unwrap()).lines().next().unwrap().unwrap();
-        let (http, peer) =
-            line.strip_prefix("serving http://").unwrap().split_once(" with the peer address ").unwrap();
-        Self { process: process.into(), http: http.into(), peer: peer.into(), is_killed: false.into() }
+        let mut process = Process::spawn(command.stdout(Stdio::piped()));
+        let line = BufReader::new(process.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let (port, peer) = line
+            .strip_prefix("serving http://127.0.0.1:")
+            .unwrap()
+            .split_once(" with the peer address ")
+            .unwrap();
+        Self {
+            process: process.into(),
+            port: port.parse().unwrap(),
+            peer: peer.into(),
+            is_killed: false.into(),
+        }
     }
 
     /// Returns the response if its status is 200.
     fn ask(&self, request: &str, cookie: &str) -> Option<Response> {
-        let (mut stream, mut text) = (TcpStream::connect(&self.http).ok()?, String::new());
-        stream.set_read_timeout(Some(PATIENCE)).ok()?;
-        let request =
-            format!("{request} HTTP/1.1\r\nhost: shop\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n");
-        stream.write_all(request.as_bytes()).ok()?;
-        stream.read_to_string(&mut text).ok()?;
-        let (head, body) = text.strip_prefix("HTTP/1.1 200")?.split_once("\r\n\r\n")?;
-        Some(Response { head: head.to_owned(), body: body.to_owned() })
+        let (head, body) =
+            http::exchange(self.port, request, &format!("host: shop\r\ncookie: {cookie}")).ok()?;
+        head.starts_with("HTTP/1.1 200").then_some(Response { head, body })
     }
 
     fn has_cached(&self, path: &str) -> bool {
@@ -56,23 +62,7 @@ impl Replica {
 
     fn kill(&self) {
         self.is_killed.store(true, SeqCst);
-        let mut process = self.process.lock().unwrap();
-        // It may have ended already.
-        let _ = process.kill().and_then(|()| process.wait());
-    }
-}
-
-impl Drop for Replica {
-    fn drop(&mut self) {
-        self.kill();
-    }
-}
-
-fn wait_for(what: &str, holds: impl Fn() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
+        self.process.lock().unwrap().kill();
     }
 }
 
@@ -82,7 +72,7 @@ fn shop(replicas: &[Replica], orders: &Mutex<BTreeSet<u64>>) {
     for (turn, replica) in
         replicas.iter().cycle().enumerate().filter(|(_, replica)| !replica.is_killed.load(SeqCst))
     {
-        assert!(began.elapsed() < PATIENCE, "orders have stopped");
+        assert!(began.elapsed() < 2 * PATIENCE, "orders have stopped");
         let page = replica.ask(&format!("GET /products/{turn}"), &cookie);
         let is_right = page.is_some_and(|page| page.body.starts_with(&format!("Product {turn}\n")));
         assert!(is_right || replica.is_killed.load(SeqCst), "a living replica did not serve a page");
@@ -112,10 +102,10 @@ fn pages_sessions_and_the_lock_survive_the_loss_of_a_replica() {
     let first = Replica::start("a", &key, None);
     let [second, third] = ["b", "c"].map(|name| Replica::start(name, &key, Some(&first)));
     let replicas = [first, second, third];
-    wait_for("all are ready", || {
+    eventually("all are ready", || {
         replicas.iter().all(|replica| replica.ask("GET /readyz?caught-up", "").is_some())
     });
-    wait_for("all vote", || {
+    eventually("all vote", || {
         replicas[0].ask("POST /orders", "").is_some()
             && replicas
                 .iter()
@@ -127,11 +117,11 @@ fn pages_sessions_and_the_lock_survive_the_loss_of_a_replica() {
         for _ in 0..4 {
             scope.spawn(|| shop(&replicas, &orders));
         }
-        wait_for("orders are placed", || orders.lock().unwrap().len() >= 30);
+        eventually("orders are placed", || orders.lock().unwrap().len() >= 30);
         replicas[0].kill();
     });
 
-    wait_for("a page is shared", || replicas[1..].iter().all(|replica| replica.has_cached("/products/1")));
+    eventually("a page is shared", || replicas[1..].iter().all(|replica| replica.has_cached("/products/1")));
     replicas[1].ask("POST /sale", "").unwrap();
-    wait_for("the page is purged on the other replica", || !replicas[2].has_cached("/products/1"));
+    eventually("the page is purged on the other replica", || !replicas[2].has_cached("/products/1"));
 }

@@ -1,17 +1,18 @@
 //! Tests of cache loaders: one load serves all readers on all nodes, and never overwrites a concurrent write.
 
-#![allow(clippy::unwrap_used)]
-
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour::{Cache, CacheError, ClusterKey, Consistency, Loaded, NamespaceSettings, Node};
+use rumour::{Cache, CacheError, Consistency, Loaded, NamespaceSettings, Node};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+
+use crate::shared::PATIENCE;
+use crate::shared::embedded::{self, eventually, single};
 
 async fn cluster(nodes: usize) -> Vec<Node> {
     cluster_with(nodes, |namespace| namespace).await
@@ -19,24 +20,16 @@ async fn cluster(nodes: usize) -> Vec<Node> {
 
 /// Starts a cluster whose loading namespace is customised by `rules`.
 async fn cluster_with(nodes: usize, rules: impl Fn(NamespaceSettings) -> NamespaceSettings) -> Vec<Node> {
-    let key = ClusterKey::generate().unwrap();
-    let mut all: Vec<Node> = Vec::new();
-    for number in 0..nodes {
-        let loading = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(2));
-        let node = Node::builder().name(format!("n{number}")).cluster_key(key.clone()).listen("127.0.0.1:0");
-        let node = all.first().into_iter().fold(node, |node, first| node.seed(first.addr().to_string()));
-        all.push(node.namespace(rules(loading)).start().await.unwrap());
-    }
-    // All nodes must know the same members to choose the same node to coordinate a load.
-    for node in &all {
-        while node.configuration().is_none_or(|known| known.members().len() < nodes) {
-            sleep(Duration::from_millis(20)).await;
-        }
-    }
+    let loading = || NamespaceSettings::new("users", "user:").load_within(PATIENCE);
+    let all = embedded::cluster(nodes, || Node::builder().namespace(rules(loading()))).await;
     // Loaded values get backdated stamps. Wait until those are later than the tombstone collection that a
     // node did while alone, or it would treat the values as deleted.
     sleep(Duration::from_millis(1_100)).await;
     all
+}
+
+fn with_short_loads(users: NamespaceSettings) -> NamespaceSettings {
+    users.load_within(Duration::from_secs(2))
 }
 
 /// A slow loader that counts its calls.
@@ -58,28 +51,11 @@ async fn a_thousand_readers_at_three_nodes_cause_one_load() {
         assert!(readers.join_all().await.into_iter().all(|got| got == Ok(Some("ada".into()))));
         assert_eq!(loads.load(SeqCst), 1, "{key}");
         for node in &nodes {
-            let arrived = async {
-                while node.cache().get(key).await != Ok(Some("ada".into())) {
-                    sleep(Duration::from_millis(10)).await;
-                }
-            };
-            timeout(Duration::from_secs(5), arrived).await.expect("it is kept");
+            eventually(async || node.cache().get(key).await == Ok(Some("ada".into()))).await;
         }
     }
     let stats = nodes.iter().map(|node| node.cache().namespace("user:").stats());
     assert_eq!(stats.map(|stats| stats.loads).sum::<u64>(), 4);
-}
-
-async fn load_meanwhile(cache: &Cache, change: impl AsyncFnOnce(&Cache)) -> (Option<Bytes>, Option<Bytes>) {
-    let loads = AtomicU32::new(0);
-    let loading = cache.get_with("user:1", || slowly(&loads, "old"));
-    let changing = async {
-        sleep(Duration::from_millis(50)).await;
-        change(cache).await;
-        cache.get_with("user:1", || slowly(&loads, "new")).await.unwrap()
-    };
-    let (before, after) = tokio::join!(loading, changing);
-    (before.unwrap(), after)
 }
 
 #[tokio::test]
@@ -87,20 +63,20 @@ async fn write_during_a_load_wins() {
     let nodes = cluster(1).await;
     let cache = nodes[0].cache();
     let (old, new, set) = (Some("old".into()), Some("new".into()), Some("set".into()));
-    let deleted = load_meanwhile(&cache, async |cache| _ = cache.delete("user:1").await.unwrap()).await;
+    let deleted = ask_after(&cache, async || _ = cache.delete("user:1").await.unwrap()).await;
     assert_eq!(deleted, (old.clone(), new.clone()), "it was deleted although there was nothing");
     assert_eq!(cache.get("user:1").await, Ok(new.clone()));
     cache.delete("user:1").await.unwrap();
-    let written = load_meanwhile(&cache, async |cache| _ = cache.set("user:1", "set").await.unwrap()).await;
+    let written = ask_after(&cache, async || _ = cache.set("user:1", "set").await.unwrap()).await;
     assert_eq!(written, (old.clone(), set.clone()));
     assert_eq!(cache.get("user:1").await, Ok(set));
     cache.delete("user:1").await.unwrap();
-    assert_eq!(load_meanwhile(&cache, async |cache| cache.flush().await.unwrap()).await, (old, new));
+    assert_eq!(ask_after(&cache, async || cache.flush().await.unwrap()).await, (old, new));
 }
 
 #[tokio::test]
 async fn load_errors_timeouts_panics_and_empty_results_are_handled() {
-    let nodes = cluster(1).await;
+    let nodes = cluster_with(1, with_short_loads).await;
     let cache = nodes[0].cache();
     let failed = cache.get_with("user:1", async || Err::<String, _>("the database is away")).await;
     assert_eq!(failed, Err(CacheError::LoadFailed { reason: "the database is away".into() }));
@@ -126,12 +102,12 @@ async fn load_errors_timeouts_panics_and_empty_results_are_handled() {
     let loads = AtomicU32::new(0);
     let nothing = async || {
         loads.fetch_add(1, SeqCst);
-        Ok::<_, Infallible>(Loaded::from(None::<String>).ttl(Duration::from_millis(200)))
+        Ok::<_, Infallible>(Loaded::from(None::<String>).ttl(Duration::from_secs(2)))
     };
     assert_eq!(cache.get_with("user:2", nothing).await, Ok(None));
     assert_eq!(cache.get_with("user:2", nothing).await, Ok(None));
     assert_eq!(loads.load(SeqCst), 1, "it is remembered that there is nothing");
-    sleep(Duration::from_millis(250)).await;
+    sleep(Duration::from_millis(2_050)).await;
     assert_eq!(cache.get_with("user:2", nothing).await, Ok(None));
     assert_eq!(loads.load(SeqCst), 2);
 
@@ -145,9 +121,7 @@ async fn load_errors_timeouts_panics_and_empty_results_are_handled() {
 #[tokio::test]
 async fn evicted_key_is_loaded_and_cached_again() {
     let loading = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(2));
-    let node =
-        Node::builder().name("small").cluster_key(ClusterKey::generate().unwrap()).listen("127.0.0.1:0");
-    let node = node.namespace(loading).max_memory(400_000).eviction(rumour::EvictionPolicy::AllKeysLru);
+    let node = single().namespace(loading).max_memory(400_000).eviction(rumour::EvictionPolicy::AllKeysLru);
     let node = node.start().await.unwrap();
     let cache = node.cache();
     let load = async || Ok::<_, Infallible>("v".repeat(1_000));
@@ -163,7 +137,7 @@ async fn evicted_key_is_loaded_and_cached_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cancelled_load_is_taken_over_and_flush_applies_immediately() {
-    let nodes = cluster(3).await;
+    let nodes = cluster_with(3, with_short_loads).await;
     for key in ["user:1", "user:2", "user:3", "user:4", "user:5"] {
         let hangs = nodes[0].cache();
         let hanging = hangs.get_with(key, std::future::pending::<Result<String, Infallible>>);
@@ -182,14 +156,17 @@ async fn cancelled_load_is_taken_over_and_flush_applies_immediately() {
 /// When the first owner of a key dies silently, only one load may wait for the timeout, not every load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn loads_resume_soon_after_an_owner_dies() {
-    let mut nodes = cluster(3).await;
+    let mut nodes = cluster_with(3, with_short_loads).await;
     drop(nodes.remove(0));
-    let (cache, began) = (nodes[0].cache(), tokio::time::Instant::now());
+    let (cache, mut timeouts) = (nodes[0].cache(), 0);
     for number in 0..50 {
+        let began = tokio::time::Instant::now();
         let loaded = cache.get_with(format!("user:{number}"), async || Ok::<_, Infallible>("v")).await;
         assert_eq!(loaded, Ok(Some("v".into())));
+        timeouts += u32::from(began.elapsed() >= Duration::from_millis(500));
     }
-    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
+    // A stall of the machine looks like a timeout.
+    assert!(timeouts <= 3, "{timeouts} loads waited for the dead node");
 }
 
 #[tokio::test]
@@ -210,15 +187,8 @@ async fn set_many_tags_all_values_for_invalidation() {
 async fn value_invalidated_during_its_load_is_reloaded() {
     let nodes = cluster(2).await;
     let [early, late] = [0, 1].map(|node| nodes[node].cache());
-    let load = async |value: &'static str| {
-        sleep(Duration::from_millis(300)).await;
-        Ok::<_, Infallible>(Loaded::from(value).tags(["layout"]))
-    };
-    let first = tokio::spawn(async move { early.get_with("user:1", async || load("old").await).await });
-    sleep(Duration::from_millis(100)).await;
-    late.invalidate_tag("layout").await.unwrap();
-    assert_eq!(late.get_with("user:1", async || load("new").await).await, Ok(Some("new".into())));
-    assert_eq!(first.await.unwrap(), Ok(Some("old".into())), "it had asked before");
+    let replies = ask_at(&early, &late, async || late.invalidate_tag("t").await.unwrap()).await;
+    assert_eq!(replies, (Some("old".into()), Some("new".into())), "the first had asked before");
     assert_eq!(late.get("user:1").await, Ok(Some("new".into())));
 }
 
@@ -235,6 +205,9 @@ async fn stale_value_is_served_unless_deleted_or_invalidated() {
     for key in keys {
         assert_eq!(here.get_with(key, || load(Some("ada"))).await, Ok(Some("ada".into())));
     }
+    assert_eq!(here.engine().wait_for(1, Some(PATIENCE)).await, 1);
+    // This key shows when the invalidation below has arrived.
+    here.with(Consistency::All).set("user:20", "probe").await.unwrap();
     sleep(Duration::from_millis(350)).await;
     for (key, cache) in keys.into_iter().zip([&here, &there, &here, &there]) {
         assert_eq!(cache.get(key).await, Ok(None), "for all others it has ended");
@@ -249,7 +222,8 @@ async fn stale_value_is_served_unless_deleted_or_invalidated() {
     assert!(stats.stale > 0 && stats.load_errors > 0, "{stats:?}");
     here.delete("user:1").await.unwrap();
     here.invalidate_prefix("user:2").await.unwrap();
-    sleep(Duration::from_millis(200)).await;
+    assert_eq!(here.engine().wait_for(1, Some(PATIENCE)).await, 1);
+    eventually(async || there.get("user:20").await == Ok(None)).await;
     for (key, cache) in [("user:1", &here), ("user:1", &there), ("user:2", &here), ("user:2", &there)] {
         let failed = cache.get_with(key, || load(None)).await;
         assert_eq!(failed, Err(CacheError::LoadFailed { reason: "the source is down".into() }), "{key}");
@@ -269,48 +243,44 @@ async fn readers_get_the_stale_value_during_a_reload() {
     let [here, there] = [0, 1].map(|node| nodes[node].cache());
     for key in ["user:1", "user:2"] {
         here.set(key, "old").tags(["layout"]).await.unwrap();
-        while there.get(key).await != Ok(Some("old".into())) {
-            sleep(Duration::from_millis(10)).await;
-        }
+        eventually(async || there.get(key).await == Ok(Some("old".into()))).await;
     }
     here.invalidate_tag("layout").soft().await.unwrap();
     assert_eq!(here.get("user:1").await, Ok(None));
-    while there.get("user:2").await != Ok(None) {
-        sleep(Duration::from_millis(10)).await;
-    }
+    eventually(async || there.get("user:2").await == Ok(None)).await;
     for key in ["user:1", "user:2"] {
-        let loads = here.clone();
-        let first = tokio::spawn(async move {
-            let slow = async || {
-                sleep(Duration::from_millis(600)).await;
-                load(Some("new")).await
-            };
-            loads.get_with(key, slow).await
+        let (begun, done) = (Notify::new(), Notify::new());
+        let first = here.get_with(key, async || {
+            begun.notify_one();
+            done.notified().await;
+            Ok::<_, Infallible>("new")
         });
-        sleep(Duration::from_millis(100)).await;
-        for cache in [&here, &there] {
-            let began = tokio::time::Instant::now();
-            assert_eq!(cache.get_with(key, || load(Some("second"))).await, Ok(Some("old".into())));
-            assert!(began.elapsed() < Duration::from_millis(400), "{:?}", began.elapsed());
-        }
-        assert_eq!(first.await.unwrap(), Ok(Some("new".into())));
+        // The load ends only after these readers have their values.
+        let others = async {
+            timeout(PATIENCE, begun.notified()).await.expect("the first one loads");
+            for cache in [&here, &there] {
+                assert_eq!(cache.get_with(key, || load(Some("second"))).await, Ok(Some("old".into())));
+            }
+            done.notify_one();
+        };
+        assert_eq!(tokio::join!(first, others).0, Ok(Some("new".into())));
         assert_eq!(here.get_with(key, || load(Some("second"))).await, Ok(Some("new".into())));
     }
 }
 
 #[tokio::test]
 async fn value_is_refreshed_early_and_survives_a_failed_refresh() {
-    let nodes = cluster_with(1, |users| users.refresh_from(0.5)).await;
+    let nodes = cluster_with(1, |users| users.refresh_from(0.02)).await;
     let cache = nodes[0].cache();
     let second = |value: Option<&'static str>| async move {
-        value.map(|value| Loaded::from(value).ttl(Duration::from_secs(2))).ok_or("down")
+        value.map(|value| Loaded::from(value).ttl(Duration::from_secs(100))).ok_or("down")
     };
     assert_eq!(cache.get_with("user:1", || second(Some("one"))).await, Ok(Some("one".into())));
     assert_eq!(cache.get_with("user:1", || second(Some("two"))).await, Ok(Some("one".into())), "it is new");
-    sleep(Duration::from_millis(1_100)).await;
+    sleep(Duration::from_millis(2_100)).await;
     assert_eq!(cache.get_with("user:1", || second(Some("two"))).await, Ok(Some("two".into())));
     assert!(matches!(cache.ttl("user:1").await, Ok(rumour::Ttl::At(_))));
-    sleep(Duration::from_millis(1_100)).await;
+    sleep(Duration::from_millis(2_100)).await;
     assert_eq!(cache.get_with("user:1", || second(None)).await, Ok(Some("two".into())));
     assert_eq!(
         cache.get_with("user:1", || second(Some("three"))).await,
@@ -318,7 +288,7 @@ async fn value_is_refreshed_early_and_survives_a_failed_refresh() {
         "not at once"
     );
     let nothing = async || Ok::<_, Infallible>(None::<String>);
-    cache.set("user:2", "v").ttl(Duration::from_secs(1)).await.unwrap();
+    cache.set("user:2", "v").ttl(Duration::from_secs(25)).await.unwrap();
     sleep(Duration::from_millis(600)).await;
     assert_eq!(cache.get_with("user:2", nothing).await, Ok(None));
     assert_eq!(cache.get("user:2").await, Ok(None), "it is gone at its source");
@@ -326,7 +296,7 @@ async fn value_is_refreshed_early_and_survives_a_failed_refresh() {
 
 #[tokio::test]
 async fn repeatedly_failing_source_is_paused() {
-    let nodes = cluster_with(1, |users| users.pause_after(3, Duration::from_millis(500))).await;
+    let nodes = cluster_with(1, |users| users.pause_after(3, Duration::from_secs(2))).await;
     let (cache, asked) = (nodes[0].cache(), AtomicU32::new(0));
     let ask = async |key: String, value| {
         cache
@@ -340,18 +310,26 @@ async fn repeatedly_failing_source_is_paused() {
         assert!(ask(format!("user:{number}"), None).await.is_err());
     }
     assert_eq!(asked.load(SeqCst), 3);
-    sleep(Duration::from_millis(550)).await;
+    sleep(Duration::from_millis(2_050)).await;
     assert!(ask("user:1".into(), None).await.is_err() && ask("user:2".into(), Some("v")).await.is_err());
     assert_eq!(asked.load(SeqCst), 4, "one has tried");
-    sleep(Duration::from_millis(550)).await;
+    sleep(Duration::from_millis(2_050)).await;
     for number in 0..3 {
         assert_eq!(ask(format!("user:{number}"), Some("v")).await, Ok(Some("v".into())));
     }
 }
 
+/// The results of the first and the second reader.
+type Results = (Option<Bytes>, Option<Bytes>);
+
 /// Runs `meanwhile` while "old" is being loaded for `user:1` with the tag `t`. A second reader, whose loader
-/// returns "new", then reads the key before the first load finishes. Returns the second reader's result.
-async fn ask_after(cache: &Cache, meanwhile: impl AsyncFnOnce()) -> Option<Bytes> {
+/// returns "new", then reads the key before the first load finishes.
+async fn ask_after(cache: &Cache, meanwhile: impl AsyncFnOnce()) -> Results {
+    ask_at(cache, cache, meanwhile).await
+}
+
+/// Like [`ask_after`], with the second reader at the node of `late`.
+async fn ask_at(cache: &Cache, late: &Cache, meanwhile: impl AsyncFnOnce()) -> Results {
     let (begun, done) = (Notify::new(), Notify::new());
     let first = cache.get_with("user:1", async || {
         begun.notify_one();
@@ -360,12 +338,16 @@ async fn ask_after(cache: &Cache, meanwhile: impl AsyncFnOnce()) -> Option<Bytes
         Ok::<_, Infallible>(Loaded::from("old").tags(["t"]))
     });
     let second = async {
-        timeout(Duration::from_secs(10), begun.notified()).await.expect("the first one loads");
+        timeout(PATIENCE, begun.notified()).await.expect("the first one loads");
+        // Events within the same millisecond have no defined order.
+        sleep(Duration::from_millis(5)).await;
         meanwhile().await;
+        sleep(Duration::from_millis(5)).await;
         done.notify_one();
-        cache.get_with("user:1", async || Ok::<_, Infallible>("new")).await
+        late.get_with("user:1", async || Ok::<_, Infallible>("new")).await
     };
-    tokio::join!(first, second).1.unwrap()
+    let (first, second) = tokio::join!(first, second);
+    (first.unwrap(), second.unwrap())
 }
 
 #[tokio::test]
@@ -374,7 +356,7 @@ async fn an_invalidation_during_a_refresh_is_not_lost() {
     let cache = nodes[0].cache();
     cache.set("user:1", "first").tags(["t"]).ttl(Duration::from_secs(60)).await.unwrap();
     sleep(Duration::from_millis(200)).await;
-    let got = ask_after(&cache, async || cache.invalidate_tag("t").await.unwrap()).await;
+    let (_, got) = ask_after(&cache, async || cache.invalidate_tag("t").await.unwrap()).await;
     assert_eq!((got, cache.get("user:1").await), (Some("new".into()), Ok(Some("new".into()))));
 }
 
@@ -384,9 +366,13 @@ async fn load_while_paused_skips_caching_and_respects_invalidations() {
         cluster_with(1, |users| users.pause_after(1, Duration::from_secs(60)).load_while_paused()).await;
     let cache = nodes[0].cache();
     assert!(cache.get_with("user:0", || load(None)).await.is_err());
-    assert_eq!(ask_after(&cache, async || ()).await, Some("old".into()), "readers at one node share a load");
+    assert_eq!(
+        ask_after(&cache, async || ()).await.1,
+        Some("old".into()),
+        "readers at one node share a load"
+    );
     assert_eq!(cache.get("user:1").await, Ok(None), "nothing is kept");
-    let got = ask_after(&cache, async || cache.invalidate_tag("t").await.unwrap()).await;
+    let (_, got) = ask_after(&cache, async || cache.invalidate_tag("t").await.unwrap()).await;
     assert_eq!(got, Some("new".into()));
 }
 

@@ -1,41 +1,32 @@
 //! Tests the Rust API for locks, elections and registers on real nodes. The simulator covers failures.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use rumour::{Cache, CacheError, ClusterKey, LockError, NamespaceSettings, Node, NodeBuilder};
+use rumour::{Cache, CacheError, LockError, NamespaceSettings, Node};
 use tokio::time::{sleep, timeout};
+
+use crate::shared::embedded::{eventually, member, new_key, single};
 
 const LONG: Duration = Duration::from_secs(30);
 
-fn builder(name: &str, key: &ClusterKey) -> NodeBuilder {
-    Node::builder().name(name).cluster_key(key.clone()).listen("127.0.0.1:0")
-}
-
 async fn alone() -> Node {
-    builder("a", &ClusterKey::generate().unwrap()).start().await.unwrap()
+    single().start().await.unwrap()
 }
 
 async fn await_waiters(cache: &Cache, count: u64) {
     let is_reached = async || {
         cache.engine().list_locks().await.unwrap().locks.iter().map(|lock| lock.waiting).sum::<u64>() == count
     };
-    let reached = async {
-        while !is_reached().await {
-            sleep(Duration::from_millis(5)).await;
-        }
-    };
-    timeout(LONG, reached).await.unwrap();
+    eventually(is_reached).await;
 }
 
 #[tokio::test]
 async fn lock_passes_between_nodes_and_no_group_exists_before() {
-    let key = ClusterKey::generate().unwrap();
-    let a = builder("a", &key).start().await.unwrap();
-    let b = builder("b", &key).seed(a.addr().to_string()).start().await.unwrap();
+    let key = new_key();
+    let a = member(Node::builder(), "a", &key, None).start().await.unwrap();
+    let b = member(Node::builder(), "b", &key, [&a]).start().await.unwrap();
     a.cache().set("k", "v").await.unwrap();
     assert_eq!((a.engine().list_locks().await.unwrap().total, a.status().locks), (0, None));
     let first = b.cache().lock("k").wait(LONG).await.unwrap();
@@ -123,7 +114,7 @@ async fn candidates_lead_in_turn() {
 #[tokio::test]
 async fn invalid_requests_are_refused() {
     let strong = NamespaceSettings::new("strong", "s:").strong();
-    let node = builder("a", &ClusterKey::generate().unwrap()).namespace(strong).start().await.unwrap();
+    let node = single().namespace(strong).start().await.unwrap();
     let cache = node.cache();
     for lease in [Duration::ZERO, Duration::from_secs(61), Duration::MAX] {
         assert!(matches!(cache.lock("k").lease(lease).await, Err(LockError::InvalidLease { .. })));
@@ -157,11 +148,11 @@ async fn full_table_refuses_growth_until_a_register_is_deleted() {
 
 #[tokio::test]
 async fn cluster_with_a_used_key_is_in_quarantine_unless_all_its_nodes_are_members() {
-    let key = ClusterKey::generate().unwrap();
-    builder("a", &key).start().await.unwrap().stop().await.unwrap();
-    let node = builder("a", &key).start().await.unwrap();
+    let key = new_key();
+    member(Node::builder(), "a", &key, None).start().await.unwrap().stop().await.unwrap();
+    let node = member(Node::builder(), "a", &key, None).start().await.unwrap();
     let refused = node.cache().lock("k").wait(Duration::ZERO).await;
     assert!(matches!(refused, Err(LockError::Quarantine { remaining }) if remaining > LONG), "{refused:?}");
-    let node = builder("a", &key).max_nodes(NonZeroUsize::MIN).start().await.unwrap();
+    let node = member(Node::builder(), "a", &key, None).max_nodes(NonZeroUsize::MIN).start().await.unwrap();
     assert!(node.cache().lock("k").wait(Duration::ZERO).await.is_ok());
 }

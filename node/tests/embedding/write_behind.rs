@@ -1,15 +1,14 @@
 //! Write-behind in a cache with a memory limit.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use bytes::Bytes;
 use rumour::source::{BackingStore, BatchResult, Source, SourceError, Write, WriteMode, async_trait};
-use rumour::{CacheError, ClusterKey, NamespaceSettings, Node};
-use tokio::time::{sleep, timeout};
+use rumour::{CacheError, NamespaceSettings};
+
+use crate::shared::embedded::{eventually, single};
 
 const MEMORY_BYTES: usize = 2_000_000;
 const VALUE_BYTES: usize = 10_000;
@@ -41,8 +40,7 @@ impl BackingStore for Table {
 async fn queued_writes_use_at_most_a_quarter_of_memory() {
     let is_up = Arc::new(AtomicBool::new(false));
     let source = Source::new(Table { is_up: is_up.clone() }).write_behind(Duration::ZERO);
-    let node = Node::builder().name("a").cluster_key(ClusterKey::generate().unwrap()).listen("127.0.0.1:0");
-    let node = node.namespace(NamespaceSettings::new("rows", "row:")).source("rows", source);
+    let node = single().namespace(NamespaceSettings::new("rows", "row:")).source("rows", source);
     let healthy = Source::new(Table { is_up: Arc::new(AtomicBool::new(true)) }).write_behind(Duration::ZERO);
     let node = node.namespace(NamespaceSettings::new("healthy", "healthy:")).source("healthy", healthy);
     let node = node.max_memory(MEMORY_BYTES as u64).start().await.unwrap();
@@ -65,11 +63,6 @@ async fn queued_writes_use_at_most_a_quarter_of_memory() {
     cache.set("row:0", "a waiting write can be replaced by one that is shorter").await.unwrap();
 
     is_up.store(true, SeqCst);
-    let drained = async {
-        while node.status().sources["rows"].queued > 0 {
-            sleep(Duration::from_millis(20)).await;
-        }
-    };
-    timeout(Duration::from_secs(60), drained).await.unwrap();
+    eventually(async || node.status().sources["rows"].queued == 0).await;
     cache.set("row:later", value).await.unwrap();
 }

@@ -9,16 +9,13 @@ use stats_alloc::Region;
 
 use crate::ALONE;
 use crate::keys::ALLOCATOR;
-use crate::support::{Client, Door, Reply, encode, eventually, exchange, resident_bytes};
+use crate::shared::process::resident_bytes;
+use crate::support::{Client, Door, Reply, encode, eventually, exchange, line};
 
 const MIB: usize = 1024 * 1024;
 
 fn read(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
-}
-
-fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
 }
 
 #[test]
@@ -27,7 +24,7 @@ fn garbage_input_is_counted_and_spares_other_clients() {
     let door = Door::open();
     let mut bystander = door.client();
     assert_eq!(bystander.say("SET k v"), line("+OK"));
-    let before = resident_bytes();
+    let before = resident_bytes(std::process::id());
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
     let mut random = || {
         seed ^= seed << 13;
@@ -50,7 +47,7 @@ fn garbage_input_is_counted_and_spares_other_clients() {
     assert!(read(&door.stats.protocol_errors) >= 200, "{:?}", door.stats);
     assert_eq!(bystander.say("GET k"), Reply::Text('$', "v".into()));
     eventually("the garbage has left", || read(&door.stats.connections_open) == 1);
-    let grown = resident_bytes().saturating_sub(before);
+    let grown = resident_bytes(std::process::id()).saturating_sub(before);
     assert!(grown < 64 * MIB as u64, "grew by {grown} bytes");
 }
 
@@ -76,7 +73,7 @@ fn client_that_reads_no_replies_gets_backpressure() {
     let mut bystander = door.client();
     assert_eq!(bystander.call(&["SET", "large", &"x".repeat(MIB)]), line("+OK"));
     let requests = encode(&["GET", "large"]).repeat(1_000);
-    let before = resident_bytes();
+    let before = resident_bytes(std::process::id());
     let mut greedy: Vec<Client> = (0..4).map(|_| door.client()).collect();
     for client in &mut greedy {
         // If the server read all requests, it would owe a million replies of 1 MiB each.
@@ -84,7 +81,7 @@ fn client_that_reads_no_replies_gets_backpressure() {
         assert!(sent < 16 * MIB, "took {sent} bytes of requests");
     }
     assert_eq!(bystander.say("EXISTS large").number(), Some(1));
-    let grown = resident_bytes().saturating_sub(before);
+    let grown = resident_bytes(std::process::id()).saturating_sub(before);
     // Each client may have about 12 MiB of unread replies.
     assert!(grown < 64 * MIB as u64, "grew by {grown} bytes");
     // A client that starts reading gets its replies intact.

@@ -3,11 +3,12 @@
 use std::alloc::System;
 
 use bytes::Bytes;
-use rumour::internals::SetOptions;
-use rumour::{ClusterKey, EvictionPolicy, Node, NodeBuilder};
+use rumour::EvictionPolicy;
+use rumour::internals::{Engine, SetOptions};
 use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
 
 use crate::ALONE;
+use crate::shared::embedded::single;
 
 #[global_allocator]
 pub(crate) static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
@@ -17,12 +18,9 @@ const KEYS: usize = 250_000;
 const KEY_BYTES: usize = 16;
 const VALUE_BYTES: usize = 100;
 
-fn builder() -> NodeBuilder {
-    Node::builder().name("memory").cluster_key(ClusterKey::from_bytes([7; 32])).listen("127.0.0.1:0")
-}
-
-fn key(number: usize) -> String {
-    format!("{number:016}")
+fn write(engine: &Engine, number: usize) {
+    let value = Bytes::from(vec![b'v'; VALUE_BYTES]);
+    engine.set(format!("{number:016}").as_bytes(), value, SetOptions::default()).unwrap();
 }
 
 #[test]
@@ -32,13 +30,11 @@ fn key_overhead_and_memory_limit_are_respected() {
 }
 
 async fn what_keys_take() {
-    let node = builder().start().await.unwrap();
+    let node = single().start().await.unwrap();
     let engine = node.engine();
     let region = Region::new(ALLOCATOR);
     for number in 0..KEYS {
-        engine
-            .set(key(number).as_bytes(), Bytes::from(vec![b'v'; VALUE_BYTES]), SetOptions::default())
-            .unwrap();
+        write(&engine, number);
     }
     let stats = region.change();
     let requested = stats.bytes_allocated - stats.bytes_deallocated;
@@ -49,13 +45,11 @@ async fn what_keys_take() {
     drop(node);
 
     let limit = 5_000_000;
-    let node = builder().max_memory(limit).eviction(EvictionPolicy::AllKeysLfu).start().await.unwrap();
+    let node = single().max_memory(limit).eviction(EvictionPolicy::AllKeysLfu).start().await.unwrap();
     let engine = node.engine();
     let region = Region::new(ALLOCATOR);
     for number in 0..KEYS {
-        engine
-            .set(key(number).as_bytes(), Bytes::from(vec![b'v'; VALUE_BYTES]), SetOptions::default())
-            .unwrap();
+        write(&engine, number);
         if number % 10_000 == 0 {
             assert!(engine.memory().used_bytes <= limit, "{:?}", engine.memory());
         }

@@ -10,6 +10,8 @@ mod clients;
 mod keys;
 mod lists;
 mod reads;
+#[path = "../support/mod.rs"]
+mod shared;
 #[path = "../redis/support/mod.rs"]
 mod support;
 

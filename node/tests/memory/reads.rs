@@ -4,25 +4,20 @@ use std::num::NonZeroU16;
 
 use rumour::internals::Access;
 use rumour::placement::Replicas;
-use rumour::{ClusterKey, Node};
 use stats_alloc::Region;
 
 use crate::ALONE;
 use crate::keys::ALLOCATOR;
-use crate::support::{Door, Reply, eventually};
+use crate::support::cluster::Nodes;
+use crate::support::{Reply, eventually, line};
 
 const FIELDS: usize = 10_000;
 
 #[test]
 fn small_remote_read_allocates_little_and_sees_own_writes() {
     let _alone = ALONE.lock();
-    let key = ClusterKey::from_bytes([7; 32]);
-    let one = Replicas::Count(NonZeroU16::MIN);
-    let door = Door::open_on(|node| node.cluster_key(key.clone()).replicas(one), |_| {});
-    let owner = Node::builder().name("owner").cluster_key(key).listen("127.0.0.1:0");
-    let owner = owner.seed(door.node.addr().to_string());
-    let owner = door.runtime.block_on(owner.start()).unwrap();
-    let (here, there) = (door.node.engine(), owner.engine());
+    let nodes = Nodes::start(2, |node| node.replicas(Replicas::Count(NonZeroU16::MIN)));
+    let (here, there) = (nodes[0].node.engine(), nodes[1].node.engine());
     eventually("each owns a half", || {
         let slots = [&here, &there].map(|engine| engine.status().slots);
         slots.iter().all(|slots| slots.served == slots.owned && slots.served < 16_384 && !slots.moving)
@@ -30,7 +25,7 @@ fn small_remote_read_allocates_little_and_sees_own_writes() {
     let hash = (0..).map(|number| format!("hash:{number}"));
     let hash = hash.into_iter().find(|hash| here.lacks(hash.as_bytes(), Access::Read)).unwrap();
 
-    let mut client = door.client();
+    let mut client = nodes[0].client();
     let mut fields = vec!["HSET".to_owned(), hash.clone()];
     fields.extend((0..FIELDS).flat_map(|field| [format!("field:{field}"), format!("value:{field}")]));
     assert_eq!(client.call(&fields).number(), Some(FIELDS as i64));
@@ -39,8 +34,8 @@ fn small_remote_read_allocates_little_and_sees_own_writes() {
     for (command, expected) in [
         (format!("HGET {hash} field:77"), Reply::Text('$', "value:77".into())),
         (format!("HLEN {hash}"), Reply::Line(format!(":{FIELDS}"))),
-        (format!("HEXISTS {hash} none"), Reply::Line(":0".into())),
-        (format!("TYPE {hash}"), Reply::Line("+hash".into())),
+        (format!("HEXISTS {hash} none"), line(":0")),
+        (format!("TYPE {hash}"), line("+hash")),
     ] {
         // Take the minimum, because background traffic between the nodes also allocates.
         let moved = (0..5).map(|_| {
@@ -53,7 +48,7 @@ fn small_remote_read_allocates_little_and_sees_own_writes() {
     }
     for round in 0..5 {
         // The read must return the write, although the owner may not have received it yet.
-        assert_eq!(client.say(&format!("HSET {hash} field:77 {round}")), Reply::Line(":0".into()));
+        assert_eq!(client.say(&format!("HSET {hash} field:77 {round}")), line(":0"));
         assert_eq!(client.say(&format!("HGET {hash} field:77")).text(), round.to_string());
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use sqlx::{Connection, SqliteConnection};
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, keygen, local, one_line, run};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, one_line, run};
 
 /// The write modes. Each is also the name of a namespace and of its table.
 const MODES: [&str; 3] = ["through", "behind", "never"];
@@ -34,7 +34,7 @@ fn node_with_sources(dir: &TempDir) -> Node {
     dir.write("rumour.toml", &settings);
     dir.write("password", "sesame\n");
     dir.write("users.acl", "user default on nopass ~* +@all\nuser app on >sesame ~* +@all -@admin\n");
-    Spec::new(dir, "a", &keygen(dir, "cluster.key")).with("--redis-users-file", "users.acl").serve()
+    Spec::keyed(dir, "a").with("--redis-users-file", "users.acl").serve()
 }
 
 /// Asserts that no table has changed. Stops the node first, which flushes its write-behind queue.
@@ -49,7 +49,7 @@ fn assert_tables_unchanged(dir: &TempDir, mut node: Node) {
 }
 
 fn run_at(dir: &TempDir, node: &Node, command: &str, flags: &str) -> std::process::Output {
-    let line = format!("{command} --redis {} {flags}", local(node.spec.redis()));
+    let line = format!("{command} --redis {} {flags}", node.addr());
     run(dir.path(), &line.split_whitespace().collect::<Vec<_>>())
 }
 

@@ -5,13 +5,15 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use crate::authority::Authority;
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, finish, keygen, one_line, rumour, run, wait_for};
+use crate::support::{
+    Node, PATIENCE, Process, Reply, Spec, TempDir, finish, one_line, rumour, run, wait_for,
+};
 
 fn spec(dir: &TempDir) -> Spec {
-    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+    Spec::keyed(dir, "a")
 }
 
 fn command(dir: &TempDir, node: &Node, words: &str) -> Command {
@@ -147,7 +149,7 @@ fn cli_supports_tls_client_certificates_and_users() {
 /// The interactive prompt, running in a pseudo-terminal.
 struct Terminal<'a> {
     dir: &'a TempDir,
-    script: Child,
+    script: Process,
     /// How much of the screen has been matched.
     seen: usize,
 }
@@ -158,14 +160,14 @@ impl<'a> Terminal<'a> {
         let mut script = Command::new("script");
         script.args(["-qfec", &line, "/dev/null"]).env("HOME", dir.path()).env("TERM", "xterm");
         script.stdin(Stdio::piped()).stdout(File::create(dir.path().join("screen")).expect("a file"));
-        let mut terminal = Self { dir, script: script.spawn().expect("script is installed"), seen: 0 };
+        let mut terminal = Self { dir, script: Process::spawn(&mut script), seen: 0 };
         terminal.press("", &["> "]);
         terminal
     }
 
     #[track_caller]
     fn press(&mut self, keys: &str, expected: &[&str]) {
-        self.script.stdin.as_mut().expect("a pipe").write_all(keys.as_bytes()).expect("it reads");
+        self.script.0.stdin.as_mut().expect("a pipe").write_all(keys.as_bytes()).expect("it reads");
         for text in expected {
             self.seen += wait_for(text, PATIENCE, || {
                 let screen = std::fs::read_to_string(self.dir.path().join("screen")).expect("text");
@@ -173,13 +175,6 @@ impl<'a> Terminal<'a> {
                 new.find(text).map(|at| at + text.len()).ok_or(format!("{new:?}"))
             });
         }
-    }
-}
-
-impl Drop for Terminal<'_> {
-    fn drop(&mut self) {
-        let _ = self.script.kill();
-        let _ = self.script.wait();
     }
 }
 

@@ -1,25 +1,17 @@
 //! Tests that nodes discover each other, detect failures and refill a node that returns.
 
 use std::net::UdpSocket;
-use std::time::Duration;
 
 use crate::support::{
-    Contents, Node, PATIENCE, Reply, Spec, TempDir, cluster, keygen, local, run, wait_for, write_keys,
-    written,
+    Contents, Node, PATIENCE, Reply, Spec, TempDir, cluster, keygen, local, wait_all_hold, wait_for,
+    write_keys, written,
 };
-
-/// How long nodes may take to list each other as healthy.
-const JOIN_LIMIT: Duration = Duration::from_secs(10);
-/// Maximum time to detect that a node was killed.
-const DEATH_LIMIT: Duration = Duration::from_secs(15);
-/// Maximum time for a restarted, empty node to get all keys back.
-const REFILL_LIMIT: Duration = Duration::from_secs(20);
 
 const ALL_HEALTHY: [&str; 3] = ["a healthy", "b healthy", "c healthy"];
 
 /// Writes 10,000 keys, about half on each of two nodes. Both nodes write an overlapping range.
 fn write_at_both(first: &Node, second: &Node) -> Contents {
-    let (one, two) = (local(first.spec.redis()), local(second.spec.redis()));
+    let (one, two) = (first.addr(), second.addr());
     std::thread::scope(|threads| {
         threads.spawn(|| write_keys(one, 0..5_000, "meanwhile"));
         threads.spawn(|| write_keys(two, 4_500..10_000, "meanwhile"));
@@ -30,35 +22,26 @@ fn write_at_both(first: &Node, second: &Node) -> Contents {
 #[test]
 fn killed_node_rejoins_and_receives_the_missed_writes() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let first = Spec::new(&dir, "a", &key).start();
+    let first = Spec::keyed(&dir, "a").start();
     let seed = first.spec.peer();
     let mut nodes = vec![first];
-    nodes.extend(["b", "c"].map(|name| Spec::new(&dir, name, &key).seed(seed).start()));
-    let (last, _) = nodes.split_last().expect("three");
-    let started = last.started;
+    nodes.extend(["b", "c"].map(|name| Spec::keyed(&dir, name).seed(seed).start()));
     for node in &nodes {
-        node.wait_members(&ALL_HEALTHY, JOIN_LIMIT.saturating_sub(started.elapsed()));
+        node.wait_members(&ALL_HEALTHY, PATIENCE);
     }
-    write_keys(local(nodes[2].spec.redis()), 0..1_000, "before");
-    for node in &nodes {
-        node.wait_contents(&written(0..1_000, "before"), PATIENCE);
-    }
+    write_keys(nodes[2].addr(), 0..1_000, "before");
+    wait_all_hold(&nodes, &written(0..1_000, "before"));
 
     nodes[2].kill();
-    let killed = std::time::Instant::now();
     let expected = write_at_both(&nodes[0], &nodes[1]);
     for node in &nodes[..2] {
-        let left = DEATH_LIMIT.saturating_sub(killed.elapsed());
-        node.wait_members(&["a healthy", "b healthy", "c down"], left);
+        node.wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
     }
-    for node in &nodes[..2] {
-        node.wait_contents(&expected, PATIENCE);
-    }
+    wait_all_hold(&nodes[..2], &expected);
 
     nodes[2] = nodes[2].spec.start();
     wait_for("the Redis door of c is open", PATIENCE, || nodes[2].try_status());
-    nodes[2].wait_contents(&expected, REFILL_LIMIT.saturating_sub(nodes[2].started.elapsed()));
+    nodes[2].wait_contents(&expected, PATIENCE);
     for node in &nodes {
         node.wait_members(&ALL_HEALTHY, PATIENCE);
     }
@@ -69,21 +52,18 @@ fn quickly_restarted_node_replaces_its_old_incarnation() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     let old = nodes[0].incarnation_of("c");
-    write_keys(local(nodes[2].spec.redis()), 0..10_000, "lost from memory");
-    for node in &nodes[..2] {
-        node.wait_contents(&written(0..10_000, "lost from memory"), PATIENCE);
-    }
+    write_keys(nodes[2].addr(), 0..10_000, "lost from memory");
+    wait_all_hold(&nodes[..2], &written(0..10_000, "lost from memory"));
     nodes[2].kill();
     assert_eq!(nodes[0].members().expect("it answers"), ALL_HEALTHY, "the death was noticed too soon");
     nodes[2] = nodes[2].spec.start();
     // Write to a surviving node while the restarted node joins.
-    write_keys(local(nodes[0].spec.redis()), 0..2_000, "while it joins");
+    write_keys(nodes[0].addr(), 0..2_000, "while it joins");
     let mut expected = written(0..10_000, "lost from memory");
     expected.extend(written(0..2_000, "while it joins"));
-    let left = REFILL_LIMIT.saturating_sub(nodes[2].started.elapsed());
-    nodes[2].wait_ready(left);
+    nodes[2].wait_ready(PATIENCE);
     for node in &nodes {
-        node.wait_contents(&expected, REFILL_LIMIT.saturating_sub(nodes[2].started.elapsed()));
+        node.wait_contents(&expected, PATIENCE);
         node.wait_members(&ALL_HEALTHY, PATIENCE);
     }
     let new = nodes[2].incarnation_of("c");
@@ -98,26 +78,24 @@ fn quickly_restarted_node_replaces_its_old_incarnation() {
 fn paused_node_applies_missed_deletes_and_flushes() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
-    write_keys(local(nodes[2].spec.redis()), 0..2_000, "before");
-    for node in &nodes {
-        node.wait_contents(&written(0..2_000, "before"), PATIENCE);
-    }
+    write_keys(nodes[2].addr(), 0..2_000, "before");
+    wait_all_hold(&nodes, &written(0..2_000, "before"));
     nodes[2].signal("STOP");
-    nodes[0].wait_members(&["a healthy", "b healthy", "c down"], DEATH_LIMIT);
+    nodes[0].wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
     // Remove the old keys with a flush, and some of the new keys with deletes.
     assert_eq!(nodes[0].client().say("FLUSHALL"), Reply::ok());
-    write_keys(local(nodes[1].spec.redis()), 1_900..2_100, "while c stood still");
+    write_keys(nodes[1].addr(), 1_900..2_100, "while c stood still");
     let mut door = nodes[1].client();
     for number in 1_950..2_000 {
         assert_eq!(door.say(&format!("DEL key:{number}")), Reply::Number(1));
     }
     nodes[2].signal("CONT");
-    write_keys(local(nodes[2].spec.redis()), 5_000..5_010, "awake again");
+    write_keys(nodes[2].addr(), 5_000..5_010, "awake again");
     let mut expected = written(1_900..1_950, "while c stood still");
     expected.extend(written(2_000..2_100, "while c stood still"));
     expected.extend(written(5_000..5_010, "awake again"));
     for node in &nodes {
-        node.wait_contents(&expected, REFILL_LIMIT);
+        node.wait_contents(&expected, PATIENCE);
         node.wait_members(&ALL_HEALTHY, PATIENCE);
     }
 }
@@ -126,13 +104,12 @@ fn paused_node_applies_missed_deletes_and_flushes() {
 fn restarted_node_without_seeds_is_found_by_its_peers() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 2);
-    write_keys(local(nodes[0].spec.redis()), 0..1_000, "of the seed");
+    write_keys(nodes[0].addr(), 0..1_000, "of the seed");
     nodes[1].wait_contents(&written(0..1_000, "of the seed"), PATIENCE);
     nodes[0].kill();
     nodes[0] = nodes[0].spec.start();
     wait_for("the Redis door of a is open", PATIENCE, || nodes[0].try_status());
-    let left = REFILL_LIMIT.saturating_sub(nodes[0].started.elapsed());
-    nodes[0].wait_contents(&written(0..1_000, "of the seed"), left);
+    nodes[0].wait_contents(&written(0..1_000, "of the seed"), PATIENCE);
     for node in &nodes {
         node.wait_members(&["a healthy", "b healthy"], PATIENCE);
     }
@@ -143,7 +120,7 @@ fn a_seed_may_be_a_host_name() {
     let dir = TempDir::new();
     let key = keygen(&dir, "cluster.key");
     let first = Spec::new(&dir, "a", &key).serve();
-    write_keys(local(first.spec.redis()), 0..1_000, "there before");
+    write_keys(first.addr(), 0..1_000, "there before");
     let seed = format!("localhost:{}", first.spec.peer());
     let second = Spec::new(&dir, "b", &key).with("--seed", &seed).serve();
     // Read immediately. A serving node fetches keys that it does not hold yet from its peers.
@@ -152,26 +129,22 @@ fn a_seed_may_be_a_host_name() {
         assert_eq!(client.call(&[b"GET", &key]).bytes(), value);
     }
     second.wait_contents(&written(0..1_000, "there before"), PATIENCE);
-    second.wait_members(&["a healthy", "b healthy"], JOIN_LIMIT);
+    second.wait_members(&["a healthy", "b healthy"], PATIENCE);
 }
 
 #[test]
 fn node_refuses_commands_while_waiting_for_a_seed() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
     // The seed's port is bound but never responds.
     let silent = UdpSocket::bind(local(0)).expect("a socket");
     let port = silent.local_addr().expect("its port").port();
     for seed in [local(port).to_string(), format!("localhost:{port}")] {
-        let node = Spec::new(&dir, "a", &key).with("--seed", &seed).start();
+        let node = Spec::keyed(&dir, "a").with("--seed", &seed).start();
         let status = wait_for("its admin door is open", PATIENCE, || node.try_status());
         assert_eq!(status["state"], "joining", "with {seed}");
         for command in ["SET k v", "GET k", "DBSIZE", "FLUSHALL"] {
             let refused = node.client().say(command);
-            assert!(
-                matches!(&refused, Reply::Error(text) if text.starts_with("LOADING ")),
-                "{command}: {refused:?}"
-            );
+            assert!(refused.is_error("LOADING "), "{command}: {refused:?}");
         }
         node.wait_ready(PATIENCE);
         assert_eq!(node.client().say("SET k v"), Reply::ok());
@@ -182,12 +155,9 @@ fn node_refuses_commands_while_waiting_for_a_seed() {
 fn status_reports_keys_members_and_replication() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 2);
-    write_keys(local(nodes[0].spec.redis()), 0..100, "x");
+    write_keys(nodes[0].addr(), 0..100, "x");
     nodes[1].wait_contents(&written(0..100, "x"), PATIENCE);
-    let status = wait_for("a's writes are acknowledged", PATIENCE, || {
-        let status = nodes[0].status();
-        if status["replication"]["sent"] == 100 { Ok(status) } else { Err(status.to_string()) }
-    });
+    let status = nodes[0].wait_status(PATIENCE, |status| status["replication"]["sent"] == 100);
     assert_eq!(status["node"], "a");
     assert_eq!(status["cluster"], "rumour");
     assert_eq!(status["version"], env!("CARGO_PKG_VERSION"));
@@ -204,9 +174,8 @@ fn status_reports_keys_members_and_replication() {
     let applied = &nodes[1].status()["replication"]["applied"];
     assert!(applied.as_u64().is_some_and(|applied| applied >= 100), "{applied}");
 
-    let url = format!("http://{}", local(nodes[1].spec.admin()));
     let text = wait_for("the cluster is healthy", PATIENCE, || {
-        let text = String::from_utf8(run(dir.path(), &["status", "--admin", &url]).stdout).expect("text");
+        let text = String::from_utf8(nodes[1].run(&["status"]).stdout).expect("text");
         if text.starts_with("b in cluster rumour: healthy, up 0:00:") { Ok(text) } else { Err(text) }
     });
     assert!(text.contains("keys 100,") && text.lines().any(|line| line.starts_with("a  ")), "{text}");

@@ -1,6 +1,7 @@
 """Writes and reads through redis-py's cluster client, which goes to the owners of each key. The port of any node is the argument."""
 
 import sys
+import time
 
 from redis.cluster import RedisCluster
 
@@ -45,6 +46,9 @@ for protocol in (2, 3):
 
     replicas = RedisCluster(host="127.0.0.1", port=port, protocol=protocol, decode_responses=True, read_from_replicas=True)
     for number in range(100):
-        assert replicas.get(f"key:{number}") == str(number)
+        # Replication is asynchronous. The caller ends this script if a value never arrives.
+        while (value := replicas.get(f"key:{number}")) is None:
+            time.sleep(0.01)
+        assert value == str(number)
     replicas.close()
     client.close()

@@ -1,6 +1,6 @@
 //! Tests of values that are compressed by the node that writes them.
 
-use crate::support::{PATIENCE, Reply, TempDir, cluster, wait_for};
+use crate::support::{Reply, TempDir, cluster};
 
 #[test]
 fn values_are_stored_compressed_and_read_uncompressed() {
@@ -10,9 +10,7 @@ fn values_are_stored_compressed_and_read_uncompressed() {
         (nodes[0].client(), nodes[1].client(), "<p>hello</p>".repeat(100_000));
     assert_eq!(writer.say("RUMOUR.NAMESPACE SET pages page: compress true"), Reply::ok());
     assert_eq!(writer.call(&[b"SET", b"page:1", page.as_bytes()]), Reply::ok());
-    wait_for("it arrives", PATIENCE, || {
-        (reader.say("GET page:1") == Reply::bulk(&page)).then_some(()).ok_or_else(String::new)
-    });
+    reader.wait_reply("GET page:1", &Reply::bulk(&page));
     for node in &nodes {
         assert!(node.status()["memory"]["used_bytes"].as_u64() < Some(50_000));
     }

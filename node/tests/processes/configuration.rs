@@ -4,21 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, keygen, one_line, run, wait_for};
-
-/// Runs a command against a node's admin port.
-fn ask(dir: &TempDir, node: &Node, args: &[&str]) -> std::process::Output {
-    let url = format!("http://{}", crate::support::local(node.spec.admin()));
-    let mut args = args.to_vec();
-    args.extend(["--admin", &url]);
-    run(dir.path(), &args)
-}
-
-fn history(dir: &TempDir, node: &Node) -> Vec<Value> {
-    let output = ask(dir, node, &["config-history", "--json"]);
-    assert!(output.status.success(), "{output:?}");
-    serde_json::from_slice(&output.stdout).expect("JSON")
-}
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, one_line, wait_for};
 
 /// Returns the members, number and generation of the latest configuration that a node knows.
 fn known(node: &Node) -> Result<(Value, u64, u64), String> {
@@ -40,17 +26,16 @@ fn wait_known(nodes: &[&Node], members: &[&str], within: Duration) {
 #[test]
 fn nodes_that_start_together_with_the_same_seeds_form_one_cluster() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let specs = ["a", "b", "c"].map(|name| Spec::new(&dir, name, &key).with("--bootstrap-expect", "2"));
+    let specs = ["a", "b", "c"].map(|name| Spec::keyed(&dir, name).with("--bootstrap-expect", "2"));
     let ports = [0, 1, 2].map(|index: usize| specs[index].peer());
     let with_seeds = |spec: Spec| ports.iter().fold(spec, |spec, port| spec.seed(*port));
     let nodes = specs.map(|spec| with_seeds(spec).start());
     wait_known(&nodes.each_ref(), &["a", "b", "c"], PATIENCE);
     let founded = |node: &Node| node.status()["configuration"]["founded_ms"].clone();
     assert_eq!([founded(&nodes[1]), founded(&nodes[2])], [founded(&nodes[0]), founded(&nodes[0])]);
-    let changes = history(&dir, &nodes[0]);
+    let changes = nodes[0].ask("config-history").expect("it answers");
     assert_eq!(changes[0]["number"], 1, "{changes:?}");
-    let text = ask(&dir, &nodes[0], &["config-history"]);
+    let text = nodes[0].run(&["config-history"]);
     let text = String::from_utf8(text.stdout).expect("text");
     assert!(text.starts_with("number") && text.contains("+a") && text.contains("+b"), "{text}");
 }
@@ -58,13 +43,12 @@ fn nodes_that_start_together_with_the_same_seeds_form_one_cluster() {
 #[test]
 fn separately_founded_clusters_refuse_each_others_nodes() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let alone = ["a", "b"].map(|name| Spec::new(&dir, name, &key).serve());
+    let alone = ["a", "b"].map(|name| Spec::keyed(&dir, name).serve());
     assert_eq!(alone[1].client().say("SET only b"), Reply::ok());
     assert_eq!(alone[0].client().say("FLUSHALL"), Reply::ok());
     let (first, second) = (alone[0].spec.peer(), alone[1].spec.peer());
     // This node joins the cluster that it contacts first, and then contacts the other.
-    let between = Spec::new(&dir, "c", &key).seed(second).seed(first).start();
+    let between = Spec::keyed(&dir, "c").seed(second).seed(first).start();
     wait_for("somebody is turned away", PATIENCE, || {
         let refused: u64 = [&alone[0], &alone[1], &between].map(|node| node.refused("clusters")).iter().sum();
         if refused > 0 { Ok(()) } else { Err("nobody".to_owned()) }
@@ -87,12 +71,7 @@ fn two_nodes_restart_in_turn_without_data_loss() {
     let mut nodes = cluster(&dir, 2);
     wait_known(&[&nodes[0], &nodes[1]], &["a", "b"], PATIENCE);
     assert_eq!(nodes[1].client().say("SET kept yes"), Reply::ok());
-    let wait_kept = |node: &Node| {
-        wait_for("the value is there", PATIENCE, || match node.client().say("GET kept") {
-            reply if reply == Reply::bulk("yes") => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
-    };
+    let wait_kept = |node: &Node| node.client().wait_reply("GET kept", &Reply::bulk("yes"));
     wait_kept(&nodes[0]);
     let recovered = |node: &Node| known(node).map_or(0, |(.., generation)| generation);
     nodes[1].kill();
@@ -114,7 +93,7 @@ fn operator_can_forget_a_dead_node() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 2);
     wait_known(&[&nodes[0], &nodes[1]], &["a", "b"], PATIENCE);
-    let forget = |node: &Node, name: &str| ask(&dir, node, &["forget", name]);
+    let forget = |node: &Node, name: &str| node.run(&["forget", name]);
     assert!(one_line(&forget(&nodes[0], "b"), 1).contains("b is healthy"));
     assert!(one_line(&forget(&nodes[0], "a"), 1).contains("cannot forget itself"));
     assert!(one_line(&forget(&nodes[0], "z"), 1).contains("z is not a known member"));
@@ -130,7 +109,7 @@ fn operator_can_forget_a_dead_node() {
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "b has been forgotten", "{output:?}");
     wait_known(&[&nodes[0]], &["a"], PATIENCE);
     nodes[0].wait_members(&["a healthy"], PATIENCE);
-    let output = ask(&dir, &nodes[0], &["forget", "b", "--json"]);
+    let output = nodes[0].run(&["forget", "b", "--json"]);
     assert!(one_line(&output, 1).contains("b is not a known member"));
     // A new incarnation can reuse the name.
     nodes[1] = nodes[1].spec.start();
@@ -145,7 +124,7 @@ fn wrongly_forgotten_node_stops_and_can_rejoin() {
     nodes[2].signal("STOP");
     nodes[0].wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
     nodes[1].wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
-    assert!(ask(&dir, &nodes[0], &["forget", "c"]).status.success());
+    assert!(nodes[0].run(&["forget", "c"]).status.success());
     wait_known(&[&nodes[0], &nodes[1]], &["a", "b"], PATIENCE);
     nodes[2].signal("CONT");
     assert_eq!(nodes[2].wait_end(PATIENCE).code(), Some(1));

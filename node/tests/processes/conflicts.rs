@@ -1,7 +1,7 @@
 //! Tests of `rumour conflicts`, which reports lost writes with both values.
 
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
@@ -9,20 +9,20 @@ use serde_json::Value;
 
 use crate::slots::wait_settled;
 use crate::support::{
-    PATIENCE, Reply, TempDir, cluster, cluster_with, local, one_line, rumour, run, wait_for, write_keys,
+    PATIENCE, Process, Reply, Spec, TempDir, cluster, cluster_with, one_line, rumour, run, wait_for,
+    write_keys,
 };
 
 /// A running command whose output lines can be read. Killed on drop.
 struct Watch {
-    command: Child,
+    _command: Process,
     told: Receiver<String>,
 }
 
 impl Watch {
     fn start(dir: &TempDir, args: &[&str]) -> Self {
-        let mut command =
-            rumour(dir.path(), args).stdout(Stdio::piped()).spawn().expect("the command starts");
-        let lines = BufReader::new(command.stdout.take().expect("its output is piped")).lines();
+        let mut command = Process::spawn(rumour(dir.path(), args).stdout(Stdio::piped()));
+        let lines = BufReader::new(command.0.stdout.take().expect("its output is piped")).lines();
         let (tell, told) = channel();
         std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
@@ -30,14 +30,7 @@ impl Watch {
                 let _ = tell.send(line);
             }
         });
-        Self { command, told }
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        let _ = self.command.kill();
-        let _ = self.command.wait();
+        Self { _command: command, told }
     }
 }
 
@@ -48,8 +41,7 @@ fn events_are_recorded_and_streamed_live() {
     let admin = format!("http://127.0.0.1:{}", nodes[0].spec.admin());
     let recent = |wanted: &str| {
         wait_for("it is remembered", PATIENCE, || {
-            let output = run(dir.path(), &["events", "--json", "--admin", &admin]);
-            let events: Value = serde_json::from_slice(&output.stdout).map_err(|error| error.to_string())?;
+            let events = nodes[0].ask("events")?;
             let named = |event: &&Value| event["event"] == wanted && event["at_ms"].as_u64() > Some(0);
             events.as_array().into_iter().flatten().find(named).cloned().ok_or(events.to_string())
         })
@@ -76,7 +68,7 @@ fn followed_conflict_shows_both_values_and_nodes() {
     let line = wait_for("a conflict", PATIENCE, || {
         std::thread::scope(|threads| {
             for node in &nodes {
-                threads.spawn(|| write_keys(local(node.spec.redis()), 0..2_000, &node.spec.name));
+                threads.spawn(|| write_keys(node.addr(), 0..2_000, &node.spec.name));
             }
         });
         // A slow reader misses some conflicts if there are many.
@@ -98,8 +90,7 @@ fn followed_conflict_shows_both_values_and_nodes() {
         assert!(value.contains(node), "{value} was not written at {node}");
     }
 
-    let counted = run(dir.path(), &["conflicts", "--json", "--admin", &admin]);
-    let counted: Value = serde_json::from_slice(&counted.stdout).expect("JSON");
+    let counted = nodes[0].ask("conflicts").expect("it answers");
     assert!(counted["default"].as_u64() > Some(0), "{counted}");
     // More conflicts may have occurred since.
     let status = nodes[0].status();
@@ -118,7 +109,7 @@ fn sequential_overwrite_is_not_a_conflict() {
     wait_for("overwriting conflicts with nothing", PATIENCE, || {
         let before = conflicts();
         for node in &nodes {
-            write_keys(local(node.spec.redis()), 0..50, &node.spec.name);
+            write_keys(node.addr(), 0..50, &node.spec.name);
             std::thread::sleep(Duration::from_secs(1));
         }
         match conflicts() - before {
@@ -144,13 +135,12 @@ fn config_file_namespaces_are_loaded_and_validated() {
     let dir = TempDir::new();
     let config = dir
         .write("rumour.toml", "[[namespaces]]\nname = 'sessions'\nprefix = 'session:'\nexpiry = 'longest'\n");
-    let key = crate::support::keygen(&dir, "cluster.key");
-    let spec = crate::support::Spec::new(&dir, "a", &key).with("--config", &config.display().to_string());
+    let spec = Spec::keyed(&dir, "a").with("--config", &config.display().to_string());
     let node = spec.serve();
     assert_eq!(node.client().say("SET session:1 v"), Reply::ok());
     drop(node);
     let config = dir.write("wrong.toml", "[[namespaces]]\nname = 'a'\nprefix = 'x'\nexpiry = 'longets'\n");
-    let spec = crate::support::Spec::new(&dir, "b", &key).with("--config", &config.display().to_string());
+    let spec = Spec::keyed(&dir, "b").with("--config", &config.display().to_string());
     let line = spec.fails(2);
     assert!(line.contains("longets") && line.contains("longest"), "{line}");
 }

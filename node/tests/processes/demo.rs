@@ -2,38 +2,22 @@
 
 use std::fs::File;
 use std::net::TcpListener;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use crate::support::{
-    Client, PATIENCE, Reply, TempDir, free_ports, local, one_line, rumour, run, send_signal, wait_for,
+    Client, PATIENCE, Process, Reply, TempDir, free_ports, local, one_line, rumour, run, send_signal,
+    wait_for,
 };
-
-/// How long the demo may take until its peers are up.
-const UP_LIMIT: Duration = Duration::from_secs(10);
-
-/// Kills the process when the test ends.
-struct Guard(Child);
-
-impl Drop for Guard {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 #[test]
 fn the_demo_shows_its_peers_replicates_and_ends_cleanly() {
     let dir = TempDir::new();
     let base = free_ports(23);
     let log = |name: &str| File::create(dir.path().join(name)).expect("a file");
-    let began = Instant::now();
     let mut command = rumour(dir.path(), &["demo", "--nodes", "3", "--base-port", &base.to_string()]);
-    let child =
-        command.stdout(log("out")).stderr(log("err")).stdin(Stdio::null()).spawn().expect("it starts");
-    let mut demo = Guard(child);
+    let mut demo = Process::spawn(command.stdout(log("out")).stderr(log("err")));
     let read = |name: &str| std::fs::read_to_string(dir.path().join(name)).expect("a file");
-    let table = wait_for("the table is printed", UP_LIMIT.saturating_sub(began.elapsed()), || {
+    let table = wait_for("the table is printed", PATIENCE, || {
         let out = read("out");
         if out.contains("Ctrl-C stops them all.") { Ok(out) } else { Err(out + &read("err")) }
     });
@@ -62,21 +46,13 @@ fn the_demo_shows_its_peers_replicates_and_ends_cleanly() {
     assert_eq!(doors[1].say("SET lock:k two NX PX 30000"), Reply::Nil);
     assert_eq!(doors[0].say("SET k v EX 60"), Reply::ok());
     for door in &mut doors[1..] {
-        wait_for("k is at the others", Duration::from_secs(1), || match door.say("GET k") {
-            Reply::Bulk(value) if value == b"v" => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
+        door.wait_reply("GET k", &Reply::bulk("v"));
     }
     assert_eq!(doors[1].say("DEL k"), Reply::Number(1));
-    wait_for("k is gone at the first", Duration::from_secs(1), || match doors[0].say("GET k") {
-        Reply::Nil => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    doors[0].wait_reply("GET k", &Reply::Nil);
 
-    send_signal(&demo.0, "INT");
-    let ended = wait_for("the demo ends", PATIENCE, || {
-        demo.0.try_wait().expect("it can be asked").ok_or("it runs".to_owned())
-    });
+    send_signal(demo.id(), "INT");
+    let ended = demo.wait_end(PATIENCE);
     assert_eq!(ended.code(), Some(0), "{}", read("err"));
     assert_eq!(read("err"), "", "nothing to warn of");
 }

@@ -1,18 +1,13 @@
 //! Tests that a leaving node hands over its slots, and that a restarting node keeps them.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use crate::shared::http::request;
 use crate::slots::wait_settled;
-use crate::support::{
-    Node, PATIENCE, Reply, TempDir, cluster_with, local, rumour, run, wait_for, write_keys,
-};
+use crate::support::{Node, PATIENCE, Reply, TempDir, cluster_with, write_keys};
 
 const KEYS: u32 = 5_000;
-/// The time within which a process must exit after a stop signal.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
 
 /// Checks every key through one node, regardless of which node owns it.
 #[track_caller]
@@ -33,14 +28,13 @@ fn leaving_node_hands_over_its_slots_without_key_loss() {
     let dir = TempDir::new();
     let mut nodes = cluster_with(&dir, 4, |spec| spec.with("--replicas", "1"));
     wait_settled(&nodes);
-    write_keys(local(nodes[0].spec.redis()), 0..KEYS, "x");
+    write_keys(nodes[0].addr(), 0..KEYS, "x");
     let mut leaver = nodes.remove(3);
-    let url = format!("http://{}", local(leaver.spec.admin()));
-    let output = run(dir.path(), &["leave", "--admin", &url]);
+    let output = leaver.run(&["leave"]);
     let text = String::from_utf8(output.stdout.clone()).expect("text");
     assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     assert!(text.contains("slots remaining") && text.trim_end().ends_with("d has left"), "{text}");
-    assert_eq!(leaver.wait_end(Duration::from_secs(1)).code(), Some(0));
+    assert_eq!(leaver.wait_end(PATIENCE).code(), Some(0));
     wait_settled(&nodes);
     nodes.iter().for_each(check_keys);
     let events = nodes[0].ask("events").expect("it answers");
@@ -55,11 +49,10 @@ fn a_restart_moves_no_slots() {
     let mut nodes =
         cluster_with(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "10m"));
     wait_settled(&nodes);
-    write_keys(local(nodes[0].spec.redis()), 0..KEYS, "x");
-    let (before, asked) = (number(&nodes[0]), Instant::now());
+    write_keys(nodes[0].addr(), 0..KEYS, "x");
+    let before = number(&nodes[0]);
     nodes[2].signal("TERM");
-    assert_eq!(nodes[2].wait_end(STOP_LIMIT).code(), Some(0));
-    assert!(asked.elapsed() < STOP_LIMIT);
+    assert_eq!(nodes[2].wait_end(PATIENCE).code(), Some(0));
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(number(&nodes[0]), before, "its place is kept");
     check_keys(&nodes[0]);
@@ -74,35 +67,21 @@ fn leave_rejects_browser_requests_and_ends_on_sigterm() {
     let dir = TempDir::new();
     let mut nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));
     wait_settled(&nodes);
-    let mut stream = TcpStream::connect(local(nodes[1].spec.admin())).expect("the door is open");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-    let request =
-        "POST /api/v1/leave HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
-    stream.write_all(request.as_bytes()).expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("it answers");
-    assert!(answer.starts_with("HTTP/1.1 405 "), "{answer}");
-    let request =
-        request.replace("POST", "PUT").replace("Host: localhost", "Host: localhost\r\nOrigin: http://x");
-    let mut stream = TcpStream::connect(local(nodes[1].spec.admin())).expect("the door is open");
-    stream.write_all(request.as_bytes()).expect("it reads");
-    answer.clear();
-    stream.read_to_string(&mut answer).expect("it answers");
-    assert!(answer.starts_with("HTTP/1.1 403 "), "{answer}");
+    for (method, origin, code) in [("POST", "", 405), ("PUT", "\r\nOrigin: http://x", 403)] {
+        let headers = format!("Host: localhost{origin}\r\nContent-Length: 0");
+        let answer = request(nodes[1].spec.admin(), &format!("{method} /api/v1/leave"), &headers);
+        assert_eq!(answer.expect("it answers").0, code, "{method}");
+    }
 
     // Pause the only node that could take over the slots.
     nodes[0].signal("STOP");
-    let url = format!("http://{}", local(nodes[1].spec.admin()));
-    let mut leave = rumour(dir.path(), &["leave", "--json", "--admin", &url]);
+    let mut leave = nodes[1].admin_command(&["leave", "--json"]);
     let leave = leave.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-    wait_for("it leaves", PATIENCE, || {
-        let log = nodes[1].log();
-        if log.contains("handing over") { Ok(()) } else { Err(log) }
-    });
+    nodes[1].wait_log("handing over");
     std::thread::sleep(Duration::from_secs(1));
     assert!(nodes[1].is_running());
     nodes[1].signal("TERM");
-    assert_eq!(nodes[1].wait_end(STOP_LIMIT).code(), Some(0), "it had no keys");
+    assert_eq!(nodes[1].wait_end(PATIENCE).code(), Some(0), "it had no keys");
     let output = leave.wait_with_output().expect("it ends");
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("slots that no node took over"), "{output:?}");

@@ -1,12 +1,12 @@
 //! Tests that keys evicted from memory are served from disk.
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, keygen, with_small_files};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, with_small_files};
 
 const MEMORY_BYTES: usize = 3_000_000;
 const VALUE_BYTES: usize = 4096;
 
 fn spec(dir: &TempDir) -> Spec {
-    let spec = Spec::new(dir, "a", &keygen(dir, "cluster.key"));
+    let spec = Spec::keyed(dir, "a");
     spec.with("--max-memory", &MEMORY_BYTES.to_string()).with("--disk", "evicted").with("--max-disk", "300mb")
 }
 
@@ -77,7 +77,7 @@ fn full_disk_is_counted_and_the_node_keeps_serving() {
 #[test]
 fn disk_requires_max_disk_and_max_memory() {
     let dir = TempDir::new();
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--disk", "evicted");
+    let spec = Spec::keyed(&dir, "a").with("--disk", "evicted");
     assert!(spec.fails(2).contains("--max-disk"));
     assert!(spec.with("--max-disk", "1gb").fails(2).contains("--max-memory"));
 }

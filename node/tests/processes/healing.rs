@@ -3,12 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-
-use crate::admin::get;
+use crate::admin::{get, wait_readyz};
 use crate::operating::{metric, output, wait_overview};
 use crate::slots::wait_settled;
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, keygen, local, wait_for, write_keys};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, is_caught_up, local, wait_for, write_keys};
 
 const KEYS: u32 = 2_000;
 /// With default settings, all replicas must be restored within this time after the last failure.
@@ -16,8 +14,8 @@ const HEALING_LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns specs with identical settings and seeds, as in a stateful set.
 fn specs(dir: &TempDir, count: usize) -> Vec<Spec> {
-    let (key, expect) = (keygen(dir, "cluster.key"), (count / 2 + 1).max(2).to_string());
-    let specs = Vec::from_iter((0..count).map(|number| Spec::new(dir, &format!("n{number}"), &key)));
+    let expect = (count / 2 + 1).max(2).to_string();
+    let specs = Vec::from_iter((0..count).map(|number| Spec::keyed(dir, &format!("n{number}"))));
     let seeded = |spec: &Spec| specs.iter().fold(spec.clone(), |spec, seed| spec.seed(seed.peer()));
     specs.iter().map(|spec| seeded(spec).with("--bootstrap-expect", &expect)).collect()
 }
@@ -25,24 +23,9 @@ fn specs(dir: &TempDir, count: usize) -> Vec<Spec> {
 fn filled_cluster(dir: &TempDir, count: usize) -> Vec<Node> {
     let nodes: Vec<Node> = specs(dir, count).iter().map(Spec::start).collect();
     wait_settled(&nodes);
-    write_keys(local(nodes[0].spec.redis()), 0..KEYS, "x");
+    write_keys(nodes[0].addr(), 0..KEYS, "x");
     wait_copies(&nodes, PATIENCE);
     nodes
-}
-
-#[track_caller]
-fn wait_status(node: &Node, within: Duration, holds: impl Fn(&Value) -> bool) -> Value {
-    wait_for(&format!("the status of {}", node.spec.name), within, || {
-        node.try_status().and_then(|status| if holds(&status) { Ok(status) } else { Err(status.to_string()) })
-    })
-}
-
-#[track_caller]
-fn wait_readyz(node: &Node, within: Duration) {
-    wait_for(&format!("{} is ready", node.spec.name), within, || match get(node, "/readyz")? {
-        (200, _) => Ok(()),
-        (_, why) => Err(why),
-    });
 }
 
 /// Waits until exactly these nodes are the members, and hold three copies of each key.
@@ -50,12 +33,9 @@ fn wait_readyz(node: &Node, within: Duration) {
 fn wait_copies(nodes: &[Node], within: Duration) {
     wait_for("all copies are there", within, || {
         let statuses = nodes.iter().map(Node::try_status).collect::<Result<Vec<_>, _>>()?;
-        let is_settled = |status: &Value| {
-            let known = &status["configuration"];
-            known["members"].as_array().map(Vec::len) == Some(nodes.len()) && known["caught_up"] == true
-        };
         let copies: u64 = statuses.iter().filter_map(|status| status["keys"].as_u64()).sum();
-        match statuses.iter().all(is_settled) && copies == 3 * u64::from(KEYS) {
+        match statuses.iter().all(|status| is_caught_up(status, nodes.len())) && copies == 3 * u64::from(KEYS)
+        {
             true => Ok(()),
             false => Err(format!(
                 "{copies} copies, {} {}",
@@ -113,7 +93,7 @@ fn release_only_two_of_seven_die_together() {
     nodes.push(dead[0].start());
     wait_copies(&nodes, HEALING_LIMIT);
     output(&dir, &format!("forget n6 --admin {}", local(nodes[0].spec.admin())));
-    wait_status(&nodes[0], PATIENCE, |status| status["membership"]["suspended"].is_null());
+    nodes[0].wait_status(PATIENCE, |status| status["membership"]["suspended"].is_null());
     assert!(metric(&nodes[0], "rumour_slots_lost_total") > 0.0);
     wait_copies(&nodes, PATIENCE);
     assert_eq!(read_all(&nodes[0], "QUORUM"), [""; 0]);
@@ -159,7 +139,7 @@ fn one_of_three_is_down_and_another_restarts() {
     assert_eq!(read_all(&nodes[1], "ONE"), [""; 0]);
     assert_eq!(get(&nodes[1], "/readyz?caught-up").unwrap().0, 503);
 
-    let status = wait_status(&nodes[0], PATIENCE, |status| {
+    let status = nodes[0].wait_status(PATIENCE, |status| {
         status["membership"]["blocked"]["nodes"] == serde_json::json!(["n2"])
     });
     assert_eq!(status["membership"]["blocked"]["reason"], "no_majority");
@@ -215,7 +195,7 @@ fn release_only_last_node_of_a_scaled_down_cluster_becomes_ready() {
     assert!(matches!(client.say("GET key"), Reply::Error(error) if error.starts_with("NOQUORUM")));
     assert!(first.status()["configuration"].is_null());
 
-    let second = Spec::new(&dir, "n1", &dir.path().join("cluster.key")).seed(first.spec.peer());
+    let second = Spec::keyed(&dir, "n1").seed(first.spec.peer());
     let nodes = [first, second.with("--bootstrap-expect", "2").start()];
     wait_settled(&nodes);
     assert_eq!(client.say("GET key"), Reply::bulk("value"));
@@ -225,10 +205,9 @@ fn release_only_last_node_of_a_scaled_down_cluster_becomes_ready() {
 #[ignore = "starts 25 processes"]
 fn release_only_25_nodes_form_a_cluster_in_four_configurations() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let mut nodes = vec![Spec::new(&dir, "n0", &key).serve()];
+    let mut nodes = vec![Spec::keyed(&dir, "n0").serve()];
     let seed = nodes[0].spec.peer();
-    nodes.extend((1..25).map(|number| Spec::new(&dir, &format!("n{number}"), &key).seed(seed).start()));
+    nodes.extend((1..25).map(|number| Spec::keyed(&dir, &format!("n{number}")).seed(seed).start()));
     wait_settled(&nodes);
     let number = nodes[0].status()["configuration"]["number"].as_u64();
     assert!(number <= Some(4), "{}", nodes[0].ask("config-history").unwrap());
@@ -237,7 +216,7 @@ fn release_only_25_nodes_form_a_cluster_in_four_configurations() {
 #[test]
 fn accept_loss_after_must_outlast_leases() {
     let dir = TempDir::new();
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"));
+    let spec = Spec::keyed(&dir, "a");
     assert!(spec.clone().with("--accept-loss-after", "90s").fails(2).contains("at least 2m"));
     assert!(spec.clone().with("--accept-loss-after", "soon").fails(2).contains("or never"));
     spec.with("--accept-loss-after", "Never").serve();

@@ -1,13 +1,11 @@
 //! `rumour import` with files that real servers wrote.
 
-use std::process::{Child, Command, Output, Stdio};
-use std::time::Duration;
+use std::process::{Command, Output};
 
 use serde_json::{Value, json};
 
-use crate::support::{
-    Client, Reply, Spec, TempDir, cluster, free_ports, keygen, local, one_line, run, wait_for,
-};
+use crate::shared::server::Server;
+use crate::support::{Client, Reply, Spec, TempDir, cluster, local, one_line, printed_by, run};
 
 /// An RDB file. `make.py` in its directory describes the contents.
 const DUMP: &[u8] = include_bytes!("../files/rdb/redis-7.4.7.rdb");
@@ -28,7 +26,7 @@ fn printed(output: Output) -> String {
 #[test]
 fn import_keeps_expiries_and_overwrites_only_on_request() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let node = Spec::keyed(&dir, "a").serve();
     let mut door = node.client();
     door.say("SET text mine");
     door.say("SADD set:16 mine");
@@ -73,7 +71,7 @@ fn failed_or_dry_run_import_writes_nothing() {
     let dir = TempDir::new();
     dir.write("right", "sesame\n");
     dir.write("wrong", "barley\n");
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-password-file", "right");
+    let spec = Spec::keyed(&dir, "a").with("--redis-password-file", "right");
     let mut node = spec.serve();
     let fails = |file: &[u8], flags: &[&str], words: &str| {
         let line = one_line(&import(&dir, &spec, file, flags), 1);
@@ -95,16 +93,6 @@ fn failed_or_dry_run_import_writes_nothing() {
     fails(DUMP, &password, "no node answers");
 }
 
-/// A `redis-server` process, which is killed when it is dropped.
-struct Redis(Child);
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// Fills Redis with lists and streams that fit into one request, with others that do not, and with a HyperLogLog.
 fn fill(redis: &mut Client) {
     let long = "x".repeat(100_000);
@@ -124,19 +112,12 @@ fn fill(redis: &mut Client) {
 #[test]
 #[ignore = "needs redis-server"]
 fn lists_streams_and_hyperloglogs_of_a_running_redis_are_imported_once() {
-    let (dir, port) = (TempDir::new(), free_ports(1));
-    let quiet = |program: &str, words: &str| {
-        let mut command = Command::new(program);
-        command.args(words.split(' ')).current_dir(dir.path()).stdout(Stdio::null()).stderr(Stdio::null());
-        command
-    };
-    let settings = format!("--bind 127.0.0.1 --port {port} --repl-diskless-sync-delay 0");
-    let _server = Redis(quiet("redis-server", &settings).spawn().unwrap());
-    let listens = || std::net::TcpStream::connect(local(port)).map_err(|error| error.to_string());
-    let mut redis = Client::over(wait_for("Redis", Duration::from_secs(10), listens));
+    let (dir, server) = (TempDir::new(), Server::redis(&["--repl-diskless-sync-delay", "0"]));
+    let mut redis = Client::connect(server.addr);
     fill(&mut redis);
-    assert!(quiet("redis-cli", &format!("-p {port} --rdb live.rdb")).status().unwrap().success());
-    let file = std::fs::read(dir.path().join("live.rdb")).unwrap();
+    let (port, path) = (server.addr.port().to_string(), dir.path().join("live.rdb"));
+    printed_by(Command::new("redis-cli").args(["-p", &port, "--rdb"]).arg(&path));
+    let file = std::fs::read(path).unwrap();
 
     let nodes = cluster(&dir, 2);
     let mut door = nodes[1].client();
@@ -168,9 +149,6 @@ fn lists_streams_and_hyperloglogs_of_a_running_redis_are_imported_once() {
     clients[1].send(b"PFADD visitors e\r\n");
     for client in &mut clients {
         assert_eq!(client.reply(), Reply::Number(1));
-        wait_for("the merged count", Duration::from_secs(10), || match client.say("PFCOUNT visitors") {
-            Reply::Number(5) => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
+        client.wait_reply("PFCOUNT visitors", &Reply::Number(5));
     }
 }

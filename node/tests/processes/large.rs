@@ -2,30 +2,30 @@
 
 use std::time::Duration;
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, wait_for};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, eventually, wait_for};
 
 const FIELDS: u8 = 6;
 const FIELD_BYTES: usize = 5 * 1024 * 1024;
 
 /// Writes a hash that is larger than a frame.
-fn fill(node: &Node, key: &[u8]) {
+fn fill(node: &Node, key: &str) {
     let mut client = node.client();
     for field in 0..FIELDS {
         let value = vec![field; FIELD_BYTES];
-        assert_eq!(client.call(&[b"HSET", key, &[field], &value]), Reply::Number(1));
+        assert_eq!(client.call(&[b"HSET", key.as_bytes(), &[field], &value]), Reply::Number(1));
     }
 }
 
 /// Waits until the node has the key, and checks every byte.
 #[track_caller]
-fn wait_filled(node: &Node, key: &[u8]) {
+fn wait_filled(node: &Node, key: &str) {
     let mut client = node.client();
-    wait_for("the large key is there", PATIENCE, || match client.call(&[b"HLEN", key]) {
-        Reply::Number(fields) if fields == i64::from(FIELDS) => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    client.wait_reply(&format!("HLEN {key}"), &Reply::Number(FIELDS.into()));
     for field in 0..FIELDS {
-        assert!(client.call(&[b"HGET", key, &[field]]) == Reply::Bulk(vec![field; FIELD_BYTES]), "{field}");
+        assert!(
+            client.call(&[b"HGET", key.as_bytes(), &[field]]) == Reply::Bulk(vec![field; FIELD_BYTES]),
+            "{field}"
+        );
     }
 }
 
@@ -37,23 +37,19 @@ fn parts_received(node: &Node) -> u64 {
 fn oversized_entry_reaches_live_joining_and_restarted_nodes() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 2);
-    fill(&nodes[0], b"live");
-    wait_filled(&nodes[1], b"live");
+    fill(&nodes[0], "live");
+    wait_filled(&nodes[1], "live");
     assert!(parts_received(&nodes[1]) > 0);
 
-    let key_file = dir.path().join("cluster.key");
-    let spec = Spec::new(&dir, "c", &key_file).seed(nodes[0].spec.peer());
+    let spec = Spec::keyed(&dir, "c").seed(nodes[0].spec.peer());
     let mut late = spec.start();
-    wait_for("a part is there", PATIENCE, || match parts_received(&late) {
-        0 => Err("none".to_owned()),
-        parts => Ok(parts),
-    });
+    eventually("a part is there", || parts_received(&late) > 0);
     late.kill();
     let late = spec.serve();
     // Until the node has the whole entry, it reads from the nodes that do.
     let fields = late.client().call(&[b"HLEN", b"live"]);
     assert_eq!(fields, Reply::Number(i64::from(FIELDS)));
-    wait_filled(&late, b"live");
+    wait_filled(&late, "live");
     wait_for("it came in parts, but for the last piece", PATIENCE, || match parts_received(&late) + 1 {
         parts if parts >= u64::from(FIELDS) * FIELD_BYTES as u64 / (256 * 1024) => Ok(()),
         parts => Err(format!("{parts}")),
@@ -61,9 +57,9 @@ fn oversized_entry_reaches_live_joining_and_restarted_nodes() {
     let handed: u64 = nodes.iter().filter_map(|node| node.status()["sync"]["entries_handed"].as_u64()).sum();
     assert!(handed > 0, "sync brought it itself");
 
-    fill(&late, b"from the late one");
+    fill(&late, "later");
     for node in &nodes {
-        wait_filled(node, b"from the late one");
+        wait_filled(node, "later");
     }
     // The nodes are now in sync, so anti-entropy must not resend anything.
     let sent = parts_received(&nodes[0]) + parts_received(&nodes[1]);

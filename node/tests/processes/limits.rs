@@ -3,13 +3,12 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use crate::support::{PATIENCE, Reply, Spec, TempDir, keygen, run_by};
+use crate::support::{PATIENCE, Reply, Spec, TempDir, run_by};
 
 #[test]
 fn clients_beyond_the_hard_file_limit_get_an_error() {
     let dir = TempDir::new();
-    let spec =
-        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-max-clients-per-address", "1000");
+    let spec = Spec::keyed(&dir, "a").with("--redis-max-clients-per-address", "1000");
     // The node may raise the soft limit up to the hard limit.
     let node = spec.start_as(|command| {
         let rumour = command.get_program().to_owned();

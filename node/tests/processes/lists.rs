@@ -2,9 +2,7 @@
 
 use std::ops::Range;
 
-use crate::support::{
-    Client, Node, PATIENCE, Reply, Spec, TempDir, cluster, cluster_with, keygen, local, wait_for,
-};
+use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, cluster, cluster_with, local, wait_for};
 
 fn job(number: usize) -> String {
     format!("{number:0100}")
@@ -33,14 +31,10 @@ fn wait_jobs(node: &Node, key: &str, numbers: Range<usize>) {
     });
 }
 
-fn alone(dir: &TempDir) -> Spec {
-    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
-}
-
 #[test]
 fn list_survives_a_snapshot_and_a_restart() {
     let dir = TempDir::new();
-    let mut node = alone(&dir).with("--snapshots", "saved").serve();
+    let mut node = Spec::keyed(&dir, "a").with("--snapshots", "saved").serve();
     push_jobs(&node, "queue", 0..5_000);
     let mut client = node.client();
     assert_eq!(client.say("LPOP queue 10"), jobs(0..10));
@@ -54,8 +48,11 @@ fn list_survives_a_snapshot_and_a_restart() {
 #[test]
 fn evicted_lists_return_from_disk() {
     let dir = TempDir::new();
-    let node =
-        alone(&dir).with("--max-memory", "2mb").with("--disk", "evicted").with("--max-disk", "100mb").serve();
+    let node = Spec::keyed(&dir, "a")
+        .with("--max-memory", "2mb")
+        .with("--disk", "evicted")
+        .with("--max-disk", "100mb")
+        .serve();
     let keys = || (0..100).map(|number| format!("queue{number}"));
     keys().for_each(|key| push_jobs(&node, &key, 0..400));
     let mut client = node.client();
@@ -69,7 +66,7 @@ fn evicted_lists_return_from_disk() {
 #[test]
 fn lists_are_evicted_whole() {
     let dir = TempDir::new();
-    let node = alone(&dir).with("--max-memory", "2mb").serve();
+    let node = Spec::keyed(&dir, "a").with("--max-memory", "2mb").serve();
     let keys = || (0..100).map(|number| format!("queue{number}"));
     keys().for_each(|key| push_jobs(&node, &key, 0..400));
     let mut client = node.client();
@@ -129,11 +126,8 @@ fn long_list_reaches_a_joining_node_in_parts_and_then_only_its_changes_do() {
     let dir = TempDir::new();
     let first = cluster(&dir, 1).remove(0);
     push_jobs(&first, "queue", 0..LEN);
-    let late = Spec::new(&dir, "b", &dir.path().join("cluster.key")).seed(first.spec.peer()).serve();
-    wait_for("the late node has caught up", PATIENCE, || match &late.try_status()?["configuration"] {
-        known if known["caught_up"] == true => Ok(()),
-        other => Err(other.to_string()),
-    });
+    let late = Spec::keyed(&dir, "b").seed(first.spec.peer()).serve();
+    late.wait_status(PATIENCE, |status| status["configuration"]["caught_up"] == true);
     wait_jobs(&late, "queue", 0..LEN);
     let parts_of = |node: &Node| node.status()["replication"]["parts_received"].as_u64().unwrap();
     assert!(parts_of(&late) > 0);

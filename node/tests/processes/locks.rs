@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster_with, local, run, wait_for};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster_with, wait_for};
 
 pub(crate) fn settings(dir: &TempDir, prefix: &str) -> PathBuf {
     let namespace =
@@ -10,9 +10,8 @@ pub(crate) fn settings(dir: &TempDir, prefix: &str) -> PathBuf {
     dir.write(&format!("{prefix}.toml"), &namespace)
 }
 
-pub(crate) fn command(dir: &TempDir, node: &Node, words: &[&str]) -> Result<String, String> {
-    let url = format!("http://{}", local(node.spec.admin()));
-    let output = run(dir.path(), &[words, &["--admin", &url]].concat());
+fn command(node: &Node, words: &[&str]) -> Result<String, String> {
+    let output = node.run(words);
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
 }
@@ -30,22 +29,22 @@ fn rolling_restart_keeps_a_lock_and_reset_discards_it() {
     let dir = TempDir::new();
     let config = settings(&dir, "lock").display().to_string();
     let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--config", &config));
-    assert!(command(&dir, &nodes[0], &["locks"]).unwrap().starts_with("there is no lock group"));
+    assert!(command(&nodes[0], &["locks"]).unwrap().starts_with("there is no lock group"));
     assert_eq!(say(&nodes[0], "SET lock:a me NX PX 600000"), Reply::ok());
     let fence = say(&nodes[1], "RUMOUR.FENCE lock:a me");
     for at in 0..nodes.len() {
         nodes[at].signal("TERM");
         nodes[at].wait_end(PATIENCE);
         nodes[at] = nodes[at].spec.clone().seed(nodes[(at + 1) % 3].spec.peer()).start();
-        wait_for("the node is ready", PATIENCE, || command(&dir, &nodes[at], &["health", "--ready"]));
+        wait_for("the node is ready", PATIENCE, || command(&nodes[at], &["health", "--ready"]));
         assert_eq!(say(&nodes[at], "RUMOUR.FENCE lock:a me"), fence);
     }
-    let shown = wait_for("the group is listed", PATIENCE, || command(&dir, &nodes[0], &["locks"]));
+    let shown = wait_for("the group is listed", PATIENCE, || command(&nodes[0], &["locks"]));
     assert!(
         shown.contains("(leader)") && shown.contains("after 0 incomplete") && shown.contains("keys 1"),
         "{shown}"
     );
-    wait_for("the group is reset", PATIENCE, || command(&dir, &nodes[0], &["locks", "reset"]));
+    wait_for("the group is reset", PATIENCE, || command(&nodes[0], &["locks", "reset"]));
     assert_eq!(say(&nodes[0], "GET lock:a"), Reply::Nil);
 }
 
@@ -54,7 +53,7 @@ fn keys_are_refused_while_members_disagree_about_their_prefix() {
     let dir = TempDir::new();
     let config = settings(&dir, "lock").display().to_string();
     let first = cluster_with(&dir, 1, |spec| spec.with("--config", &config)).remove(0);
-    let mut plain = Spec::new(&dir, "plain", &dir.path().join("cluster.key")).seed(first.spec.peer()).serve();
+    let mut plain = Spec::keyed(&dir, "plain").seed(first.spec.peer()).serve();
     plain.wait_member(PATIENCE);
     for node in [&first, &plain] {
         wait_for("the key is refused", PATIENCE, || match node.client().say("GET lock:a") {
@@ -66,8 +65,5 @@ fn keys_are_refused_while_members_disagree_about_their_prefix() {
     plain.signal("TERM");
     plain.wait_end(PATIENCE);
     let agreeing = plain.spec.clone().with("--config", &config).serve();
-    wait_for("the key is accepted", PATIENCE, || match agreeing.client().say("SET lock:a v") {
-        reply if reply == Reply::ok() => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    agreeing.client().wait_reply("SET lock:a v", &Reply::ok());
 }

@@ -28,11 +28,11 @@ mod memory;
 mod names;
 mod operating;
 mod output;
-#[path = "../support/postgres.rs"]
-mod postgres;
 mod replication;
 mod security;
 mod seeds;
+#[path = "../support/mod.rs"]
+mod shared;
 mod slots;
 mod snapshots;
 mod sources;

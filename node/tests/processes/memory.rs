@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use crate::support::{PATIENCE, Reply, Spec, TempDir, keygen, wait_for};
+use crate::slots::wait_settled;
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, wait_for};
 
 /// Starts a node that evicts and a node that holds everything.
-fn small_and_large(dir: &TempDir) -> [crate::support::Node; 2] {
-    let key = keygen(dir, "cluster.key");
-    let large = Spec::new(dir, "large", &key).serve();
-    let small = Spec::new(dir, "small", &key).seed(large.spec.peer());
+fn small_and_large(dir: &TempDir) -> [Node; 2] {
+    let large = Spec::keyed(dir, "large").serve();
+    let small = Spec::keyed(dir, "small").seed(large.spec.peer());
     let small = small.with("--max-memory", "300kb").with("--eviction", "allkeys-lru").serve();
-    // Until the node is a member, it forwards writes and has little to evict.
-    small.wait_member(PATIENCE);
-    [small, large]
+    // Until the node has caught up, it forwards writes, and reads a key that it lacks from its peer.
+    let nodes = [small, large];
+    wait_settled(&nodes);
+    nodes
 }
 
 /// Formats a reply as plain text.
@@ -26,13 +27,8 @@ fn text(reply: &Reply) -> String {
     }
 }
 
-fn shows(node: &crate::support::Node, command: &str, expected: &str) -> Result<(), String> {
-    let shown = text(&node.client().say(command));
-    if shown == expected { Ok(()) } else { Err(shown) }
-}
-
 /// Writes filler keys until the node has evicted the earlier keys.
-fn evict(node: &crate::support::Node) {
+fn evict(node: &Node) {
     let mut door = node.client();
     let value = vec![b'x'; 1_000];
     for number in 0..1_500 {
@@ -54,13 +50,9 @@ fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
         "ZADD sorted 1 a 2 b",
         "SADD other b c d",
     ];
-    written.iter().for_each(|command| {
-        here.say(command);
-    });
-    wait_for("the peer has them", PATIENCE, || match there.say("SCARD other") {
-        Reply::Number(3) => Ok(()),
-        reply => Err(format!("{reply:?}")),
-    });
+    here.say_all(&written);
+    // Eviction spares a key until the peer has acknowledged it.
+    assert_eq!(here.say("WAIT 1 0"), Reply::Number(1));
     evict(&small);
     let status = small.status();
     assert!(status["memory"]["evicted"].as_u64() > Some(1_000), "{status}");
@@ -82,12 +74,9 @@ fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
     for command in ["MULTI", "APPEND greeting !", "SADD set d", "EXEC"] {
         here.say(command);
     }
-    wait_for("both show the same", PATIENCE, || {
-        let shown =
-            (text(&there.say("GET greeting")), text(&there.say("SCARD set")), text(&there.say("GET number")));
-        let expected = ("hello!".to_owned(), "4".to_owned(), "41".to_owned());
-        if shown == expected { Ok(()) } else { Err(format!("{shown:?}")) }
-    });
+    there.wait_reply("GET greeting", &Reply::bulk("hello!"));
+    there.wait_reply("SCARD set", &Reply::Number(4));
+    there.wait_reply("GET number", &Reply::bulk("41"));
 }
 
 #[test]
@@ -96,7 +85,8 @@ fn evicted_counter_restarts_without_its_holder_and_merges_later() {
     let [small, large] = small_and_large(&dir);
     let mut here = small.client();
     assert_eq!(here.say("INCRBY number 40"), Reply::Number(40));
-    wait_for("the peer has it", PATIENCE, || shows(&large, "GET number", "40"));
+    assert_eq!(here.say("WAIT 1 0"), Reply::Number(1));
+    large.client().wait_reply("GET number", &Reply::bulk("40"));
     evict(&small);
     // Wait for the write to be confirmed, which takes two ticks of 100 ms. Until then, the node treats an
     // unresponsive peer's copy as stale.
@@ -107,7 +97,7 @@ fn evicted_counter_restarts_without_its_holder_and_merges_later() {
     assert_eq!(here.say("INCR number"), Reply::Number(1));
     large.signal("CONT");
     for node in [&small, &large] {
-        wait_for("both counts add up", PATIENCE, || shows(node, "GET number", "41"));
+        node.client().wait_reply("GET number", &Reply::bulk("41"));
     }
 }
 
@@ -116,7 +106,7 @@ fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
     let dir = TempDir::new();
     let [small, large] = small_and_large(&dir);
     (0..10).for_each(|field| _ = small.client().say(&format!("HSET hash field{field} value")));
-    wait_for("the peer has it", PATIENCE, || shows(&large, "HLEN hash", "10"));
+    large.client().wait_reply("HLEN hash", &Reply::Number(10));
     evict(&small);
     let mut there = large.client();
     assert_eq!(
@@ -151,7 +141,7 @@ fn pipelined_updates_succeed_while_a_node_starts_evicting() {
 #[test]
 fn memory_between_surviving_values_is_returned() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "key")).serve();
+    let node = Spec::keyed(&dir, "a").serve();
     let (mut client, empty_kib) = (node.client(), node.resident_kib());
     let mut send_all = |request: &dyn Fn(usize) -> String| {
         for batch in 0..160 {

@@ -2,15 +2,12 @@
 
 use std::time::Duration;
 
-use crate::support::{Node, PATIENCE, Spec, TempDir, cluster, keygen, local, write_keys, written};
-
-const SOON: Duration = Duration::from_secs(10);
+use crate::support::{Node, PATIENCE, Spec, TempDir, cluster, local, write_keys, written};
 
 /// Starts a second node named `b`, and checks that it is refused and that the running `b` is unaffected.
 fn is_refused(dir: &TempDir, nodes: &mut [Node], seed: usize) {
-    let key = dir.path().join("cluster.key");
     let incarnation = nodes[0].incarnation_of("b");
-    let line = Spec::new(dir, "b", &key).seed(nodes[seed].spec.peer()).fails(1);
+    let line = Spec::keyed(dir, "b").seed(nodes[seed].spec.peer()).fails(1);
     let holder = local(nodes[1].spec.peer()).to_string();
     assert!(line.contains("the name b is taken by a running node at ") && line.contains(&holder), "{line}");
     // Sleep longer than the running node waits before it checks whether the duplicate has gone.
@@ -21,8 +18,8 @@ fn is_refused(dir: &TempDir, nodes: &mut [Node], seed: usize) {
         assert_eq!(node.incarnation_of("b"), incarnation);
     }
     assert!(nodes[seed].refused("name_taken") >= 1);
-    write_keys(local(nodes[1].spec.redis()), 0..100, "afterwards");
-    nodes[0].wait_contents(&written(0..100, "afterwards"), SOON);
+    write_keys(nodes[1].addr(), 0..100, "afterwards");
+    nodes[0].wait_contents(&written(0..100, "afterwards"), PATIENCE);
 }
 
 #[test]
@@ -41,11 +38,10 @@ fn duplicate_name_is_refused_by_a_peer_that_probes_the_holder() {
 #[test]
 fn later_of_two_running_nodes_with_one_name_stops() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
     // Each pair founds its own cluster. The younger cluster yields when they meet.
     let pair = |second: &str| {
-        let first = Spec::new(&dir, "a", &key).with("--bootstrap-expect", "2");
-        let second = Spec::new(&dir, second, &key).with("--bootstrap-expect", "2").seed(first.peer());
+        let first = Spec::keyed(&dir, "a").with("--bootstrap-expect", "2");
+        let second = Spec::keyed(&dir, second).with("--bootstrap-expect", "2").seed(first.peer());
         let first = first.seed(second.peer()).start();
         let nodes = [first, second.start()];
         nodes.iter().for_each(|node| node.wait_member(PATIENCE));
@@ -53,10 +49,10 @@ fn later_of_two_running_nodes_with_one_name_stops() {
     };
     let mut elders = pair("b");
     let [mut later, friend] = pair("y");
-    let bridge = Spec::new(&dir, "z", &key).seed(elders[1].spec.peer()).seed(friend.spec.peer()).serve();
-    assert_eq!(later.wait_end(Duration::from_secs(40)).code(), Some(1));
+    let bridge = Spec::keyed(&dir, "z").seed(elders[1].spec.peer()).seed(friend.spec.peer()).serve();
+    assert_eq!(later.wait_end(PATIENCE).code(), Some(1));
     for node in [&elders[0], &elders[1], &friend, &bridge] {
-        node.wait_members(&["a healthy", "b healthy", "y healthy", "z healthy"], Duration::from_secs(30));
+        node.wait_members(&["a healthy", "b healthy", "y healthy", "z healthy"], PATIENCE);
         assert_eq!(node.incarnation_of("a"), elders[0].incarnation_of("a"));
     }
     assert!(elders[0].is_running());

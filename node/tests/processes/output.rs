@@ -3,17 +3,15 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
-use std::time::Duration;
 
-use crate::support::{PATIENCE, Reply, Spec, TempDir, free_ports, keygen, one_line, rumour, send_signal};
+use crate::support::{PATIENCE, Reply, Spec, TempDir, free_ports, one_line, rumour, send_signal};
 
 #[test]
 fn nodes_with_a_full_log_device_survive_a_peer_failure() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
     let full = || File::options().write(true).open("/dev/full").expect("a device that is always full");
-    let first = Spec::new(&dir, "a", &key);
-    let specs = ["b", "c"].map(|name| Spec::new(&dir, name, &key).seed(first.peer()));
+    let first = Spec::keyed(&dir, "a");
+    let specs = ["b", "c"].map(|name| Spec::keyed(&dir, name).seed(first.peer()));
     let mut nodes =
         [&first, &specs[0], &specs[1]].map(|spec| spec.start_as(|command| _ = command.stderr(full())));
     for node in &nodes {
@@ -35,7 +33,7 @@ fn nodes_with_a_full_log_device_survive_a_peer_failure() {
 #[test]
 fn node_with_an_unread_log_still_serves_and_stops() {
     let dir = TempDir::new();
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"));
+    let spec = Spec::keyed(&dir, "a");
     let mut node = spec.start_as(|command| _ = command.stderr(Stdio::piped()).env("RUMOUR_LOG", "debug"));
     node.wait_ready(PATIENCE);
     let mut client = node.client();
@@ -44,7 +42,7 @@ fn node_with_an_unread_log_still_serves_and_stops() {
     assert_eq!(client.say("SET k v"), Reply::ok());
     assert!(node.refused("log_lines") > 0);
     node.signal("TERM");
-    assert_eq!(node.wait_end(Duration::from_secs(10)).code(), Some(0));
+    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
 }
 
 #[test]
@@ -62,7 +60,7 @@ fn command_ignores_a_closed_pipe_and_reports_a_full_device() {
     BufReader::new(child.stdout.take().expect("a pipe")).read_line(&mut first).expect("a line");
     assert!(first.contains("2 peers found each other"), "{first}");
     // The rest of the table may have been written before the pipe was closed.
-    send_signal(&child, "INT");
+    send_signal(child.id(), "INT");
     let output = child.wait_with_output().expect("it ends");
     assert_eq!((output.status.code(), String::from_utf8_lossy(&output.stderr).as_ref()), (Some(0), ""));
 

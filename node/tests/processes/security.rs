@@ -5,10 +5,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use crate::admin::request;
 use crate::authority::Authority;
+use crate::shared::http::request;
 use crate::support::{
-    Client, Node, PATIENCE, Reply, Spec, TempDir, cluster, finish, keygen, local, one_line, run, wait_for,
+    Client, Node, PATIENCE, Reply, Spec, TempDir, cluster, eventually, finish, local, one_line, run, wait_for,
 };
 
 const USERS: &str = "# The application.\r\nuser app on >sesame ~app:* +@all -@admin -flushall\r\nuser operator on >master ~* &* +@all\r\n";
@@ -33,7 +33,7 @@ fn encrypted(dir: &TempDir) -> (Authority, Spec) {
     let ours = Authority::new(dir, "ours");
     ours.issue(dir, "localhost");
     dir.write("users.acl", USERS);
-    let spec = Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+    let spec = Spec::keyed(dir, "a")
         .with("--redis-cert-file", "localhost.ours.pem")
         .with("--redis-cert-key-file", "localhost.ours.key")
         .with("--redis-users-file", "users.acl");
@@ -104,7 +104,7 @@ fn bad_client_certificates_are_refused_and_sighup_reloads_tls() {
         program(&dir, "redis-cli", &words)
     };
     // A stalled handshake must not block other clients.
-    let mut silent = TcpStream::connect(local(node.spec.redis())).unwrap();
+    let mut silent = TcpStream::connect(node.addr()).unwrap();
     silent.write_all(b"\x16\x03\x01").unwrap();
     for shown in
         ["", "--cert old.ours.pem --key old.ours.key ", "--cert good.theirs.pem --key good.theirs.key "]
@@ -127,7 +127,7 @@ fn bad_client_certificates_are_refused_and_sighup_reloads_tls() {
 fn users_file_reload_disconnects_only_affected_clients() {
     let dir = TempDir::new();
     let file = dir.write("users.acl", USERS);
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-users-file", "users.acl");
+    let spec = Spec::keyed(&dir, "a").with("--redis-users-file", "users.acl");
     assert!(spec.clone().with("--redis-password-file", "users.acl").fails(2).contains("either"));
     let node = spec.serve();
     let log_in = |who: &str| {
@@ -157,9 +157,7 @@ fn users_file_reload_disconnects_only_affected_clients() {
     // The node's own `ACL SAVE` does not count as a change of the file.
     assert_eq!(operator.say("ACL DELUSER reader"), Reply::Number(1));
     node.signal("HUP");
-    wait_for("it has looked", PATIENCE, || {
-        node.log().contains("settings were reloaded").then_some(()).ok_or(String::new())
-    });
+    node.wait_log("settings were reloaded");
     std::thread::sleep(Duration::from_millis(200));
     assert!(error(node.client().say("AUTH reader third")).starts_with("WRONGPASS"));
     for wrong in ["ACL SETUSER app -rumor.invalidate", "CONFIG SET maxclients 100000000000"] {
@@ -173,17 +171,14 @@ fn admin_port_checks_tokens_origins_and_hosts() {
     dir.write("change", "#former\r\n\"changing\"\r\n");
     dir.write("read", "reading\nlater\n");
     let metrics = crate::support::free_ports(1);
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"))
+    let node = Spec::keyed(&dir, "a")
         .with("--admin-token-file", "change")
         .with("--admin-read-token-file", "read")
         .with("--admin-hosts", "https://cache.example/")
         .with("--metrics", &local(metrics).to_string())
         .start();
     let code = |line: &str, headers: &str| request(node.spec.admin(), line, headers).map(|(code, _)| code);
-    wait_for("it is ready", PATIENCE, || {
-        code("GET /readyz?caught-up", "Host: localhost")
-            .and_then(|code| (code == 200).then_some(()).ok_or(code.to_string()))
-    });
+    eventually("it is ready", || code("GET /readyz?caught-up", "Host: localhost") == Ok(200));
     let maintain = "PUT /api/v1/maintenance?seconds=0";
     for (line, host, token, origin, expected) in [
         ("GET /", "10.0.0.1", "", "", 200),
@@ -238,14 +233,14 @@ fn admin_port_supports_https_with_client_certificates() {
 fn connect_from(last: u8, node: &Node) -> TcpStream {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     socket.bind(&SocketAddr::from(([127, 0, 0, last], 0)).into()).expect("loopback has that address");
-    socket.connect(&local(node.spec.redis()).into()).expect("the door is open");
+    socket.connect(&node.addr().into()).expect("the door is open");
     socket.into()
 }
 
 #[test]
 fn ten_thousand_connections_of_one_address_leave_room_for_others() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-max-clients", "200").serve();
+    let node = Spec::keyed(&dir, "a").with("--redis-max-clients", "200").serve();
     let held: Vec<TcpStream> = (0..180).map(|_| connect_from(2, &node)).collect();
     for _ in held.len()..10_000 {
         let mut said = String::new();
@@ -259,15 +254,12 @@ fn ten_thousand_connections_of_one_address_leave_room_for_others() {
 #[test]
 fn rate_limit_delays_only_the_offending_address() {
     let dir = TempDir::new();
-    let node =
-        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-rate-per-address", "1").serve();
+    let node = Spec::keyed(&dir, "a").with("--redis-rate-per-address", "1").serve();
     let mut greedy = Client::over(connect_from(2, &node));
     greedy.send(&b"INCR n\r\n".repeat(400));
     assert_eq!(greedy.reply(), Reply::Number(1));
     greedy.send(b"SET late 1\r\n");
-    wait_for("it is held up", PATIENCE, || {
-        (node.refused("redis_slowed") > 0).then_some(()).ok_or(String::new())
-    });
+    node.wait_refused("redis_slowed", 1);
     assert_eq!(node.client().say("GET late"), Reply::Nil);
 }
 
@@ -275,7 +267,7 @@ fn rate_limit_delays_only_the_offending_address() {
 fn unauthenticated_client_does_not_consume_the_global_rate() {
     let dir = TempDir::new();
     dir.write("password", "sesame");
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-password-file", "password");
+    let spec = Spec::keyed(&dir, "a").with("--redis-password-file", "password");
     let node = spec.with("--redis-rate", "5").serve();
     let (mut stranger, mut known) = (node.client(), node.client());
     stranger.send(&b"PING\r\n".repeat(600));
@@ -286,14 +278,14 @@ fn unauthenticated_client_does_not_consume_the_global_rate() {
 #[test]
 fn killing_a_stalled_client_drops_its_pending_requests() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let node = Spec::keyed(&dir, "a").serve();
     let (mut stuck, mut operator) = (node.client(), node.client());
     assert_eq!(stuck.call(&[b"SET", b"long", &vec![0; 4_000_000]]), Reply::ok());
     stuck.send(format!("{}SET late 1\r\n", "GET long\r\n".repeat(20)).as_bytes());
     let mut clients = || String::from_utf8(operator.say("CLIENT LIST").bytes()).unwrap();
-    wait_for("it is stuck", PATIENCE, || clients().contains("cmd=get").then_some(()).ok_or(String::new()));
+    eventually("it is stuck", || clients().contains("cmd=get"));
     assert_eq!(node.client().say("CLIENT KILL ID 1"), Reply::Number(1));
-    wait_for("it is gone", PATIENCE, || (!clients().contains("cmd=get")).then_some(()).ok_or(String::new()));
+    eventually("it is gone", || !clients().contains("cmd=get"));
     assert_eq!(operator.say("GET late"), Reply::Nil);
 }
 
@@ -308,22 +300,12 @@ fn the_cluster_key_is_changed_while_the_cluster_runs() {
         dir.write("cluster.key", keys);
         for node in &nodes {
             node.signal("HUP");
-            wait_for("it has the keys", PATIENCE, || match node.log() {
-                log if log.matches("reloaded the cluster key").count() > step => Ok(()),
-                log => Err(log),
-            });
+            eventually("it has the keys", || node.log().matches("reloaded the cluster key").count() > step);
         }
     }
     let newcomer = Spec::new(&dir, "d", &dir.path().join("cluster.key")).seed(nodes[0].spec.peer()).serve();
     newcomer.wait_members(&["a healthy", "b healthy", "c healthy", "d healthy"], PATIENCE);
-    wait_for("it has the data", PATIENCE, || {
-        (newcomer.client().say("GET k") == Reply::bulk("v")).then_some(()).ok_or(String::new())
-    });
+    newcomer.client().wait_reply("GET k", &Reply::bulk("v"));
     let stranger = Spec::new(&dir, "e", &dir.write("old.key", &old)).seed(nodes[0].spec.peer()).start();
-    wait_for("the former key is refused", Duration::from_secs(40), || {
-        match &stranger.try_status()?["seeds"][0] {
-            seed if seed["failures"].as_u64() > Some(0) => Ok(()),
-            seed => Err(seed.to_string()),
-        }
-    });
+    stranger.wait_status(PATIENCE, |status| status["seeds"][0]["failures"].as_u64() > Some(0));
 }

@@ -2,12 +2,8 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-use crate::support::{Node, PATIENCE, Spec, TempDir, finish, free_ports, keygen, wait_for};
-
-/// The time within which a process must exit after a stop signal.
-const STOP_LIMIT: Duration = Duration::from_secs(10);
+use crate::support::{Node, PATIENCE, Spec, TempDir, free_ports, printed_by, wait_for};
 
 /// A fake resolver that controls the results of the nodes' name lookups.
 struct Names {
@@ -22,10 +18,7 @@ impl Names {
             Self { resolver: dir.path().join("resolver.so"), addresses: dir.path().join("addresses") };
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/support/resolver.c");
         // `cc` is available, because the Rust build uses it as the linker.
-        let mut compiler = Command::new("cc");
-        compiler.args(["-shared", "-fPIC", "-o"]).args([&names.resolver, &source]);
-        let output = finish(compiler, "cc");
-        assert!(output.status.success(), "{output:?}");
+        printed_by(Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&names.resolver, &source]));
         names
     }
 
@@ -46,18 +39,16 @@ impl Names {
 #[test]
 fn seed_name_is_resolved_again_until_it_yields_peers() {
     let dir = TempDir::new();
-    let (key, names) = (keygen(&dir, "cluster.key"), Names::new(&dir));
+    let names = Names::new(&dir);
     names.lead_to(&["127.0.0.1"]);
-    let together = |name: &str| Spec::new(&dir, name, &key).with("--bootstrap-expect", "2");
+    let together = |name: &str| Spec::keyed(&dir, name).with("--bootstrap-expect", "2");
     let first = together("a");
     let port = first.peer();
     let first = names.start(&first.with("--seed", &format!("peers.test:{port}")));
-    wait_for("the node finds itself behind the name", PATIENCE, || match &first.try_status()?["seeds"] {
-        seeds if seeds[0]["reached"] == true => Ok(()),
-        seeds => Err(seeds.to_string()),
-    });
+    first.wait_status(PATIENCE, |status| status["seeds"][0]["reached"] == true);
     // The second node's only seed is dead, so it cannot find the first node by itself.
-    let second = together("b").listening(([127, 0, 0, 2], port)).seed(free_ports(1)).start();
+    let second =
+        together("b").replacing("--listen", &format!("127.0.0.2:{port}")).seed(free_ports(1)).start();
     names.lead_to(&["127.0.0.1", "127.0.0.9", "127.0.0.2"]);
     for node in [&first, &second] {
         node.wait_members(&["a healthy", "b healthy"], PATIENCE);
@@ -68,9 +59,9 @@ fn seed_name_is_resolved_again_until_it_yields_peers() {
 #[test]
 fn a_node_stops_in_time_although_no_name_server_answers() {
     let dir = TempDir::new();
-    let (key, names) = (keygen(&dir, "cluster.key"), Names::new(&dir));
-    let mut node = names.start(&Spec::new(&dir, "a", &key).with("--seed", "peers.test:7400"));
+    let names = Names::new(&dir);
+    let mut node = names.start(&Spec::keyed(&dir, "a").with("--seed", "peers.test:7400"));
     wait_for("its admin door is open", PATIENCE, || node.try_status());
     node.signal("TERM");
-    assert_eq!(node.wait_end(STOP_LIMIT).code(), Some(0));
+    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
 }

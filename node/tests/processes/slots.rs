@@ -2,26 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
-use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{Client, Node, PATIENCE, Reply, TempDir, cluster_with, finish, local, run, wait_for};
-
-/// Maximum time for slots to stop moving after all nodes have started.
-const SETTLE_LIMIT: Duration = Duration::from_secs(60);
+use crate::support::{Node, PATIENCE, Reply, TempDir, cluster_with, is_caught_up, printed_by, wait_for};
 
 /// Waits until all nodes are members, have caught up on the slots that they own, and have no slots moving.
 #[track_caller]
 pub(crate) fn wait_settled(nodes: &[Node]) {
     for node in nodes {
-        wait_for(&format!("{} has come to rest", node.spec.name), SETTLE_LIMIT, || {
-            let status = node.try_status()?;
-            let known = &status["configuration"];
-            let members = known["members"].as_array().map_or(0, Vec::len);
-            let rests =
-                members == nodes.len() && known["caught_up"] == true && status["slots"]["moving"] == false;
-            if rests { Ok(()) } else { Err(format!("{known} {}", status["slots"])) }
+        node.wait_status(PATIENCE, |status| {
+            is_caught_up(status, nodes.len()) && status["slots"]["moving"] == false
         });
     }
 }
@@ -29,10 +20,26 @@ pub(crate) fn wait_settled(nodes: &[Node]) {
 /// Waits until the owners have acknowledged all writes through `node`, which keeps a copy until then.
 #[track_caller]
 fn wait_handed_over(node: &Node) {
-    wait_for("the owners have all writes", PATIENCE, || {
-        let strays = &node.try_status()?["slots"]["strays"];
-        if *strays == 0 { Ok(()) } else { Err(format!("{strays} copies remain")) }
-    });
+    node.wait_status(PATIENCE, |status| status["slots"]["strays"] == 0);
+}
+
+/// Waits until no node has a write that another owner lacks.
+#[track_caller]
+fn wait_replicated(nodes: &[Node]) {
+    for node in nodes {
+        node.wait_status(PATIENCE, |status| status["replication"]["queued"] == 0);
+        wait_handed_over(node);
+    }
+}
+
+/// Waits until gossip has told `node` the Redis address of every member. Returns the members.
+#[track_caller]
+fn wait_addresses(node: &Node) -> Value {
+    wait_for("all Redis addresses are known", PATIENCE, || {
+        let members = node.ask("members")?;
+        let are_known = members.as_array().into_iter().flatten().all(|member| member["redis"].is_string());
+        if are_known { Ok(members) } else { Err(members.to_string()) }
+    })
 }
 
 /// Returns the number of slots per owner and the total number of slots, as `node` reports them. Asserts that
@@ -56,16 +63,6 @@ fn owned(node: &Node, replicas: usize) -> (BTreeMap<String, u64>, u64) {
     (owned, next)
 }
 
-fn output(program: &str, args: &[&str]) -> String {
-    let mut command = Command::new(program);
-    command.args(args);
-    let output = finish(command, program);
-    let text =
-        format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{program} {args:?}: {text}");
-    text
-}
-
 #[test]
 #[ignore = "needs redis-cli, redis-benchmark and redis-py"]
 fn cluster_clients_find_owners_and_plain_clients_use_any_node() {
@@ -75,25 +72,22 @@ fn cluster_clients_find_owners_and_plain_clients_use_any_node() {
     let told: Vec<_> = nodes.iter().map(|node| owned(node, 3)).collect();
     assert!(told.iter().all(|(owned, slots)| *slots == 16_384 && *owned == told[0].0), "{told:?}");
     assert_eq!(told[0].0.values().sum::<u64>(), 3 * 16_384);
-    let members = nodes[1].ask("members").expect("it answers");
+    // A cluster client may ask any node for the addresses.
+    let members = Vec::from_iter(nodes.iter().map(wait_addresses)).remove(1);
     for (node, member) in nodes.iter().zip(members.as_array().expect("a list")) {
         assert_eq!(member["slots"], told[0].0[&node.spec.name], "{member}");
-        assert_eq!(member["redis"], local(node.spec.redis()).to_string(), "{member}");
+        assert_eq!(member["redis"], node.addr().to_string(), "{member}");
     }
 
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/cluster_client.py");
     let port = |node: &Node| node.spec.redis().to_string();
-    output("python3", &[script, &port(&nodes[2])]);
+    printed_by(Command::new("python3").args([script, &port(&nodes[2])]));
+    wait_replicated(&nodes);
     for node in &nodes {
         let mut client = node.client();
         for number in 0..1_000 {
-            let key = format!("key:{number}");
-            assert_eq!(
-                client.say(&format!("GET {key}")),
-                Reply::bulk(&number.to_string()),
-                "{}",
-                node.spec.name
-            );
+            let value = client.say(&format!("GET key:{number}"));
+            assert_eq!(value, Reply::bulk(&number.to_string()), "{}", node.spec.name);
         }
     }
     // Within a pipeline, a write is visible to later commands and not to earlier ones.
@@ -113,11 +107,16 @@ fn cluster_clients_find_owners_and_plain_clients_use_any_node() {
 
     let args =
         ["-p", &port(&nodes[0]), "--cluster", "-t", "set,get", "-n", "5000", "-r", "1000", "-P", "8", "-q"];
-    let text = output("redis-benchmark", &args);
+    let text = printed_by(Command::new("redis-benchmark").args(args));
     assert!(text.contains("5 master nodes") && text.contains("requests per second"), "{text}");
     assert!(!text.to_lowercase().contains("error") && !text.contains("WARN"), "{text}");
+    wait_replicated(&nodes);
     let args = ["-c", "-p", &port(&nodes[4]), "MGET", "key:1", "key:2", "key:3"];
-    assert_eq!(output("redis-cli", &args), "1!\n2!\n3!\n", "no node sends a client to another one");
+    assert_eq!(
+        printed_by(Command::new("redis-cli").args(args)),
+        "1!\n2!\n3!\n",
+        "no node sends a client to another one"
+    );
 }
 
 #[test]
@@ -132,25 +131,18 @@ fn placement_settings_are_applied_and_visible_to_all() {
         _ => spec.with("--weight", "1").with("--zone", "rack-2").with("--replicas", "3"),
     });
     wait_settled(&nodes);
-    let members = wait_for("gossip has told of both doors", PATIENCE, || {
-        let members = nodes[1].ask("members")?;
-        if members[0]["redis"].is_string() { Ok(members) } else { Err(members.to_string()) }
-    });
+    let members = wait_addresses(&nodes[1]);
     let of = |at: usize| ["zone", "weight", "slots", "redis"].map(|name| members[at][name].clone());
     assert_eq!(of(0), ["from-the-file".into(), 3.into(), 16_384.into(), Value::from("cache.example:7000")]);
     assert_eq!(of(1)[..2], ["rack-2".into(), Value::from(1)]);
     assert_eq!(nodes[1].status()["configuration"]["replicas"], "2", "who founds the cluster decides");
-    wait_for("the log says so", PATIENCE, || {
-        let log = nodes[1].log();
-        if log.contains("different number of replicas") { Ok(()) } else { Err(log) }
-    });
-    let url = format!("http://{}", local(nodes[0].spec.admin()));
+    nodes[1].wait_log("different number of replicas");
     for (command, words) in [("members", ["rack-2", "cache.example:7000"]), ("slots", ["a, b", "all of it"])]
     {
-        let text = String::from_utf8(run(dir.path(), &[command, "--admin", &url]).stdout).expect("text");
+        let text = String::from_utf8(nodes[0].run(&[command]).stdout).expect("text");
         assert!(words.iter().all(|word| text.contains(word)), "{text}");
     }
-    let mut client = Client::connect(local(nodes[0].spec.redis()));
+    let mut client = nodes[0].client();
     assert_eq!(client.say("CLUSTER KEYSLOT foo"), Reply::Number(12_182));
 }
 
@@ -254,20 +246,19 @@ fn key_without_a_reachable_owner_fails_instead_of_missing() {
     keys.iter().for_each(|key| assert_eq!(client.say(&format!("SET {key} v")), Reply::ok()));
     wait_handed_over(&nodes[0]);
     nodes[1].kill();
-    let is_refused = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with("TRYAGAIN"));
     let (shown, refused): (Vec<_>, Vec<_>) = keys.iter().partition(|key| {
         let reply = client.say(&format!("GET {key}"));
-        assert!(reply == Reply::bulk("v") || is_refused(&reply), "{key}: {reply:?}");
+        assert!(reply == Reply::bulk("v") || reply.is_error("TRYAGAIN"), "{key}: {reply:?}");
         reply == Reply::bulk("v")
     });
     assert!(shown.len() > 5 && refused.len() > 5, "each owns a half: {shown:?}");
     for command in ["EXISTS", "STRLEN", "TTL", "TYPE", "SMEMBERS", "OBJECT ENCODING", "MGET x", "INCR"] {
         let reply = client.say(&format!("{command} {}", refused[0]));
-        assert!(is_refused(&reply), "{command}: {reply:?}");
+        assert!(reply.is_error("TRYAGAIN"), "{command}: {reply:?}");
     }
     client.send(format!("GET {}\r\nGET {}\r\n", shown[0], refused[1]).as_bytes());
     let replies = [client.reply(), client.reply()];
-    assert!(replies[0] == Reply::bulk("v") && is_refused(&replies[1]), "{replies:?}");
+    assert!(replies[0] == Reply::bulk("v") && replies[1].is_error("TRYAGAIN"), "{replies:?}");
     for command in ["MULTI", &format!("GET {}", refused[1])] {
         client.say(command);
     }

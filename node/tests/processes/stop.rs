@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::support::{
-    Contents, PATIENCE, Reply, Spec, TempDir, cluster, free_ports, keygen, local, write_keys, written,
+    Contents, PATIENCE, Reply, Spec, TempDir, cluster, free_ports, wait_for, write_keys, written,
 };
 
 /// Maximum time for a node to exit after a stop signal.
@@ -13,11 +13,11 @@ const STOP_LIMIT: Duration = Duration::from_secs(25);
 fn stopped_node_is_unlisted_and_its_last_writes_survive() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
-    write_keys(local(nodes[2].spec.redis()), 0..5_000, "last words");
+    write_keys(nodes[2].addr(), 0..5_000, "last words");
     nodes[2].signal("TERM");
     assert_eq!(nodes[2].wait_end(STOP_LIMIT).code(), Some(0));
     for node in &nodes[..2] {
-        node.wait_members(&["a healthy", "b healthy"], Duration::from_secs(5));
+        node.wait_members(&["a healthy", "b healthy"], PATIENCE);
         node.wait_contents(&written(0..5_000, "last words"), PATIENCE);
     }
     // The node can rejoin under the same name without any waiting period.
@@ -54,7 +54,7 @@ fn unacknowledged_writes_are_reported_at_stop() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 2);
     nodes[0].signal("STOP");
-    write_keys(local(nodes[1].spec.redis()), 0..1_000, "alone");
+    write_keys(nodes[1].addr(), 0..1_000, "alone");
     nodes[1].signal("TERM");
     assert_eq!(nodes[1].wait_end(STOP_LIMIT).code(), Some(1));
     let log = nodes[1].log();
@@ -68,7 +68,7 @@ fn a_node_leaves_in_time_although_a_peer_has_just_died() {
     let dir = TempDir::new();
     let mut nodes = cluster(&dir, 3);
     nodes[1].kill();
-    write_keys(local(nodes[2].spec.redis()), 0..1_000, "x");
+    write_keys(nodes[2].addr(), 0..1_000, "x");
     nodes[0].wait_contents(&written(0..1_000, "x"), PATIENCE);
     nodes[2].signal("TERM");
     assert_eq!(nodes[2].wait_end(STOP_LIMIT).code(), Some(0), "a living peer has everything");
@@ -77,9 +77,8 @@ fn a_node_leaves_in_time_although_a_peer_has_just_died() {
 #[test]
 fn a_node_stops_while_it_still_looks_for_its_seeds() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let mut node = Spec::new(&dir, "a", &key).seed(free_ports(1)).start();
-    crate::support::wait_for("its admin door is open", PATIENCE, || node.try_status());
+    let mut node = Spec::keyed(&dir, "a").seed(free_ports(1)).start();
+    wait_for("its admin door is open", PATIENCE, || node.try_status());
     node.signal("INT");
     assert_eq!(node.wait_end(STOP_LIMIT).code(), Some(0));
 }

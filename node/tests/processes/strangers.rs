@@ -13,8 +13,7 @@ const HANDSHAKES_LIMIT_KIB: u64 = 16 * 1024;
 
 /// Starts a node that holds one key.
 fn victim(dir: &TempDir) -> Node {
-    let key = keygen(dir, "cluster.key");
-    let node = Spec::new(dir, "victim", &key).serve();
+    let node = Spec::keyed(dir, "victim").serve();
     assert_eq!(node.client().say("SET secret treasure"), Reply::ok());
     node
 }
@@ -51,10 +50,7 @@ impl Random {
 fn is_turned_away(stranger: &Spec, node: &mut Node, reason: &str, told: &str) {
     let resident = node.resident_kib();
     let stranger = stranger.clone().seed(node.spec.peer()).serve();
-    wait_for("the refusal is counted", PATIENCE, || match node.refused(reason) {
-        0 => Err(node.status().to_string()),
-        _ => Ok(()),
-    });
+    node.wait_refused(reason, 1);
     let seeds = wait_for("the stranger says what is wrong", PATIENCE, || {
         let seed = stranger.status()["seeds"][0].clone();
         if seed["error"].as_str().is_some_and(|error| error.contains(told)) {
@@ -155,10 +151,7 @@ fn truncated_handshakes_are_counted_and_leak_no_memory() {
     let resident = node.resident_kib();
     let mut random = Random(0x2545_f491_4f6c_dd1d);
     let short = pester(&node, (0..3_000).map(|turn| initial[..turn * 1_199 / 3_000].to_vec()));
-    wait_for("what was cut short is counted", PATIENCE, || match node.refused("malformed_datagrams") {
-        counted if counted >= short * 9 / 10 => Ok(()),
-        counted => Err(format!("{counted} of {short}")),
-    });
+    node.wait_refused("malformed_datagrams", short * 9 / 10);
     // Send full-length but corrupt datagrams: one byte changed, or noise after a valid header.
     pester(
         &node,
@@ -177,10 +170,7 @@ fn truncated_handshakes_are_counted_and_leak_no_memory() {
     for initial in &initials {
         pester(&node, std::iter::once(initial.clone()));
     }
-    wait_for("handshakes that went nowhere are counted", PATIENCE, || {
-        let counted = node.refused("handshake_timeout") - before;
-        if counted >= 20 { Ok(()) } else { Err(format!("{counted} of {}", initials.len())) }
-    });
+    node.wait_refused("handshake_timeout", before + 20);
     assert_unharmed(&mut node, resident, HANDSHAKES_LIMIT_KIB);
     // A legitimate member can still join.
     let key = dir.path().join("cluster.key");

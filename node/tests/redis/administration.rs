@@ -1,6 +1,6 @@
 //! Compares `ACL` with a real Redis, and tests the introspection commands.
 
-use crate::support::{Client, Door, RealRedis, Reply};
+use crate::support::{Client, Door, Reply, Server};
 
 /// Sends `request` and returns its error code, or `done`. Error messages differ between Redis versions.
 fn outcome(client: &mut Client, request: &str) -> String {
@@ -11,7 +11,7 @@ fn outcome(client: &mut Client, request: &str) -> String {
 #[test]
 #[ignore = "needs redis-server"]
 fn acl_permissions_match_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let users = [
         "~a* +@all -@dangerous",
         "%R~a* %W~b* +@all -@admin",
@@ -48,7 +48,7 @@ fn acl_permissions_match_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn rules_are_refused_and_listed_as_in_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let mut both = [door.client(), redis.client()];
     let requests = "ACL SETUSER a on >p ~k* %R~r &c +get|ACL SETUSER a off +flushal|ACL SETUSER a -@nothing|ACL SETUSER a <q|ACL SETUSER a #00|\
         ACL SETUSER a allkeys ~x|ACL SETUSER a %X~k|ACL SETUSER a -config;sett|ACL SETUSER a password|ACL GETUSER a|ACL GETUSER b|ACL LIST|ACL USERS|\

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use rumour::placement::Replicas;
 
 use crate::support::beside::Beside;
-use crate::support::cluster::{Nodes, is_error, line};
-use crate::support::{Client, Door, RealRedis, Reply, eventually};
+use crate::support::cluster::Nodes;
+use crate::support::{Client, Door, Reply, Server, eventually, is_error, line};
 
 /// Sends a request, and waits until the server has `count` blocked clients.
 fn block(addr: std::net::SocketAddr, request: &str, count: usize) -> Client {
@@ -43,7 +43,7 @@ fn timeouts_are_answered_as_in_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn a_write_wakes_a_blocked_client_as_in_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     for (request, writes) in [
         ("BLPOP a k 0", "RPUSH k 1 2"),
         ("BRPOP k 0", "SET k string|DEL k|MULTI|RPUSH k 1|DEL k|RPUSH k 2 3|EXEC"),

@@ -1,29 +1,16 @@
 //! Runs unmodified clients against the Redis port: redis-py, redis-cli and redis-benchmark. They must be
 //! installed.
 
-use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::io::{Seek, Write};
+use std::process::Command;
 
-use crate::support::Door;
+use crate::support::{Door, printed_by};
 use rumour::redis::Password;
 
-fn text(output: &Output) -> String {
-    format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
-}
-
 fn redis_cli(door: &Door, args: &[&str], input: &str) -> String {
-    let mut process = Command::new("redis-cli")
-        .args(["-p", &door.addr.port().to_string()])
-        .args(args)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("redis-cli must be installed");
-    process.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
-    let output = process.wait_with_output().unwrap();
-    assert!(output.status.success(), "{}", text(&output));
-    text(&output)
+    let mut stdin = tempfile::tempfile().unwrap();
+    stdin.write_all(input.as_bytes()).and_then(|()| stdin.rewind()).unwrap();
+    printed_by(Command::new("redis-cli").args(["-p", &door.addr.port().to_string()]).args(args).stdin(stdin))
 }
 
 #[test]
@@ -32,11 +19,7 @@ fn a_redis_py_session_runs_in_both_protocols() {
     let door = Door::open_with(|config| config.password = Some(Password::new("pw")));
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/support/session.py");
     for protocol in ["2", "3"] {
-        let output = Command::new("python3")
-            .args([script, &door.addr.port().to_string(), protocol])
-            .output()
-            .expect("python3 must be installed");
-        assert!(output.status.success(), "RESP{protocol}: {}", text(&output));
+        printed_by(Command::new("python3").args([script, &door.addr.port().to_string(), protocol]));
     }
 }
 
@@ -44,9 +27,9 @@ fn a_redis_py_session_runs_in_both_protocols() {
 #[ignore = "needs redis-cli"]
 fn redis_cli_talks_in_both_protocols() {
     let door = Door::open();
-    assert_eq!(redis_cli(&door, &["SET", "k", "v", "EX", "60"], ""), "OK\n");
+    assert_eq!(redis_cli(&door, &["SET", "k", "v", "EXAT", "4102444800"], ""), "OK\n");
     assert_eq!(redis_cli(&door, &["-3", "GET", "k"], ""), "v\n");
-    assert_eq!(redis_cli(&door, &["TTL", "k"], ""), "60\n");
+    assert_eq!(redis_cli(&door, &["EXPIRETIME", "k"], ""), "4102444800\n");
     assert_eq!(
         redis_cli(&door, &[], "DEL k\nGET k\nBOGUS\n"),
         "1\n\nERR unknown command 'BOGUS', with args beginning with: \n\n"
@@ -66,23 +49,9 @@ fn redis_cli_talks_in_both_protocols() {
 fn redis_benchmark_finishes_without_errors() {
     let door = Door::open();
     for protocol in [&[][..], &["-3"]] {
-        let output = Command::new("redis-benchmark")
-            .args([
-                "-p",
-                &door.addr.port().to_string(),
-                "-t",
-                "ping,set,get,mset",
-                "-n",
-                "20000",
-                "-r",
-                "1000",
-            ])
-            .args(["-d", "100", "-P", "16", "-q"])
-            .args(protocol)
-            .output()
-            .expect("redis-benchmark must be installed");
-        let text = text(&output);
-        assert!(output.status.success() && text.contains("requests per second"), "{text}");
+        let words = format!("-p {} -t ping,set,get,mset -n 20000 -r 1000 -d 100 -P 16 -q", door.addr.port());
+        let text = printed_by(Command::new("redis-benchmark").args(words.split(' ')).args(protocol));
+        assert!(text.contains("requests per second"), "{text}");
         assert!(!text.contains("ERR") && !text.contains("WARN") && !text.contains("rror"), "{text}");
     }
     // SET and MSET each draw from 1000 keys.

@@ -2,14 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
-use crate::support::{Client, Door, Reply};
+use crate::shared::embedded::{member, new_key};
+use crate::shared::wait_for;
+use crate::support::{Client, Door, PATIENCE, Reply};
+use rumour::Node;
 use rumour::internals::{Environment, SystemClock, WallClock};
-use rumour::{ClusterKey, Node};
-
-/// Maximum time for a node to notice a change of its clock.
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The system clock plus an adjustable offset in milliseconds.
 struct Ahead(Arc<AtomicU64>);
@@ -23,28 +21,19 @@ impl WallClock for Ahead {
 /// Repeats a write until the reply starts with `begins`.
 #[track_caller]
 fn wait_for_reply(client: &mut Client, begins: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let Reply::Line(line) = client.say("SET k v") else { panic!("no line") };
-        if line.starts_with(begins) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "still {line}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    wait_for(begins, PATIENCE, || match client.say("SET k v") {
+        Reply::Line(line) if line.starts_with(begins) => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
 }
 
 #[test]
 fn writes_are_refused_while_the_clock_is_wrong_and_reads_are_not() {
-    let key = ClusterKey::generate().unwrap();
+    let key = new_key();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let start = |name: &str, seed: Option<String>| {
-        let node = Node::builder().name(name).cluster_key(key.clone()).listen("127.0.0.1:0");
-        let node = seed.into_iter().fold(node, rumour::NodeBuilder::seed);
-        runtime.block_on(node.start()).unwrap()
-    };
+    let start = |name, seed| runtime.block_on(member(Node::builder(), name, &key, seed).start()).unwrap();
     let first = start("first", None);
-    let second = start("second", Some(first.addr().to_string()));
+    let second = start("second", Some(&first));
     let ahead_ms = Arc::new(AtomicU64::new(0));
     let wall = Arc::new(Ahead(Arc::clone(&ahead_ms)));
     let settings = |node: rumour::NodeBuilder| {

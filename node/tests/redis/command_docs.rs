@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::support::{Client, Door, RealRedis, Reply};
+use crate::support::{Client, Door, Reply, Server};
 
 /// Number of consecutive shared words that counts as a copied phrase.
 const PHRASE_WORDS: usize = 7;
@@ -56,7 +56,7 @@ fn phrases(text: &str) -> Vec<String> {
 #[test]
 #[ignore = "needs redis-server"]
 fn no_description_is_copied_from_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let mut real = redis.client();
     let theirs: BTreeSet<String> = descriptions(&mut real).iter().flat_map(|text| phrases(text)).collect();
     let ours = descriptions(&mut door.client());

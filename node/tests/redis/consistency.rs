@@ -1,48 +1,21 @@
 //! Tests consistency levels on real nodes, through the Rust API and the Redis port.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::support::{Door, Reply};
+use crate::shared::embedded::{cluster, is_settled, member, new_key};
+use crate::support::{Door, Reply, assert_line, eventually};
 use rumour::consistency::Tally;
-use rumour::internals::Engine;
-use rumour::{CacheError, ClusterKey, Consistency, ExpiryPolicy, Levels, Namespace, Node, Tuning};
+use rumour::{CacheError, Consistency, ExpiryPolicy, Levels, Namespace, Node, NodeBuilder, Tuning};
 
-const PATIENCE: Duration = Duration::from_secs(20);
-
-async fn start(name: &str, key: &ClusterKey, seed: Option<&Node>) -> Node {
-    let node = Node::builder().name(name).cluster_key(key.clone()).listen("127.0.0.1:0");
-    let node = seed.into_iter().fold(node, |node, seed| node.seed(seed.addr().to_string()));
-    let tuning = Tuning { consistency_patience: Duration::from_millis(500), ..Tuning::default() };
-    node.tuning(tuning).start().await.unwrap()
-}
-
-/// Waits until the node has caught up and its configuration has `members` members.
-async fn ready(engine: &Engine, members: usize) {
-    let deadline = Instant::now() + PATIENCE;
-    let is_ready = || {
-        let all = engine.configuration().is_some_and(|known| known.members().len() == members);
-        all && engine.check_caught_up().is_ok()
-    };
-    while !is_ready() {
-        assert!(Instant::now() < deadline, "{:?} {:?}", engine.check_caught_up(), engine.configuration());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-async fn three() -> [Node; 3] {
-    let key = ClusterKey::generate().unwrap();
-    let first = start("first", &key, None).await;
-    let second = start("second", &key, Some(&first)).await;
-    let third = start("third", &key, Some(&first)).await;
-    for node in [&first, &second, &third] {
-        ready(&node.engine(), 3).await;
-    }
-    [first, second, third]
+fn impatient() -> NodeBuilder {
+    Node::builder().tuning(Tuning { consistency_patience: Duration::from_millis(500), ..Tuning::default() })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quorum_reads_see_writes_and_fail_without_quorum() {
-    let [first, second, third] = three().await;
+    let Ok([first, second, third]) = <[Node; 3]>::try_from(cluster(3, impatient).await) else {
+        unreachable!()
+    };
     let (one, two) = (first.cache().with(Consistency::Quorum), second.cache().with(Consistency::Quorum));
     for round in 0..50_i64 {
         let (writer, reader) = if round % 2 == 0 { (&one, &two) } else { (&two, &one) };
@@ -71,7 +44,7 @@ async fn quorum_reads_see_writes_and_fail_without_quorum() {
 
 #[test]
 fn connection_chooses_its_consistency_level() {
-    let key = ClusterKey::generate().unwrap();
+    let key = new_key();
     let tuning = Tuning { consistency_patience: Duration::from_secs(2), ..Tuning::default() };
     let important = Namespace {
         name: "important".to_owned(),
@@ -84,24 +57,23 @@ fn connection_chooses_its_consistency_level() {
         Door::open_on(|node| node.cluster_key(key.clone()).tuning(tuning).namespace(important), |_| {});
     // The other two nodes run on a separate runtime, so that the test can freeze them.
     let elsewhere = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let second = elsewhere.block_on(start("second", &key, Some(&door.node)));
-    let third = elsewhere.block_on(start("third", &key, Some(&door.node)));
+    let start = |name| elsewhere.block_on(member(impatient(), name, &key, [&door.node]).start()).unwrap();
+    let [second, third] = ["second", "third"].map(start);
     let (halt, halted) = tokio::sync::oneshot::channel();
     let running = std::thread::spawn(move || {
         elsewhere.block_on(async { halted.await.unwrap() });
         elsewhere
     });
-    for node in [&door.node, &second, &third] {
-        door.runtime.block_on(ready(&node.engine(), 3));
-    }
+    eventually("the cluster has settled", || {
+        [&door.node, &second, &third].iter().all(|node| is_settled(node, 3))
+    });
     let mut client = door.client();
     let ok = Reply::Line("+OK".to_owned());
     assert_eq!(client.say("SET important:k v"), ok);
     let others = |key: &str| [&second, &third].map(|node| node.engine().get(key.as_bytes()).is_some());
     assert!(others("important:k").contains(&true), "it is with a second one before the reply");
     assert_eq!(client.say("RUMOUR.CONSISTENCY WRITE QUORUM READ all"), ok);
-    let Reply::Line(wrong) = client.say("RUMOUR.CONSISTENCY WRITE MOST") else { panic!("no line") };
-    assert!(wrong.starts_with("-ERR expected"), "{wrong}");
+    assert_line(&mut client, "RUMOUR.CONSISTENCY WRITE MOST", "-ERR expected");
     assert_eq!(client.say("SET k v"), ok);
     assert!(others("k").contains(&true), "it is with a second one before the reply");
     assert_eq!(client.say("INCR n"), Reply::Line(":1".to_owned()));
@@ -141,8 +113,7 @@ fn connection_chooses_its_consistency_level() {
     assert!(refused.starts_with("-UNCONFIRMED ") && refused.contains("1 of 3"), "sent already: {refused}");
     let Reply::Line(refused) = client.say("SET k w") else { panic!("no line") };
     assert!(refused.starts_with("-NOQUORUM ") && refused.contains("1 of 3"), "{refused}");
-    let Reply::Line(refused) = client.say("GET k") else { panic!("no line") };
-    assert!(refused.starts_with("-NOQUORUM "), "{refused}");
+    assert_line(&mut client, "GET k", "-NOQUORUM ");
     client.send(b"SET k 1\r\nSET l 2\r\nGET k\r\nPING\r\n");
     let replies: Vec<Reply> = (0..4).map(|_| client.reply()).collect();
     let refused = |reply: &Reply| matches!(reply, Reply::Line(line) if line.starts_with("-NOQUORUM "));
@@ -150,8 +121,7 @@ fn connection_chooses_its_consistency_level() {
     assert_eq!(client.say("RESET"), Reply::Line("+RESET".to_owned()));
     assert_eq!(client.say("GET k"), Reply::Text('$', "w".to_owned()), "what was not confirmed stays");
     assert_eq!(client.say("SET k x"), ok);
-    let Reply::Line(refused) = client.say("SET important:k w") else { panic!("no line") };
-    assert!(refused.starts_with("-NOQUORUM "), "{refused}");
+    assert_line(&mut client, "SET important:k w", "-NOQUORUM ");
     assert_eq!(client.say("GET important:k"), Reply::Text('$', "v".to_owned()));
     assert_eq!(client.say("RUMOUR.CONSISTENCY WRITE ONE"), ok);
     assert_eq!(client.say("SET important:k w"), ok);

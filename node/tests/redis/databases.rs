@@ -5,13 +5,9 @@ use std::num::NonZeroU16;
 use rumour::ClusterKey;
 use rumour::placement::Replicas;
 
-use crate::support::{Client, Door, Reply, eventually};
+use crate::support::{Client, Door, Reply, eventually, line};
 
 const ONE: Replicas = Replicas::Count(NonZeroU16::MIN);
-
-fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
-}
 
 fn in_database(door: &Door, database: u8) -> Client {
     let mut client = door.client();

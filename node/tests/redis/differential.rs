@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, Door, RealRedis, Reply, encode, exchange};
+use crate::support::{Client, Door, Reply, Server, encode, exchange};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
@@ -51,7 +51,7 @@ fn compare(ours: &mut Client, real: &mut Client, request: &[&str]) {
 #[test]
 #[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis_in_both_protocols() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let mut differences = Vec::new();
     for protocol in ["2", "3"] {
         let (mut ours, mut real) = (door.client(), redis.client());
@@ -74,7 +74,7 @@ fn scripted_commands_get_the_replies_of_redis_in_both_protocols() {
 fn object_idletime_and_freq_availability_matches_redis() {
     for policy in ["noeviction", "volatile-ttl", "allkeys-lru", "allkeys-lfu"] {
         let door = Door::open_on(|node| node.eviction(policy.parse().unwrap()), |_| {});
-        let redis = RealRedis::start(&["--maxmemory-policy", policy]);
+        let redis = Server::redis(&["--maxmemory-policy", policy]);
         let (mut ours, mut real) = (door.client(), redis.client());
         for line in ["SET k v", "HSET h f v", "SADD s m", "GET k"] {
             compare(&mut ours, &mut real, &words(line));
@@ -101,7 +101,7 @@ fn object_idletime_and_freq_availability_matches_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn ttl_is_rounded_to_the_nearest_second() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     for mut client in [door.client(), redis.client()] {
         for (milliseconds, seconds) in [("100950", 101), ("101450", 101)] {
             client.call(&["SET", "k", "v", "PX", milliseconds]);
@@ -115,7 +115,7 @@ fn ttl_is_rounded_to_the_nearest_second() {
 #[ignore = "needs redis-server"]
 fn password_authentication_matches_redis() {
     let door = Door::open_with(|config| config.password = Some(Password::new("pw")));
-    let redis = RealRedis::start(&["--requirepass", "pw"]);
+    let redis = Server::redis(&["--requirepass", "pw"]);
     let script = "
 PING|BOGUS|GET|GET k|CLIENT BOGUS|CLIENT|HELLO|HELLO 3|HELLO 4|HELLO a|HELLO 3 SETNAME x
 AUTH|AUTH nope|AUTH nobody pw|AUTH default nope|PING|AUTH pw|PING|AUTH nope|PING|RESET|PING|AUTH default pw|GET k
@@ -134,7 +134,7 @@ QUIT
 #[test]
 #[ignore = "needs redis-server"]
 fn hello_matches_redis_except_for_version_and_id() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     for request in ["HELLO", "HELLO 2", "HELLO 3", "HELLO 3 AUTH default x SETNAME me"] {
         let (mut ours, mut real) = (door.client(), redis.client());
         let [our, their] = [&mut ours, &mut real].map(|client| {
@@ -153,7 +153,7 @@ fn hello_matches_redis_except_for_version_and_id() {
 #[test]
 #[ignore = "needs redis-server"]
 fn raw_bytes_are_answered_as_redis_does() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let long = "x".repeat(300);
     let sessions = [
         "PING\r\n".to_owned(),
@@ -215,7 +215,7 @@ const LONGER: [&str; 2] = ["zrank", "zrevrank"];
 #[test]
 #[ignore = "needs redis-server"]
 fn commands_describe_themselves_as_in_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
     let commands = ours.say("COMMAND");
     let count = i64::try_from(commands.items().len()).unwrap();
@@ -314,7 +314,7 @@ fn runner() -> TestRunner {
 #[test]
 #[ignore = "needs redis-server"]
 fn random_commands_get_the_replies_of_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
     let (mut runner, strategy) = (runner(), request());
     for _ in 0..6_000 {
@@ -403,7 +403,7 @@ fn unordered(reply: &Reply) -> Reply {
 #[test]
 #[ignore = "needs redis-server"]
 fn random_arguments_get_the_replies_of_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
     let (mut runner, strategy) = (runner(), anything());
     for _ in 0..20_000 {
@@ -441,7 +441,7 @@ fn scan(client: &mut Client, options: &[&str]) -> Vec<String> {
 #[test]
 #[ignore = "needs redis-server"]
 fn patterns_find_the_same_keys() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
     let alphabet = b"ab-]^\\*";
     let mut keys: Vec<Vec<u8>> = vec![Vec::new()];
@@ -473,7 +473,7 @@ fn patterns_find_the_same_keys() {
 #[test]
 #[ignore = "needs redis-server"]
 fn a_long_pipeline_is_answered_in_order() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let mut bytes = Vec::new();
     for turn in 0..5_000 {
         let (key, value) = (format!("key{}", turn % 7), format!("value{turn}"));

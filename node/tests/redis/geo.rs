@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::support::beside::Beside;
-use crate::support::{Door, Reply};
+use crate::support::{Door, Reply, line};
 
 const LATITUDE_MAX: f64 = 85.051_128_78;
 
@@ -41,7 +41,7 @@ fn positions_have_seventeen_decimals_in_both_protocols() {
     client.say("GEOADD g 0 0 origin");
     assert_eq!(client.say("GEOPOS g origin").items()[0].items()[0].text(), "0.00000268220901489");
     client.say("HELLO 3");
-    let latitude = Reply::Line(",0.00000126736058093".to_owned());
+    let latitude = line(",0.00000126736058093");
     assert_eq!(client.say("GEOPOS g origin").items()[0].items()[1], latitude);
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, Door, Reply};
+use crate::support::{Client, Door, Reply, line};
 
 fn numbers(client: &mut Client, request: &str) -> Vec<i64> {
     let reply = client.say(request);
@@ -85,8 +85,11 @@ fn expired_field_is_absent_from_every_reply() {
     let mut client = door.client();
     client.say("HSET h a 1 b 2");
     client.say("HINCRBY h counted 5");
-    assert_eq!(numbers(&mut client, "HPEXPIRE h 40 FIELDS 2 a counted"), [1, 1]);
-    assert_eq!(client.say("HINCRBY h counted 1").number(), Some(6), "counting keeps the end");
+    // Time stands still in a transaction, so the field cannot expire before the increment.
+    let replies =
+        client.say_all(&["MULTI", "HPEXPIRE h 40 FIELDS 2 a counted", "HINCRBY h counted 1", "EXEC"]);
+    let expected = [Reply::Many('*', vec![line(":1"); 2]), line(":6")];
+    assert_eq!(replies[3].items(), expected, "counting keeps the end");
     client.say("HSET h b 3");
     std::thread::sleep(Duration::from_millis(80));
     assert_eq!(client.say("HGETALL h").items().len(), 2);
@@ -96,7 +99,7 @@ fn expired_field_is_absent_from_every_reply() {
     assert_eq!(client.say("HRANDFIELD h 5").items().len(), 1);
     assert_eq!(client.say("HINCRBY h counted 1").number(), Some(1));
     client.say("HDEL h b counted");
-    assert_eq!(client.say("TYPE h"), Reply::Line("+none".into()));
+    assert_eq!(client.say("TYPE h"), line("+none"));
     client.say("HSET h a 1");
     client.say("HPEXPIRE h 100000 FIELDS 1 a");
     client.say("HSET h a 2");
@@ -104,7 +107,7 @@ fn expired_field_is_absent_from_every_reply() {
     client.say("HPEXPIRE h 30 FIELDS 1 a");
     std::thread::sleep(Duration::from_millis(60));
     assert_eq!(client.say("EXISTS h").number(), Some(0));
-    assert_eq!(client.say("RANDOMKEY"), Reply::Line("$-1".into()));
+    assert_eq!(client.say("RANDOMKEY"), line("$-1"));
 }
 
 #[test]
@@ -115,10 +118,6 @@ fn hash_is_removed_in_background_when_all_fields_expire() {
     client.say("HSET stays a 1 b 2");
     assert_eq!(numbers(&mut client, "HPEXPIRE h 40 FIELDS 1 a"), [1]);
     assert_eq!(numbers(&mut client, "HPEXPIRE stays 40 FIELDS 1 a"), [1]);
-    let went = (0..100).any(|_| {
-        std::thread::sleep(Duration::from_millis(100));
-        client.say("DBSIZE").number() == Some(1)
-    });
-    assert!(went, "{:?}", client.say("DBSIZE"));
+    client.wait_reply("DBSIZE", &line(":1"));
     assert_eq!(client.say("HLEN stays").number(), Some(1));
 }

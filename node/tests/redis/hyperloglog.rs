@@ -1,6 +1,5 @@
 //! Tests HyperLogLogs against a real Redis, between nodes and through the Rust API.
 
-use std::io::{BufRead, Read};
 use std::ops::Range;
 
 use rumour::placement::Replicas;
@@ -9,9 +8,10 @@ use rumour::values::ValueType;
 use rumour::{CacheError, ClusterKey, NodeBuilder};
 use rumour_crdt::Registers;
 
+use crate::shared::reply::Reply as Value;
 use crate::support::beside::Beside;
-use crate::support::cluster::{Nodes, line};
-use crate::support::{Client, Door, encode, eventually};
+use crate::support::cluster::Nodes;
+use crate::support::{Client, Door, eventually, line};
 
 fn elements(numbers: Range<u32>) -> impl Iterator<Item = String> {
     numbers.map(|number| format!("{}{number}", "e".repeat(number as usize % 20)))
@@ -23,14 +23,7 @@ fn pfadd(key: &str, numbers: Range<u32>) -> Vec<String> {
 
 /// Returns the bytes of a string, which the client would escape.
 fn get(client: &mut Client, key: &str) -> Option<Vec<u8>> {
-    client.send(&encode(&["GET", key]));
-    let mut header = String::new();
-    client.stream.read_line(&mut header).unwrap();
-    let len: usize = header.strip_prefix('$').expect(&header).trim_end().parse().ok()?;
-    let mut value = vec![0; len + 2];
-    client.stream.read_exact(&mut value).unwrap();
-    value.truncate(len);
-    Some(value)
+    Some(client.value(&["GET", key])).filter(|value| *value != Value::Nil).map(Value::bytes)
 }
 
 fn shows(client: &mut Client, key: &str, numbers: Range<u32>) -> bool {

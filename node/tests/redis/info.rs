@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::support::{Client, Door, RealRedis, Reply, encode, eventually};
+use crate::support::{Client, Door, Reply, Server, encode, eventually};
 
 /// Returns the fields of the given `INFO` sections by name.
 fn info(client: &mut Client, sections: &str) -> BTreeMap<String, String> {
@@ -39,7 +39,7 @@ fn counted(client: &mut Client) -> BTreeMap<String, String> {
 #[test]
 #[ignore = "needs redis-server"]
 fn hits_errors_and_calls_are_counted_as_redis_counts_them() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real, mut differences) = (door.client(), redis.client(), Vec::new());
     // `INFO` uses separate connections, because inside a transaction it would be queued.
     let (mut our_watcher, mut real_watcher) = (door.client(), redis.client());
@@ -130,7 +130,7 @@ fn info_reports_traffic_memory_and_cpu_time() {
 #[test]
 #[ignore = "needs redis-server"]
 fn slowlog_matches_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&["--slowlog-log-slower-than", "10000000"]));
+    let (door, redis) = (Door::open(), Server::redis(&["--slowlog-log-slower-than", "10000000"]));
     let (mut ours, mut real) = (door.client(), redis.client());
     for line in ["GET 1 2", "GET x", "GET -2", "GET", "LEN", "LEN x", "RESET", "GET -1", "BOGUS"] {
         let line = format!("SLOWLOG {line}");

@@ -2,11 +2,7 @@
 
 use rumour::NamespaceSettings;
 
-use crate::support::{Door, Reply};
-
-fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
-}
+use crate::support::{Door, Reply, line};
 
 #[test]
 fn invalidation_removes_only_matching_keys() {

@@ -4,7 +4,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::support::beside::Beside;
-use crate::support::{Door, Reply};
+use crate::support::{Door, assert_line};
 
 #[test]
 #[ignore = "needs redis-server"]
@@ -50,6 +50,5 @@ fn product_of_the_lengths_is_limited() {
     client.call(&["MSET", "a", &"ab".repeat(4_096), "b", &"ba".repeat(8_192)]);
     assert_eq!(client.say("LCS a b LEN").number(), Some(8_192));
     client.say("APPEND a x");
-    let reply = client.say("LCS a b LEN");
-    assert!(matches!(&reply, Reply::Line(line) if line.starts_with("-ERR Insufficient memory")), "{reply:?}");
+    assert_line(&mut client, "LCS a b LEN", "-ERR Insufficient memory");
 }

@@ -6,13 +6,7 @@ use rumour::values::{Kind, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 use rumour::{CacheError, EvictionPolicy};
 
 use crate::support::beside::Beside;
-use crate::support::{Client, Door, Reply};
-
-#[track_caller]
-fn assert_refused(client: &mut Client, request: &str, error: &str) {
-    let reply = client.say(request);
-    assert!(matches!(&reply, Reply::Line(line) if line.starts_with(error)), "{request}: {reply:?}");
-}
+use crate::support::{Door, Reply, assert_line, line};
 
 #[test]
 #[ignore = "needs redis-server"]
@@ -98,7 +92,7 @@ fn full_node_allows_pops_and_loses_nothing_in_a_move() {
     let len = std::iter::repeat_with(|| client.call(&["RPUSH", "queue", &job]).number())
         .map_while(|len| len)
         .last();
-    assert_refused(&mut client, "LMOVE queue other LEFT LEFT", "-OOM");
+    assert_line(&mut client, "LMOVE queue other LEFT LEFT", "-OOM");
     assert_eq!(client.say("LLEN queue").number(), len);
     for pop in ["LPOP queue", "BRPOP queue 0", "LMPOP 1 queue LEFT", "LTRIM queue 10 -1"] {
         assert!(!matches!(client.say(pop), Reply::Line(line) if line != "+OK"), "{pop}");
@@ -151,7 +145,7 @@ fn full_list_refuses_additions_and_loses_nothing() {
         );
     }
     // The reply would exceed its limit.
-    assert_refused(&mut client, "LPOP full 20", "-ERR");
+    assert_line(&mut client, "LPOP full 20", "-ERR");
     assert_eq!(
         ["LLEN full", "LLEN source"].map(|len| client.say(len).number()),
         [Some(len as i64 + 1), Some(1)]
@@ -172,9 +166,9 @@ fn lists_and_multi_value_registers_are_different_types() {
         cache.values("register").put("b").await.unwrap();
     });
     for request in ["LPUSH register a", "LLEN register", "LMOVE list register LEFT LEFT"] {
-        assert_refused(&mut client, request, "-WRONGTYPE");
+        assert_line(&mut client, request, "-WRONGTYPE");
     }
     assert_eq!(client.say("LPOP list").text(), "a");
     door.runtime.block_on(cache.values("list").put("b")).unwrap();
-    assert_eq!(client.say("TYPE list"), Reply::Line("+values".to_owned()));
+    assert_eq!(client.say("TYPE list"), line("+values"));
 }

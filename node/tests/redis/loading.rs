@@ -6,15 +6,11 @@ use std::time::Duration;
 
 use rumour::NamespaceSettings;
 
-use crate::support::{Client, Door, Reply};
+use crate::support::{Client, Door, Reply, assert_line, line, printed_by};
 
 fn open() -> Door {
     let loading = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(3));
     Door::open_on(|node| node.namespace(loading), |_| {})
-}
-
-fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
 }
 
 /// Sends `RUMOUR.FETCH` and returns the value, its state and the load token.
@@ -46,8 +42,7 @@ fn one_client_loads_and_waiters_receive_its_value() {
     assert_eq!(first.say("GET user:1").text(), "ada");
     let ttl = first.say("PTTL user:1").number().unwrap();
     assert!((50_000..=60_000).contains(&ttl), "{ttl}");
-    let again = first.say(&format!("RUMOUR.SET user:1 bob TOKEN {token}"));
-    assert!(matches!(&again, Reply::Line(error) if error.starts_with("-ERR no such token")), "{again:?}");
+    assert_line(&mut first, &format!("RUMOUR.SET user:1 bob TOKEN {token}"), "-ERR no such token");
 }
 
 #[test]
@@ -55,10 +50,8 @@ fn one_client_loads_and_waiters_receive_its_value() {
 fn the_example_for_redis_py_loads_once() {
     let door = open();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/load_once.py");
-    let output = Command::new("python3").args([script, &door.addr.port().to_string()]).output();
-    let output = output.expect("python3 must be installed");
-    let text = [output.stdout, output.stderr].concat();
-    assert_eq!(String::from_utf8_lossy(&text), "20 readers got ada from 1 load\n");
+    let text = printed_by(Command::new("python3").args([script, &door.addr.port().to_string()]));
+    assert_eq!(text, "20 readers got ada from 1 load\n");
 }
 
 #[test]
@@ -80,8 +73,7 @@ fn abandoned_load_is_reassigned_and_delete_cancels_load() {
     assert_eq!(fetch(&mut second, "user:3"), (None, "fresh".to_owned(), None));
     let token = loads(&mut second, "user:4");
     thread::sleep(Duration::from_millis(3_300));
-    let late = second.say(&format!("RUMOUR.SET user:4 late TOKEN {token}"));
-    assert!(matches!(&late, Reply::Line(error) if error.starts_with("-ERR no such token")), "{late:?}");
+    assert_line(&mut second, &format!("RUMOUR.SET user:4 late TOKEN {token}"), "-ERR no such token");
     loads(&mut second, "user:4");
     assert_eq!(second.say("RUMOUR.SET user:1 new EX 60"), line("+OK"));
     assert_eq!(fetch(&mut second, "user:1").0.as_deref(), Some("new"));
@@ -93,18 +85,17 @@ fn abandoned_load_is_reassigned_and_delete_cancels_load() {
         ("RUMOUR.SET user:1 v TOKEN nonsense", "-ERR no such token"),
         ("RUMOUR.RELEASE user:1 TICKET 1", "-ERR syntax error"),
     ] {
-        let reply = second.say(wrong);
-        assert!(matches!(&reply, Reply::Line(line) if line.starts_with(error)), "{wrong}: {reply:?}");
+        assert_line(&mut second, wrong, error);
     }
 }
 
 #[test]
 fn stale_values_are_served_and_values_refresh_early() {
     let users = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(3));
-    let users = users.stale_for(Duration::from_secs(60)).refresh_from(0.2);
+    let users = users.stale_for(Duration::from_secs(60)).refresh_from(0.002);
     let door = Door::open_on(|node| node.namespace(users), |_| {});
     let (mut first, mut second) = (door.client(), door.client());
-    second.say("SET user:1 old PX 500");
+    second.say("SET user:1 old PX 60000");
     thread::sleep(Duration::from_millis(200));
     assert_eq!(fetch(&mut first, "user:1").1, "fresh", "who does not say so is not asked to load");
     let (value, state, token) = fetch(&mut first, "user:1 REFRESH");
@@ -123,10 +114,6 @@ fn stale_values_are_served_and_values_refresh_early() {
     assert_eq!(second.say("GET user:2"), line("$-1"));
     loads(&mut first, "user:2");
     assert_eq!(fetch(&mut second, "user:2").0.as_deref(), Some("v"));
-    assert!(
-        matches!(second.say("RUMOUR.INVALIDATE PREFIX a HARD"), Reply::Line(text) if text == "-ERR syntax error")
-    );
-    assert!(
-        matches!(second.say("RUMOUR.FETCH user:1 NOW"), Reply::Line(text) if text == "-ERR syntax error")
-    );
+    assert_eq!(second.say("RUMOUR.INVALIDATE PREFIX a HARD"), line("-ERR syntax error"));
+    assert_eq!(second.say("RUMOUR.FETCH user:1 NOW"), line("-ERR syntax error"));
 }

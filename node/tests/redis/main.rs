@@ -33,6 +33,8 @@ mod routing;
 mod scripts;
 mod serialization;
 mod sets;
+#[path = "../support/mod.rs"]
+mod shared;
 mod sort;
 mod sorted_sets;
 mod streams;

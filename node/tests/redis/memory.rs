@@ -8,7 +8,7 @@ use rumour::disk::DiskSettings;
 use rumour::internals::{Access, SetExpiry, SetOptions};
 use tempfile::TempDir;
 
-use crate::support::{Client, Door, Reply, encode};
+use crate::support::{Client, Door, Reply, encode, line};
 
 const MEMORY_BYTES: usize = 400_000;
 
@@ -66,7 +66,7 @@ fn keys_that_a_reader_has_pinned_do_not_block_writes() {
     assert_eq!(refused(&mut client, keys.iter().map(|key| encode(&["SET", key, &value]))), 0);
     let pins = door.runtime.block_on(engine.recall(keys.iter().map(String::as_bytes), Access::Read));
     assert!(engine.memory().used_bytes > MEMORY_BYTES as u64);
-    assert_eq!(client.say("SET new value"), Reply::Line("+OK".to_owned()));
+    assert_eq!(client.say("SET new value"), line("+OK"));
     drop(pins);
     assert_eq!(client.say("GET new").text(), "value");
     assert!(engine.memory().used_bytes <= MEMORY_BYTES as u64);

@@ -1,6 +1,6 @@
 //! Replies that depend on the mode of a connection, and the output of `MONITOR`.
 
-use crate::support::{Client, Door, RealRedis, Reply, encode, exchange};
+use crate::support::{Client, Door, Reply, Server, encode, exchange};
 
 const CHANNEL: &str = "__redis__:invalidate";
 
@@ -20,7 +20,7 @@ fn monitored(monitor: &mut Client) -> String {
 #[test]
 #[ignore = "needs redis-server"]
 fn subscribed_connection_replies_as_in_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     for script in [
         "SUBSCRIBE $|PING|PING x|PING a b|GET a|GET|NOPE|CLIENT GETNAME|MULTI|EXEC|HELLO 3|UNSUBSCRIBE|PING|GET a",
         "UNSUBSCRIBE|UNSUBSCRIBE a $|SUBSCRIBE $ $|UNSUBSCRIBE a|PING|UNSUBSCRIBE a $ b|PING",
@@ -43,7 +43,7 @@ fn subscribed_connection_replies_as_in_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn client_list_shows_the_mode_as_in_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     for script in [
         "SUBSCRIBE $",
         "SUBSCRIBE $|RESET",
@@ -68,7 +68,7 @@ fn client_list_shows_the_mode_as_in_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn monitor_cannot_use_keys_until_reset() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let mut both = [door.client(), redis.client()];
     for request in ["MONITOR", "GET a", "SET a 1", "DBSIZE", "FLUSHALL", "RESET", "GET a"] {
         let [ours, theirs] = both.each_mut().map(|client| client.say(request));
@@ -79,7 +79,7 @@ fn monitor_cannot_use_keys_until_reset() {
 #[test]
 #[ignore = "needs redis-server"]
 fn monitor_shows_what_redis_shows() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let script = "MULTI|SET a 1|SELECT 2|GET a|EXEC|MULTI|SET a 1|DISCARD|MULTI|NOPE|EXEC|GET|AUTH user secret|\
         HELLO 2 AUTH default secret SETNAME n|SET s x|INCR s|MOVE s 0|MOVE s x|MOVE s 7|COPY a b DB 3|CONFIG GET port|\
         CLIENT ID|RESET";

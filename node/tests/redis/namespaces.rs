@@ -1,13 +1,6 @@
 //! Tests changing namespaces through the Redis port while the node runs.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
-
-use crate::support::{Client, Door, Reply};
-
-fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
-}
+use crate::support::{Client, Door, Reply, eventually, line};
 
 fn error(client: &mut Client, command: &str) -> String {
     match client.say(command) {
@@ -71,11 +64,7 @@ fn namespace_memory_limit_evicts_only_its_own_keys() {
         client.say(&format!("SET user:{number} {value}"));
     }
     assert_eq!(client.say("RUMOUR.NAMESPACE SET feeds feed: max_memory 200kb"), line("+OK"));
-    let began = Instant::now();
-    while client.say("DBSIZE").number() > Some(1200) {
-        assert!(began.elapsed() < Duration::from_secs(30), "it is looked at every second");
-        sleep(Duration::from_millis(100));
-    }
+    eventually("the namespace shrinks", || client.say("DBSIZE").number() <= Some(1200));
     let counted = client.say("EXISTS user:0 user:500 user:999").number();
     assert_eq!(counted, Some(3));
     assert!(client.say("DBSIZE").number() > Some(1100));

@@ -6,8 +6,8 @@ use std::thread;
 use rumour::Route;
 
 use crate::support::beside::Beside;
-use crate::support::cluster::{Nodes, is_error, line};
-use crate::support::{Client, Door, RealRedis, Reply, encode, eventually, exchange};
+use crate::support::cluster::Nodes;
+use crate::support::{Client, Door, Reply, Server, encode, eventually, exchange, is_error, line};
 
 fn subscriber(door: &Door, request: &str) -> Client {
     let mut client = door.client();
@@ -30,7 +30,7 @@ fn messages_until_end(client: &mut Client) -> Vec<(String, String)> {
 #[test]
 #[ignore = "needs redis-server"]
 fn subscriptions_are_confirmed_as_in_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let sessions = [
         "UNSUBSCRIBE|PUNSUBSCRIBE|SUNSUBSCRIBE|UNSUBSCRIBE a b|SUBSCRIBE|PSUBSCRIBE|PUBLISH a|PING",
         "SUBSCRIBE a b a|PSUBSCRIBE p*|SSUBSCRIBE s|GET k|PING|PING x|UNSUBSCRIBE a|UNSUBSCRIBE|GET k|PUNSUBSCRIBE",
@@ -58,7 +58,7 @@ fn subscriptions_end_with_the_reply_to_quit() {
 #[test]
 #[ignore = "needs redis-server"]
 fn messages_and_counts_are_those_of_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     for protocol in ["HELLO 2", "HELLO 3"] {
         let [ours, theirs] = [door.addr, redis.addr].map(|addr| {
             let [mut listener, mut publisher] = [addr; 2].map(Client::connect);
@@ -80,7 +80,7 @@ fn messages_and_counts_are_those_of_redis() {
 #[test]
 #[ignore = "needs redis-server"]
 fn keyspace_notifications_are_those_of_redis() {
-    let (door, redis) = (Door::open(), RealRedis::start(&[]));
+    let (door, redis) = (Door::open(), Server::redis(&[]));
     let mut connections = [door.addr, redis.addr].map(|addr| {
         let [mut listener, mut writer] = [addr; 2].map(Client::connect);
         listener.say("PSUBSCRIBE *");

@@ -13,8 +13,8 @@ use rumour::snapshot::SnapshotSettings;
 use rumour::status::RoutingStatus;
 use rumour::{NamespaceSettings, NodeBuilder, Route};
 
-use crate::support::cluster::{Nodes, is_error, line};
-use crate::support::{Client, Door, Reply, encode, eventually};
+use crate::support::cluster::Nodes;
+use crate::support::{Client, Door, Reply, encode, eventually, is_error, line};
 
 const NIL: &str = "$-1";
 
@@ -251,7 +251,7 @@ fn slow_log_shows_a_forwarded_command_where_its_client_is() {
     pipelined(&mut client, &["CONFIG SET slowlog-log-slower-than 0", "SLOWLOG RESET"]);
     client.say("GET k");
     let entries = client.say("SLOWLOG GET 1");
-    assert_eq!(Vec::from_iter(entries.items()[0].items()[3].items().iter().map(Reply::text)), ["GET", "k"]);
+    assert_eq!(entries.items()[0].items()[3].texts(), ["GET", "k"]);
 }
 
 #[test]

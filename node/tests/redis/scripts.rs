@@ -11,8 +11,8 @@ use rumour::placement::Replicas;
 use rumour::{NamespaceSettings, Route};
 
 use crate::support::beside::Beside;
-use crate::support::cluster::{Nodes, is_error, line};
-use crate::support::{Client, Door, Reply, encode, eventually};
+use crate::support::cluster::Nodes;
+use crate::support::{Client, Door, Reply, encode, eventually, is_error, line};
 
 /// Reads and then writes, so it loses updates unless it is atomic.
 const INCREMENT: &str =

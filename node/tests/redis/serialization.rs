@@ -1,34 +1,21 @@
 //! `DUMP` and `RESTORE`, with payloads that move between a node and a real Redis in both directions.
 
-use std::io::{BufRead, Read};
-
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use crate::support::beside::{Beside, sorted};
-use crate::support::{Client, Door, Reply, encode};
+use crate::support::{Client, Door, Reply, line};
 
 /// The payload of the string `v`, as an inline argument.
 const STRING_PAYLOAD: &str = r#"\x00\x01\x76\x09\x00\x41\xfa\x9f\x7e\x4d\xbe\xe9\x7f"#;
 
 /// Returns the raw payload of a key, which `Reply` would escape.
 fn dump(client: &mut Client, key: &str) -> Vec<u8> {
-    client.send(&encode(&["DUMP", key]));
-    let mut line = String::new();
-    client.stream.read_line(&mut line).unwrap();
-    let bytes: usize = line[1..].trim().parse().unwrap_or_else(|_| panic!("no payload of {key}: {line}"));
-    let mut payload = vec![0; bytes + 2];
-    client.stream.read_exact(&mut payload).unwrap();
-    payload.truncate(bytes);
-    payload
+    client.value(&["DUMP", key]).bytes()
 }
 
 fn restore(client: &mut Client, key: &str, payload: &[u8]) -> Reply {
     client.call(&[b"RESTORE", key.as_bytes(), b"0", payload, b"REPLACE"])
-}
-
-fn ok() -> Reply {
-    Reply::Line("+OK".to_owned())
 }
 
 /// Returns the type and the whole value of a key.
@@ -59,16 +46,16 @@ fn contents(client: &mut Client, key: &str) -> Vec<Reply> {
 #[track_caller]
 fn round_trip(Beside { ours, real, .. }: &mut Beside, key: &str) {
     let original = contents(real, key);
-    assert_eq!(restore(ours, key, &dump(real, key)), ok(), "{key}");
+    assert_eq!(restore(ours, key, &dump(real, key)), line("+OK"), "{key}");
     assert!(contents(ours, key) == original, "{key} differs at the node");
-    assert_eq!(restore(real, key, &dump(ours, key)), ok(), "{key}");
+    assert_eq!(restore(real, key, &dump(ours, key)), line("+OK"), "{key}");
     assert!(contents(real, key) == original, "{key} differs when it is back");
 }
 
 /// Opens both servers. Redis checks the whole structure of each payload.
 fn open() -> Beside {
     let mut beside = Beside::open();
-    assert_eq!(beside.real.say("CONFIG SET sanitize-dump-payload yes"), ok());
+    assert_eq!(beside.real.say("CONFIG SET sanitize-dump-payload yes"), line("+OK"));
     beside
 }
 
@@ -133,7 +120,7 @@ fn counters_move_as_numbers() {
     for request in ["INCRBY counter 41", "HINCRBY hash field 41", "ZINCRBY zset 41 member"] {
         let key = request.split(' ').nth(1).unwrap();
         beside.ours.say(request);
-        assert_eq!(restore(&mut beside.real, key, &dump(&mut beside.ours, key)), ok());
+        assert_eq!(restore(&mut beside.real, key, &dump(&mut beside.ours, key)), line("+OK"));
         round_trip(&mut beside, key);
         beside.script(request);
     }
@@ -146,8 +133,8 @@ fn hyperloglogs_keep_counting_after_a_round_trip() {
     for elements in [0, 10, 5_000] {
         let add = format!("PFADD k {}", Vec::from_iter((0..elements).map(|n| n.to_string())).join(" "));
         real.say(&add);
-        assert_eq!(restore(ours, "k", &dump(real, "k")), ok());
-        assert_eq!(restore(real, "back", &dump(ours, "k")), ok());
+        assert_eq!(restore(ours, "k", &dump(real, "k")), line("+OK"));
+        assert_eq!(restore(real, "back", &dump(ours, "k")), line("+OK"));
         let count = real.say("PFCOUNT k");
         assert_eq!([ours.say("PFCOUNT k"), real.say("PFCOUNT back")], [count.clone(), count]);
         assert_eq!(ours.say(&add).number(), Some(0));
@@ -174,7 +161,7 @@ fn field_expiries_are_kept_in_the_layout_of_redis_7_4() {
     client.say("HPEXPIREAT k 4102444800005 FIELDS 1 b");
     let payload = dump(&mut client, "k");
     assert_eq!((payload[0], payload[payload.len() - 10]), (24, 12));
-    assert_eq!(restore(&mut client, "copy", &payload), ok());
+    assert_eq!(restore(&mut client, "copy", &payload), line("+OK"));
     for request in ["HMGET key a b c", "HPEXPIRETIME key FIELDS 3 a b c"] {
         assert_eq!(client.say(&request.replace("key", "copy")), client.say(&request.replace("key", "k")));
     }

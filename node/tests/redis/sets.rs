@@ -212,11 +212,7 @@ const SCRIPT: &str = "
 #[test]
 #[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis() {
-    let mut both = Beside::open();
-    for protocol in ["2", "3"] {
-        both.restart(protocol);
-        both.script(SCRIPT);
-    }
+    Beside::open().script_in_both_protocols(SCRIPT);
 }
 
 #[test]

@@ -12,10 +12,6 @@ fn assert_error(client: &mut Client, request: &str, text: &str) {
     assert!(matches!(&reply, Reply::Line(line) if line.contains(text)), "{request}: {reply:?}");
 }
 
-fn texts(reply: &Reply) -> Vec<&str> {
-    reply.items().iter().map(Reply::text).collect()
-}
-
 #[test]
 #[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis() {
@@ -49,7 +45,7 @@ fn patterns_need_permission_to_read_all_keys() {
     assert_error(&mut client, "SORT a STORE a2 STORE read", "NOPERM");
     assert_eq!(client.say("SORT read BY nosort STORE a2").number(), Some(0));
     client.say("AUTH all x");
-    assert_eq!(texts(&client.say("SORT_RO a GET secret*")), ["x"]);
+    assert_eq!(client.say("SORT_RO a GET secret*").texts(), ["x"]);
     assert_error(&mut client, "SORT a GET secret*", "GET option of SORT denied");
 }
 
@@ -82,7 +78,7 @@ fn patterns_in_a_partial_cluster_need_hash_tags() {
         for (route, command) in [("DECISIONS", "SORT_RO"), ("LOCAL", "SORT")] {
             client.say(&format!("RUMOUR.ROUTE {route}"));
             let sorted = client.say(&format!("{command} {{t}}s BY {{t}}w_* LIMIT 0 3"));
-            assert_eq!(texts(&sorted), ["c", "b", "a"]);
+            assert_eq!(sorted.texts(), ["c", "b", "a"]);
             assert_error(client, &format!("{command} {{t}}s BY w_*"), "--replicas all");
         }
     }

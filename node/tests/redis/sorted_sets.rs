@@ -12,11 +12,7 @@ const SCRIPT: &str = include_str!("support/sorted_sets.txt");
 #[test]
 #[ignore = "needs redis-server"]
 fn scripted_commands_get_the_replies_of_redis() {
-    let mut both = Beside::open();
-    for protocol in ["2", "3"] {
-        both.restart(protocol);
-        both.script(SCRIPT);
-    }
+    Beside::open().script_in_both_protocols(SCRIPT);
 }
 
 const WORDS: &[(&str, &[&str])] = &[

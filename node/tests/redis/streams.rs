@@ -5,8 +5,8 @@ use rand::rngs::SmallRng;
 use rumour_crdt::StreamId;
 
 use crate::support::beside::Beside;
-use crate::support::cluster::{Nodes, is_error, line};
-use crate::support::{Client, Door, Reply, eventually};
+use crate::support::cluster::Nodes;
+use crate::support::{Client, Door, Reply, eventually, is_error, line};
 
 fn ids(entries: &Reply) -> Vec<&str> {
     entries.items().iter().map(|entry| entry.items()[0].text()).collect()

@@ -3,7 +3,7 @@
 use rumour::{EvictionPolicy, NamespaceSettings};
 
 use crate::support::beside::Beside;
-use crate::support::{Client, Door, Reply, eventually};
+use crate::support::{Client, Door, Reply, eventually, line};
 
 fn door() -> Door {
     Door::open_on(|node| node.namespace(NamespaceSettings::new("strong", "s:").strong()), |_| {})
@@ -102,7 +102,7 @@ fn lock_expires_and_its_next_holder_has_a_higher_token() {
     check(&mut client, &[("SET s:lock a NX PX 60000", "+OK"), ("RUMOUR.FENCE s:lock b", "$-1")]);
     let first = client.say("RUMOUR.FENCE s:lock a").number().unwrap();
     check(&mut client, &[("PEXPIRE s:lock 50", ":1")]);
-    eventually("the lock expires", || client.say("SET s:lock b NX PX 60000") == Reply::Line("+OK".into()));
+    eventually("the lock expires", || client.say("SET s:lock b NX PX 60000") == line("+OK"));
     assert!(client.say("RUMOUR.FENCE s:lock b").number().unwrap() > first);
 }
 

@@ -1,7 +1,7 @@
 //! Tests `CL.THROTTLE`. The rates are slow, so that no reply depends on the speed of the test.
 
 use crate::support::cluster::Nodes;
-use crate::support::{Client, Door, Reply, eventually};
+use crate::support::{Client, Door, assert_line, eventually};
 
 /// Returns whether the request was limited, the limit, what remains, and the hours until a retry and until the reset.
 fn throttle(client: &mut Client, arguments: &str) -> [i64; 5] {
@@ -61,8 +61,7 @@ fn invalid_requests_change_nothing() {
         ("set 1 1 1", "-WRONGTYPE"),
         ("text 1 1 1", "-ERR value is not an integer"),
     ] {
-        let reply = client.say(&format!("CL.THROTTLE {arguments}"));
-        assert!(matches!(&reply, Reply::Line(line) if line.starts_with(error)), "{arguments}: {reply:?}");
+        assert_line(&mut client, &format!("CL.THROTTLE {arguments}"), error);
     }
     assert_eq!(client.say("EXISTS k").number(), Some(0));
     assert_eq!(client.say("GET text").text(), "a");

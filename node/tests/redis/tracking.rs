@@ -6,15 +6,12 @@ use std::time::Duration;
 
 use redis_rs::AsyncCommands;
 use redis_rs::caching::CacheConfig;
+use rumour::NamespaceSettings;
 use rumour::cache::Change;
 use rumour::placement::Replicas;
-use rumour::{ClusterKey, NamespaceSettings};
 
-use crate::support::{Client, Door, Reply, eventually};
-
-fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
-}
+use crate::support::cluster::Nodes;
+use crate::support::{Client, Door, PATIENCE, Reply, eventually, line, printed_by};
 
 /// Returns a RESP3 client that has enabled tracking with `options`.
 fn listening(door: &Door, options: &str) -> Client {
@@ -54,7 +51,7 @@ fn reader_is_notified_of_the_next_change() {
     writer.say("HSET h f w");
     assert_eq!(dropped(&mut reader), ["h"]);
     reader.say("GET c");
-    writer.say("PEXPIRE c 50");
+    writer.say("PEXPIRE c 2000");
     assert_eq!(dropped(&mut reader), ["c"]);
     reader.say("GET c");
     assert_eq!(dropped(&mut reader), ["c"], "it has ended");
@@ -107,10 +104,10 @@ fn hash_with_expiring_fields_stays_cached_until_one_expires() {
     reader.say("HGETALL h");
     assert_eq!(reader.say("PING"), line("+PONG"), "nothing has changed yet");
     let mut changes = door.node.cache().changes("h");
-    writer.say("HPEXPIRE h 30 FIELDS 1 short");
+    writer.say("HPEXPIRE h 2000 FIELDS 1 short");
     door.runtime.block_on(async {
         for cause in ["HPEXPIRE", "the expiry"] {
-            let change = tokio::time::timeout(Duration::from_secs(20), changes.next()).await;
+            let change = tokio::time::timeout(PATIENCE, changes.next()).await;
             assert_eq!(change, Ok(Change::Key("h".into())), "{cause}");
         }
     });
@@ -207,30 +204,18 @@ fn redis_rs_client_cache_follows_changes() {
 #[test]
 #[ignore = "needs python3 with redis-py"]
 fn redis_py_client_cache_follows_remote_changes() {
-    let key = ClusterKey::generate().unwrap();
-    let one = Door::open_on(|node| node.name("one").cluster_key(key.clone()), |_| {});
-    let seed = one.node.addr().to_string();
-    let other = Door::open_on(|node| node.name("other").cluster_key(key).seed(seed), |_| {});
+    let nodes = Nodes::start(2, |node| node);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/support/cached.py");
-    let ports = [&one, &other].map(|door| door.addr.port().to_string());
-    let output = Command::new("python3").arg(script).args(ports).output().expect("python3 must be installed");
-    assert_eq!(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()), "seen\n");
+    let ports = nodes.iter().map(|door| door.addr.port().to_string());
+    assert_eq!(printed_by(Command::new("python3").arg(script).args(ports)), "seen\n");
 }
 
 #[test]
 fn remote_changes_invalidate_and_owner_failure_flushes_all() {
-    let (key, replicas) = (ClusterKey::generate().unwrap(), Replicas::Count(NonZeroU16::MIN));
-    let one = Door::open_on(|node| node.name("one").cluster_key(key.clone()).replicas(replicas), |_| {});
-    let seed = one.node.addr().to_string();
-    let other =
-        Door::open_on(|node| node.name("other").cluster_key(key).seed(seed).replicas(replicas), |_| {});
-    let is_settled = |door: &Door| !door.node.status().slots.moving;
-    eventually("both own some keys", || {
-        let served = other.node.status().slots.served;
-        (4_000..16_000).contains(&served) && is_settled(&one) && is_settled(&other)
-    });
-    let (mut reader, mut writer) = (listening(&one, ""), other.client());
-    let mut bystander = one.client();
+    let mut nodes = Nodes::start(2, |node| node.replicas(Replicas::Count(NonZeroU16::MIN)));
+    eventually("both own some keys", || (4_000..16_000).contains(&nodes[1].node.status().slots.served));
+    let (mut reader, mut writer) = (listening(&nodes[0], ""), nodes[1].client());
+    let mut bystander = nodes[0].client();
     assert!(dropped(&mut reader).is_empty(), "the subscription begins");
     for key in (0..20).map(|n| format!("k{n}")) {
         assert_eq!(reader.say(&format!("GET {key}")), line("_"));
@@ -240,7 +225,7 @@ fn remote_changes_invalidate_and_owner_failure_flushes_all() {
         assert_eq!(bystander.say(&format!("GET {key}")).text(), "v");
         assert_eq!(reader.say("PING"), line("+PONG"), "the copy stays, whoever else reads it");
     }
-    drop((writer, other));
+    nodes.crash(1);
     assert!(dropped(&mut reader).is_empty());
 }
 

@@ -3,11 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::support::{Client, Door, Reply, encode};
-
-fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
-}
+use crate::support::{Client, Door, Reply, encode, line};
 
 /// Watches `key`, runs `change`, and returns whether `EXEC` ran the transaction.
 fn executes(client: &mut Client, key: &str, change: impl FnOnce()) -> bool {
@@ -92,15 +88,17 @@ fn any_change_to_a_watched_key_aborts_exec() {
     assert!(!executes(&mut client, "k", || assert!(
         door.runtime.block_on(async { cache.expire("k", second).await.unwrap() })
     )));
-    client.say("SET k v PX 30");
-    assert!(!executes(&mut client, "k", || std::thread::sleep(Duration::from_millis(50))));
+    // The keys must outlive the WATCH that follows, also on a busy machine.
+    let outlive = || std::thread::sleep(Duration::from_millis(2_050));
+    client.say("SET k v PX 2000");
+    assert!(!executes(&mut client, "k", outlive));
     client.say("SET k v PX 1");
     std::thread::sleep(Duration::from_millis(20));
     let flush = || _ = door.client().say("FLUSHALL");
     assert!(executes(&mut client, "k", flush), "it was over before");
     client.say("HSET h a 1 b 2");
-    client.say("HPEXPIRE h 30 FIELDS 1 a");
-    assert!(!executes(&mut client, "h", || std::thread::sleep(Duration::from_millis(50))), "a field ended");
+    client.say("HPEXPIRE h 2000 FIELDS 1 a");
+    assert!(!executes(&mut client, "h", outlive), "a field ended");
     assert!(executes(&mut client, "h", || {}), "the last EXEC forgot what was watched");
 }
 

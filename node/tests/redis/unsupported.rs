@@ -1,6 +1,6 @@
 //! Tests the errors for Redis commands that are not supported.
 
-use crate::support::{Client, Door, RealRedis, Reply};
+use crate::support::{Client, Door, Reply, Server};
 
 fn error(client: &mut Client, request: &str) -> String {
     match client.say(request) {
@@ -29,7 +29,7 @@ fn every_listed_command_is_implemented_or_has_a_reason() {
 #[test]
 #[ignore = "needs redis-server"]
 fn every_command_of_a_real_redis_is_implemented_or_has_a_reason() {
-    let redis = RealRedis::start(&[]);
+    let redis = Server::redis(&[]);
     assert_explained(redis.client().say("COMMAND LIST").items().iter().map(Reply::text));
 }
 

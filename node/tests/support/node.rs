@@ -1,20 +1,61 @@
-//! A `rumour run` child process.
+//! The launcher of `rumour` processes: commands, nodes and clusters.
 
 use std::fs::File;
 use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Output, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
 
-use super::redis::{Client, Contents, contents};
-use super::{PATIENCE, TempDir, finish, free_ports, keygen, local, one_line, rumour, run, wait_for};
+use super::process::{Process, TempDir, finish, free_ports, local, one_line, resident_bytes, send_signal};
+use super::resp::Client;
+use super::{PATIENCE, eventually, wait_for};
+
+/// Returns the `rumour` binary of this build. `RUMOUR_TEST_BINARY` names another one, to show that a test fails
+/// with an earlier release.
+pub(crate) fn binary() -> PathBuf {
+    let named = std::env::var_os("RUMOUR_TEST_BINARY").map(PathBuf::from);
+    // Cargo names the binary only to the tests of its own package. The benchmarks are built beside it.
+    let beside = || std::env::current_exe().expect("this program has a path").with_file_name("rumour");
+    named.or(option_env!("CARGO_BIN_EXE_rumour").map(PathBuf::from)).unwrap_or_else(beside)
+}
+
+/// Returns a `rumour` command that runs in `dir` with an empty environment, so that it reads no configuration
+/// by accident.
+pub(crate) fn rumour(dir: &Path, args: &[&str]) -> Command {
+    isolated(&binary(), dir, args)
+}
+
+fn isolated(program: &Path, dir: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new(program);
+    command.args(args).current_dir(dir).env_clear().stdin(Stdio::null());
+    command
+}
+
+/// Runs `rumour` with these arguments to completion. Panics after `PATIENCE`.
+pub(crate) fn run(dir: &Path, args: &[&str]) -> Output {
+    finish(rumour(dir, args), &args.join(" "))
+}
+
+/// Creates a cluster key file in the directory with `rumour keygen` and returns its path.
+pub(crate) fn keygen(dir: &TempDir, name: &str) -> PathBuf {
+    let output = run(dir.path(), &["keygen", "--out", name]);
+    assert!(output.status.success(), "{output:?}");
+    dir.path().join(name)
+}
+
+/// Returns whether a node with this status knows `members` members and has caught up on the slots that it owns.
+pub(crate) fn is_caught_up(status: &Value, members: usize) -> bool {
+    let known = &status["configuration"];
+    known["members"].as_array().map(Vec::len) == Some(members) && known["caught_up"] == true
+}
 
 /// The command line of a node. Starting the same spec again creates the node's next incarnation.
 #[derive(Clone)]
 pub(crate) struct Spec {
     pub(crate) name: String,
+    pub(crate) binary: PathBuf,
     dir: PathBuf,
     first_port: u16,
     args: Vec<String>,
@@ -24,8 +65,13 @@ impl Spec {
     /// Creates a spec without credentials or seeds.
     pub(crate) fn bare(dir: &TempDir, name: &str) -> Self {
         let first_port = free_ports(3);
-        let spec =
-            Self { name: name.to_owned(), dir: dir.path().to_owned(), first_port, args: vec!["run".into()] };
+        let spec = Self {
+            name: name.to_owned(),
+            binary: binary(),
+            dir: dir.path().to_owned(),
+            first_port,
+            args: vec!["run".into()],
+        };
         let (peer, redis, admin) = (spec.peer(), spec.redis(), spec.admin());
         spec.with("--name", name)
             .with("--listen", &local(peer).to_string())
@@ -34,8 +80,14 @@ impl Spec {
     }
 
     /// Creates a spec with this cluster key.
-    pub(crate) fn new(dir: &TempDir, name: &str, key_file: &std::path::Path) -> Self {
+    pub(crate) fn new(dir: &TempDir, name: &str, key_file: &Path) -> Self {
         Self::bare(dir, name).with("--key-file", &key_file.display().to_string())
+    }
+
+    /// Creates a spec with the key `cluster.key` of the directory, which is generated if there is none.
+    pub(crate) fn keyed(dir: &TempDir, name: &str) -> Self {
+        let key = dir.path().join("cluster.key");
+        Self::new(dir, name, &if key.exists() { key } else { keygen(dir, "cluster.key") })
     }
 
     pub(crate) fn with(mut self, flag: &str, value: &str) -> Self {
@@ -43,10 +95,10 @@ impl Spec {
         self
     }
 
-    /// Sets the address on which the node listens for peers.
-    pub(crate) fn listening(mut self, addr: impl Into<SocketAddr>) -> Self {
-        let listen = self.args.iter().position(|arg| arg == "--listen").expect("every node listens");
-        self.args[listen + 1] = addr.into().to_string();
+    /// Replaces the value of a flag that the spec already has.
+    pub(crate) fn replacing(mut self, flag: &str, value: &str) -> Self {
+        let at = self.args.iter().position(|arg| arg == flag).expect("the spec has this flag");
+        value.clone_into(&mut self.args[at + 1]);
         self
     }
 
@@ -77,8 +129,7 @@ impl Spec {
         let log_file = File::options().create(true).append(true).open(&log).expect("a log file");
         let mut command = self.command();
         surround(command.stdout(Stdio::null()).stderr(log_file));
-        let child = command.spawn().expect("it starts");
-        Node { spec: self.clone(), child, log, started: Instant::now() }
+        Node { spec: self.clone(), process: Process::spawn(&mut command), log }
     }
 
     /// Starts the node and waits until it serves.
@@ -101,17 +152,16 @@ impl Spec {
         finish(self.command(), &self.args.join(" "))
     }
 
-    fn command(&self) -> Command {
+    pub(crate) fn command(&self) -> Command {
         let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
-        rumour(&self.dir, &args)
+        isolated(&self.binary, &self.dir, &args)
     }
 }
 
 /// A running node. It is killed on drop, and its log is printed if the test has failed.
 pub(crate) struct Node {
     pub(crate) spec: Spec,
-    pub(crate) started: Instant,
-    child: Child,
+    pub(crate) process: Process,
     log: PathBuf,
 }
 
@@ -121,10 +171,20 @@ impl Node {
         self.ask("status")
     }
 
+    /// Returns a `rumour` command that addresses this node's admin port.
+    pub(crate) fn admin_command(&self, args: &[&str]) -> Command {
+        let url = format!("http://{}", local(self.spec.admin()));
+        isolated(&self.spec.binary, &self.spec.dir, &[args, &["--admin", &url]].concat())
+    }
+
+    /// Runs a command against this node's admin port.
+    pub(crate) fn run(&self, args: &[&str]) -> Output {
+        finish(self.admin_command(args), &args.join(" "))
+    }
+
     /// Runs a command against this node's admin port and returns its JSON output.
     pub(crate) fn ask(&self, command: &str) -> Result<Value, String> {
-        let url = format!("http://{}", local(self.spec.admin()));
-        let output = run(&self.spec.dir, &[command, "--json", "--admin", &url]);
+        let output = self.run(&[command, "--json"]);
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into_owned());
         }
@@ -172,53 +232,50 @@ impl Node {
         });
     }
 
+    /// Waits until the node's status satisfies `holds`, and returns it.
+    #[track_caller]
+    pub(crate) fn wait_status(&self, within: Duration, holds: impl Fn(&Value) -> bool) -> Value {
+        wait_for(&format!("the status of {}", self.spec.name), within, || {
+            let status = self.try_status()?;
+            if holds(&status) { Ok(status) } else { Err(status.to_string()) }
+        })
+    }
+
     /// Waits until the node serves.
     #[track_caller]
     pub(crate) fn wait_ready(&self, within: Duration) {
-        wait_for(&format!("{} serves", self.spec.name), within, || {
-            let status = self.try_status()?;
-            if status["state"] == "healthy" { Ok(()) } else { Err(status.to_string()) }
-        });
+        self.wait_status(within, |status| status["state"] == "healthy");
     }
 
     /// Waits until a majority has admitted this incarnation as a member.
     #[track_caller]
     pub(crate) fn wait_member(&self, within: Duration) {
-        wait_for("the node is a member", within, || match &self.try_status()?["configuration"] {
-            known if known["is_member"] == true => Ok(()),
-            other => Err(other.to_string()),
-        });
+        self.wait_status(within, |status| status["configuration"]["is_member"] == true);
     }
 
+    /// Waits until the node has counted at least `count` refusals for this reason.
+    #[track_caller]
+    pub(crate) fn wait_refused(&self, reason: &str, count: u64) {
+        self.wait_status(PATIENCE, |status| status["refused"][reason].as_u64() >= Some(count));
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_log(&self, part: &str) {
+        eventually(&format!("{} logs {part:?}", self.spec.name), || self.log().contains(part));
+    }
+
+    /// Returns the address of the Redis port.
+    pub(crate) fn addr(&self) -> SocketAddr {
+        local(self.spec.redis())
+    }
+
+    #[track_caller]
     pub(crate) fn client(&self) -> Client {
-        Client::connect(local(self.spec.redis()))
+        Client::connect(self.addr())
     }
 
-    /// Returns the node's keys and values, or an error while they are changing.
-    #[track_caller]
-    pub(crate) fn contents(&self) -> Result<Contents, String> {
-        contents(local(self.spec.redis()))
-    }
-
-    /// Waits until the node holds exactly these keys and values.
-    #[track_caller]
-    pub(crate) fn wait_contents(&self, expected: &Contents, within: Duration) {
-        wait_for(&format!("{} holds {} keys", self.spec.name, expected.len()), within, || {
-            let held = self.contents()?;
-            let right = |(key, value): &(&Vec<u8>, &Vec<u8>)| expected.get(*key) == Some(*value);
-            let right = held.iter().filter(right).count();
-            match held.len() == expected.len() && right == held.len() {
-                true => Ok(()),
-                false => Err(format!("{} keys, {right} of them as expected", held.len())),
-            }
-        });
-    }
-
-    /// Returns the resident memory in KiB.
     pub(crate) fn resident_kib(&self) -> u64 {
-        let text = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
-        let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("its memory");
-        line.trim().trim_end_matches(" kB").parse().expect("a number")
+        resident_bytes(self.process.id()) / 1024
     }
 
     /// Returns the standard error output of all the node's incarnations.
@@ -226,19 +283,26 @@ impl Node {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
+    /// Returns the end of the log, with a heading.
+    pub(crate) fn log_tail(&self) -> String {
+        let log = self.log();
+        let lines: Vec<&str> = log.lines().collect();
+        let shown = lines[lines.len().saturating_sub(30)..].join("\n");
+        format!("--- the last lines of {}:\n{shown}", self.log.display())
+    }
+
     /// Kills the process with SIGKILL and waits for it.
     pub(crate) fn kill(&mut self) {
-        self.child.kill().expect("it runs");
-        self.child.wait().expect("it has ended");
+        self.process.kill();
     }
 
     /// Sends a signal by name, such as `TERM`.
     pub(crate) fn signal(&self, name: &str) {
-        super::send_signal(&self.child, name);
+        send_signal(self.process.id(), name);
         if name == "STOP" {
             // Wait until all threads of the process have stopped.
             wait_for("it stands still", PATIENCE, || {
-                let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id()));
+                let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.process.id()));
                 let stat = stat.map_err(|error| error.to_string())?;
                 let state = stat.rsplit(") ").next().and_then(|rest| rest.chars().next());
                 if state == Some('T') { Ok(()) } else { Err(stat) }
@@ -247,27 +311,20 @@ impl Node {
     }
 
     pub(crate) fn is_running(&mut self) -> bool {
-        self.child.try_wait().expect("it can be asked").is_none()
+        self.process.0.try_wait().expect("it can be asked").is_none()
     }
 
     /// Waits until the process has exited.
     #[track_caller]
     pub(crate) fn wait_end(&mut self, within: Duration) -> ExitStatus {
-        wait_for(&format!("{} ends", self.spec.name), within, || {
-            self.child.try_wait().expect("it can be asked").ok_or("it runs".to_owned())
-        })
+        self.process.wait_end(within)
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
         if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
-            let shown = lines[lines.len().saturating_sub(30)..].join("\n");
-            eprintln!("--- the last lines of {}:\n{shown}", self.log.display());
+            eprintln!("{}", self.log_tail());
         }
     }
 }
@@ -280,10 +337,9 @@ pub(crate) fn cluster(dir: &TempDir, nodes: usize) -> Vec<Node> {
 
 /// Starts a cluster like `cluster`, applying `settings` to each spec.
 pub(crate) fn cluster_with(dir: &TempDir, nodes: usize, settings: impl Fn(Spec) -> Spec) -> Vec<Node> {
-    let key = keygen(dir, "cluster.key");
     let mut running: Vec<Node> = Vec::new();
     for name in ["a", "b", "c", "d", "e"].iter().take(nodes) {
-        let spec = settings(Spec::new(dir, name, &key));
+        let spec = settings(Spec::keyed(dir, name));
         let spec = match running.first() {
             Some(first) => spec.seed(first.spec.peer()),
             None => spec,

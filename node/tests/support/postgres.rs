@@ -1,15 +1,15 @@
 //! A throw-away PostgreSQL server and PgBouncer on loopback, from Debian's packages or the `PATH`.
 
-#![allow(dead_code, reason = "each test program uses a part of it")]
-
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{self, Child, Command, Stdio};
+use std::process::{self, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
-use std::{env, fs, thread};
+use std::{env, fs};
+
+use super::eventually;
+use super::process::{Process, free_ports, local};
 
 /// The password that the server requires and that the URL contains. No error message may reveal it.
 pub(crate) const PASSWORD: &str = "hush-hush";
@@ -34,15 +34,8 @@ impl Postgres {
         fs::create_dir(&folder).expect("a new folder can be made");
         let is_root = fs::metadata(&folder).expect("it was just made").uid() == 0;
         let owner = is_root.then(|| (id_of_nobody("-u"), id_of_nobody("-g")));
-        let mut server = Self { programs, folder, port: free_port(), owner };
+        let server = Self { programs, folder, port: free_ports(1), owner };
         server.make_database();
-        // Another test may take the port before the server does.
-        for _ in 0..3 {
-            if server.launch().is_ok() {
-                return server;
-            }
-            server.port = free_port();
-        }
         server.resume();
         server
     }
@@ -74,13 +67,12 @@ impl Postgres {
     }
 
     /// Starts PgBouncer in transaction mode, with default settings otherwise.
-    #[allow(clippy::disallowed_methods, reason = "it waits for a real process")]
     pub(crate) fn pooler(&self) -> Pooler {
         let path = env::var_os("PATH").unwrap_or_default();
         let folders = env::split_paths(&path).chain(["/usr/sbin".into()]);
         let program = folders.map(|folder| folder.join("pgbouncer")).find(|program| program.exists());
         let program = program.expect("this test needs PgBouncer: apt-get install pgbouncer");
-        let port = free_port();
+        let port = free_ports(1);
         self.write("users.txt", &format!("\"rumour\" \"{PASSWORD}\"\n"));
         let settings = format!(
             "[databases]\n* = host=127.0.0.1 port={}\n[pgbouncer]\npool_mode = transaction\n\
@@ -88,15 +80,9 @@ impl Postgres {
             self.port
         );
         self.write("pgbouncer.ini", &settings);
-        let child = self.command(program).arg("pgbouncer.ini").stderr(Stdio::null()).spawn();
-        let pooler = Pooler { child: child.expect("PgBouncer starts"), port };
-        for _ in 0..3000 {
-            if TcpStream::connect(("127.0.0.1", port)).is_ok() {
-                return pooler;
-            }
-            thread::sleep(Duration::from_millis(10));
-        }
-        panic!("PgBouncer does not listen");
+        let process = Process::spawn(self.command(program).arg("pgbouncer.ini").stderr(Stdio::null()));
+        eventually("PgBouncer listens", || TcpStream::connect(local(port)).is_ok());
+        Pooler { _process: process, port }
     }
 
     /// Stops the server and closes its connections. The data is kept.
@@ -159,20 +145,13 @@ impl Drop for Postgres {
 
 /// A PgBouncer process, which is killed on drop.
 pub(crate) struct Pooler {
-    child: Child,
+    _process: Process,
     port: u16,
 }
 
 impl Pooler {
     pub(crate) fn url(&self) -> String {
         url_at(self.port)
-    }
-}
-
-impl Drop for Pooler {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -190,10 +169,6 @@ fn programs() -> Option<PathBuf> {
 fn id_of_nobody(which: &str) -> u32 {
     let id = run(Command::new("id").args([which, "nobody"])).expect("there is a user nobody");
     id.parse().expect("an id is a number")
-}
-
-fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr()).expect("a port is free").port()
 }
 
 fn run(command: &mut Command) -> Result<String, String> {

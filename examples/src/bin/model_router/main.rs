@@ -41,15 +41,15 @@ const NODES: [&str; 3] = ["frankfurt", "oregon", "osaka"];
 fn namespaces() -> [NamespaceSettings; 4] {
     let seconds = Duration::from_secs;
     [
-        // Decisions are cheap to recompute and soon out of date.
-        NamespaceSettings::new("decisions", "decision:").ttl(seconds(2)).load_within(seconds(1)),
+        // Decisions are cheap to recompute and soon out of date. Their time limit includes the loads of the models.
+        NamespaceSettings::new("decisions", "decision:").ttl(seconds(2)).load_within(seconds(30)),
         // Everything depends on the models, so stale values are served if the catalog is unavailable.
         NamespaceSettings::new("models", "model:")
             .ttl(seconds(60))
-            .load_within(seconds(2))
+            .load_within(seconds(10))
             .stale_for(seconds(3600))
             .refresh_from(0.8),
-        NamespaceSettings::new("prompts", "prompt:").ttl(seconds(600)).load_within(seconds(2)),
+        NamespaceSettings::new("prompts", "prompt:").ttl(seconds(600)).load_within(seconds(10)),
         NamespaceSettings::new("sessions", "session:").ttl(seconds(1800)),
     ]
 }

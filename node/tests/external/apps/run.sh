@@ -9,7 +9,7 @@ fi
 server=$1
 [ "$server" = redis ] || server=$(realpath "$server")
 here=$(realpath "$(dirname "$0")")
-cd "$here/../../.."
+cd "$here/../../../.."
 source .ci/tools
 
 mapfile -t pins <"$here/requirements.txt"

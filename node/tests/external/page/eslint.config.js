@@ -36,6 +36,9 @@ export default [
     },
   },
   // Tests hand functions to the browser, so they have the names of both.
-  { files: ["tests/page/*.js"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
-  { files: ["tests/apps/*.cjs"], languageOptions: { globals: globals.node } },
+  {
+    files: ["tests/external/page/*.js"],
+    languageOptions: { globals: { ...globals.node, ...globals.browser } },
+  },
+  { files: ["tests/external/apps/*.cjs"], languageOptions: { globals: globals.node } },
 ];

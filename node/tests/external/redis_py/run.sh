@@ -3,8 +3,8 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 version=${REDIS_PY_VERSION:-8.1.0}
-work=${REDIS_PY_WORK:-$here/../../../target/redis-py}
-rumour=${RUMOUR:-$here/../../../target/debug/rumour}
+work=${REDIS_PY_WORK:-$here/../../../../target/redis-py}
+rumour=${RUMOUR:-$here/../../../../target/debug/rumour}
 port=${REDIS_PY_PORT:-7456}
 [ -x "$rumour" ] || { echo "there is no $rumour: run cargo build -p rumour, or set RUMOUR" >&2; exit 2; }
 mkdir -p "$work"

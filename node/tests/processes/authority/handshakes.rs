@@ -13,20 +13,15 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use super::{Authority, P256, P521, openssl_certificate, openssl_version_1, self_signed, signed_by};
-use crate::support::{Node, PATIENCE, Spec, TempDir, finish, keygen, local, one_line, run, wait_for};
+use crate::support::{Node, PATIENCE, Spec, TempDir, eventually, finish, local, one_line, run, wait_for};
 
 /// Returns the spec of a node whose Redis port presents `NAME.pem` and requires a client certificate from the
 /// CA file.
 fn with_redis_tls(dir: &TempDir, name: &str, ca_file: &str) -> Spec {
-    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+    Spec::keyed(dir, "a")
         .with("--redis-cert-file", &format!("{name}.pem"))
         .with("--redis-cert-key-file", &format!("{name}.key"))
         .with("--redis-ca-file", ca_file)
-}
-
-#[track_caller]
-fn wait_for_log(node: &Node, part: &str) {
-    wait_for(part, PATIENCE, || Some(node.log()).filter(|log| log.contains(part)).ok_or_else(|| node.log()));
 }
 
 /// Returns whether the node answers `PING` from a client that trusts `ca.pem`, presents `CERTIFICATE.pem` and
@@ -41,7 +36,7 @@ fn is_served(dir: &TempDir, node: &Node, certificate: &str, key: &str) -> bool {
     let config =
         ClientConfig::builder().with_root_certificates(roots).with_client_cert_resolver(Arc::new(own));
     let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-    let mut stream = StreamOwned::new(session, TcpStream::connect(local(node.spec.redis())).unwrap());
+    let mut stream = StreamOwned::new(session, TcpStream::connect(node.addr()).unwrap());
     let mut reply = [0; 5];
     stream.write_all(b"PING\r\n").and_then(|()| stream.read_exact(&mut reply)).is_ok() && reply == *b"+PONG"
 }
@@ -74,7 +69,7 @@ fn self_signed_client_certificate_is_accepted_only_if_listed_valid_and_proven() 
         ("issuer", "issuer", "keyUsage lacks digitalSignature"),
     ] {
         assert!(!is_served(&dir, &node, certificate, key), "{certificate}");
-        wait_for_log(&node, cause);
+        node.wait_log(cause);
     }
 }
 
@@ -88,15 +83,13 @@ fn refused_handshakes_are_logged_once_for_each_cause_and_port() {
         .start();
     for port in [node.spec.redis(), node.spec.admin()] {
         // A load balancer's health check connects and sends nothing. That must not be logged.
-        wait_for("it listens", PATIENCE, || {
-            TcpStream::connect(local(port)).map_err(|error| error.to_string())
-        });
+        eventually("it listens", || TcpStream::connect(local(port)).is_ok());
         for _ in 0..20 {
             let mut plain = TcpStream::connect(local(port)).unwrap();
             plain.write_all(b"GET /\r\n").unwrap();
             _ = plain.read_to_end(&mut Vec::new());
         }
-        wait_for_log(&node, &format!("port={port}"));
+        node.wait_log(&format!("port={port}"));
     }
     let log = node.log();
     let counts = ["TLS handshake failed", "does not use TLS"].map(|part| log.matches(part).count());
@@ -120,14 +113,14 @@ fn one_self_signed_certificate_works_for_server_and_client() {
     assert!(output.status.success(), "{output:?}");
     assert!(one_line(&bench("127.0.0.1", "localhost.pem"), 1).contains("127.0.0.1"));
     one_line(&bench("localhost", "other.pem"), 1);
-    wait_for_log(&node, "the client does not trust");
+    node.wait_log("the client does not trust");
 }
 
 #[test]
 fn self_signed_admin_certificate_needs_a_subject_alt_name() {
     let dir = TempDir::new();
     self_signed(&dir, "localhost", |_| ());
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"))
+    let node = Spec::keyed(&dir, "a")
         .with("--admin-cert-file", "localhost.pem")
         .with("--admin-cert-key-file", "localhost.key")
         .start();
@@ -138,7 +131,7 @@ fn self_signed_admin_certificate_needs_a_subject_alt_name() {
         output => Err(format!("{output:?}")),
     });
     self_signed(&dir, "localhost", |params| params.subject_alt_names.clear());
-    wait_for_log(&node, "some clients will refuse the new certificate");
+    node.wait_log("some clients will refuse the new certificate");
     assert!(one_line(&health(), 1).contains("its common name is ignored"));
 }
 
@@ -157,9 +150,7 @@ fn self_signed_peer_is_accepted_only_while_listed() {
     let _second = spec("b").seed(first.spec.peer()).serve();
     first.wait_members(&["a healthy", "b healthy"], PATIENCE);
     dir.write("a.trusts", &a);
-    wait_for("the peer is refused", PATIENCE, || {
-        (first.refused("unknown_certificate") > 0).then_some(()).ok_or_else(|| first.log())
-    });
+    first.wait_refused("unknown_certificate", 1);
 }
 
 #[test]
@@ -174,12 +165,12 @@ fn v1_server_certificate_works_and_unsupported_clients_are_logged() {
     openssl_certificate(&dir, "sha1", P256, &format!("{by_ca} -sha1"));
     openssl_version_1(&dir);
     let node = with_redis_tls(&dir, "v1", "ca.pem").serve();
-    wait_for_log(&node, "some clients will refuse");
+    node.wait_log("some clients will refuse");
     let requests = dir.write("requests", "PING\r\nQUIT\r\n");
     let is_served = |name: &str| {
         let words = format!(
             "s_client -quiet -connect {} -CAfile ca.pem -verify_return_error -cipher DEFAULT@SECLEVEL=0 -cert {name}.pem -key {name}.key",
-            local(node.spec.redis())
+            node.addr()
         );
         let mut command = Command::new("openssl");
         command.args(words.split(' ')).current_dir(dir.path()).stdin(File::open(&requests).unwrap());
@@ -193,6 +184,6 @@ fn v1_server_certificate_works_and_unsupported_clients_are_logged() {
         ("sha1", "SHA-1"),
     ] {
         assert!(!is_served(name), "{name}");
-        wait_for_log(&node, cause);
+        node.wait_log(cause);
     }
 }

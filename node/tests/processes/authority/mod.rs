@@ -5,13 +5,10 @@ mod handshakes;
 
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 
-use crate::support::{
-    PATIENCE, Reply, Spec, TempDir, finish, keygen, local, one_line, wait_for, write_keys, written,
-};
+use crate::support::{PATIENCE, Reply, Spec, TempDir, eventually, one_line, printed_by, write_keys, written};
 
 /// A certificate authority whose certificate is stored in a file.
 pub(crate) struct Authority {
@@ -71,10 +68,7 @@ fn self_signed(dir: &TempDir, name: &str, change: impl FnOnce(&mut CertificatePa
 }
 
 fn openssl(dir: &TempDir, args: &str) {
-    let mut command = Command::new("openssl");
-    command.args(args.split_whitespace()).current_dir(dir.path());
-    let output = finish(command, args);
-    assert!(output.status.success(), "openssl {args}: {output:?}");
+    printed_by(Command::new("openssl").args(args.split_whitespace()).current_dir(dir.path()));
 }
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
@@ -116,21 +110,17 @@ fn cluster_admits_only_certificates_of_its_authority() {
     let second = ours.node(&dir, "beta.example", "beta.example").seed(first.spec.peer()).serve();
     let both = ["alpha healthy", "beta.example healthy"];
     for node in [&first, &second] {
-        node.wait_members(&both, Duration::from_secs(10));
+        node.wait_members(&both, PATIENCE);
     }
-    write_keys(local(second.spec.redis()), 0..1_000, "x");
+    write_keys(second.addr(), 0..1_000, "x");
     first.wait_contents(&written(0..1_000, "x"), PATIENCE);
 
     let theirs = Authority::new(&dir, "theirs");
     theirs.issue(&dir, "gamma");
-    let key = keygen(&dir, "cluster.key");
-    for stranger in [theirs.node(&dir, "gamma", "gamma"), Spec::new(&dir, "delta", &key)] {
+    for stranger in [theirs.node(&dir, "gamma", "gamma"), Spec::keyed(&dir, "delta")] {
         let before = first.refused("unknown_certificate");
         let stranger = stranger.seed(first.spec.peer()).serve();
-        wait_for("the refusal is counted", PATIENCE, || match first.refused("unknown_certificate") {
-            count if count > before => Ok(()),
-            _ => Err(first.status().to_string()),
-        });
+        first.wait_refused("unknown_certificate", before + 1);
         assert_eq!(stranger.client().say("DBSIZE"), Reply::Number(0));
         assert_eq!(first.members().expect("it answers"), both);
     }
@@ -169,18 +159,12 @@ fn a_certificate_is_renewed_by_changing_its_files() {
     assert_eq!(expires_ms(), IN_2100_MS);
 
     dir.write("alpha.ours.pem", "-----BEGIN CERTIFICATE-----\nMIIB");
-    wait_for("what is half written is reported", PATIENCE, || match node.log() {
-        log if log.contains("keeping the previous certificate") => Ok(()),
-        log => Err(log),
-    });
+    node.wait_log("keeping the previous certificate");
     assert_eq!(expires_ms(), IN_2100_MS);
 
     ours.issue_until(&dir, "alpha", 2101);
-    wait_for("the new certificate is taken", PATIENCE, || match expires_ms() {
-        IN_2101_MS => Ok(()),
-        other => Err(other.to_string()),
-    });
+    eventually("the new certificate is taken", || expires_ms() == IN_2101_MS);
     ours.issue(&dir, "beta");
     let second = ours.node(&dir, "beta", "beta").seed(node.spec.peer()).serve();
-    second.wait_members(&["alpha healthy", "beta healthy"], Duration::from_secs(10));
+    second.wait_members(&["alpha healthy", "beta healthy"], PATIENCE);
 }

@@ -6,11 +6,11 @@ use std::process::Output;
 use serde_json::Value;
 
 use super::{output, wait_overview};
-use crate::admin::request;
 use crate::authority::Authority;
+use crate::shared::http::request;
 use crate::slots::wait_settled;
 use crate::support::{
-    Node, PATIENCE, Spec, TempDir, cluster_with, finish, free_ports, keygen, local, one_line, rumour,
+    Node, PATIENCE, Spec, TempDir, cluster_with, eventually, finish, free_ports, local, one_line, rumour,
     wait_for,
 };
 
@@ -29,7 +29,7 @@ fn assert_succeeds(dir: &TempDir, words: &str, variables: &[(&str, &str)]) {
 #[test]
 fn every_command_accepts_every_form_of_address() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let node = Spec::keyed(&dir, "a").serve();
     let port = node.spec.admin();
     for command in ["status", "top", "health", "members", "slots", "events", "conflicts", "config-history"] {
         output(&dir, &format!("{command} --admin 127.0.0.1:{port}"));
@@ -52,7 +52,7 @@ fn commands_fall_back_on_the_settings_of_the_node() {
     let dir = TempDir::new();
     dir.write("token", "sesame");
     let (metrics, dead) = (local(free_ports(1)).to_string(), local(free_ports(1)).to_string());
-    let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key"));
+    let spec = Spec::keyed(&dir, "a");
     let node = spec.with("--metrics", &metrics).with("--admin-token-file", "token").start();
     wait_for("it listens", PATIENCE, || request(node.spec.admin(), "GET /healthz", "Host: localhost"));
     let (admin, any) = (local(node.spec.admin()).to_string(), format!("0.0.0.0:{}", node.spec.admin()));
@@ -94,13 +94,10 @@ fn commands_use_tls_when_the_settings_of_the_node_do() {
     let authority = Authority::new(&dir, "ours");
     authority.issue(&dir, "localhost");
     authority.issue(&dir, "other");
-    let spec =
-        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--admin-cert-file", "localhost.ours.pem");
+    let spec = Spec::keyed(&dir, "a").with("--admin-cert-file", "localhost.ours.pem");
     let node = spec.with("--admin-cert-key-file", "localhost.ours.key").start();
     let port = node.spec.admin();
-    wait_for("it listens", PATIENCE, || {
-        std::net::TcpStream::connect(local(port)).map_err(|error| error.to_string())
-    });
+    eventually("it listens", || std::net::TcpStream::connect(local(port)).is_ok());
     let any = format!("0.0.0.0:{port}");
     let settings = |certificate| [("RUMOUR_ADMIN", any.as_str()), ("RUMOUR_ADMIN_CERT_FILE", certificate)];
     assert_succeeds(&dir, "status", &settings("localhost.ours.pem"));
@@ -159,7 +156,6 @@ fn status_and_top_agree_while_a_member_is_down() {
 fn status_and_top_agree_on_a_node_that_has_no_cluster_yet() {
     let dir = TempDir::new();
     let silent = UdpSocket::bind(local(0)).unwrap();
-    let node =
-        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).seed(silent.local_addr().unwrap().port()).start();
+    let node = Spec::keyed(&dir, "a").seed(silent.local_addr().unwrap().port()).start();
     wait_agreement(&dir, &node, "unavailable", "a is not ready");
 }

@@ -6,7 +6,7 @@ mod otlp;
 
 use serde_json::Value;
 
-use crate::admin::request;
+use crate::admin::get;
 use crate::slots::wait_settled;
 use crate::support::{
     Node, PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, one_line, run, wait_for, write_keys,
@@ -26,7 +26,7 @@ pub(crate) fn wait_overview(node: &Node, what: &str, holds: impl Fn(&Value) -> b
 }
 
 pub(crate) fn metric(node: &Node, series: &str) -> f64 {
-    let (_, text) = request(node.spec.admin(), "GET /metrics", "Host: localhost").expect("an answer");
+    let (_, text) = get(node, "/metrics").expect("an answer");
     let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok());
     value.unwrap_or_else(|| panic!("no {series} in {text}"))
 }
@@ -41,7 +41,7 @@ fn overview_reports_health_and_its_cause() {
         seen["verdict"]["health"] == "healthy" && (0..3).all(|at| seen["members"][at]["figures"].is_object())
     });
     assert_eq!((&seen["verdict"]["may_fail"], &seen["slots"]["complete"]), (&1.into(), &16384.into()));
-    write_keys(local(nodes[1].spec.redis()), 0..500, "x");
+    write_keys(nodes[1].addr(), 0..500, "x");
     wait_overview(&nodes[0], "the work of another node shows", |seen| {
         seen["samples"]
             .as_array()
@@ -103,8 +103,7 @@ fn overview_warns_of_fewer_members_than_replicas() {
     let nodes = cluster_with(&dir, 2, |spec| spec.with("--max-memory", "100mb"));
     wait_settled(&nodes);
     assert_eq!(wait_overview(&nodes[0], "it answers", |_| true)["warnings"], serde_json::json!([]));
-    let url = format!("http://{}", local(nodes[1].spec.admin()));
-    assert!(run(dir.path(), &["leave", "--admin", &url]).status.success());
+    assert!(nodes[1].run(&["leave"]).status.success());
     wait_overview(&nodes[0], "it warns", |seen| {
         seen["warnings"].to_string().contains("only 1 of 2 copies of each key")
     });
@@ -113,7 +112,7 @@ fn overview_warns_of_fewer_members_than_replicas() {
 #[test]
 fn missing_memory_limit_is_reported_in_log_and_status() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let node = Spec::keyed(&dir, "a").serve();
     for text in [node.log(), node.status()["warnings"].to_string()] {
         assert!(text.contains("no memory limit") && text.contains("Set --max-memory"), "{text}");
     }
@@ -122,12 +121,10 @@ fn missing_memory_limit_is_reported_in_log_and_status() {
 #[test]
 fn the_version_info_and_the_build_metric_name_the_commit() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
+    let node = Spec::keyed(&dir, "a").serve();
     let version = String::from_utf8(run(dir.path(), &["--version"]).stdout).expect("text");
     let info = String::from_utf8(node.client().say("INFO server").bytes()).expect("text");
-    let metrics =
-        ureq::get(format!("http://{}/metrics", local(node.spec.admin()))).call().expect("it answers");
-    let metrics = metrics.into_body().read_to_string().expect("text");
+    let (_, metrics) = get(&node, "/metrics").expect("it answers");
 
     // A copy of the source without git has no commit.
     let (number, commit) = (env!("CARGO_PKG_VERSION"), rumour::COMMIT.unwrap_or_default());
@@ -213,7 +210,7 @@ fn settings_are_checked_printed_and_reloaded() {
     let reload = |text: &str, said: &str| {
         dir.write("rumour.toml", text);
         node.signal("HUP");
-        wait_for(said, PATIENCE, || node.log().contains(said).then_some(()).ok_or_else(|| node.log()));
+        node.wait_log(said);
     };
     reload("redis_max_client = 60", "did you mean `redis_max_clients`?");
     let more = "log = 'warn'\nzone = 'z'\n[[namespaces]]\nname = 'n'\nprefix = 'n:'\n";
@@ -223,17 +220,14 @@ fn settings_are_checked_printed_and_reloaded() {
     assert!(matches!(client.say("CONFIG SET loglevel debgu"), Reply::Error(_)));
     assert_eq!(client.say("CONFIG SET loglevel verbose"), Reply::ok());
     assert!(matches!(client.say("AUTH nobody secret"), Reply::Error(_)));
-    wait_for("more is logged", PATIENCE, || {
-        node.log().contains("wrong password").then_some(()).ok_or_else(|| node.log())
-    });
+    node.wait_log("wrong password");
 }
 
 #[test]
 fn bench_latency_includes_requests_delayed_by_a_stall() {
     let dir = TempDir::new();
-    let node = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).serve();
-    let bench =
-        format!("bench --redis {} --json --keys 50 --zipf 0.99 --connections 2", local(node.spec.redis()));
+    let node = Spec::keyed(&dir, "a").serve();
+    let bench = format!("bench --redis {} --json --keys 50 --zipf 0.99 --connections 2", node.addr());
     let report: Value =
         serde_json::from_str(&output(&dir, &format!("{bench} --time 200ms --pipeline 4"))).unwrap();
     assert!(
@@ -247,11 +241,7 @@ fn bench_latency_includes_requests_delayed_by_a_stall() {
         let bench = threads
             .spawn(|| output(&dir, &format!("{bench} --time 2s --rate 200 --work write --prefix stall:")));
         // The bench asks the node for its sources before it starts to measure.
-        let mut client = node.client();
-        wait_for("the bench writes", PATIENCE, || match client.say("EXISTS stall:0") {
-            Reply::Number(1) => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
+        node.client().wait_reply("EXISTS stall:0", &Reply::Number(1));
         node.signal("STOP");
         std::thread::sleep(std::time::Duration::from_secs(4));
         node.signal("CONT");

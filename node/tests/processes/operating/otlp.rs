@@ -38,15 +38,7 @@ fn make_span(node: &Node) {
 
 #[track_caller]
 fn wait_lost(node: &Node, spans: u64) {
-    wait_for("lost spans are counted", PATIENCE, || match node.refused("spans") {
-        lost if lost == spans => Ok(()),
-        lost => Err(format!("{lost} instead of {spans}")),
-    });
-}
-
-#[track_caller]
-fn wait_logged(node: &Node, text: &str) {
-    wait_for(text, PATIENCE, || node.log().contains(text).then_some(()).ok_or_else(String::new));
+    node.wait_status(PATIENCE, |status| status["refused"]["spans"] == spans);
 }
 
 fn shut_down(node: &mut Node) {
@@ -85,7 +77,7 @@ fn transient_failures_are_retried() {
     let (dir, port) = (TempDir::new(), free_ports(1));
     let node = traced(&dir, &format!("http://{}", local(port)), &[("OTEL_EXPORTER_OTLP_TIMEOUT", "1000")]);
     make_span(&node);
-    wait_logged(&node, "collector");
+    node.wait_log("collector");
     let collector = Collector::listen(port, None);
     // The refused connection is retried.
     let mut sent = vec![collector.next().body];
@@ -136,7 +128,7 @@ fn rejected_spans_are_counted_and_not_retried() {
         wait_lost(&node, lost);
         assert_eq!(collector.take().len(), 1);
     }
-    wait_logged(&node, "too old");
+    node.wait_log("too old");
     collector.answer([partial("0"), Answer::status("308 Moved\r\nLocation: /new")]);
     let exports = [(); 2].map(|()| {
         make_span(&node);
@@ -166,7 +158,7 @@ fn assert_flushed_by(stop: impl FnOnce(&TempDir, &Node)) {
     collector.answer([Answer::status("503 Busy\r\nRetry-After: 1")]);
     make_span(&node);
     collector.next();
-    write_keys(local(node.spec.redis()), 0..50, "x");
+    write_keys(node.addr(), 0..50, "x");
     stop(&dir, &node);
     assert!(node.wait_end(PATIENCE).success());
     assert_eq!(collector.take().iter().flat_map(Export::spans).count(), 51);
@@ -221,7 +213,7 @@ fn headers_and_resource_come_from_the_environment_and_headers_stay_secret() {
         ["service.name", "region", "service.instance.id"].map(|key| export.resource(key)),
         ["sessions", "eu west", "a"].map(Some)
     );
-    wait_logged(&node, "bad token");
+    node.wait_log("bad token");
     output(&dir, &format!("debug --admin http://{}", local(node.spec.admin())));
     let shown = node.log() + &std::fs::read_to_string(dir.path().join("rumour-debug.json")).unwrap();
     assert!(shown.contains("entry 3 of OTEL_EXPORTER_OTLP_TRACES_HEADERS") && !shown.contains("zqzq"));
@@ -242,7 +234,7 @@ fn invalid_variables_are_logged_and_not_fatal() {
     make_span(&node);
     assert_eq!(collector.next().path, "/v1/traces");
     for (name, _) in variables {
-        wait_logged(&node, name);
+        node.wait_log(name);
     }
 }
 
@@ -285,7 +277,7 @@ fn a_collector_is_reached_by_mutual_tls() {
     };
     let _node = with_key("node.ours.key");
     assert_eq!(collector.next().spans().len(), 1);
-    wait_logged(&with_key("localhost.ours.key"), "OTEL_EXPORTER_OTLP_CLIENT_KEY");
+    with_key("localhost.ours.key").wait_log("OTEL_EXPORTER_OTLP_CLIENT_KEY");
 }
 
 #[test]

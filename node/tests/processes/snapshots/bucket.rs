@@ -4,7 +4,7 @@ use std::process::Output;
 
 use super::mock_s3::{MockS3, Response};
 use super::{alone, save};
-use crate::support::{Node, Reply, TempDir, finish, one_line, rumour};
+use crate::support::{Node, Reply, Spec, TempDir, finish, one_line, rumour};
 
 const LOCATION: &str = "s3://bucket/saved";
 
@@ -17,7 +17,7 @@ fn list(s3: &MockS3, dir: &TempDir) -> Output {
 /// Starts a node that stores its snapshots in the bucket and keeps only one.
 fn with_snapshots(s3: &MockS3, dir: &TempDir) -> Node {
     dir.write("rumour.toml", &format!("snapshots = '{LOCATION}'\nsnapshot_keep = 1"));
-    s3.serve_node(&super::without_location(dir))
+    s3.serve_node(&Spec::keyed(dir, "a"))
 }
 
 /// Starts a node with the bucket as the source of all keys that begin with `user:`.

@@ -20,16 +20,12 @@ use serde_json::Value;
 
 use self::mock_s3::MockS3;
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, one_line, run, wait_for,
-    with_small_files, write_keys, written,
+    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, is_caught_up, local, one_line, run,
+    wait_for, with_small_files, write_keys, written,
 };
 
-fn without_location(dir: &TempDir) -> Spec {
-    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
-}
-
 fn alone(dir: &TempDir) -> Spec {
-    without_location(dir).with("--snapshots", "saved")
+    Spec::keyed(dir, "a").with("--snapshots", "saved")
 }
 
 #[track_caller]
@@ -103,7 +99,7 @@ fn latest_snapshot_is_restored_after_all_nodes_are_killed() {
         let (at, tag) = (|step: u32| (round + step) as usize % 3, format!("round {round}"));
         let port = nodes[at(0)].spec.redis();
         let load = std::thread::spawn(move || count_at(port));
-        write_keys(local(nodes[at(1)].spec.redis()), 0..300, &tag);
+        write_keys(nodes[at(1)].addr(), 0..300, &tag);
         let mut expected = written(0..300, &tag);
         let deleted = expected.keys().nth(round as usize % 300).unwrap().clone();
         expected.remove(&deleted);
@@ -138,18 +134,12 @@ fn cold_start_waits_for_missing_members_until_restore() {
         let folder = spec.name.clone();
         spec.with("--snapshots", &folder)
     });
-    write_keys(local(nodes[1].spec.redis()), 0..500, "last");
-    wait_for("both have caught up", PATIENCE, || {
-        let has = nodes.iter().all(|node| node.status()["configuration"]["caught_up"] == true);
-        has.then_some(()).ok_or_else(String::new)
-    });
+    write_keys(nodes[1].addr(), 0..500, "last");
+    eventually("both have caught up", || nodes.iter().all(|node| is_caught_up(&node.status(), 2)));
     nodes.iter().for_each(|node| node.signal("TERM"));
     nodes.iter_mut().for_each(|node| assert_eq!(node.wait_end(PATIENCE).code(), Some(0)));
     let first = nodes[0].spec.start();
-    wait_for("it says whom it waits for", PATIENCE, || {
-        let waiting = first.try_status()?["snapshots"]["waiting"].to_string();
-        if waiting.contains("start b,") { Ok(()) } else { Err(waiting) }
-    });
+    first.wait_status(PATIENCE, |status| status["snapshots"]["waiting"].to_string().contains("start b,"));
     assert!(matches!(first.client().say("GET key"), Reply::Error(error) if error.starts_with("LOADING")));
     assert_eq!(snapshot(&dir, &format!("restore {}", admin(&first)))["founded"], true);
     first.wait_ready(PATIENCE);
@@ -261,10 +251,7 @@ fn foreign_files_do_not_prevent_a_cold_start() {
 fn scheduled_snapshots_replace_older_ones() {
     let dir = TempDir::new();
     let mut node = alone(&dir).with("--snapshot-every", "100ms").with("--snapshot-keep", "2").serve();
-    wait_for("there were some", PATIENCE, || {
-        let status = node.try_status()?;
-        if status["snapshots"]["taken"].as_u64() > Some(3) { Ok(()) } else { Err(status.to_string()) }
-    });
+    node.wait_status(PATIENCE, |status| status["snapshots"]["taken"].as_u64() > Some(3));
     assert!(matches!(node.client().say("LASTSAVE"), Reply::Number(seconds) if seconds > 1_700_000_000));
     stop(&mut node);
     let listed = snapshot(&dir, "list --snapshots saved");
@@ -309,11 +296,10 @@ fn cluster_that_outgrows_its_snapshot_takes_another() {
     let dir = TempDir::new();
     let first = alone(&dir).serve();
     save(&first);
-    let second = Spec::new(&dir, "b", &dir.path().join("cluster.key")).with("--snapshots", "saved");
+    let second = Spec::keyed(&dir, "b").with("--snapshots", "saved");
     let _second = second.seed(first.spec.peer()).serve();
-    wait_for("both are in a snapshot", PATIENCE, || {
-        let members = &first.try_status()?["snapshots"]["latest"]["members"];
-        if *members == serde_json::json!(["a", "b"]) { Ok(()) } else { Err(members.to_string()) }
+    first.wait_status(PATIENCE, |status| {
+        status["snapshots"]["latest"]["members"] == serde_json::json!(["a", "b"])
     });
 }
 
@@ -364,7 +350,7 @@ fn snapshots_of_every_format_version_load_completely() {
     let text = |name: &str| files.join(name).display().to_string();
     for (place, prefix) in [("v1", ""), ("v1-encrypted", ""), ("v1-types", "types-")] {
         let dir = TempDir::new();
-        let spec = without_location(&dir).with("--snapshots", &text(place));
+        let spec = Spec::keyed(&dir, "a").with("--snapshots", &text(place));
         if place.ends_with("encrypted") {
             assert!(spec.fails(1).contains("--snapshot-key-file"));
         }

@@ -3,7 +3,7 @@
 use super::bucket::with_source;
 use super::mock_s3::{MockS3, Response};
 use super::{admin, await_object, save, snapshot, stop};
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, wait_for};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir};
 
 /// Starts a node with a write and a delete queued for the source.
 fn with_queued_writes(s3: &MockS3, dir: &TempDir) -> Node {
@@ -47,10 +47,7 @@ fn a_restore_repeats_queued_writes_of_its_own_cluster_only_on_request() {
     dir.write("rumour.toml", &settings.replace("1h", "0s"));
     let node = s3.serve_node(&node.spec);
     await_object(&s3, "users/1", "old");
-    wait_for("the queue is empty", PATIENCE, || {
-        let source = &node.try_status()?["sources"]["users"];
-        if source["queued"] == 0 { Ok(()) } else { Err(source.to_string()) }
-    });
+    node.wait_status(PATIENCE, |status| status["sources"]["users"]["queued"] == 0);
     change_source(&s3);
     let restored = snapshot(&dir, &format!("restore --overwrite {}", admin(&node)));
     assert_source_unchanged(&s3);
@@ -80,10 +77,7 @@ fn a_cold_start_from_an_older_snapshot_drops_its_queued_writes() {
     // A node with another name waits for the snapshot's member until an operator chooses a snapshot.
     let spec = Spec::new(&dir, "b", &dir.path().join("cluster.key")).with("--snapshots", "saved");
     let mut node = spec.start_as(|command| s3.configure(command));
-    wait_for("the node waits", PATIENCE, || {
-        let waiting = node.try_status()?["snapshots"]["waiting"].to_string();
-        if waiting.contains("start a,") { Ok(()) } else { Err(waiting) }
-    });
+    node.wait_status(PATIENCE, |status| status["snapshots"]["waiting"].to_string().contains("start a,"));
     assert_eq!(snapshot(&dir, &format!("restore 1 {}", admin(&node)))["founded"], true);
     node.wait_ready(PATIENCE);
     assert_eq!(node.client().say("GET user:1"), Reply::bulk("new"), "the dropped write is not cached either");

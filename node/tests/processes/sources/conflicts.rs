@@ -90,8 +90,7 @@ fn a_restore_writes_children_that_come_before_their_parents() {
     std::fs::rename(&saved, &away).unwrap();
     node = node.spec.serve();
     std::fs::rename(&away, &saved).unwrap();
-    let admin = format!("http://{}", local(node.spec.admin()));
-    assert!(run(dir.path(), &["snapshot", "restore", "--admin", &admin]).status.success());
+    assert!(node.run(&["snapshot", "restore"]).status.success());
     await_value(&|query| sqlite(&url, query), "SELECT value FROM carts", "full");
 }
 

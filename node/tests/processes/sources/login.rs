@@ -4,7 +4,7 @@ use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt;
 
 use super::*;
-use crate::postgres::PASSWORD;
+use crate::shared::postgres::PASSWORD;
 
 #[test]
 #[ignore = "needs PostgreSQL"]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use sqlx::{AssertSqlSafe, Connection, Row, SqliteConnection, raw_sql};
 
-use crate::postgres::Postgres;
-use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, run, wait_for};
+use crate::shared::postgres::Postgres;
+use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, local, run, wait_for};
 
 mod conflicts;
 mod isolation;
@@ -61,7 +61,7 @@ fn change_settings(dir: &TempDir, from: &str, to: &str) {
 }
 
 fn alone(dir: &TempDir) -> Spec {
-    Spec::new(dir, "a", &keygen(dir, "cluster.key"))
+    Spec::keyed(dir, "a")
 }
 
 fn names(database: &Postgres) -> String {
@@ -192,9 +192,7 @@ fn repeatedly_failing_keys_do_not_block_others() {
     let node = alone(&dir).serve();
     let bad: String = (100..600).map(|id| format!(" user:{id} bad")).collect();
     assert_eq!(node.client().say(&format!("MSET{bad}")), Reply::ok());
-    wait_for("they have failed", PATIENCE, || {
-        node.log().contains("a failing source").then_some(()).ok_or_else(String::new)
-    });
+    node.wait_log("a failing source");
     assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
     await_names(&database, "ada bob eve");
 }
@@ -207,7 +205,7 @@ fn successful_read_does_not_clear_the_write_error() {
     refuse_when(&database, "true");
     assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
     let error = || node.status()["sources"]["users"]["error"].is_string();
-    wait_for("the write has failed", PATIENCE, || error().then_some(()).ok_or(String::new()));
+    eventually("the write has failed", error);
     for key in 10..15 {
         assert_eq!(node.client().say(&format!("GET user:{key}")), Reply::Nil);
         assert!(error());

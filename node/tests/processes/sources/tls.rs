@@ -3,7 +3,8 @@
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 
 use super::*;
-use crate::postgres::PASSWORD;
+use crate::shared::postgres::PASSWORD;
+use crate::support::keygen;
 
 fn authority(name: &str) -> CertifiedIssuer<'static, KeyPair> {
     let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a valid name");

@@ -8,7 +8,7 @@ use rumour::source::*;
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection, raw_sql};
 use tempfile::TempDir;
 
-use crate::postgres::{PASSWORD, Postgres};
+use crate::shared::postgres::{PASSWORD, Postgres};
 
 mod concurrency;
 mod contract;

@@ -1,128 +1,11 @@
-//! A minimal blocking Redis client for tests.
+//! Writes numbered keys, and reads the contents of a node.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
+use std::time::Duration;
 
-use super::PATIENCE;
-
-/// A RESP2 reply.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Reply {
-    Status(String),
-    Error(String),
-    Number(i64),
-    Bulk(Vec<u8>),
-    Nil,
-    Many(Vec<Reply>),
-}
-
-impl Reply {
-    pub(crate) fn ok() -> Self {
-        Self::Status("OK".to_owned())
-    }
-
-    pub(crate) fn bulk(text: &str) -> Self {
-        Self::Bulk(text.as_bytes().to_vec())
-    }
-
-    #[track_caller]
-    pub(crate) fn bytes(self) -> Vec<u8> {
-        match self {
-            Self::Bulk(bytes) => bytes,
-            other => panic!("no string: {other:?}"),
-        }
-    }
-
-    #[track_caller]
-    pub(crate) fn items(self) -> Vec<Reply> {
-        match self {
-            Self::Many(items) => items,
-            other => panic!("no array: {other:?}"),
-        }
-    }
-}
-
-pub(crate) struct Client(BufReader<TcpStream>);
-
-impl Client {
-    #[track_caller]
-    pub(crate) fn connect(addr: SocketAddr) -> Self {
-        Self::over(TcpStream::connect(addr).expect("the Redis door is open"))
-    }
-
-    pub(crate) fn over(stream: TcpStream) -> Self {
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
-        stream.set_nodelay(true).expect("a socket");
-        Self(BufReader::with_capacity(64 * 1024, stream))
-    }
-
-    /// Sends a command given as space-separated words and returns the reply.
-    #[track_caller]
-    pub(crate) fn say(&mut self, words: &str) -> Reply {
-        let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
-        self.call(&words)
-    }
-
-    /// Like `say`, for several commands in one pipeline.
-    #[track_caller]
-    pub(crate) fn say_all(&mut self, commands: &[impl AsRef<str>]) -> Vec<Reply> {
-        let request = |words: &str| encode(&Vec::from_iter(words.split(' ').map(str::as_bytes)));
-        self.send(&Vec::from_iter(commands.iter().flat_map(|words| request(words.as_ref()))));
-        commands.iter().map(|_| self.reply()).collect()
-    }
-
-    #[track_caller]
-    pub(crate) fn call(&mut self, args: &[&[u8]]) -> Reply {
-        self.send(&encode(args));
-        self.reply()
-    }
-
-    #[track_caller]
-    pub(crate) fn send(&mut self, bytes: &[u8]) {
-        self.0.get_mut().write_all(bytes).expect("the door takes requests");
-    }
-
-    /// Waits for the node to close the connection. Returns whether it did.
-    pub(crate) fn is_closed(&mut self) -> bool {
-        self.0.read(&mut [0]).is_ok_and(|read| read == 0)
-    }
-
-    /// Reads the next reply.
-    #[track_caller]
-    pub(crate) fn reply(&mut self) -> Reply {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("a reply");
-        let line = line.strip_suffix("\r\n").unwrap_or_else(|| panic!("cut off: {line:?}"));
-        let (kind, text) = line.split_at(1);
-        let number = || text.parse::<i64>().expect("a number");
-        match kind {
-            "+" => Reply::Status(text.to_owned()),
-            "-" => Reply::Error(text.to_owned()),
-            ":" => Reply::Number(number()),
-            "$" | "*" if number() < 0 => Reply::Nil,
-            "$" => {
-                let mut bytes = vec![0; usize::try_from(number()).expect("a length") + 2];
-                self.0.read_exact(&mut bytes).expect("a whole string");
-                bytes.truncate(bytes.len() - 2);
-                Reply::Bulk(bytes)
-            }
-            "*" => Reply::Many((0..number()).map(|_| self.reply()).collect()),
-            _ => panic!("no reply: {line:?}"),
-        }
-    }
-}
-
-/// Encodes a request as an array of bulk strings.
-fn encode(args: &[&[u8]]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
-    for arg in args {
-        bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        bytes.extend_from_slice(arg);
-        bytes.extend_from_slice(b"\r\n");
-    }
-    bytes
-}
+use super::{Client, Node, PATIENCE, Reply, wait_for};
+use crate::shared::resp::encode;
 
 /// Sets `key:N` to `value:N:tag` for all numbers of the range, pipelined.
 #[track_caller]
@@ -156,7 +39,7 @@ pub(crate) fn written(numbers: std::ops::Range<u32>, tag: &str) -> Contents {
 /// Reads all keys and values through the Redis port. Fails while the node is joining, or if `DBSIZE`
 /// disagrees with the scan.
 #[track_caller]
-pub(crate) fn contents(addr: SocketAddr) -> Result<Contents, String> {
+fn contents(addr: SocketAddr) -> Result<Contents, String> {
     let mut client = Client::connect(addr);
     let mut contents = Contents::new();
     let mut cursor = b"0".to_vec();
@@ -181,6 +64,36 @@ pub(crate) fn contents(addr: SocketAddr) -> Result<Contents, String> {
     match client.say("DBSIZE") {
         Reply::Number(size) if usize::try_from(size) == Ok(contents.len()) => Ok(contents),
         size => Err(format!("{} keys with a value and DBSIZE {size:?}", contents.len())),
+    }
+}
+
+impl Node {
+    /// Returns the node's keys and values, or an error while they are changing.
+    #[track_caller]
+    pub(crate) fn contents(&self) -> Result<Contents, String> {
+        contents(self.addr())
+    }
+
+    /// Waits until the node holds exactly these keys and values.
+    #[track_caller]
+    pub(crate) fn wait_contents(&self, expected: &Contents, within: Duration) {
+        wait_for(&format!("{} holds {} keys", self.spec.name, expected.len()), within, || {
+            let held = self.contents()?;
+            let right = |(key, value): &(&Vec<u8>, &Vec<u8>)| expected.get(*key) == Some(*value);
+            let right = held.iter().filter(right).count();
+            match held.len() == expected.len() && right == held.len() {
+                true => Ok(()),
+                false => Err(format!("{} keys, {right} of them as expected", held.len())),
+            }
+        });
+    }
+}
+
+/// Waits until each of the nodes holds exactly these keys and values.
+#[track_caller]
+pub(crate) fn wait_all_hold(nodes: &[Node], expected: &Contents) {
+    for node in nodes {
+        node.wait_contents(expected, PATIENCE);
     }
 }
 

@@ -32,8 +32,7 @@ fn a_node_without_a_key_says_how_to_make_one() {
 #[test]
 fn a_port_in_use_is_named() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let spec = Spec::new(&dir, "a", &key);
+    let spec = Spec::keyed(&dir, "a");
     let udp = UdpSocket::bind(local(spec.peer())).expect("a free port");
     assert_contains(&one_line(&spec.run(), FAILED), &["UDP", &local(spec.peer()).to_string()]);
     drop(udp);
@@ -133,9 +132,8 @@ fn a_configuration_file_is_read_and_its_mistakes_are_named() {
 #[test]
 fn a_redis_password_is_read_from_its_file() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
     let file = |name: &str| dir.path().join(name).display().to_string();
-    let with = |name: &str| Spec::new(&dir, "a", &key).with("--redis-password-file", &file(name));
+    let with = |name: &str| Spec::keyed(&dir, "a").with("--redis-password-file", &file(name));
     assert_contains(&one_line(&with("missing").run(), FAILED), &["the Redis password", "missing"]);
     dir.write("empty", "\n");
     assert_contains(&one_line(&with("empty").run(), FAILED), &["empty"]);
@@ -201,9 +199,8 @@ fn status_distinguishes_a_bad_address_from_no_answer() {
 #[test]
 fn unreachable_seed_is_reported_and_the_node_still_serves() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
     let dead = free_ports(1);
-    let node = Spec::new(&dir, "a", &key).seed(dead).with("--seed", "no.such.host.invalid:7400").serve();
+    let node = Spec::keyed(&dir, "a").seed(dead).with("--seed", "no.such.host.invalid:7400").serve();
     assert_eq!(node.client().say("SET k v"), Reply::ok());
     let seeds = wait_for("both seeds are in trouble", PATIENCE, || {
         let seeds = node.status()["seeds"].clone();

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::admin::request;
+use crate::shared::http::request;
 use crate::support::{PATIENCE, Reply, Spec, TempDir, keygen, run, wait_for};
 
 const SETTINGS: &str = "# It's \"ours\".\nname = \"a\"\nseeds = ['10.0.0.1:1', \"10.0.0.2:1\"]\n\n[[namespaces]]\nname = 'n'\nprefix = 'n:'\n";
@@ -123,8 +123,7 @@ fn pasted_password_keeps_what_is_between_its_quotes() {
     let password = " open\u{A0}sesame\u{200B}";
     let text = format!("\u{200B}\u{201C}{password}\u{201D}\r\n");
     std::fs::write(dir.path().join("password"), utf16(&text, u16::to_le_bytes)).unwrap();
-    let node =
-        Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--redis-password-file", "password").serve();
+    let node = Spec::keyed(&dir, "a").with("--redis-password-file", "password").serve();
     assert_eq!(node.client().call(&[b"AUTH", password.as_bytes()]), Reply::ok());
     assert_ne!(node.client().call(&[b"AUTH", b"open sesame"]), Reply::ok());
 }

@@ -5,14 +5,14 @@ use std::fmt::Write;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
-use super::{Client, Door, RealRedis, Reply};
+use super::{Client, Door, Reply, Server};
 
 /// A node and a real Redis, with one connection to each.
 pub(crate) struct Beside {
     pub(crate) ours: Client,
     pub(crate) real: Client,
     door: Door,
-    redis: RealRedis,
+    redis: Server,
 }
 
 /// Commands whose replies have no defined order.
@@ -24,7 +24,7 @@ impl Beside {
     }
 
     pub(crate) fn of(door: Door) -> Self {
-        let redis = RealRedis::start(&[]);
+        let redis = Server::redis(&[]);
         Self { ours: door.client(), real: redis.client(), door, redis }
     }
 
@@ -78,6 +78,14 @@ impl Beside {
         for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
             let words: Vec<_> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();
             self.ask(&words);
+        }
+    }
+
+    /// Runs [`Self::script`] in RESP2 and in RESP3, each time without keys.
+    pub(crate) fn script_in_both_protocols(&mut self, script: &str) {
+        for protocol in ["2", "3"] {
+            self.restart(protocol);
+            self.script(script);
         }
     }
 

@@ -4,7 +4,8 @@ use std::ops::Deref;
 
 use rumour::{ClusterKey, NodeBuilder};
 
-use super::{Door, Reply, eventually};
+use super::{Door, eventually};
+use crate::shared::embedded::{is_settled, member, new_key};
 
 /// The running nodes, in the order in which they were started. They are named `n0`, `n1` and so on, so the
 /// first one is the primary if all own every key.
@@ -17,8 +18,7 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts `count` nodes with the same settings, and waits until the cluster has settled.
     pub(crate) fn start(count: usize, settings: impl Fn(NodeBuilder) -> NodeBuilder + 'static) -> Self {
-        let key = ClusterKey::generate().unwrap();
-        let mut nodes = Self { doors: Vec::new(), key, settings: Box::new(settings) };
+        let mut nodes = Self { doors: Vec::new(), key: new_key(), settings: Box::new(settings) };
         (0..count).for_each(|_| nodes.add());
         nodes
     }
@@ -28,18 +28,10 @@ impl Nodes {
     }
 
     pub(crate) fn add_named(&mut self, name: &str) {
-        let seeds = self.doors.iter().map(|door| door.node.addr().to_string());
-        let named = |node| (self.settings)(node).name(name).cluster_key(self.key.clone());
-        let door = Door::open_on(|node| seeds.fold(named(node), NodeBuilder::seed), |_| {});
+        let seeds = self.doors.iter().map(|door| &door.node);
+        let door = Door::open_on(|node| member((self.settings)(node), name, &self.key, seeds), |_| {});
         self.doors.push(door);
-        for door in &self.doors {
-            eventually("the cluster has settled", || {
-                let status = door.node.status();
-                let is_complete = |members: usize| members == self.doors.len();
-                status.configuration.is_some_and(|known| known.caught_up && is_complete(known.members.len()))
-                    && !status.slots.moving
-            });
-        }
+        eventually("the cluster has settled", || self.iter().all(|door| is_settled(&door.node, self.len())));
     }
 
     /// Stops a node gracefully. The later nodes move up by one index.
@@ -59,14 +51,4 @@ impl Deref for Nodes {
     fn deref(&self) -> &[Door] {
         &self.doors
     }
-}
-
-/// Returns the single-line reply `text`, whose first byte is its type.
-pub(crate) fn line(text: &str) -> Reply {
-    Reply::Line(text.to_owned())
-}
-
-/// Returns whether a reply is an error that starts with `start`.
-pub(crate) fn is_error(reply: &Reply, start: &str) -> bool {
-    matches!(reply, Reply::Line(line) if line.strip_prefix('-').is_some_and(|error| error.starts_with(start)))
 }

@@ -1,0 +1,43 @@
+//! The code that all test programs and the benchmarks share. Each of them includes this module by its path.
+
+#![allow(dead_code, reason = "each program uses a part")]
+#![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
+
+pub(crate) mod embedded;
+pub(crate) mod http;
+pub(crate) mod node;
+pub(crate) mod postgres;
+pub(crate) mod process;
+pub(crate) mod reply;
+pub(crate) mod resp;
+pub(crate) mod server;
+
+use std::time::{Duration, Instant};
+
+/// The default time limit for any wait. It only ends a test that hangs, so a busy machine must not reach it.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Polls `ask` until it succeeds. Panics with the last error after `within`.
+#[track_caller]
+pub(crate) fn wait_for<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Result<T, String>) -> T {
+    let began = Instant::now();
+    loop {
+        // The limit applies to the polled state, so a poll that started in time still counts.
+        let late = began.elapsed() > within;
+        match ask() {
+            Ok(answer) => return answer,
+            Err(why) if late => panic!("not within {within:?}: {what}; last: {why}"),
+            // Long waits poll less often, because a poll may start a process.
+            Err(_) => std::thread::sleep(began.elapsed().clamp(POLL_PAUSE_MIN, POLL_PAUSE_MAX)),
+        }
+    }
+}
+
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
+const POLL_PAUSE_MAX: Duration = Duration::from_millis(50);
+
+/// Polls until `holds` returns true. Panics after [`PATIENCE`].
+#[track_caller]
+pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    wait_for(what, PATIENCE, || if holds() { Ok(()) } else { Err("false".to_owned()) });
+}
