@@ -1,34 +1,30 @@
-//! Compares `rumour run` with other installed servers under the same load: `bench/run`.
+//! Compares `rumour run` with other installed servers under the same load.
 //!
 //! For each cluster size, memory limit and data type, all servers are started and filled. Each load is then
 //! applied to them in turn, so that background activity on the machine affects all servers equally.
 
-#![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
-
+pub(crate) mod memory;
 mod plan;
-#[path = "../support/mod.rs"]
-mod support;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::shared::process::bytes_in_proc;
+use crate::support::absolute;
+use crate::support::load::{Load, Outcome};
+use crate::support::peers::{Fleet, Peer, Size};
+use crate::support::protocol::{Batch, Digits, KEY_BYTES, Protocol, digits};
+use crate::support::{Binary, cores, process};
 use anyhow::{Context, Result, ensure};
-use clap::{Parser, ValueEnum};
+use clap::ValueEnum;
 use plan::{Access, Case, Kind, Memory};
 use serde_json::json;
-use support::load::{Load, Outcome};
-use support::peers::{Fleet, Peer, Size};
-use support::protocol::{Batch, Digits, KEY_BYTES, Protocol, digits};
-use support::{cluster, cores, process};
 use table::{Measures, Row};
 
-/// Compares rumour with other installed servers under the same load, for each data type, cluster size,
-/// consistency level, and with roomy and full memory. `bench/run embedded` measures in-process caches.
-#[derive(Parser)]
-#[command(name = "bench/run")]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Comparison {
     /// Runs the same cases with fewer keys, shorter rounds and one other server, within five minutes.
     #[arg(long, conflicts_with = "full")]
     quick: bool,
@@ -59,11 +55,10 @@ struct Args {
     /// Servers to measure [default: all that are installed]
     #[arg(long, value_delimiter = ',')]
     servers: Vec<Peer>,
-    /// The binary to measure [default: the build of this checkout]
-    #[arg(long, value_name = "PATH", default_value = cluster::BINARY, hide_default_value = true)]
-    rumour: PathBuf,
+    #[command(flatten)]
+    rumour: Binary,
     /// Another rumour binary to measure in the same rounds. The ratios then refer to it.
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", value_parser = absolute)]
     baseline: Option<PathBuf>,
     /// Number of rounds; results are medians [default: 3]
     #[arg(long)]
@@ -86,9 +81,6 @@ struct Args {
     /// Compares two saved --json outputs instead of measuring. Shows the second run with ratios to the first.
     #[arg(long, num_args = 2, value_names = ["OLD", "NEW"])]
     compare: Vec<PathBuf>,
-    /// Passed by `cargo bench`. Without it, nothing is measured.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 /// An upper bound on a key's memory in any server, relative to [`Kind::key_bytes`].
@@ -96,10 +88,12 @@ const MEMORY_FACTOR: u64 = 3;
 /// Number of keys written before waiting for the other nodes. Small enough that no replication queue
 /// overflows.
 const FILLED_AT_ONCE: usize = 50_000;
+/// What an empty server other than rumour counts towards its limit, including the replication backlog.
+const EMPTY_BYTES: u64 = 3_000_000;
 
-impl Args {
+impl Comparison {
     /// Fills in the defaults of omitted options.
-    fn complete(mut self) -> Self {
+    pub(crate) fn complete(mut self) -> Self {
         fn default<T: Clone>(given: &mut Vec<T>, values: &[T]) {
             if given.is_empty() {
                 given.extend_from_slice(values);
@@ -123,26 +117,21 @@ impl Args {
     /// Returns the binary of a server that is a build of rumour.
     fn binary(&self, server: Peer) -> Option<&Path> {
         match server {
-            Peer::Rumour => Some(&self.rumour),
+            Peer::Rumour => Some(&self.rumour.path),
             Peer::Baseline => self.baseline.as_deref(),
             _ => None,
         }
     }
 }
 
-fn main() -> Result<()> {
-    let args = Args::parse().complete();
+pub(crate) fn run(args: &Comparison) -> Result<()> {
     if let [old, new] = args.compare.as_slice() {
         let (old, new) = (table::read(old)?, table::read(new)?);
         table::print(&new, |case| old.iter().find(|row| row.case == *case));
         return Ok(());
     }
-    if !args.bench {
-        println!("nothing measured: run it by bench/run");
-        return Ok(());
-    }
-    let versions = installed(&args)?;
-    let bench = Bench::new(&args)?;
+    let versions = installed(args)?;
+    let bench = Bench::new(args)?;
     let mut measured = BTreeMap::<Case, Vec<Measures>>::new();
     let rounds = args.rounds.unwrap_or(1);
     let writers: BTreeSet<Kind> = args.loads.iter().map(|load| load.writer()).collect();
@@ -193,18 +182,18 @@ fn main() -> Result<()> {
 }
 
 /// Returns the versions of the installed servers, and prints which servers are missing.
-fn installed(args: &Args) -> Result<BTreeMap<Peer, String>> {
+fn installed(args: &Comparison) -> Result<BTreeMap<Peer, String>> {
     let wanted = if args.servers.is_empty() { Peer::value_variants() } else { &args.servers };
     let mut versions = BTreeMap::new();
     if let Some(baseline) = &args.baseline {
-        let version = support::version(baseline).context("--baseline is not a rumour binary")?;
+        let version = process::version(baseline).context("--baseline is not a rumour binary")?;
         versions.insert(Peer::Baseline, version);
     }
     for peer in wanted {
         if args.quick && args.servers.is_empty() && !versions.is_empty() && *peer != Peer::Rumour {
             continue;
         }
-        if let Some(version) = args.binary(*peer).map_or_else(|| peer.version(), support::version) {
+        if let Some(version) = args.binary(*peer).map_or_else(|| peer.version(), process::version) {
             eprintln!("{} {version}", peer.name());
             versions.insert(*peer, version);
         } else {
@@ -223,14 +212,14 @@ struct Filled {
 }
 
 struct Bench<'a> {
-    args: &'a Args,
+    args: &'a Comparison,
     /// Every key once.
     keys: Vec<Digits>,
     draws: Vec<(Access, Vec<Digits>)>,
 }
 
 impl<'a> Bench<'a> {
-    fn new(args: &'a Args) -> Result<Self> {
+    fn new(args: &'a Comparison) -> Result<Self> {
         let keys = args.keys.unwrap_or_default();
         let draws =
             args.access.iter().map(|access| Ok((*access, access.draw(keys)?))).collect::<Result<_>>()?;
@@ -254,22 +243,23 @@ impl<'a> Bench<'a> {
         }
         let data_bytes = self.keys.len() as u64 * load.key_bytes(value_bytes);
         let bytes = data_bytes * MEMORY_FACTOR;
-        if process::available_bytes()? < bytes * replicas as u64 {
+        if bytes_in_proc("meminfo", "MemAvailable:") < bytes * replicas as u64 {
             eprintln!("left out: takes {} MB", bytes * replicas as u64 / 1_000_000);
             return Ok(None);
         }
-        let limit_bytes = is_full.then_some(data_bytes / 2);
+        let limit_bytes =
+            is_full.then_some(data_bytes / 2 + if server.is_rumour() { 0 } else { EMPTY_BYTES });
         let size = Size { nodes, replicas, bytes, limit_bytes };
         let fleet = match self.args.binary(server) {
-            Some(binary) => Fleet::start_rumour(&binary.canonicalize()?, size, &[])?,
+            Some(binary) => Fleet::start_rumour(binary, size, &[])?,
             None => Fleet::start(server, size)?,
         };
-        let empty_bytes = fleet.resident_bytes()?;
+        let empty_bytes = fleet.resident_bytes();
         for keys in self.keys.chunks(FILLED_AT_ONCE) {
             self.run(&fleet, &fill, &fill.filling(), keys, None)?;
             fleet.settle()?;
         }
-        let held_bytes = fleet.resident_bytes()?.saturating_sub(empty_bytes);
+        let held_bytes = fleet.resident_bytes().saturating_sub(empty_bytes);
         let bytes_a_key = held_bytes as f64 / replicas as f64 / self.keys.len() as f64;
         Ok(Some(Filled { fleet, fill, bytes_a_key }))
     }
@@ -308,7 +298,7 @@ impl<'a> Bench<'a> {
         lasts: Option<Duration>,
     ) -> Result<Outcome> {
         let load = Load {
-            addr: fleet.addr,
+            addr: fleet.addrs()[0],
             protocol: case.server.protocol(),
             may_miss: case.memory == Memory::Full,
             prelude: case.server.prelude(case.copies),

@@ -9,8 +9,8 @@ use rand::{RngExt, SeedableRng};
 use rand_distr::{Distribution, Zipf};
 use serde::{Deserialize, Serialize};
 
-use super::support::peers::Peer;
-use super::support::protocol::{Batch, Digits, Request, digits};
+use crate::support::peers::Peer;
+use crate::support::protocol::{Batch, Digits, Request, digits};
 
 /// Number of keys drawn before a run. The sequence then repeats.
 const DRAWN: usize = 1 << 22;

@@ -5,7 +5,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::plan::{Access, Case, Kind, Memory};
-use super::support::table::print_aligned;
+use crate::support::median;
+use crate::support::table::print_aligned;
 
 /// The JSON name, column title and number of decimals of each measure.
 const MEASURES: [(&str, &str, usize); 6] = [
@@ -29,14 +30,9 @@ pub(crate) struct Row {
 impl Row {
     /// Builds a row from the median of each measure.
     pub(crate) fn of(case: Case, rounds: &[Measures]) -> Self {
-        let median = |measure: usize| {
-            let mut sorted: Vec<f64> = rounds.iter().map(|round| round[measure]).collect();
-            sorted.sort_by(f64::total_cmp);
-            sorted[sorted.len() / 2]
-        };
         Self {
             case,
-            measures: std::array::from_fn(median),
+            measures: std::array::from_fn(|measure| median(rounds.iter().map(|round| round[measure]))),
             rates: rounds.iter().map(|round| round[0]).collect(),
         }
     }

@@ -1,25 +1,24 @@
-//! Measures the cost of loaders and tags for an application: `bench/run caching`.
+//! Measures the cost of loaders and tags for an application.
 //!
 //! Each round measures all rows in turn. Ratios compare rows of the same round.
-
-#![allow(clippy::disallowed_methods, reason = "real time: nothing is simulated here")]
 
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use crate::shared::embedded::single;
+use crate::support::median;
+use crate::support::table::Output;
 use anyhow::Result;
 use bytes::Bytes;
-use clap::Parser;
-use rumour::{Cache, ClusterKey, NamespaceSettings, Node, NodeBuilder};
+use rumour::{Cache, NamespaceSettings, Node, NodeBuilder};
 use serde_json::json;
 use tokio::task::JoinSet;
 
 /// Compares loading and tags with plain reads and writes.
-#[derive(Parser)]
-#[command(name = "bench/run caching")]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// Number of keys.
     #[arg(long, default_value_t = 100_000)]
     keys: usize,
@@ -29,12 +28,8 @@ struct Args {
     /// Number of rounds; results are medians.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Prints JSON.
-    #[arg(long)]
-    json: bool,
-    /// Passed by `cargo bench`. Without it, nothing is measured.
-    #[arg(long, hide = true)]
-    bench: bool,
+    #[command(flatten)]
+    output: Output,
 }
 
 /// The name of each measured operation, and the index of the row that it is compared with.
@@ -115,11 +110,10 @@ impl Caches {
 }
 
 async fn start(namespaces: impl IntoIterator<Item = NamespaceSettings>) -> Result<Node> {
-    let node = Node::builder().name("bench").cluster_key(ClusterKey::generate()?).listen("127.0.0.1:0");
-    Ok(namespaces.into_iter().fold(node, NodeBuilder::namespace).start().await?)
+    Ok(namespaces.into_iter().fold(single(), NodeBuilder::namespace).start().await?)
 }
 
-async fn run(args: Args) -> Result<()> {
+pub(crate) async fn run(args: &Args) -> Result<()> {
     let users = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(10));
     let node = start([users]).await?;
     let one = start([NamespaceSettings::new("all", "user:")]).await?;
@@ -150,35 +144,13 @@ async fn run(args: Args) -> Result<()> {
         rounds.push(round);
     }
     let loads = caches.readers_of_one_key().await?;
-    let median = |of: &dyn Fn(&[f64; ROWS.len()]) -> f64| {
-        let mut sorted: Vec<f64> = rounds.iter().map(of).collect();
-        sorted.sort_by(f64::total_cmp);
-        sorted[sorted.len() / 2]
+    let row = |(row, (name, other)): (usize, (&str, Option<usize>))| {
+        let ratio = other.map(|other| median(rounds.iter().map(|round| round[row] / round[other])));
+        let ns = median(rounds.iter().map(|round| round[row]));
+        json!({"row": name, "ns": ns, "per_second": 1e9 / ns, "ratio": ratio})
     };
-    let rows = ROWS.iter().enumerate().map(|(row, (name, other))| {
-        let ratio = other.map(|other| median(&|round| round[row] / round[other]));
-        (*name, median(&|round| round[row]), ratio)
-    });
-    if args.json {
-        let rows: Vec<_> =
-            rows.map(|(name, ns, ratio)| json!({"row": name, "ns": ns, "ratio": ratio})).collect();
-        println!("{}", json!({"keys": args.keys, "rows": rows, "loads_for_1000_readers": loads}));
-        return Ok(());
-    }
-    println!("| operation | ns | per second | beside the row above |\n| --- | --- | --- | --- |");
-    for (name, ns, ratio) in rows {
-        let ratio = ratio.map_or(String::new(), |ratio| format!("× {ratio:.2}"));
-        println!("| {name} | {ns:.0} | {:.0} | {ratio} |", 1e9 / ns);
-    }
-    println!("\n1,000 readers of one expired key: {loads} load");
+    let rows = Vec::from_iter(ROWS.into_iter().enumerate().map(row));
+    let report = json!({"keys": args.keys, "rows": rows, "loads_for_1000_readers": loads});
+    args.output.print(&report, "row ns per_second ratio");
     Ok(())
-}
-
-fn main() -> Result<()> {
-    let args = Args::parse();
-    if !args.bench {
-        println!("nothing measured: run it by bench/run caching");
-        return Ok(());
-    }
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?.block_on(run(args))
 }

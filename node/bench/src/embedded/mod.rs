@@ -1,30 +1,30 @@
-//! Compares an embedded node with other in-process caches: `bench/run embedded`.
+//! Compares an embedded node with other in-process caches.
 //!
 //! Each cache runs in its own process, so that the process's memory usage can be attributed to it.
 
-#![allow(clippy::disallowed_methods, reason = "real time: nothing is simulated here")]
-
 mod caches;
+pub(crate) mod caching;
+pub(crate) mod growth;
 
 use std::process::Command;
-use std::thread;
 use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use crate::shared::embedded::single;
+use crate::shared::process::resident_bytes;
+use crate::support::runtime;
+use crate::support::threads::in_threads;
+use crate::support::trace::Pattern;
+use crate::support::{median, name};
+use anyhow::{Result, ensure};
 use bytes::Bytes;
 use caches::{Cache, Elements, Key, Local, Type};
-use clap::{Parser, ValueEnum};
+use clap::ValueEnum;
 use dashmap::DashMap;
-use rand::SeedableRng;
-use rand::rngs::SmallRng;
-use rand_distr::{Distribution, Zipf};
-use rumour::{ClusterKey, Node};
 use serde_json::{Value, json};
 
 /// Measures nanoseconds per operation and bytes per key.
-#[derive(Parser)]
-#[command(name = "bench/run embedded")]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// Number of keys.
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
@@ -52,9 +52,6 @@ struct Args {
     /// The data type for `--only`.
     #[arg(long, hide = true, default_value = "string")]
     only_type: Type,
-    /// Passed by `cargo bench`. Without it, nothing is measured.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
@@ -70,14 +67,9 @@ const ZIPF_EXPONENT: f64 = 0.99;
 /// The name of each load, and its number of writes per ten operations.
 const LOADS: [(&str, usize); 3] = [("get", 0), ("50/50", 5), ("set", 10)];
 
-fn main() -> Result<()> {
-    let args = Args::parse();
+pub(crate) fn run(args: &Args) -> Result<()> {
     if let Some(only) = args.only {
-        println!("{}", measure_one(&args, only)?);
-        return Ok(());
-    }
-    if !args.bench {
-        println!("nothing measured: run it by bench/run embedded");
+        println!("{}", measure_one(args, only)?);
         return Ok(());
     }
     let is_measured = |(data, kind): &(Type, Kind)| {
@@ -91,8 +83,10 @@ fn main() -> Result<()> {
             rounds.push(in_a_process(*case)?);
         }
     }
-    let medians: Vec<_> = rounds.iter().map(|rounds| medians(rounds)).collect();
-    report(&args, &cases, &medians);
+    let medians = |rounds: &Vec<Vec<f64>>| {
+        Vec::from_iter((0..rounds[0].len()).map(|at| median(rounds.iter().map(|round| round[at]))))
+    };
+    report(args, &cases, &Vec::from_iter(rounds.iter().map(medians)));
     Ok(())
 }
 
@@ -102,8 +96,7 @@ fn in_a_process((data, kind): (Type, Kind)) -> Result<Vec<f64>> {
     command.args(std::env::args_os().skip(1)).args(["--only", &name(&kind), "--only-type", &name(&data)]);
     let output = command.output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let measured: Value = serde_json::from_slice(&output.stdout)?;
-    measured.as_array().context("no measures")?.iter().map(|one| one.as_f64().context("no number")).collect()
+    Ok(serde_json::from_slice(&output.stdout)?)
 }
 
 /// Returns the bytes per key, followed by the nanoseconds per operation for each thread count and load.
@@ -111,13 +104,12 @@ fn measure_one(args: &Args, kind: Kind) -> Result<Value> {
     let (data, keys) = (args.only_type, args.keys / if args.only_type == Type::String { 1 } else { 5 });
     // The capacity exceeds the number of keys, so nothing is evicted.
     let room = keys * 5 / 4;
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = runtime(1)?;
     // Declared here so that the node outlives its cache handle.
     let node;
     let cache: Box<dyn Cache> = match kind {
         Kind::Rumour => {
-            let builder = Node::builder().name("bench").cluster_key(ClusterKey::from_bytes([7; 32]));
-            node = runtime.block_on(builder.listen("127.0.0.1:0").start())?;
+            node = runtime.block_on(single().start())?;
             match data {
                 Type::String => Box::new(node.engine()),
                 _ => Box::new(Elements(node.engine(), data)),
@@ -136,19 +128,19 @@ fn measure_one(args: &Args, kind: Kind) -> Result<Value> {
     let traces = (0..args.threads.iter().copied().max().unwrap_or(1))
         .map(|thread| trace(keys, args.operations, thread as u64))
         .collect::<Result<Vec<_>>>()?;
-    let empty_bytes = resident_bytes()?;
+    let empty_bytes = resident_bytes(std::process::id());
     (0..keys).for_each(|number| cache.create(&key(number), &value));
-    let mut measured = vec![(resident_bytes()? - empty_bytes) / keys as f64];
+    let mut measured = vec![(resident_bytes(std::process::id()) - empty_bytes) as f64 / keys as f64];
     for threads in &args.threads {
         for (_, writes) in LOADS {
-            measured.push(run(cache.as_ref(), &traces[..*threads], &value, writes));
+            measured.push(time(cache.as_ref(), &traces[..*threads], &value, writes)?);
         }
     }
     Ok(json!(measured))
 }
 
 /// Returns the mean nanoseconds per operation and thread.
-fn run(cache: &dyn Cache, traces: &[Vec<u64>], value: &[u8], writes: usize) -> f64 {
+fn time(cache: &dyn Cache, traces: &[Vec<u64>], value: &[u8], writes: usize) -> Result<f64> {
     let serve = |trace: &Vec<u64>| {
         let started = Instant::now();
         for (at, number) in trace.iter().enumerate() {
@@ -159,19 +151,14 @@ fn run(cache: &dyn Cache, traces: &[Vec<u64>], value: &[u8], writes: usize) -> f
                 assert!(cache.get(&key), "a key is gone");
             }
         }
-        started.elapsed().as_nanos() as f64 / trace.len() as f64
+        Ok(started.elapsed().as_nanos() as f64 / trace.len() as f64)
     };
-    let took = thread::scope(|scope| {
-        let threads: Vec<_> = traces.iter().map(|trace| scope.spawn(move || serve(trace))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("a thread panicked")).sum::<f64>()
-    });
-    took / traces.len() as f64
+    Ok(in_threads(traces, serve)?.iter().sum::<f64>() / traces.len() as f64)
 }
 
 /// Returns the key numbers that a thread requests, in order.
 fn trace(keys: u64, operations: usize, seed: u64) -> Result<Vec<u64>> {
-    let (mut rng, zipf) = (SmallRng::seed_from_u64(seed), Zipf::new(keys as f64, ZIPF_EXPONENT)?);
-    Ok((0..operations).map(|_| zipf.sample(&mut rng) as u64 - 1).collect())
+    Ok(Pattern::Zipf.trace(keys, ZIPF_EXPONENT, seed)?.take(operations).map(|rank| rank - 1).collect())
 }
 
 fn key(number: u64) -> Key {
@@ -179,26 +166,6 @@ fn key(number: u64) -> Key {
     key[..8].copy_from_slice(&number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
     key[8..].copy_from_slice(&number.to_le_bytes());
     key
-}
-
-/// Returns the resident memory of this process in bytes.
-fn resident_bytes() -> Result<f64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    Ok(line.trim().trim_end_matches(" kB").parse::<f64>()? * 1024.0)
-}
-
-fn medians(rounds: &[Vec<f64>]) -> Vec<f64> {
-    let median = |measure: usize| {
-        let mut sorted: Vec<f64> = rounds.iter().map(|round| round[measure]).collect();
-        sorted.sort_by(f64::total_cmp);
-        sorted[sorted.len() / 2]
-    };
-    (0..rounds[0].len()).map(median).collect()
-}
-
-fn name(choice: &impl ValueEnum) -> String {
-    choice.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
 
 fn report(args: &Args, cases: &[(Type, Kind)], medians: &[Vec<f64>]) {

@@ -1,35 +1,27 @@
-//! Measures typed hits beside raw ones, and the example service beside the same service on Redis:
-//! `bench/run embedding`.
-
-#![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
+//! Measures typed hits beside raw ones, and the example service beside the same service on Redis.
 
 mod service;
-#[path = "../../examples/service/shop.rs"]
+#[path = "../../../../examples/src/bin/service/shop.rs"]
 mod shop;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
+use crate::support::median;
 use anyhow::{Context, Result};
-use clap::Parser;
 use rumour::Node;
 use rumour::codec::Bincode;
 use serde::{Deserialize, Serialize};
 
 /// Reports the cost of a typed hit, and the rate of cached HTTP requests.
-#[derive(Parser)]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// Seconds of each measurement of a service.
     #[arg(long, default_value_t = 1.5)]
     seconds: f64,
     /// Rounds, of which the medians are reported.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Passed by `cargo bench`. Without it, nothing is measured.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -38,11 +30,6 @@ struct User {
     name: String,
     email: String,
     roles: Vec<u32>,
-}
-
-fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
 /// Returns the nanoseconds that `hit` takes for one of 10,000 keys.
@@ -79,12 +66,7 @@ async fn typed_hits(rounds: usize) -> Result<()> {
     Ok(())
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
-    if args.bench {
-        typed_hits(args.rounds).await?;
-        service::compare(args.rounds, Duration::from_secs_f64(args.seconds)).await?;
-    }
-    Ok(())
+pub(crate) async fn run(args: &Args) -> Result<()> {
+    typed_hits(args.rounds).await?;
+    service::compare(args.rounds, Duration::from_secs_f64(args.seconds)).await
 }

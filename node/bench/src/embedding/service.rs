@@ -17,7 +17,9 @@ use rumour::rate_limit::Quota;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{median, shop, support};
+use super::shop;
+use crate::support::Server;
+use crate::support::median;
 
 const PRODUCTS: usize = 50;
 const LIMIT: u64 = 100_000_000;
@@ -96,7 +98,7 @@ async fn rate(addr: SocketAddr, connections: usize, lasts: Duration) -> Result<f
 }
 
 pub(super) async fn compare(rounds: usize, lasts: Duration) -> Result<()> {
-    let (node, server) = (Node::local().await?, support::Server::redis()?);
+    let (node, server) = (Node::local().await?, Server::plain_redis());
     let redis = redis_rs::Client::open(format!("redis://{}", server.addr))?
         .get_multiplexed_async_connection()
         .await?;

@@ -8,11 +8,12 @@ use std::time::Instant;
 
 use anyhow::Result;
 
-use crate::load::{self, CLIENTS};
-use crate::servers::{NODES, Setup};
+use super::load::{self, CLIENTS};
+use super::servers::{NODES, Setup};
 use crate::support::report::{Goal, Row};
+use crate::support::threads::in_threads;
+use crate::support::trace::Pattern;
 use crate::support::{Client, Reply};
-use crate::trace::Pattern;
 
 const FIELDS: u64 = 11;
 
@@ -38,7 +39,7 @@ pub(crate) fn counters_and_hashes(setup: &Setup) -> Result<Vec<Row>> {
     let outcomes = setup.on_both(|servers| {
         let addrs = servers.addrs();
         load::write(addrs[0], NODES - 1, 0..2 * setup.capacity())?;
-        load::on_each_client(|number| run_client(setup, &addrs, number))
+        in_threads(0..CLIENTS, |number| run_client(setup, &addrs, number))
     })?;
     let total = |field: fn(&Outcome) -> u64| outcomes.map(|clients| clients.iter().map(field).sum::<u64>());
     let rate =
@@ -52,7 +53,7 @@ pub(crate) fn counters_and_hashes(setup: &Setup) -> Result<Vec<Row>> {
 }
 
 fn run_client(setup: &Setup, addrs: &[SocketAddr], number: usize) -> Result<Outcome> {
-    let mut clients = addrs.iter().map(|addr| Client::with_timeout(*addr)).collect::<Result<Vec<_>>>()?;
+    let mut clients = addrs.iter().map(|addr| Client::try_connect(*addr)).collect::<Result<Vec<_>, _>>()?;
     // Few enough keys that evicted ones are requested again within the window.
     let keys = setup.capacity() / CLIENTS as u64;
     let trace = Pattern::Zipf.trace(keys, setup.skew, setup.seed.wrapping_add(number as u64))?;
@@ -76,7 +77,7 @@ fn increment(
     for (id, reply) in ids.iter().zip(replies) {
         let history = histories.entry(*id).or_default();
         history.increments += 1;
-        outcome.overcounts += u64::from(reply.number().is_some_and(|value| value > history.increments));
+        outcome.overcounts += u64::from(reply.count().is_some_and(|value| value > history.increments));
     }
     Ok(())
 }
@@ -91,7 +92,7 @@ fn read_and_update(
     let key = |id: &u64| format!("hash:{id}:{}", histories.entry(*id).or_default().generation);
     let keys: Vec<String> = ids.iter().map(key).collect();
     let reads = outcome.record(client.exchange(keys.iter().map(|key| format!("HGETALL {key}")))?);
-    let fields: Vec<u64> = reads.iter().map(|reply| reply.number().unwrap_or(0) / 2).collect();
+    let fields: Vec<u64> = reads.iter().map(|reply| reply.count().unwrap_or(0) / 2).collect();
     outcome.fragments += fields.iter().filter(|found| (1..FIELDS).contains(*found)).count() as u64;
 
     let value = outcome.commands;
@@ -101,7 +102,7 @@ fn read_and_update(
     });
     let writes = outcome.record(client.exchange(writes)?);
     for ((id, found), reply) in ids.iter().zip(fields).zip(writes) {
-        if found == FIELDS && reply.number() != Some(0) {
+        if found == FIELDS && reply.count() != Some(0) {
             histories.entry(*id).or_default().generation += 1;
         }
     }
@@ -111,10 +112,10 @@ fn read_and_update(
 impl Outcome {
     fn record(&mut self, replies: Vec<Reply>) -> Vec<Reply> {
         self.commands += replies.len() as u64;
-        if let Some(error) = replies.iter().find(|reply| self.errors == 0 && reply.is_error()) {
-            eprintln!("collections: a client's first error was {}", error.line);
+        if let Some(error) = replies.iter().find(|reply| self.errors == 0 && reply.has_failed()) {
+            eprintln!("collections: a client's first error was {error:?}");
         }
-        self.errors += load::count(&replies, Reply::is_error);
+        self.errors += load::count(&replies, Reply::has_failed);
         replies
     }
 }

@@ -4,11 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use crate::load::{self, Replay};
-use crate::servers::{Servers, Setup};
+use super::load::{self, Replay};
+use super::servers::Setup;
+use crate::support::peers::Fleet;
 use crate::support::report::{Goal, Pair, Row};
-use crate::support::{Client, interrupt, process};
-use crate::trace::Pattern;
+use crate::support::trace::Pattern;
+use crate::support::{Client, interrupt, median, process};
 
 /// Number of reads that are timed individually.
 const TIMED_READS: usize = 10_000;
@@ -23,10 +24,10 @@ pub(crate) fn cpu(setup: &Setup) -> Result<Vec<Row>> {
         let addrs = servers.addrs();
         let replay = Replay::new(&addrs, setup.pipeline);
         replay.run(&warm_up)?;
-        servers.settle()?;
+        servers.drain()?;
         let before = servers.processor_time()?;
         let tally = replay.run(&counted)?;
-        servers.settle()?;
+        servers.drain()?;
         Ok((tally, servers.processor_time()?.saturating_sub(before).as_secs_f64()))
     })?;
     let (tallies, seconds) = (measured.map(|(tally, _)| *tally), measured.map(|(_, seconds)| *seconds));
@@ -48,15 +49,16 @@ pub(crate) fn miss(setup: &Setup) -> Result<Vec<Row>> {
     let medians = setup.on_both(|servers| {
         let addrs = servers.addrs();
         Replay::new(&addrs, setup.pipeline).run(&warm_up)?;
-        servers.settle()?;
+        servers.drain()?;
         // Hits and misses alternate at random, so noise affects both alike.
-        let (mut client, mut hits, mut misses) = (Client::with_timeout(addrs[0])?, Vec::new(), Vec::new());
+        let (mut client, mut hits, mut misses) = (Client::try_connect(addrs[0])?, Vec::new(), Vec::new());
         for id in &timed {
             let started = Instant::now();
-            let is_hit = client.exchange([load::get(*id)])?[0].text.is_some();
-            if is_hit { &mut hits } else { &mut misses }.push(started.elapsed());
+            let is_hit = client.exchange([load::get(*id)])?[0].is_hit();
+            if is_hit { &mut hits } else { &mut misses }.push(started.elapsed().as_secs_f64() * 1e6);
         }
-        Ok((median_micros(hits)?, median_micros(misses)?))
+        ensure!(!hits.is_empty() && !misses.is_empty(), "the trace must have both hits and misses");
+        Ok((median(hits), median(misses)))
     })?;
     Ok(vec![
         Row::new("median hit, µs", medians.map(|(hit, _)| *hit), 1, Goal::None),
@@ -65,21 +67,15 @@ pub(crate) fn miss(setup: &Setup) -> Result<Vec<Row>> {
     ])
 }
 
-fn median_micros(mut times: Vec<Duration>) -> Result<f64> {
-    ensure!(!times.is_empty(), "the trace must have both hits and misses");
-    times.sort_unstable();
-    Ok(times[times.len() / 2].as_secs_f64() * 1e6)
-}
-
 pub(crate) fn idle(setup: &Setup) -> Result<Vec<Row>> {
     let (warm_up, _) = setup.trace(Pattern::Zipf, 0)?;
     let measured = setup.on_both(|servers| {
         // Rumour syncs every few seconds and needs the longer window.
-        let window = if matches!(servers, Servers::Rumour(_)) { 2 * setup.window } else { setup.window / 2 };
+        let window = if matches!(servers, Fleet::Rumour(_)) { 2 * setup.window } else { setup.window / 2 };
         let empty = idle_usage(&servers, window)?;
         Replay::new(&servers.addrs(), setup.pipeline).run(&warm_up)?;
-        servers.settle()?;
-        if matches!(servers, Servers::Rumour(_)) {
+        servers.drain()?;
+        if matches!(servers, Fleet::Rumour(_)) {
             interrupt::sleep(LAST_SYNC)?;
         }
         Ok([empty, idle_usage(&servers, window)?])
@@ -95,7 +91,7 @@ pub(crate) fn idle(setup: &Setup) -> Result<Vec<Row>> {
 }
 
 /// Returns the CPU usage in cores and the loopback traffic in kB/s.
-fn idle_usage(servers: &Servers, window: Duration) -> Result<[f64; 2]> {
+fn idle_usage(servers: &Fleet, window: Duration) -> Result<[f64; 2]> {
     servers.wait_quiet(window / 2)?;
     let before = process::loopback_bytes()?;
     let cores = servers.cores_during(|| interrupt::sleep(window))?;

@@ -1,16 +1,18 @@
 //! A full cluster that loses a node. Valkey loses a replica.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use crate::load::{self, Replay, Tally};
-use crate::servers::{NODES, SETTLE_LIMIT, Servers, Setup};
+use super::load::{self, Replay, Tally};
+use super::servers::{NODES, Setup};
+use crate::shared::http::request;
+use crate::support::cluster::SETTLE_LIMIT;
+use crate::support::peers::Fleet;
 use crate::support::report::{Goal, Pair, Row};
+use crate::support::trace::Pattern;
 use crate::support::{Client, interrupt};
-use crate::trace::Pattern;
 
 /// Long enough for the other nodes to notice a failure.
 pub(crate) const OUTAGE: Duration = Duration::from_secs(10);
@@ -22,21 +24,21 @@ const HOT_READS: usize = 8;
 pub(crate) fn crash(setup: &Setup) -> Result<Vec<Row>> {
     let (warm_up, probes) = setup.trace(Pattern::Zipf, setup.counted)?;
     let (first_probes, later_probes) = probes.split_at(probes.len() / 2);
-    let probe = |servers: &Servers, trace, duration| {
+    let probe = |servers: &Fleet, trace, duration| {
         let (addrs, rest) = (servers.addrs(), Duration::from_millis(2));
         Replay { addrs: &addrs, pipeline: 1, duration: Some(duration), rest }.run(trace)
     };
-    let kill_and_probe = |servers: &mut Servers, duration| {
+    let kill_and_probe = |servers: &mut Fleet, duration| {
         Replay::new(&servers.addrs(), setup.pipeline).run(&warm_up)?;
-        servers.settle()?;
+        servers.drain()?;
         servers.kill_last();
         probe(servers, first_probes, duration)
     };
 
     let mut servers = setup.start_rumour(&["--rebalance-after", "5s"])?;
     let rumour = kill_and_probe(&mut servers, OUTAGE)?;
-    if let Servers::Rumour(cluster) = &servers {
-        cluster.wait_settled(NODES - 1, SETTLE_LIMIT)?;
+    if let Fleet::Rumour(cluster) = &servers {
+        cluster.wait_settled()?;
     }
     let removed = Pair::rumour_only(probe(&servers, later_probes, setup.window / 2)?);
     drop(servers);
@@ -64,7 +66,7 @@ pub(crate) fn hot_keys(setup: &Setup) -> Result<Vec<Row>> {
 
 /// Makes a twentieth of the cache hot, then writes three times its capacity in keys that are never read.
 /// Returns the percentage of hot keys that remain.
-fn hot_keys_after_flood(setup: &Setup, mut servers: Servers, kills_a_node: bool) -> Result<f64> {
+fn hot_keys_after_flood(setup: &Setup, mut servers: Fleet, kills_a_node: bool) -> Result<f64> {
     let (capacity, first) = (setup.capacity(), servers.addrs()[0]);
     let hot = 0..capacity / 20;
     load::write(first, NODES - 1, hot.clone())?;
@@ -80,7 +82,7 @@ fn hot_keys_after_flood(setup: &Setup, mut servers: Servers, kills_a_node: bool)
     for (part, addr) in (1..=3).zip(servers.addrs().into_iter().cycle()) {
         load::write(addr, servers.process_ids().len() - 1, part * capacity..(part + 1) * capacity)?;
     }
-    if let (Some(killed_at), Servers::Rumour(_)) = (killed_at, &servers) {
+    if let (Some(killed_at), Fleet::Rumour(_)) = (killed_at, &servers) {
         // Wait for the failure to be detected. Until then, a build whose misses wait for the dead node would
         // need hours to count the keys.
         interrupt::sleep(OUTAGE.saturating_sub(killed_at.elapsed()))?;
@@ -93,18 +95,18 @@ pub(crate) fn restart(setup: &Setup) -> Result<Vec<Row>> {
     let shares = setup.on_both(|mut servers| {
         let addrs = servers.addrs();
         Replay::new(&addrs, setup.pipeline).run(&warm_up)?;
-        servers.settle()?;
+        servers.drain()?;
         let peer_keys = load::key_count(addrs[0])?;
         let restarted = match &mut servers {
-            Servers::Rumour(cluster) => {
-                cluster.restart_last(&[&format!("--max-memory={}", setup.memory_bytes)])?;
+            Fleet::Rumour(cluster) => {
+                cluster.restart_last(&[&format!("--max-memory={}", setup.memory_bytes)]);
                 let node = &cluster.members[NODES - 1];
-                poll_until(|| is_ready(node.admin))?;
-                node.redis
+                poll_until(|| is_ready(node.spec.admin()))?;
+                node.addr()
             }
-            Servers::Valkey(servers) => {
+            Fleet::Other(servers) => {
                 let replica = &mut servers[NODES - 1];
-                replica.restart()?;
+                replica.restart();
                 poll_until(|| follows_primary(replica.addr))?;
                 replica.addr
             }
@@ -117,24 +119,14 @@ pub(crate) fn restart(setup: &Setup) -> Result<Vec<Row>> {
 /// Polls until `holds` returns `true`. Polls often, because a node keeps filling after it is ready. Errors
 /// mean that the server is still starting.
 fn poll_until(holds: impl Fn() -> Result<bool>) -> Result<()> {
-    let started = Instant::now();
-    while !holds().unwrap_or(false) {
-        ensure!(started.elapsed() < SETTLE_LIMIT, "the restarted server is not ready after {SETTLE_LIMIT:?}");
-        interrupt::sleep(Duration::from_millis(5))?;
-    }
-    Ok(())
+    interrupt::poll(SETTLE_LIMIT, Duration::from_millis(5), || Ok(holds().unwrap_or(false))).map(drop)
 }
 
-fn is_ready(admin: SocketAddr) -> Result<bool> {
-    let mut stream = TcpStream::connect(admin)?;
-    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    stream.write_all(format!("GET /readyz HTTP/1.1\r\nHost: {admin}\r\n\r\n").as_bytes())?;
-    let mut status = [0; 12];
-    stream.read_exact(&mut status)?;
-    Ok(&status == b"HTTP/1.1 200")
+fn is_ready(admin: u16) -> Result<bool> {
+    Ok(request(admin, "GET /readyz", "Host: localhost").map_err(anyhow::Error::msg)?.0 == 200)
 }
 
 fn follows_primary(replica: SocketAddr) -> Result<bool> {
-    let info = Client::with_timeout(replica)?.text(&[b"INFO", b"replication"])?.unwrap_or_default();
-    Ok(String::from_utf8_lossy(&info).contains("master_link_status:up"))
+    let info = Client::try_connect(replica)?.text("INFO replication")?.unwrap_or_default();
+    Ok(info.contains("master_link_status:up"))
 }

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 
-use crate::load::Replay;
-use crate::servers::{NODES, Setup};
+use super::load::Replay;
+use super::servers::{NODES, Setup};
 use crate::support::report::{Goal, Pair, Row};
-use crate::trace::{Pattern, SCAN_PERIOD};
+use crate::support::trace::{Pattern, SCAN_PERIOD};
 
 /// Number of requests counted after the clients switch to another node. Too few for that node to learn which
 /// keys are popular.

@@ -4,11 +4,11 @@ use std::iter::Sum;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::Result;
 
+use crate::support::threads::in_threads;
 use crate::support::{Client, Reply, interrupt};
 
 /// Number of clients. Divisible by two and three, so that every node gets the same number.
@@ -94,8 +94,8 @@ impl<'a> Replay<'a> {
                 None => batches.get(at).copied(),
             }
         };
-        let tallies = on_each_client(|number| {
-            let mut client = Client::with_timeout(self.addrs[number % nodes])?;
+        let tallies = in_threads(0..CLIENTS, |number| {
+            let mut client = Client::try_connect(self.addrs[number % nodes])?;
             std::iter::from_fn(&next_batch).map(|ids| self.request(&mut client, ids)).sum::<Result<Tally>>()
         })?;
         Ok((0..nodes).map(|node| tallies.iter().skip(node).step_by(nodes).copied().sum()).collect())
@@ -104,27 +104,18 @@ impl<'a> Replay<'a> {
     fn request(&self, client: &mut Client, ids: &[u64]) -> Result<Tally> {
         let started = Instant::now();
         let reads = client.exchange(ids.iter().copied().map(get))?;
-        let (took, hits) = (started.elapsed(), count(&reads, |reply| reply.text.is_some()));
-        let missed = ids.iter().zip(&reads).filter(|(_, reply)| reply.text.is_none());
+        let (took, hits) = (started.elapsed(), count(&reads, Reply::is_hit));
+        let missed = ids.iter().zip(&reads).filter(|(_, reply)| !reply.is_hit());
         let writes = client.exchange(missed.map(|(id, _)| set(*id)))?;
         interrupt::sleep(self.rest)?;
         Ok(Tally {
             reads: reads.len() as u64,
             hits,
-            try_again: count(&reads, |reply| reply.line.starts_with("-TRYAGAIN")),
-            errors: count(&reads, Reply::is_error) + count(&writes, Reply::is_error),
+            try_again: count(&reads, |reply| reply.is_error("TRYAGAIN")),
+            errors: count(&reads, Reply::has_failed) + count(&writes, Reply::has_failed),
             slowest_miss: if writes.is_empty() { Duration::ZERO } else { took },
         })
     }
-}
-
-/// Runs `work` on one thread for each client, and passes it the client's number.
-pub(crate) fn on_each_client<T: Send>(work: impl Fn(usize) -> Result<T> + Sync) -> Result<Vec<T>> {
-    let work = &work;
-    thread::scope(|scope| {
-        let threads: Vec<_> = (0..CLIENTS).map(|number| scope.spawn(move || work(number))).collect();
-        threads.into_iter().map(|thread| thread.join().ok().context("a client panicked")?).collect()
-    })
 }
 
 pub(crate) fn count(replies: &[Reply], matches: impl Fn(&Reply) -> bool) -> u64 {
@@ -133,10 +124,7 @@ pub(crate) fn count(replies: &[Reply], matches: impl Fn(&Reply) -> bool) -> u64 
 
 /// Fails if any reply is an error.
 pub(crate) fn succeeded(replies: Vec<Reply>) -> Result<Vec<Reply>> {
-    if let Some(error) = replies.iter().find(|reply| reply.is_error()) {
-        bail!("the server answers {}", error.line);
-    }
-    Ok(replies)
+    replies.into_iter().map(Reply::checked).collect()
 }
 
 /// Sends writes no faster than `followers` other servers receive them. Returns the replies that are errors.
@@ -146,10 +134,10 @@ pub(crate) fn try_write(
     commands: impl Iterator<Item = String>,
 ) -> Result<Vec<Reply>> {
     let (mut client, mut commands, mut errors) =
-        (Client::with_timeout(addr)?, commands.peekable(), Vec::new());
+        (Client::try_connect(addr)?, commands.peekable(), Vec::new());
     while commands.peek().is_some() {
         let replies = client.exchange(commands.by_ref().take(WRITES_BETWEEN_WAITS))?;
-        errors.extend(replies.into_iter().filter(Reply::is_error));
+        errors.extend(replies.into_iter().filter(Reply::has_failed));
         client.exchange([format!("WAIT {followers} 1000")])?;
     }
     Ok(errors)
@@ -164,12 +152,11 @@ pub(crate) fn write(addr: SocketAddr, followers: usize, ids: Range<u64>) -> Resu
 pub(crate) fn percent_held(addrs: &[SocketAddr], ids: impl Iterator<Item = u64>) -> Result<f64> {
     let reads: Vec<String> = ids.map(get).collect();
     addrs.iter().try_fold(100.0, |lowest: f64, addr| {
-        let replies = Client::with_timeout(*addr)?.exchange(reads.iter().cloned())?;
-        Ok(lowest.min(100.0 * count(&replies, |reply| reply.text.is_some()) as f64 / reads.len() as f64))
+        let replies = Client::try_connect(*addr)?.exchange(reads.iter().cloned())?;
+        Ok(lowest.min(100.0 * count(&replies, Reply::is_hit) as f64 / reads.len() as f64))
     })
 }
 
 pub(crate) fn key_count(addr: SocketAddr) -> Result<f64> {
-    let replies = succeeded(Client::with_timeout(addr)?.exchange(["DBSIZE".to_owned()])?)?;
-    Ok(replies[0].number().context("DBSIZE returned no number")? as f64)
+    Ok(Client::try_connect(addr)?.key_count()? as f64)
 }

@@ -1,8 +1,6 @@
-//! Compares a cluster whose memory is full with Valkey or Redis with two replicas: `bench/run full`.
+//! Compares a cluster whose memory is full with Valkey or Redis with two replicas.
 //!
 //! Every scenario starts its own servers, so its results are the same alone as in a full run.
-
-#![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
 mod collections;
 mod cost;
@@ -11,35 +9,27 @@ mod hit_ratio;
 mod load;
 mod pause;
 mod servers;
-#[path = "../support/mod.rs"]
-mod support;
 mod tags;
-#[path = "../support/trace.rs"]
-mod trace;
 mod write_behind;
 
-use std::path::PathBuf;
-
+use crate::support::report::{self, Row};
+use crate::support::trace::Pattern;
+use crate::support::{Binary, cores, interrupt, process};
 use anyhow::{Context, Result};
+use clap::ValueEnum;
 use clap::builder::RangedU64ValueParser;
-use clap::{Parser, ValueEnum};
 use servers::Setup;
-use support::report::{self, Row};
-use support::{cluster, cores, interrupt};
-use trace::Pattern;
 
 /// Compares three nodes whose memory is full with valkey-server (or else redis-server) with two replicas.
 /// Needs Linux and takes about seven minutes. Missed goals are shown in the table. The command fails only if
 /// a scenario cannot run.
-#[derive(Parser)]
-#[command(name = "bench/run full")]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// Measures only these rows [default: all]
     #[arg(long, value_delimiter = ',', value_name = "ROW")]
     only: Vec<Scenario>,
-    /// The binary to measure [default: the build of this checkout]
-    #[arg(long, value_name = "PATH", default_value = cluster::BINARY, hide_default_value = true)]
-    rumour: PathBuf,
+    #[command(flatten)]
+    rumour: Binary,
     /// Uses a fifth of the memory, keys and requests, and measures for a shorter time. Valkey's fixed overhead then lowers its hit ratio.
     #[arg(long)]
     quick: bool,
@@ -55,9 +45,6 @@ struct Args {
     /// Number of keys in the `tags` rows, before --quick reduces it.
     #[arg(long, default_value_t = 1_700_000, value_parser = clap::value_parser!(u64).range(1_000..))]
     tagged_keys: u64,
-    /// Passed by `cargo bench`. Without it, nothing is measured.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -113,17 +100,11 @@ impl Scenario {
     }
 }
 
-fn main() -> Result<()> {
-    let args = Args::parse();
-    if !args.bench {
-        println!("nothing measured: run it by bench/run full");
-        return Ok(());
-    }
+pub(crate) fn run(args: &Args) -> Result<()> {
     interrupt::catch_signals()?;
-    let setup = Setup::new(&args)?;
-    let version = support::version(&setup.rumour).context("--rumour is not a rumour binary")?;
-    let valkey = setup.valkey.and_then(|program| Some(format!("{program} {}", support::version(program)?)));
-    if valkey.is_none() {
+    let setup = Setup::new(args);
+    let version = process::version(&setup.rumour).context("--rumour is not a rumour binary")?;
+    if setup.valkey.is_none() {
         eprintln!("neither valkey-server nor redis-server is installed: the comparisons are left out");
     }
 
@@ -138,5 +119,5 @@ fn main() -> Result<()> {
         setup.pipeline,
         cores(),
     );
-    results.print(&format!("rumour {version}"), valkey.as_deref().unwrap_or("Valkey"))
+    results.print(&format!("rumour {version}"), setup.valkey.as_ref().map_or("Valkey", |(_, title)| title))
 }

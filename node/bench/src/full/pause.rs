@@ -8,11 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::failures::OUTAGE;
-use crate::load::{self, key};
-use crate::servers::{NODES, Servers, Setup};
+use super::failures::OUTAGE;
+use super::load::{self, key};
+use super::servers::{NODES, Setup};
+use crate::shared::process::send_signal;
+use crate::support::peers::Fleet;
 use crate::support::report::{Goal, Pair, Row};
-use crate::support::{Client, interrupt, process};
+use crate::support::{Client, Reply, interrupt};
 
 const REWRITTEN: Range<u64> = 0..100;
 const DELETED_VALUE: &str = "deleted";
@@ -28,7 +30,7 @@ pub(crate) fn equal_nodes(setup: &Setup) -> Result<Vec<Row>> {
 }
 
 pub(crate) fn large_node(setup: &Setup) -> Result<Vec<Row>> {
-    let servers = Servers::Rumour(setup.cluster([1, 1, 10].map(|n| Some(n * setup.memory_bytes)), &POLICY)?);
+    let servers = Fleet::Rumour(setup.cluster([1, 1, 10].map(|n| Some(n * setup.memory_bytes)), &POLICY)?);
     let mut rows = pause_and_resume(setup, &servers)?;
     let kept = load::percent_held(&[servers.addrs()[PAUSED]], untouched(setup).step_by(20))?;
     let label = "keys not rewritten that the large node keeps, %";
@@ -41,14 +43,14 @@ fn untouched(setup: &Setup) -> Range<u64> {
     REWRITTEN.end..2 * setup.capacity()
 }
 
-fn pause_and_resume(setup: &Setup, servers: &Servers) -> Result<Vec<Row>> {
+fn pause_and_resume(setup: &Setup, servers: &Fleet) -> Result<Vec<Row>> {
     let (addrs, paused) = (servers.addrs(), servers.process_ids()[PAUSED]);
     let filled = untouched(setup).end;
     load::write(addrs[PAUSED], NODES - 1, untouched(setup))?;
     let old_values = REWRITTEN.map(|id| format!("SET {} {DELETED_VALUE}", key(id)));
-    load::succeeded(connect(addrs[PAUSED], "ALL")?.exchange(old_values)?)?;
+    Client::at_level(addrs[PAUSED], "ALL")?.ask_all(old_values)?;
 
-    process::signal(paused, "STOP")?;
+    send_signal(paused, "STOP");
     let paused_at = Instant::now();
     // Stall replication first, or the new values would wait in the paused node's socket and still arrive.
     for _ in 0..BATCHES_TO_STALL {
@@ -57,16 +59,16 @@ fn pause_and_resume(setup: &Setup, servers: &Servers) -> Result<Vec<Row>> {
     rewrite(addrs[0])?;
     load::write(addrs[0], NODES - 2, filled..filled + 2 * setup.capacity())?;
     interrupt::sleep(OUTAGE.saturating_sub(paused_at.elapsed()))?;
-    process::signal(paused, "CONT")?;
+    send_signal(paused, "CONT");
     read_rewritten_keys(&addrs)
 }
 
 /// Deletes the keys and writes them again. Retries, because only acknowledged quorum writes prove anything.
 fn rewrite(addr: SocketAddr) -> Result<()> {
-    let (mut client, started) = (connect(addr, "QUORUM")?, Instant::now());
+    let (mut client, started) = (Client::at_level(addr, "QUORUM")?, Instant::now());
     let mut attempt = || {
-        load::succeeded(client.exchange(REWRITTEN.map(|id| format!("DEL {}", key(id))))?)?;
-        load::succeeded(client.exchange(REWRITTEN.map(load::set))?).map(drop)
+        client.ask_all(REWRITTEN.map(|id| format!("DEL {}", key(id))))?;
+        client.ask_all(REWRITTEN.map(load::set))
     };
     loop {
         match attempt() {
@@ -83,12 +85,12 @@ fn read_rewritten_keys(addrs: &[SocketAddr]) -> Result<Vec<Row>> {
     let started = Instant::now();
     while started.elapsed() < OUTAGE {
         for addr in addrs {
-            let replies = connect(*addr, "QUORUM")?.exchange(REWRITTEN.map(load::get))?;
-            for (id, reply) in REWRITTEN.zip(replies).filter(|(_, reply)| !reply.is_error()) {
+            let replies = Client::at_level(*addr, "QUORUM")?.exchange(REWRITTEN.map(load::get))?;
+            for (id, reply) in REWRITTEN.zip(replies).filter(|(_, reply)| !reply.has_failed()) {
                 let copy = (*addr, id);
                 answered.insert(copy);
-                deleted.extend((reply.text.as_deref() == Some(DELETED_VALUE.as_bytes())).then_some(copy));
-                missed.extend(reply.text.is_none().then_some(copy));
+                deleted.extend((reply == Reply::bulk(DELETED_VALUE)).then_some(copy));
+                missed.extend((!reply.is_hit()).then_some(copy));
             }
         }
         interrupt::sleep(Duration::from_millis(500))?;
@@ -101,10 +103,4 @@ fn read_rewritten_keys(addrs: &[SocketAddr]) -> Result<Vec<Row>> {
         // If all three rows are zero, the new values were never lost and the scenario has shown nothing.
         Row::new(label("miss"), Pair::rumour_only(missed.len() as f64), 0, Goal::None),
     ])
-}
-
-fn connect(addr: SocketAddr, level: &str) -> Result<Client> {
-    let mut client = Client::with_timeout(addr)?;
-    load::succeeded(client.exchange([format!("RUMOUR.CONSISTENCY READ {level} WRITE {level}")])?)?;
-    Ok(client)
 }

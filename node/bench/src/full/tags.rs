@@ -1,23 +1,24 @@
 //! The cost of tag invalidations in a large cluster without a memory limit. Valkey has no tags.
 
 use std::net::SocketAddr;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use crate::load::{self, Replay, key};
-use crate::servers::{NODES, Servers, Setup};
+use super::load::{self, Replay, key};
+use super::servers::{NODES, Setup};
+use crate::support::peers::Fleet;
 use crate::support::report::{Goal, Pair, Row};
+use crate::support::threads::alongside;
 use crate::support::{Client, interrupt};
 
 const KEYS_PER_TAG: u64 = 5;
 const QUIET_LIMIT: Duration = Duration::from_secs(20);
 
 pub(crate) fn invalidations(setup: &Setup) -> Result<Vec<Row>> {
-    let servers = Servers::Rumour(setup.cluster([None; NODES], &[])?);
+    let servers = Fleet::Rumour(setup.cluster([None; NODES], &[])?);
     let (addrs, keys) = (servers.addrs(), setup.tagged_keys);
     let writes = (0..keys).map(|id| format!("RUMOUR.SET {} v TAGS 1 tag:{}", key(id), id / KEYS_PER_TAG));
     load::succeeded(load::try_write(addrs[0], NODES - 1, writes)?)?;
@@ -40,10 +41,8 @@ pub(crate) fn invalidations(setup: &Setup) -> Result<Vec<Row>> {
     // Half of the baseline is measured before and half after, which cancels a drift in the machine's speed.
     servers.wait_quiet(QUIET_LIMIT)?;
     let before = reads(setup.window / 2)?;
-    let (during, sent) = thread::scope(|scope| {
-        let invalidator = scope.spawn(|| invalidate(addrs[0], &mut tags, 1_000, setup.window));
-        anyhow::Ok((reads(setup.window)?, invalidator.join().ok().context("the invalidator panicked")??))
-    })?;
+    let (sent, during) =
+        alongside(|_| invalidate(addrs[0], &mut tags, 1_000, setup.window), || reads(setup.window))?;
     servers.wait_quiet(QUIET_LIMIT)?;
     let share = Pair::rumour_only(100.0 * during / (before + reads(setup.window / 2)?));
     let label = format!("throughput at {:.0} invalidations/s, %", sent as f64 / setup.window.as_secs_f64());
@@ -58,7 +57,7 @@ fn invalidate(
     rate: u32,
     duration: Duration,
 ) -> Result<usize> {
-    let (mut client, started, mut sent) = (Client::with_timeout(addr)?, Instant::now(), 0);
+    let (mut client, started, mut sent) = (Client::try_connect(addr)?, Instant::now(), 0);
     while started.elapsed() < duration {
         let due = (f64::from(rate) * started.elapsed().min(duration).as_secs_f64()).ceil() as usize;
         let commands = tags.by_ref().take(due - sent).map(|tag| format!("RUMOUR.INVALIDATE TAG tag:{tag}"));

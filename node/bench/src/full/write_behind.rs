@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 
 use anyhow::Result;
 
-use crate::load::{self, VALUE};
-use crate::servers::{NODES, Setup};
+use super::load::{self, VALUE};
+use super::servers::{NODES, Setup};
 use crate::support::report::{Goal, Pair, Row};
 
 /// A quarter, plus one percentage point for rounding and for writes in flight.
@@ -25,7 +25,7 @@ pub(crate) fn source_down(setup: &Setup) -> Result<Vec<Row>> {
     std::fs::write(config.path(), settings)?;
     let args = ["--config", &config.path().to_string_lossy()];
     let cluster = setup.cluster([Some(setup.memory_bytes); NODES], &args)?;
-    let addrs: Vec<_> = cluster.members.iter().map(|member| member.redis).collect();
+    let addrs = cluster.addrs();
 
     // These keys fit beside a full queue, so none of them has to be evicted.
     let others = 0..setup.capacity() / 2;
@@ -42,9 +42,9 @@ pub(crate) fn source_down(setup: &Setup) -> Result<Vec<Row>> {
     let beside_queue = keys_that_fit(setup, addrs[0])?;
     drop(cluster);
     let without_queue = setup.cluster([Some(setup.memory_bytes); NODES], &args)?;
-    let all = keys_that_fit(setup, without_queue.members[0].redis)?;
+    let all = keys_that_fit(setup, without_queue.members[0].addr())?;
     let share = Pair::rumour_only(100.0 * (1.0 - beside_queue / all));
-    let refused = load::count(&errors, |error| error.line.starts_with("-TRYAGAIN"));
+    let refused = load::count(&errors, |error| error.is_error("TRYAGAIN"));
     Ok(vec![
         Row::new("keys that the full queue displaces, %", share, 1, Goal::AtMost(QUEUE_PERCENT_LIMIT)),
         Row::new("other keys that stay, %", kept, 1, Goal::AtLeast(100.0)),

@@ -1,29 +1,32 @@
 //! A cluster of three etcd processes, and a client of its lock service.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::net::SocketAddr;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use tempfile::TempDir;
 
-use crate::support::{free_tcp, interrupt};
+use crate::shared::http::request;
+use crate::shared::process::{Process, free_ports, local};
+use crate::support::interrupt;
 
 const START_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Etcd {
     /// Each process with its client address.
-    members: Vec<(Child, SocketAddr)>,
+    members: Vec<(Process, SocketAddr)>,
     _data: TempDir,
 }
 
 impl Etcd {
     /// Starts three members with default settings. Their data is on tmpfs, because rumour's log is in memory.
     pub(crate) fn start() -> Result<Self> {
-        let (clients, peers) = (free_tcp::<3>()?, free_tcp::<3>()?);
+        let (clients, peers) =
+            ([(); 3].map(|()| local(free_ports(1))), [(); 3].map(|()| local(free_ports(1))));
         let data = tempfile::tempdir_in("/dev/shm")?;
         let all = Vec::from_iter(peers.iter().enumerate().map(|(at, peer)| format!("e{at}=http://{peer}")))
             .join(",");
@@ -34,28 +37,19 @@ impl Etcd {
             command.args(["--name", &format!("e{at}"), "--initial-cluster", &all]).current_dir(&folder);
             command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
             command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
-            etcd.members.push((command.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?, client));
+            etcd.members.push((Process::spawn(command.stdout(Stdio::null()).stderr(Stdio::null())), client));
         }
         etcd.sort_leader_last()?;
         Ok(etcd)
     }
 
     fn sort_leader_last(&mut self) -> Result<()> {
-        let leads = |addr: SocketAddr| -> Result<bool> {
-            let (mut stream, mut metrics) = (TcpStream::connect(addr)?, String::new());
-            stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
-            stream.read_to_string(&mut metrics)?;
-            Ok(metrics.contains("\netcd_server_is_leader 1"))
+        let leads = |(_, addr): &(Process, SocketAddr)| {
+            let metrics = request(addr.port(), "GET /metrics", "Host: localhost");
+            metrics.is_ok_and(|(_, text)| text.contains("\netcd_server_is_leader 1"))
         };
-        let began = Instant::now();
-        loop {
-            if let Some(at) = self.members.iter().position(|(_, addr)| leads(*addr).unwrap_or(false)) {
-                self.members.swap(at, 2);
-                return Ok(());
-            }
-            ensure!(began.elapsed() < START_LIMIT, "etcd has no leader");
-            interrupt::sleep(Duration::from_millis(100))?;
-        }
+        let sort = || Ok(self.members.iter().position(leads).map(|at| self.members.swap(at, 2)).is_some());
+        interrupt::poll(START_LIMIT, Duration::from_millis(100), sort).context("etcd has no leader").map(drop)
     }
 
     pub(crate) fn follower(&self) -> SocketAddr {
@@ -66,16 +60,8 @@ impl Etcd {
         self.members[2].1
     }
 
-    pub(crate) fn kill_leader(&mut self) -> Result<()> {
-        Ok(self.members[2].0.kill()?)
-    }
-}
-
-impl Drop for Etcd {
-    fn drop(&mut self) {
-        for (process, _) in &mut self.members {
-            let _ = (process.kill(), process.wait());
-        }
+    pub(crate) fn kill_leader(&mut self) {
+        self.members[2].0.kill();
     }
 }
 
@@ -107,12 +93,13 @@ fn message(text: &str, number: u64) -> Vec<u8> {
 
 impl Session {
     pub(crate) async fn open(addr: SocketAddr) -> Result<Self> {
+        static LEASES: AtomicU64 = AtomicU64::new(1);
         const LEASE_SECONDS: u64 = 600;
         let stream = tokio::net::TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
         let (requests, connection) = h2::client::handshake(stream).await?;
         tokio::spawn(connection);
-        let (mut session, mut grant) = (Self { requests, lease: rand::random::<u64>() >> 2 | 1 }, vec![0x08]);
+        let (mut session, mut grant) = (Self { requests, lease: LEASES.fetch_add(1, Relaxed) }, vec![0x08]);
         put_number(&mut grant, LEASE_SECONDS);
         grant.push(0x10);
         put_number(&mut grant, session.lease);
@@ -129,8 +116,8 @@ impl Session {
     }
 
     async fn call(&mut self, method: &str, message: &[u8]) -> Result<()> {
-        let request =
-            http::Request::post(format!("http://etcd/{method}")).header("content-type", "application/grpc");
+        let request = axum::http::Request::post(format!("http://etcd/{method}"))
+            .header("content-type", "application/grpc");
         let mut frame = BytesMut::with_capacity(5 + message.len());
         frame.put_u8(0);
         frame.put_u32(u32::try_from(message.len())?);

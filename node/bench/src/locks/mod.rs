@@ -1,28 +1,26 @@
-//! Measures locks beside etcd, each in a cluster of three: `bench/run locks`.
-
-#![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
+//! Measures locks beside etcd, each in a cluster of three.
 
 mod etcd;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use crate::shared::process::local;
+use crate::support::cluster::Cluster;
+use crate::support::table::print_aligned;
+use crate::support::{median, process, quantile};
 use anyhow::{Context, Result, ensure};
-use clap::Parser;
 use etcd::{Etcd, Session};
 use rumour::locks::Guard;
 use rumour::{Cache, NamespaceSettings, Node};
 use serde_json::json;
-use support::cluster::Cluster;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
 /// Reports pairs of lock and unlock, the handover of a contended lock, and the pause after the leader crashes.
-#[derive(Parser)]
-struct Args {
+#[derive(clap::Args)]
+pub(crate) struct Args {
     /// Seconds of each measurement.
     #[arg(long, default_value_t = 2.0)]
     seconds: f64,
@@ -35,9 +33,6 @@ struct Args {
     /// Prints JSON.
     #[arg(long)]
     json: bool,
-    /// Passed by `cargo bench`. Without it, nothing is measured.
-    #[arg(long, hide = true)]
-    bench: bool,
 }
 
 const START_LIMIT: Duration = Duration::from_secs(60);
@@ -101,11 +96,6 @@ impl Client {
     }
 }
 
-fn quantile(values: &mut [f64], share: f64) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values.get((values.len() as f64 * share) as usize).copied().unwrap_or(f64::NAN)
-}
-
 fn milliseconds(time: Duration) -> f64 {
     time.as_secs_f64() * 1e3
 }
@@ -135,8 +125,8 @@ async fn pairs(service: &Service, clients: usize, lasts: Duration) -> Result<[f6
     }
     Ok([
         times.len() as f64 / began.elapsed().as_secs_f64(),
-        quantile(&mut times, 0.5),
-        quantile(&mut times, 0.99),
+        median(times.iter().copied()),
+        quantile(times, 0.99),
     ])
 }
 
@@ -157,12 +147,12 @@ async fn handover(service: &Service) -> Result<f64> {
         std::mem::swap(&mut holder, &mut waiter);
     }
     holder.unlock("contended").await?;
-    Ok(quantile(&mut times, 0.5))
+    Ok(median(times))
 }
 
 /// Returns the seconds from `crash` until a lock is granted. Clients give up on a request after 100 ms.
-async fn failover(service: &Service, crash: impl FnOnce() -> Result<()>) -> Result<f64> {
-    crash()?;
+async fn failover(service: &Service, crash: impl FnOnce()) -> Result<f64> {
+    crash();
     let began = Instant::now();
     for attempt in 0.. {
         let granted = async { service.connect().await?.lock(&format!("attempt-{attempt}")).await };
@@ -181,13 +171,12 @@ async fn start_rumour() -> Result<(Cluster, Node)> {
     let namespace = "[[namespaces]]\nname = 'locks'\nprefix = 'lock:'\nstrong = true\nlease_limit = '0s'\n";
     std::fs::write(&settings, format!("lease_limit = '{}s'\n{namespace}", LEASE_LIMIT.as_secs()))?;
     let mut cluster = Cluster::start(2, &["--config", &settings.path().to_string_lossy()])?;
-    cluster.wait_settled(2, START_LIMIT)?;
-    Service::Redis(cluster.members[0].redis).connect().await?.lock("first").await?;
+    Service::Redis(cluster.members[0].addr()).connect().await?.lock("first").await?;
     let node = Node::builder()
         .name("embedded")
         .cluster_key(cluster.key()?)
         .listen("127.0.0.1:0")
-        .seed(cluster.members[0].peer.to_string())
+        .seed(local(cluster.members[0].spec.peer()).to_string())
         .lease_limit(LEASE_LIMIT)
         .namespace(NamespaceSettings::new("locks", "lock:").strong().lease_limit(Duration::ZERO));
     let node = node.start().await?;
@@ -196,7 +185,7 @@ async fn start_rumour() -> Result<(Cluster, Node)> {
     cluster.wait_until(START_LIMIT, |status| is_complete(&status["locks"]))?;
     let leader = node.status().locks.and_then(|locks| locks.leader).context("the group has no leader")?;
     ensure!(leader.as_str() != "embedded", "the embedded node has become the leader");
-    cluster.members.sort_by_key(|member| member.name == leader.as_str());
+    cluster.members.sort_by_key(|member| member.spec.name == leader.as_str());
     Ok((cluster, node))
 }
 
@@ -207,8 +196,8 @@ async fn round(args: &Args) -> Result<Vec<(&'static str, Vec<f64>)>> {
         ("etcd, at its leader", Service::Etcd(etcd.leader())),
         ("etcd, at a follower", Service::Etcd(etcd.follower())),
         ("rumour, Rust API at a follower", Service::Embedded(node.cache())),
-        ("rumour, Redis at the leader", Service::Redis(cluster.members[1].redis)),
-        ("rumour, Redis at a follower", Service::Redis(cluster.members[0].redis)),
+        ("rumour, Redis at the leader", Service::Redis(cluster.members[1].addr())),
+        ("rumour, Redis at a follower", Service::Redis(cluster.members[0].addr())),
     ];
     let mut rows = Vec::new();
     for (name, service) in &services {
@@ -221,11 +210,9 @@ async fn round(args: &Args) -> Result<Vec<(&'static str, Vec<f64>)>> {
         figures.push(f64::NAN);
         rows.push((*name, figures));
     }
-    let kill_leader =
-        || cluster.members.pop().map(support::cluster::Member::kill).context("there is no leader");
     let pauses = [
         failover(&services[1].1, || etcd.kill_leader()).await?,
-        failover(&services[2].1, kill_leader).await?,
+        failover(&services[2].1, || drop(cluster.members.pop())).await?,
     ];
     for ((_, figures), pause) in rows[1..].iter_mut().zip(pauses) {
         figures.last_mut().into_iter().for_each(|last| *last = pause);
@@ -233,24 +220,20 @@ async fn round(args: &Args) -> Result<Vec<(&'static str, Vec<f64>)>> {
     Ok(rows)
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
-    if !args.bench {
-        return Ok(());
-    }
-    let version = support::version("etcd").context("etcd is not installed; in Debian it is etcd-server")?;
+pub(crate) async fn run(args: &Args) -> Result<()> {
+    let version = process::version("etcd").context("etcd is not installed; in Debian it is etcd-server")?;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds.max(1) {
-        rounds.push(round(&args).await?);
+        rounds.push(round(args).await?);
     }
     let per_clients =
         args.clients.iter().flat_map(|n| [format!("pairs/s, {n} clients"), "p50 ms".into(), "p99 ms".into()]);
     let columns = Vec::from_iter(per_clients.chain(["handover ms".into(), "failover s".into()]));
-    let median = |row: usize, column: usize| {
-        quantile(&mut Vec::from_iter(rounds.iter().map(|round| round[row].1[column])), 0.5)
+    let medians = |row: usize| {
+        Vec::from_iter(
+            (0..columns.len()).map(|column| median(rounds.iter().map(|round| round[row].1[column]))),
+        )
     };
-    let medians = |row| Vec::from_iter((0..columns.len()).map(|column| median(row, column)));
     let rows = Vec::from_iter(rounds[0].iter().enumerate().map(|(row, (name, _))| (*name, medians(row))));
     if args.json {
         println!("{}", json!({ "etcd": version, "columns": columns, "rows": rows }));
@@ -268,6 +251,6 @@ async fn main() -> Result<()> {
         )
     };
     let head = [vec!["service".to_owned()], columns.clone()].concat();
-    support::table::print_aligned(&Vec::from_iter([head].into_iter().chain(rows.iter().map(line))));
+    print_aligned(&Vec::from_iter([head].into_iter().chain(rows.iter().map(line))));
     Ok(())
 }

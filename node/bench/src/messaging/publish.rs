@@ -3,20 +3,21 @@
 //! All messages have the same length, so one thread can serve all subscribers by counting bytes.
 
 use std::io::{ErrorKind, Read, Write};
+use std::iter;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::{Duration, Instant};
-use std::{iter, thread};
 
 use anyhow::{Context, Result, bail, ensure};
 use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
-use crate::setup::{Layout, PIPELINE, Setup, payload};
+use super::setup::{Layout, PIPELINE, Setup};
 use crate::support::load::{READ_BYTES, SILENCE_LIMIT};
 use crate::support::report::{Goal, Row};
-use crate::support::{Client, interrupt, process};
+use crate::support::threads::alongside;
+use crate::support::{Client, VALUE, interrupt, process};
 
 /// How many messages the publisher may be ahead of the average subscriber. Without a limit, a server could
 /// buffer messages until it has to disconnect its subscribers.
@@ -29,7 +30,7 @@ pub(crate) fn deliveries(setup: &Setup<'_>) -> Result<Vec<Row>> {
     let (count, mut rows) = (setup.args.subscribers, Vec::new());
     for pipeline in [1, PIPELINE] {
         let [rates, cores] = setup.alternate(&setup.start(Layout::SINGLE, &[])?, |system| {
-            measure(system.fleet.addr, count, pipeline, setup.window)
+            measure(system.fleet.addrs()[0], count, pipeline, setup.window)
         })?;
         let label = format!("{count} subscribers, pipeline: {pipeline}, messages received/s");
         rows.extend(rates.rows(label, 0, Goal::AtLeast(1.0)));
@@ -41,40 +42,29 @@ pub(crate) fn deliveries(setup: &Setup<'_>) -> Result<Vec<Row>> {
 /// Returns the messages that all subscribers together receive per second, and the cores that this process uses.
 fn measure(addr: SocketAddr, count: u32, pipeline: usize, lasts: Duration) -> Result<[f64; 2]> {
     let mut subscribers = Subscribers::connect(addr, count)?;
-    let (mut publisher, payload) = (Client::with_timeout(addr)?, payload());
-    let command = format!("PUBLISH news {payload}");
-    let message = format!("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n${}\r\n{payload}\r\n", payload.len());
+    let mut publisher = Client::try_connect(addr)?;
+    let command = format!("PUBLISH news {VALUE}");
+    let message = format!("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n${}\r\n{VALUE}\r\n", VALUE.len());
     let broadcast_bytes = message.len() as u64 * u64::from(count);
-    let (received_bytes, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let received_bytes = AtomicU64::new(0);
     let (spent_before, started) = (process::processor_time(std::process::id())?, Instant::now());
-    let (published, took) = thread::scope(|scope| {
-        let receiver = scope.spawn(|| subscribers.receive(&received_bytes, &is_over));
-        let await_delivery = |messages: u64| {
-            let waiting_since = Instant::now();
-            while received_bytes.load(Relaxed) < messages * broadcast_bytes {
-                let may_arrive = !receiver.is_finished() && waiting_since.elapsed() < SILENCE_LIMIT;
-                ensure!(may_arrive, "the subscribers did not receive every message");
-                interrupt::sleep(RECHECK_INTERVAL)?;
-            }
-            Ok(())
-        };
-        let mut publish = || {
-            let mut published = 0;
-            while started.elapsed() < lasts {
-                for reply in publisher.exchange(iter::repeat_n(command.clone(), pipeline))? {
-                    ensure!(!reply.is_error(), "PUBLISH failed: {}", reply.line);
-                }
-                published += pipeline as u64;
-                await_delivery(published.saturating_sub(BACKLOG_LIMIT))?;
-            }
-            await_delivery(published)?;
-            Ok((published, started.elapsed()))
-        };
-        let outcome = publish();
-        is_over.store(true, Relaxed);
-        receiver.join().ok().context("the subscribers panicked")??;
-        outcome
-    })?;
+    let await_delivery = |messages: u64| {
+        let is_delivered = || Ok(received_bytes.load(Relaxed) >= messages * broadcast_bytes);
+        interrupt::poll(SILENCE_LIMIT, RECHECK_INTERVAL, is_delivered)
+            .context("the subscribers did not receive every message")
+    };
+    let publish = || {
+        let mut published = 0;
+        while started.elapsed() < lasts {
+            publisher.ask_all(iter::repeat_n(command.clone(), pipeline))?;
+            published += pipeline as u64;
+            await_delivery(published.saturating_sub(BACKLOG_LIMIT))?;
+        }
+        await_delivery(published)?;
+        Ok((published, started.elapsed()))
+    };
+    let ((), (published, took)) =
+        alongside(|is_over| subscribers.receive(&received_bytes, is_over), publish)?;
     ensure!(received_bytes.into_inner() == published * broadcast_bytes, "the subscribers received too much");
     let spent = process::processor_time(std::process::id())?.saturating_sub(spent_before);
     Ok([(published * u64::from(count)) as f64 / took.as_secs_f64(), spent.div_duration_f64(took)])

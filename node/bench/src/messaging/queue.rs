@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 
-use crate::setup::{CONNECTIONS, Layout, PIPELINE, Rounds, Setup, System, payload};
+use super::setup::{CONNECTIONS, Layout, PIPELINE, Rounds, Setup, System};
+use crate::support::VALUE;
 use crate::support::protocol::{Request, digits};
 use crate::support::report::{Goal, Pair, Row};
 
@@ -12,7 +13,7 @@ const GROWTH_TOLERANCE: f64 = 1.1;
 const TURNOVER_STEP: u64 = 1_000_000;
 
 fn push() -> Request {
-    Request::new("LPUSH", &payload())
+    Request::new("LPUSH", VALUE)
 }
 
 fn pop() -> Request {
@@ -23,7 +24,7 @@ fn pop() -> Request {
 /// a pop finds the queue empty.
 fn send(system: &System, layout: Layout, pattern: &[fn() -> Request], count: usize) -> Result<f64> {
     let batch = system.batch(layout, pattern.iter().cycle().take(PIPELINE).map(|request| request()));
-    system.rate(system.fleet.addr, CONNECTIONS, batch, &vec![digits(0); count], None)
+    system.rate(system.fleet.addrs()[0], CONNECTIONS, batch, &vec![digits(0); count], None)
 }
 
 pub(crate) fn rates(setup: &Setup<'_>) -> Result<Vec<Row>> {
@@ -43,14 +44,14 @@ pub(crate) fn rates(setup: &Setup<'_>) -> Result<Vec<Row>> {
 /// Fills the queue of a new server. Returns the resident megabytes that the queue adds, at first and after
 /// `turnover` further pushes and as many pops.
 fn megabytes(setup: &Setup<'_>, system: &System, turnover: u64) -> Result<[f64; 2]> {
-    let empty_bytes = system.fleet.resident_bytes()?;
-    let added = || anyhow::Ok(system.fleet.resident_bytes()?.saturating_sub(empty_bytes) as f64 / 1e6);
+    let empty_bytes = system.fleet.resident_bytes();
+    let added = || system.fleet.resident_bytes().saturating_sub(empty_bytes) as f64 / 1e6;
     send(system, Layout::SINGLE, &[push], setup.args.jobs as usize)?;
-    let filled = added()?;
+    let filled = added();
     for done in (0..turnover).step_by(TURNOVER_STEP as usize) {
         send(system, Layout::SINGLE, &[push, pop], 2 * TURNOVER_STEP.min(turnover - done) as usize)?;
     }
-    Ok([filled, added()?])
+    Ok([filled, added()])
 }
 
 /// Returns [`megabytes`] for rumour and for Valkey.

@@ -2,12 +2,12 @@
 
 use std::iter;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
-use crate::setup::{CONNECTIONS, Layout, PIPELINE, Setup, payload};
-use crate::support::Client;
+use super::setup::{CONNECTIONS, Layout, PIPELINE, Setup};
 use crate::support::protocol::{Digits, Request, digits};
 use crate::support::report::{Goal, Row};
+use crate::support::{Client, VALUE};
 
 const KEYS: u32 = 10_000;
 /// Scripts of ten calls, with their labels.
@@ -29,10 +29,10 @@ pub(crate) fn scripts(setup: &Setup<'_>) -> Result<Vec<Row>> {
             let keys: Vec<Digits> = (first_key..first_key + KEYS).map(digits).collect();
             for connections in [1, CONNECTIONS] {
                 let [micros] = setup.alternate(&systems, |system| {
-                    let addr = system.fleet.addr;
-                    let sha = Client::with_timeout(addr)?.text(&[b"SCRIPT", b"LOAD", source.as_bytes()])?;
-                    let sha = String::from_utf8(sha.context("SCRIPT LOAD returned no digest")?)?;
-                    let request = Request::new(&format!("EVALSHA {sha} 1"), &payload());
+                    let addr = system.fleet.addrs()[0];
+                    let sha = Client::try_connect(addr)?.try_call(&["SCRIPT", "LOAD", source])?.checked()?;
+                    let sha = String::from_utf8(sha.bytes())?;
+                    let request = Request::new(&format!("EVALSHA {sha} 1"), VALUE);
                     let batch = system.batch(layout, iter::once(request));
                     Ok([1e6 / system.rate(addr, connections, batch, &keys, Some(setup.window))?])
                 })?;
@@ -53,8 +53,9 @@ pub(crate) fn writes(setup: &Setup<'_>) -> Result<Vec<Row>> {
             if at_primary { ("primary", Goal::AtLeast(0.8)) } else { ("other node", Goal::None) };
         for (connections, pipeline) in [(1, 1), (CONNECTIONS, 1), (CONNECTIONS, PIPELINE)] {
             let [rates] = setup.alternate(&systems, |system| {
-                let addr = if at_primary { system.fleet.addr } else { system.fleet.last_addr() };
-                let requests = iter::repeat_with(|| Request::new("SET", &payload())).take(pipeline);
+                let addrs = system.fleet.addrs();
+                let addr = addrs[if at_primary { 0 } else { addrs.len() - 1 }];
+                let requests = iter::repeat_with(|| Request::new("SET", VALUE)).take(pipeline);
                 let batch = system.batch(Layout::AWAITED, requests);
                 Ok([system.rate(addr, connections, batch, &keys, Some(setup.window))?])
             })?;

@@ -1,29 +1,22 @@
 //! Starts the two systems, applies a load to them in turn, and turns the rounds into rows.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::Args;
-use crate::support::interrupt;
+use super::Args;
 use crate::support::load::Load;
 use crate::support::peers::{Fleet, Peer, Size};
 use crate::support::protocol::{Batch, Digits, Protocol, Request};
 use crate::support::report::{Goal, Pair, Row};
+use crate::support::{interrupt, quantile};
 
 pub(crate) const CONNECTIONS: usize = 50;
 pub(crate) const PIPELINE: usize = 16;
 
-/// Returns the content of every value, job and message.
-pub(crate) fn payload() -> String {
-    "v".repeat(100)
-}
-
 pub(crate) struct Setup<'a> {
     pub(crate) args: &'a Args,
-    pub(crate) rumour: PathBuf,
     valkey: Peer,
     /// How long a rate is measured in each round.
     pub(crate) window: Duration,
@@ -53,16 +46,18 @@ impl Layout {
 
 impl<'a> Setup<'a> {
     pub(crate) fn new(args: &'a Args, valkey: Peer) -> Result<Self> {
-        let rumour = args.rumour.canonicalize().with_context(|| args.rumour.display().to_string())?;
         let window = Duration::try_from_secs_f64(args.seconds).context("--seconds is not a duration")?;
-        Ok(Self { args, rumour, valkey, window })
+        Ok(Self { args, valkey, window })
     }
 
     /// Starts rumour with `rumour_args`, and Valkey. Every server holds a copy of each key.
     pub(crate) fn start(&self, layout: Layout, rumour_args: &[&str]) -> Result<[System; 2]> {
         let size = Size { nodes: layout.nodes, replicas: layout.nodes, bytes: 0, limit_bytes: None };
         Ok([
-            System { peer: Peer::Rumour, fleet: Fleet::start_rumour(&self.rumour, size, rumour_args)? },
+            System {
+                peer: Peer::Rumour,
+                fleet: Fleet::start_rumour(&self.args.rumour.path, size, rumour_args)?,
+            },
             System { peer: self.valkey, fleet: Fleet::start(self.valkey, size)? },
         ])
     }
@@ -139,8 +134,6 @@ impl Rounds {
 
     /// Returns the minimum, median and maximum over the rounds.
     fn spread(&self, figure: impl Fn([f64; 2]) -> f64) -> [f64; 3] {
-        let mut sorted: Vec<f64> = self.0.iter().copied().map(figure).collect();
-        sorted.sort_by(f64::total_cmp);
-        [0, sorted.len() / 2, sorted.len() - 1].map(|at| sorted[at])
+        [0.0, 0.5, 1.0].map(|share| quantile(self.0.iter().copied().map(&figure), share))
     }
 }

@@ -6,9 +6,10 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use rumour::disk::{DiskFolder, DiskSettings, DiskStorage};
-use rumour::{ClusterKey, Node};
 
-use crate::{Row, key, random, value};
+use super::{Row, key, random, value};
+use crate::shared::embedded::single;
+use crate::support::median;
 
 const MEMORY_BYTES: u64 = 20_000_000;
 const DISK_BYTES: u64 = 60 * MEMORY_BYTES;
@@ -41,10 +42,9 @@ pub(crate) fn measure() -> Result<Vec<Row>> {
 /// Returns the median read latency in microseconds of random keys and of hot keys. The two kinds of read are
 /// interleaved.
 async fn of_node(disk: Option<&Path>) -> Result<(f64, f64)> {
-    let node = Node::builder().name("bench").cluster_key(ClusterKey::generate()?).listen("127.0.0.1:0");
     let node = disk
         .into_iter()
-        .fold(node, |node, dir| node.max_memory(MEMORY_BYTES).disk(DiskSettings::new(dir, DISK_BYTES)));
+        .fold(single(), |node, dir| node.max_memory(MEMORY_BYTES).disk(DiskSettings::new(dir, DISK_BYTES)));
     let node = node.start().await?;
     let cache = node.cache();
     for number in 0..KEYS {
@@ -55,9 +55,9 @@ async fn of_node(disk: Option<&Path>) -> Result<(f64, f64)> {
         let (keys, times) = if read % 10 == 0 { (KEYS, &mut cold) } else { (HOT_KEYS, &mut hot) };
         let (key, began) = (key(random(read, 2) % keys), Instant::now());
         ensure!(cache.get(key).await?.is_some(), "a key is lost: {:?}", node.status().disk);
-        times.push(began.elapsed().as_nanos());
+        times.push(began.elapsed().as_secs_f64() * 1e6);
     }
-    Ok((median_us(cold), median_us(hot)))
+    Ok((median(cold), median(hot)))
 }
 
 async fn of_storage(dir: &Path) -> Result<f64> {
@@ -76,12 +76,7 @@ async fn of_storage(dir: &Path) -> Result<f64> {
     for read in 0..READS {
         let began = Instant::now();
         ensure!(storage.read(random(random(read, 2) % KEYS, 3), true).await?.is_some(), "a record is lost");
-        times.push(began.elapsed().as_nanos());
+        times.push(began.elapsed().as_secs_f64() * 1e6);
     }
-    Ok(median_us(times))
-}
-
-fn median_us(mut nanos: Vec<u128>) -> f64 {
-    nanos.sort_unstable();
-    nanos[nanos.len() / 2] as f64 / 1e3
+    Ok(median(times))
 }

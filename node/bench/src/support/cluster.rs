@@ -1,173 +1,105 @@
 //! A cluster of `rumour run` processes on this machine.
 
 use std::cell::Cell;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::{free_tcp, interrupt};
+use super::interrupt;
+use crate::shared::node::{Node, Spec, binary, is_caught_up};
+use crate::shared::process::TempDir;
 
-/// The `rumour` binary built with this benchmark.
-pub(crate) const BINARY: &str = env!("CARGO_BIN_EXE_rumour");
-/// The interval at which a node's status is polled.
-const RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long servers may take to start, to catch up or to notice a failure.
+pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(180);
 
 /// Nodes that are killed when this is dropped.
 pub(crate) struct Cluster {
+    pub(crate) members: Vec<Node>,
     binary: PathBuf,
-    dir: PathBuf,
-    pub(crate) members: Vec<Member>,
     started: usize,
-    /// Set after a timeout, so that the logs can be inspected.
-    keeps_logs: Cell<bool>,
-}
-
-/// A node process.
-pub(crate) struct Member {
-    pub(crate) name: String,
-    pub(crate) peer: SocketAddr,
-    pub(crate) redis: SocketAddr,
-    pub(crate) admin: SocketAddr,
-    binary: PathBuf,
-    process: Child,
+    /// The overflow count of the first node's replication queues at the last call to `await_overflow`.
+    overflowed: Cell<u64>,
+    dir: TempDir,
 }
 
 impl Cluster {
-    /// Starts `nodes` nodes. The first founds the cluster.
-    pub(crate) fn start(nodes: usize, args: &[&str]) -> Result<Self> {
-        Self::start_binary(Path::new(BINARY), nodes, args)
+    /// Creates a cluster without nodes. The path of the binary must be absolute.
+    pub(crate) fn new(binary: &Path) -> Self {
+        let (binary, dir) = (binary.to_owned(), TempDir::new());
+        Self { members: Vec::new(), binary, started: 0, overflowed: Cell::default(), dir }
     }
 
-    /// Like [`Self::start`], with another build of `rumour`. The path must be absolute.
+    /// Starts nodes of this build, and waits until they have settled. The first founds the cluster.
+    pub(crate) fn start(nodes: usize, args: &[&str]) -> Result<Self> {
+        Self::start_binary(&binary(), nodes, args)
+    }
+
+    /// Like [`Self::start`], with another build of `rumour`.
     pub(crate) fn start_binary(binary: &Path, nodes: usize, args: &[&str]) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("rumour-cluster-").tempdir()?;
-        let made =
-            Command::new(binary).args(["keygen", "--out"]).arg(dir.path().join("cluster.key")).output()?;
-        ensure!(made.status.success(), "keygen: {}", String::from_utf8_lossy(&made.stderr));
-        let mut cluster = Self {
-            binary: binary.to_owned(),
-            dir: dir.keep(),
-            members: Vec::new(),
-            started: 0,
-            keeps_logs: Cell::default(),
-        };
-        for _ in 0..nodes {
-            cluster.join(args)?;
-        }
+        let mut cluster = Self::new(binary);
+        (0..nodes).for_each(|_| cluster.join(args));
+        cluster.wait_settled()?;
         Ok(cluster)
     }
 
     /// Returns the cluster key, with which an embedded node can join.
     pub(crate) fn key(&self) -> Result<rumour::ClusterKey> {
-        Ok(std::fs::read_to_string(self.dir.join("cluster.key"))?.trim().parse()?)
+        Ok(std::fs::read_to_string(self.dir.path().join("cluster.key"))?.trim().parse()?)
     }
 
-    /// Starts one more node.
-    pub(crate) fn join(&mut self, args: &[&str]) -> Result<()> {
+    pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
+        self.members.iter().map(Node::addr).collect()
+    }
+
+    /// Starts one more node. It inherits the environment, which may tune the allocator.
+    pub(crate) fn join(&mut self, args: &[&str]) {
         self.started += 1;
-        let name = format!("node-{}", self.started);
-        let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-        let [redis, admin] = free_tcp()?;
-        let mut command = Command::new(&self.binary);
-        command.args(["run", "--name", &name, "--key-file"]).arg(self.dir.join("cluster.key"));
-        command.args([
-            "--listen",
-            &peer.to_string(),
-            "--redis",
-            &redis.to_string(),
-            "--admin",
-            &admin.to_string(),
-        ]);
-        for seed in self.members.iter().take(3) {
-            command.args(["--seed", &seed.peer.to_string()]);
-        }
-        let log = std::fs::File::create(self.dir.join(format!("{name}.log")))?;
-        command.args(args).env("RUMOUR_LOG", "info").current_dir(&self.dir).stdout(Stdio::null()).stderr(log);
-        let process = command.spawn().context("a node does not start")?;
-        self.members.push(Member { name, peer, redis, admin, binary: self.binary.clone(), process });
-        Ok(())
+        let mut spec = Spec::keyed(&self.dir, &format!("node-{}", self.started));
+        spec.binary.clone_from(&self.binary);
+        let spec = self.members.iter().take(3).fold(spec, |spec, seed| spec.seed(seed.spec.peer()));
+        let node = spec
+            .start_as(|command| _ = command.args(args).envs(std::env::vars_os()).env("RUMOUR_LOG", "info"));
+        self.members.push(node);
     }
 
     /// Kills the most recently started node and restarts it with the same name.
-    pub(crate) fn restart_last(&mut self, args: &[&str]) -> Result<()> {
-        self.members.pop().context("there is no node")?.kill();
+    pub(crate) fn restart_last(&mut self, args: &[&str]) {
+        self.members.pop();
         self.started -= 1;
-        self.join(args)
+        self.join(args);
     }
 
     /// Waits until every node's status satisfies `holds`. Returns the elapsed time.
     pub(crate) fn wait_until(&self, limit: Duration, holds: impl Fn(&Value) -> bool) -> Result<Duration> {
-        let started = Instant::now();
-        while !self.members.iter().all(|member| member.status().is_ok_and(|status| holds(&status))) {
-            interrupt::check()?;
-            if started.elapsed() >= limit {
-                self.keeps_logs.set(true);
-                bail!("not within {limit:?}; the logs are in {}", self.dir.display());
-            }
-            std::thread::sleep(RECHECK_INTERVAL);
+        let all_hold =
+            || Ok(self.members.iter().all(|node| node.try_status().is_ok_and(|status| holds(&status))));
+        interrupt::poll(limit, Duration::from_millis(100), all_hold)
+            .with_context(|| Vec::from_iter(self.members.iter().map(Node::log_tail)).join("\n"))
+    }
+
+    /// Waits until exactly the running nodes are members, and all have caught up.
+    pub(crate) fn wait_settled(&self) -> Result<()> {
+        self.wait_until(SETTLE_LIMIT, |status| is_caught_up(status, self.members.len())).map(drop)
+    }
+
+    /// Waits until no write is queued for another node.
+    pub(crate) fn drain(&self) -> Result<()> {
+        self.wait_until(SETTLE_LIMIT, |status| status["replication"]["queued"] == 0).map(drop)
+    }
+
+    /// Waits until anti-entropy has delivered the writes that overflowed the first node's queues.
+    pub(crate) fn await_overflow(&self) -> Result<()> {
+        let asked = self.members[0].status();
+        let overflowed = asked["replication"]["overflowed"].as_u64().unwrap_or_default();
+        if self.overflowed.replace(overflowed) == overflowed {
+            return Ok(());
         }
-        Ok(started.elapsed())
-    }
-
-    /// Waits until all nodes have a configuration with `members` members and have caught up with it.
-    pub(crate) fn wait_settled(&self, members: usize, limit: Duration) -> Result<Duration> {
-        self.wait_until(limit, |status| {
-            let configuration = &status["configuration"];
-            configuration["members"].as_array().map(Vec::len) == Some(members)
-                && configuration["caught_up"] == true
-        })
-    }
-}
-
-impl Member {
-    /// Returns the process ID.
-    pub(crate) fn id(&self) -> u32 {
-        self.process.id()
-    }
-
-    /// Returns the output of `rumour status --json`.
-    pub(crate) fn status(&self) -> Result<Value> {
-        let url = format!("http://{}", self.admin);
-        let output = Command::new(&self.binary).args(["status", "--json", "--admin", &url]).output()?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(serde_json::from_slice(&output.stdout)?)
-    }
-
-    /// Kills the process without a graceful shutdown.
-    pub(crate) fn kill(mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-
-    /// Runs `rumour leave` and waits for the node to hand over its slots and exit.
-    pub(crate) fn leave(mut self, limit: Duration) -> Result<()> {
-        let url = format!("http://{}", self.admin);
-        let output = Command::new(&self.binary).args(["leave", "--admin", &url]).output()?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let started = Instant::now();
-        loop {
-            if let Some(status) = self.process.try_wait()? {
-                ensure!(status.success(), "{} ended with {status}", self.name);
-                return Ok(());
-            }
-            ensure!(started.elapsed() < limit, "{} does not end", self.name);
-            std::thread::sleep(RECHECK_INTERVAL);
-        }
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        for member in &mut self.members {
-            let _ = member.process.kill();
-            let _ = member.process.wait();
-        }
-        if !std::thread::panicking() && !self.keeps_logs.get() {
-            let _ = std::fs::remove_dir_all(&self.dir);
-        }
+        let sessions = |status: &Value| status["sync"]["sessions"].as_u64().unwrap_or_default();
+        let enough = sessions(&asked) + self.members.len() as u64;
+        let has_synced = |status: &Value| status["node"] != asked["node"] || sessions(status) >= enough;
+        self.wait_until(SETTLE_LIMIT, has_synced).map(drop)
     }
 }

@@ -38,3 +38,17 @@ pub(crate) fn sleep(time: Duration) -> Result<()> {
     }
     Ok(())
 }
+
+/// Asks `holds` after each `pause`, until it returns true or fails. Returns the elapsed time.
+pub(crate) fn poll(
+    limit: Duration,
+    pause: Duration,
+    mut holds: impl FnMut() -> Result<bool>,
+) -> Result<Duration> {
+    let started = Instant::now();
+    while !holds()? {
+        ensure!(started.elapsed() < limit, "not within {limit:?}");
+        sleep(pause)?;
+    }
+    Ok(started.elapsed())
+}

@@ -4,7 +4,6 @@
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -13,6 +12,7 @@ use mio::net::TcpStream;
 use mio::{Events, Interest, Poll, Token};
 
 use super::protocol::{Batch, Digits, Protocol, Replies};
+use super::threads::in_threads;
 
 /// A server that sends nothing for this long counts as failed.
 pub(crate) const SILENCE_LIMIT: Duration = Duration::from_secs(30);
@@ -46,13 +46,7 @@ impl Load<'_> {
     pub(crate) fn run(&self) -> Result<Outcome> {
         let started = Instant::now();
         let shares = self.keys.chunks(self.keys.len().div_ceil(self.threads));
-        let sent = thread::scope(|scope| {
-            let threads: Vec<_> = shares.map(|keys| scope.spawn(|| self.serve(keys, started))).collect();
-            threads
-                .into_iter()
-                .map(|thread| thread.join().ok().context("the load panicked")?)
-                .collect::<Result<Vec<_>>>()
-        })?;
+        let sent = in_threads(shares, |keys| self.serve(keys, started))?;
         let mut outcome = Outcome { requests: 0, took: started.elapsed(), latency_us: Histogram::new(3)? };
         for (requests, latency_us) in sent {
             outcome.requests += requests;

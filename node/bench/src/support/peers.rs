@@ -1,22 +1,19 @@
 //! The servers under test: how each starts, alone or with replicas, and how its writes wait for replicas.
 
-use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::cluster::{BINARY, Cluster, Member};
+use super::cluster::{Cluster, SETTLE_LIMIT};
 use super::protocol::Protocol;
-use super::{Server, cores, process, replicas};
-
-const START_LIMIT: Duration = Duration::from_secs(60);
-/// How long the other nodes may take to hold all that was written.
-const SETTLE_LIMIT: Duration = Duration::from_secs(120);
+use super::{Client, Reply, Server, cores, interrupt, process};
+use crate::shared::node::Spec;
+use crate::shared::process::{TempDir, free_ports, resident_bytes};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -32,6 +29,12 @@ pub(crate) enum Peer {
 }
 
 impl Peer {
+    /// Returns Valkey, or else Redis, if one is installed, and its name with its version.
+    pub(crate) fn installed_valkey() -> Option<(Self, String)> {
+        let titled = |peer: Self| Some((peer, format!("{} {}", peer.name(), peer.version()?)));
+        titled(Self::ValkeyServer).or_else(|| titled(Self::RedisServer))
+    }
+
     pub(crate) fn is_rumour(self) -> bool {
         matches!(self, Self::Rumour | Self::Baseline)
     }
@@ -42,7 +45,7 @@ impl Peer {
             Self::ValkeyServer => "valkey-server",
             Self::KeydbServer => "keydb-server",
             Self::Memcached => "memcached",
-            Self::Rumour | Self::Baseline => BINARY,
+            Self::Rumour | Self::Baseline => "rumour",
         }
     }
 
@@ -59,7 +62,7 @@ impl Peer {
 
     /// Returns the installed version.
     pub(crate) fn version(self) -> Option<String> {
-        super::version(self.program())
+        process::version(self.program())
     }
 
     pub(crate) fn protocol(self) -> Protocol {
@@ -118,14 +121,11 @@ pub(crate) struct Size {
     pub(crate) limit_bytes: Option<u64>,
 }
 
-/// Servers that replicate the same keys. The load is sent to the first.
-pub(crate) struct Fleet {
-    pub(crate) addr: SocketAddr,
-    processes: Vec<u32>,
-    cluster: Option<Cluster>,
-    /// The overflow count of rumour's replication queues at the last call to `settle`.
-    overflowed: Cell<u64>,
-    _servers: Vec<Server>,
+/// Servers that replicate the same keys. They are killed when this is dropped.
+pub(crate) enum Fleet {
+    Rumour(Cluster),
+    /// The first server is the primary.
+    Other(Vec<Server>),
 }
 
 impl Fleet {
@@ -136,109 +136,125 @@ impl Fleet {
         let replicas = replicas.to_string();
         let mut args = [&["--replicas", &replicas], args].concat();
         args.extend(limit.iter().flat_map(|limit| ["--max-memory", limit]));
-        let cluster = Cluster::start_binary(binary, nodes, &args)?;
-        cluster.wait_settled(nodes, START_LIMIT)?;
-        Ok(Self {
-            addr: cluster.members[0].redis,
-            processes: cluster.members.iter().map(Member::id).collect(),
-            cluster: Some(cluster),
-            overflowed: Cell::default(),
-            _servers: Vec::new(),
-        })
+        Cluster::start_binary(binary, nodes, &args).map(Self::Rumour)
     }
 
     /// Starts a server other than rumour, with its replicas.
     pub(crate) fn start(peer: Peer, size: Size) -> Result<Self> {
-        let replicas = size.replicas;
-        let servers = (0..replicas).map(|_| start(peer, size)).collect::<Result<Vec<_>>>()?;
-        for (number, server) in servers.iter().enumerate() {
-            // Only KeyDB nodes can all replicate from each other.
-            let followed = if peer == Peer::KeydbServer { replicas } else { number.min(1) };
-            for (_, other) in servers.iter().take(followed).enumerate().filter(|(other, _)| *other != number)
-            {
-                let port = other.addr.port().to_string();
-                let reply = server.client()?.call(&[b"REPLICAOF", b"127.0.0.1", port.as_bytes()])?;
-                ensure!(reply.starts_with("+OK"), "{reply}");
+        let mut servers = Vec::new();
+        for _ in 0..size.replicas {
+            servers.push(start(peer, size, servers.first()));
+        }
+        // KeyDB nodes all replicate from each other.
+        for server in servers.iter().filter(|_| peer == Peer::KeydbServer) {
+            for other in servers.iter().filter(|other| other.addr != server.addr) {
+                Client::try_connect(server.addr)?
+                    .ask(&format!("REPLICAOF 127.0.0.1 {}", other.addr.port()))?;
             }
         }
-        let processes = servers.iter().map(Server::id).collect();
-        let fleet = Self {
-            addr: servers[0].addr,
-            processes,
-            cluster: None,
-            overflowed: Cell::default(),
-            _servers: servers,
-        };
-        fleet.settle()?;
+        let fleet = Self::Other(servers);
+        fleet.drain()?;
         Ok(fleet)
     }
 
-    /// Returns the last address that accepts writes. Only a cluster of rumour has more than one.
-    pub(crate) fn last_addr(&self) -> SocketAddr {
-        let last = self.cluster.as_ref().and_then(|cluster| cluster.members.last());
-        last.map_or(self.addr, |member| member.redis)
+    /// Returns the addresses that clients use. Other servers than rumour have only that of the primary, because
+    /// reads at a replica would not affect the primary's eviction.
+    pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
+        match self {
+            Self::Rumour(cluster) => cluster.addrs(),
+            Self::Other(servers) => vec![servers[0].addr],
+        }
+    }
+
+    pub(crate) fn process_ids(&self) -> Vec<u32> {
+        match self {
+            Self::Rumour(cluster) => cluster.members.iter().map(|node| node.process.id()).collect(),
+            Self::Other(servers) => servers.iter().map(|server| server.process.id()).collect(),
+        }
+    }
+
+    /// Waits until no write is queued for another server.
+    pub(crate) fn drain(&self) -> Result<()> {
+        match self {
+            Self::Rumour(cluster) => cluster.drain(),
+            Self::Other(servers) if servers.len() == 1 => Ok(()),
+            Self::Other(servers) => {
+                let (mut client, replicas) =
+                    (Client::try_connect(servers[0].addr)?, servers.len() as u64 - 1);
+                let all_follow = || {
+                    // WAIT counts the replicas that have the connection's last write.
+                    client.try_call(&["SET", "settled", "yes"])?;
+                    Ok(client.ask(&format!("WAIT {replicas} 1000"))?.count() == Some(replicas))
+                };
+                interrupt::poll(SETTLE_LIMIT, Duration::from_millis(1), all_follow).map(drop)
+            }
+        }
     }
 
     /// Waits until all nodes have all writes so far.
     pub(crate) fn settle(&self) -> Result<()> {
-        if let Some(cluster) = &self.cluster {
-            return self.settle_rumour(cluster);
-        }
-        replicas::wait(self.addr, self.processes.len() - 1, SETTLE_LIMIT)
+        self.drain()?;
+        if let Self::Rumour(cluster) = self { cluster.await_overflow() } else { Ok(()) }
     }
 
-    fn settle_rumour(&self, cluster: &Cluster) -> Result<()> {
-        cluster.wait_until(SETTLE_LIMIT, |status| status["replication"]["queued"] == 0)?;
-        let asked = cluster.members[0].status()?;
-        let overflowed = asked["replication"]["overflowed"].as_u64().unwrap_or_default();
-        if self.overflowed.replace(overflowed) == overflowed {
-            return Ok(());
+    /// Sends SIGKILL to the last server, which is not a primary.
+    pub(crate) fn kill_last(&mut self) {
+        match self {
+            Self::Rumour(cluster) => drop(cluster.members.pop()),
+            Self::Other(servers) => drop(servers.pop()),
         }
-        // Anti-entropy delivers the writes that overflowed the queues.
-        let sessions = |status: &Value| status["sync"]["sessions"].as_u64().unwrap_or_default();
-        let enough = sessions(&asked) + self.processes.len() as u64;
-        let has_synced = |status: &Value| status["node"] != asked["node"] || sessions(status) >= enough;
-        cluster.wait_until(SETTLE_LIMIT, has_synced)?;
-        Ok(())
     }
 
     /// Returns the total resident memory of all processes in bytes.
-    pub(crate) fn resident_bytes(&self) -> Result<u64> {
-        self.processes.iter().map(|id| process::resident_bytes(*id)).sum()
+    pub(crate) fn resident_bytes(&self) -> u64 {
+        self.process_ids().into_iter().map(resident_bytes).sum()
     }
 
     /// Returns the total CPU time of all processes.
     pub(crate) fn processor_time(&self) -> Result<Duration> {
-        self.processes.iter().map(|id| process::processor_time(*id)).sum()
+        self.process_ids().into_iter().map(process::processor_time).sum()
     }
 }
 
-fn start(peer: Peer, Size { replicas, bytes, limit_bytes, .. }: Size) -> Result<Server> {
-    /// What an empty server counts towards its limit, including the replication backlog.
-    const EMPTY_BYTES: u64 = 3_000_000;
-    let (threads, limit) = (cores().to_string(), limit_bytes.map(|bytes| (bytes + EMPTY_BYTES).to_string()));
-    let mut args = Vec::new();
-    if let Some(limit) = &limit {
-        args.extend([
-            "--maxmemory",
-            limit,
-            "--maxmemory-policy",
-            "allkeys-lfu",
-            "--repl-backlog-size",
-            "1mb",
-        ]);
+fn start(peer: Peer, Size { replicas, bytes, limit_bytes, .. }: Size, primary: Option<&Server>) -> Server {
+    if peer == Peer::Memcached {
+        let (mut command, port) = (Command::new("memcached"), free_ports(1));
+        // memcached refuses to run as root without `-u`, and ignores the option for other users.
+        command.args(format!("-l 127.0.0.1 -U 0 -p {port} -u nobody -m {}", bytes >> 20).split(' '));
+        return Server::start("memcached", command, TempDir::new(), port);
+    }
+    let mut options = "--databases 1".to_owned();
+    if let Some(limit) = limit_bytes {
+        options += &format!(" --maxmemory {limit} --maxmemory-policy allkeys-lfu --repl-backlog-size 1mb");
     }
     if replicas > 1 {
-        args.extend(replicas::ARGS);
+        // A replica syncs without delay, and stays connected when it falls behind.
+        options += " --repl-diskless-sync-delay 0 --client-output-buffer-limit replica 0 0 0";
     }
     if peer == Peer::KeydbServer {
-        args.extend(["--server-threads", &threads]);
-        if replicas > 1 {
-            args.extend(["--multi-master", "yes", "--active-replica", "yes"]);
-        }
+        options += &format!(" --server-threads {}", cores());
+        options += if replicas > 1 { " --multi-master yes --active-replica yes" } else { "" };
+    } else if let Some(primary) = primary {
+        options += &format!(" --replicaof 127.0.0.1 {}", primary.addr.port());
     }
-    match peer {
-        Peer::Memcached => Server::memcached(bytes),
-        _ => Server::like_redis(peer.program(), &args),
+    Server::like_redis(peer.program(), &Vec::from_iter(options.split(' ')))
+}
+
+impl Server {
+    /// Starts a single node of this build, without an admin port.
+    pub(crate) fn rumour(args: &[&str]) -> Result<Self> {
+        let dir = TempDir::new();
+        let spec = Spec::keyed(&dir, "bench").replacing("--admin", "off");
+        let mut command = spec.command();
+        command.args(args).envs(std::env::vars_os()).env("RUMOUR_LOG", "warn");
+        let server = Self::start("rumour", command, dir, spec.redis());
+        let serves = || Ok(Client::try_connect(server.addr)?.try_call(&["DBSIZE"])? == Reply::Number(0));
+        interrupt::poll(SETTLE_LIMIT, Duration::from_millis(50), serves)?;
+        Ok(server)
+    }
+
+    /// Starts `redis-server` with one database.
+    pub(crate) fn plain_redis() -> Self {
+        Self::redis(&["--databases", "1"])
     }
 }

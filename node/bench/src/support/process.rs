@@ -1,28 +1,13 @@
-//! Process statistics from `/proc`, and signals.
+//! Process statistics from `/proc`, and the versions of programs.
 
+use std::ffi::OsStr;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 /// The time unit of `/proc/PID/stat`, which is the same on all supported Linux platforms.
 const TICK: Duration = Duration::from_millis(10);
-
-/// Returns the resident memory of a process in bytes.
-pub(crate) fn resident_bytes(id: u32) -> Result<u64> {
-    kilobytes(&format!("/proc/{id}/status"), "VmRSS:")
-}
-
-/// Returns the bytes of memory that are available without swapping.
-pub(crate) fn available_bytes() -> Result<u64> {
-    kilobytes("/proc/meminfo", "MemAvailable:")
-}
-
-fn kilobytes(path: &str, name: &str) -> Result<u64> {
-    let text = std::fs::read_to_string(path)?;
-    let line = text.lines().find_map(|line| line.strip_prefix(name)).context(format!("no {name}"))?;
-    Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? * 1024)
-}
 
 /// Returns the user and system CPU time of a process.
 pub(crate) fn processor_time(id: u32) -> Result<Duration> {
@@ -33,11 +18,12 @@ pub(crate) fn processor_time(id: u32) -> Result<Duration> {
     Ok(TICK * ticks.sum::<Result<u32, _>>()?)
 }
 
-/// Sends a signal such as `STOP`. Uses the shell, because `kill(2)` needs unsafe code.
-pub(crate) fn signal(id: u32, name: &str) -> Result<()> {
-    let status = Command::new("sh").args(["-c", &format!("kill -s {name} {id}")]).status()?;
-    ensure!(status.success(), "cannot send SIG{name} to process {id}");
-    Ok(())
+/// Returns the version that `program --version` prints, or `None` if the program is not installed.
+pub(crate) fn version(program: impl AsRef<OsStr>) -> Option<String> {
+    let output = Command::new(program).arg("--version").output().ok()?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    let mut words = text.split_whitespace().map(|word| word.trim_start_matches("v="));
+    Some(words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))?.to_owned())
 }
 
 /// Returns the bytes that all processes of this network namespace have sent over loopback, including headers.

@@ -7,6 +7,7 @@ use clap::ValueEnum;
 
 use super::interrupt;
 use super::table::print_aligned;
+use super::threads::caught;
 
 /// A result for rumour, and for Valkey if it is installed and the measurement applies to it.
 pub(crate) struct Pair<T> {
@@ -95,9 +96,9 @@ pub(crate) struct Results {
 pub(crate) fn measure<S: ValueEnum>(only: &[S], run: impl Fn(&S) -> Result<Vec<Row>>) -> Result<Results> {
     let (mut measured, mut failed) = (Vec::new(), Vec::new());
     for scenario in if only.is_empty() { S::value_variants() } else { only } {
-        let name = scenario.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
+        let name = super::name(scenario);
         let started = Instant::now();
-        let outcome = run(scenario);
+        let outcome = caught(|| run(scenario));
         interrupt::check()?;
         match outcome {
             Ok(rows) => {

@@ -1,6 +1,4 @@
-//! Sequences of requested keys, for measuring hit ratios. A bench includes this file by its path.
-
-#![allow(dead_code, reason = "not every bench uses every pattern")]
+//! Sequences of requested keys, for measuring hit ratios.
 
 use anyhow::Result;
 use rand::SeedableRng;

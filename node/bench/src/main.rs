@@ -1,0 +1,75 @@
+//! The benchmarks of rumour. `bench/run` builds this program beside the `rumour` binary and starts it.
+
+#![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
+
+mod beside;
+mod embedded;
+mod embedding;
+mod expiry;
+mod failover;
+mod full;
+mod hit_ratio;
+mod locks;
+mod messaging;
+mod propagation;
+mod replication;
+#[path = "../../tests/support/mod.rs"]
+mod shared;
+mod stores;
+mod support;
+
+use anyhow::Result;
+use clap::{Parser, Subcommand};
+use tokio::runtime::Runtime;
+
+/// Without a command, compares rumour with other installed servers under the same load, for each data type, cluster
+/// size, consistency level, and with roomy and full memory.
+#[derive(Parser)]
+#[command(bin_name = "bench/run", args_conflicts_with_subcommands = true)]
+struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+    #[command(flatten)]
+    beside: beside::Comparison,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Caching(embedded::caching::Args),
+    Drill(failover::drill::Args),
+    Embedded(embedded::Args),
+    Embedding(embedding::Args),
+    Expiry(expiry::Args),
+    Failover(failover::Args),
+    Full(full::Args),
+    Growth(embedded::growth::Args),
+    HitRatio(hit_ratio::Args),
+    Locks(locks::Args),
+    Memory(beside::memory::Args),
+    Messaging(messaging::Args),
+    Propagation(propagation::Args),
+    Replication(replication::Args),
+    Stores(stores::Args),
+}
+
+fn main() -> Result<()> {
+    let Args { command, beside } = Args::parse();
+    match &command {
+        None => beside::run(&beside.complete()),
+        Some(Command::Caching(args)) => support::runtime(2)?.block_on(embedded::caching::run(args)),
+        Some(Command::Drill(args)) => failover::drill::run(args),
+        Some(Command::Embedded(args)) => embedded::run(args),
+        Some(Command::Embedding(args)) => Runtime::new()?.block_on(embedding::run(args)),
+        Some(Command::Expiry(args)) => expiry::run(args),
+        Some(Command::Failover(args)) => failover::run(args),
+        Some(Command::Full(args)) => full::run(args),
+        Some(Command::Growth(args)) => embedded::growth::run(args),
+        Some(Command::HitRatio(args)) => support::runtime(1)?.block_on(hit_ratio::run(args)),
+        Some(Command::Locks(args)) => Runtime::new()?.block_on(locks::run(args)),
+        Some(Command::Memory(args)) => beside::memory::run(args),
+        Some(Command::Messaging(args)) => messaging::run(args),
+        Some(Command::Propagation(args)) => propagation::run(args),
+        Some(Command::Replication(args)) => replication::run(args),
+        Some(Command::Stores(args)) => stores::run(args),
+    }
+}
