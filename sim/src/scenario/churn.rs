@@ -7,7 +7,10 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::Instant;
 
-use super::common::{all_count, draw_cluster, draw_links, draw_workload_of, end, heal, pass, start};
+use super::common::{
+    all_count, draw_cluster, draw_links, draw_workload_of, heal_and_check, pass, start, start_each,
+};
+use super::evidence::{COMPLETE_HANDOVER, LOST_ENTRY, QUORUM_READ, QUORUM_WRITE};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::runner::World;
@@ -18,14 +21,7 @@ pub(super) const ROLLING: Scenario = Scenario {
     summary: "a rolling restart: each node is restarted once the previous one is ready",
     nodes_default: 5,
     nodes_min: 3,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
-        Evidence {
-            what: "a node that handed over all its data",
-            met: |report| report.figures.lost_from_memory == 0,
-        },
-    ],
+    evidence: &[QUORUM_WRITE, QUORUM_READ, COMPLETE_HANDOVER],
     script: |world, nodes| -> Script { Box::pin(rolling(world, nodes)) },
 };
 
@@ -34,11 +30,7 @@ pub(super) const REPLACE: Scenario = Scenario {
     summary: "members fail permanently and nodes with new names replace them",
     nodes_default: 6,
     nodes_min: 4,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
-        Evidence { what: "entries lost from memory", met: |report| report.figures.lost_from_memory > 0 },
-    ],
+    evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
     script: |world, nodes| -> Script { Box::pin(replace(world, nodes)) },
 };
 
@@ -47,11 +39,7 @@ pub(super) const FLAPPING: Scenario = Scenario {
     summary: "fewer than half of the nodes crash, leave or are isolated every few seconds",
     nodes_default: 5,
     nodes_min: 3,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
-        Evidence { what: "entries lost from memory", met: |report| report.figures.lost_from_memory > 0 },
-    ],
+    evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
     script: |world, nodes| -> Script { Box::pin(flapping(world, nodes)) },
 };
 
@@ -61,8 +49,8 @@ pub(super) const ASYMMETRIC: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
+        QUORUM_WRITE,
+        QUORUM_READ,
         Evidence {
             what: "an operation without a quorum",
             met: |report| report.figures.quorum.refused + report.figures.quorum.unconfirmed > 0,
@@ -221,9 +209,7 @@ async fn work_through(
     first: &[usize],
     happen: impl AsyncFnOnce(&Cluster),
 ) -> Figures {
-    for &node in first {
-        start(cluster, node).await;
-    }
+    start_each(cluster, first).await;
     draw_links(world);
     let clients = QuorumClients::start(cluster, world.rng("clients").random_range(1..=3));
     let (workload, settings) = draw_workload_of(cluster, |settings, _| settings.flush_permille = 0);
@@ -231,6 +217,5 @@ async fn work_through(
         happen(cluster).await;
     }
     let quorum = clients.stop().await;
-    let healed = heal(cluster, workload, settings, Duration::ZERO).await;
-    Figures { quorum, ..end(cluster, healed).await }
+    Figures { quorum, ..heal_and_check(cluster, workload, settings, Duration::ZERO).await }
 }

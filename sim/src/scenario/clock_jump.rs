@@ -12,6 +12,7 @@ use rumour::{CacheError, Status};
 use tokio::time::{Instant, sleep};
 
 use super::common::{draw_cluster, draw_links, draw_workload, heal_and_check, pass};
+use super::evidence::{LOST_ENTRY, REFUSED_FOR_CLOCK};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::runner::World;
@@ -22,10 +23,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[
-        Evidence {
-            what: "a write refused because of the clock",
-            met: |report| report.figures.refused_for_clock > 0,
-        },
+        REFUSED_FOR_CLOCK,
         Evidence {
             what: "a wrong clock reported by a peer",
             met: |report| report.figures.clock_faults_named > 0,
@@ -34,7 +32,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
             what: "an acknowledged write during a partition",
             met: |report| report.figures.acked_writes_during_cut > 0,
         },
-        Evidence { what: "an entry lost from memory", met: |report| report.figures.lost_from_memory > 0 },
+        LOST_ENTRY,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

@@ -112,6 +112,13 @@ pub(super) async fn start(cluster: &Cluster, node: usize) {
     }
 }
 
+/// Starts these nodes in order.
+pub(super) async fn start_each(cluster: &Cluster, nodes: &[usize]) {
+    for node in nodes {
+        start(cluster, *node).await;
+    }
+}
+
 /// Waits until each of these nodes is running, is a member and has caught up, so that it counts towards
 /// quorums. Returns whether that happened in time.
 pub(super) async fn all_count(cluster: &Cluster, nodes: &[usize]) -> bool {
@@ -201,12 +208,8 @@ pub(super) fn issue(cluster: &Cluster, key: impl AsRef<[u8]>, value: impl Into<B
 }
 
 /// Crashes random nodes at random times, and restarts each under the same name, immediately or after a while.
-pub(super) async fn crash_now_and_then(cluster: &Cluster, rng: &mut SmallRng) {
-    crash_and_restart(cluster, rng, true).await;
-}
-
-/// Implements `crash_now_and_then`. If `reaches_others` is set, a restarted node can reach the serving nodes
-/// and must be filled before it serves.
+/// If `reaches_others` is set, a restarted node can reach the serving nodes and must be filled before it
+/// serves.
 pub(super) async fn crash_and_restart(cluster: &Cluster, rng: &mut SmallRng, reaches_others: bool) {
     let crashes = rng.random_range(1..=4);
     cluster.world().parameter("crashes", crashes);

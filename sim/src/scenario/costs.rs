@@ -8,7 +8,8 @@ use rumour::{Cache, CacheError, Consistency, EvictionPolicy, MemoryLimit, Tuning
 use tokio::time::{Instant, sleep};
 
 use super::common::{all_settled, require};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::WRITE;
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Writers};
 use crate::runner::World;
 
@@ -18,7 +19,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               not own a key do not make the key grow, also in a full cluster while an owner is down",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 }],
+    evidence: &[WRITE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -9,6 +9,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::Tuning;
 
 use super::common::{draw_cluster_tuned, draw_links, end, heal, pass, start};
+use super::evidence::{COLLECTED_TOMBSTONE, FORCED_TOMBSTONE, LOST_ENTRY, WRITES_ON_BOTH_SIDES};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut, REMOVAL_BOUND};
 use crate::runner::World;
@@ -21,21 +22,18 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 2,
     evidence: &[
-        Evidence { what: "a collected tombstone", met: |report| report.figures.removed.collected > 0 },
+        COLLECTED_TOMBSTONE,
         Evidence {
             what: "a partition that outlasts tombstone collection",
             met: |report| report.figures.cut_s_max > ACCEPT_LOSS_AFTER.as_secs_f64(),
         },
-        Evidence {
-            what: "acknowledged writes on both sides of a partition",
-            met: |report| report.figures.acked_writes_by_side.iter().all(|writes| *writes > 0),
-        },
+        WRITES_ON_BOTH_SIDES,
         Evidence {
             what: "an entry rejected by the collection fence",
             met: |report| report.figures.collected_again > 0,
         },
-        Evidence { what: "a tombstone dropped early", met: |report| report.figures.removed.forced > 0 },
-        Evidence { what: "an entry lost from memory", met: |report| report.figures.lost_from_memory > 0 },
+        FORCED_TOMBSTONE,
+        LOST_ENTRY,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

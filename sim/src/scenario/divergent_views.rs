@@ -13,6 +13,7 @@ use super::common::{
     crash_and_restart, cut_for_a_while, draw_cluster_tuned, draw_links, draw_workload, heal_and_check, pass,
     start,
 };
+use super::evidence::WRITE;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::Cluster;
 use crate::runner::World;
@@ -28,7 +29,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
             met: |report| report.figures.configurations >= 6,
         },
         Evidence { what: "a cluster that survivors recovered", met: |report| report.figures.recoveries > 0 },
-        Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 },
+        WRITE,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

@@ -8,6 +8,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::{EvictionPolicy, MemoryLimit};
 
 use super::common::{draw_cluster, draw_links, pass};
+use super::evidence::{CUT_DATAGRAM, EVICTION};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut};
 use crate::runner::World;
@@ -19,13 +20,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 4,
     nodes_min: 2,
     evidence: &[
-        Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
+        EVICTION,
         Evidence {
             what: "a key that one node returns and another has evicted",
             met: |report| report.figures.evicted_elsewhere > 0,
         },
         Evidence { what: "an evicted key fetched from a peer", met: |report| report.figures.recalled > 0 },
-        Evidence { what: "a datagram dropped by a partition", met: |report| report.traffic.cut > 0 },
+        CUT_DATAGRAM,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

@@ -9,8 +9,9 @@ use rand::seq::SliceRandom;
 use rumour::Tuning;
 use tokio::time::{sleep, timeout};
 
-use super::common::{all_count, all_settled, draw_cluster_tuned, pass, start};
-use super::{Evidence, Figures, Scenario, Script};
+use super::common::{all_count, all_settled, draw_cluster_tuned, pass, start, start_each};
+use super::evidence::{NO_QUORUM, QUORUM_WRITE};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -22,10 +23,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               latest write",
     nodes_default: 5,
     nodes_min: 5,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "an operation without a quorum", met: |report| report.figures.quorum.refused > 0 },
-    ],
+    evidence: &[QUORUM_WRITE, NO_QUORUM],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -46,9 +44,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster_tuned(&world.clone().with_replicas(OWNERS), nodes, &tuning);
     let newcomer = nodes - 1;
     let mut order: Vec<usize> = (0..newcomer).collect();
-    for founder in &order {
-        start(&cluster, *founder).await;
-    }
+    start_each(&cluster, &order).await;
     all_count(&cluster, &order).await;
     world.network().set_faults(LinkFaults { latency_ms: rng.random_range(5..=40), ..LinkFaults::NONE });
     pass(&cluster, Duration::from_secs(2)).await;

@@ -9,8 +9,9 @@ use rand::Rng;
 use rumour::Tuning;
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, pass, start};
-use super::{Evidence, Figures, Scenario, Script};
+use super::common::{all_count, pass, start_each};
+use super::evidence::{RELEASED_SLOT, WRITE};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Writers, node_name};
 use crate::runner::World;
 
@@ -20,13 +21,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               it rejoins",
     nodes_default: 5,
     nodes_min: 4,
-    evidence: &[
-        Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 },
-        Evidence {
-            what: "a slot that moved to other nodes",
-            met: |report| report.figures.removed.released > 0,
-        },
-    ],
+    evidence: &[WRITE, RELEASED_SLOT],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -43,9 +38,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         Cluster::new(world.clone().with_replicas(OWNERS), nodes, Tuning::default(), Writers::Workload);
     let mut rng = world.rng("founder");
     let all: Vec<usize> = (0..nodes).collect();
-    for node in &all {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &all).await;
     if !all_count(&cluster, &all).await {
         return Figures::default();
     }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use rand::Rng;
 
 use super::common::{draw_cluster, draw_links, draw_workload, heal_and_check, pass, start};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::WRITE;
+use super::{Figures, Scenario, Script};
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -13,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "nodes start one by one while clients write",
     nodes_default: 5,
     nodes_min: 2,
-    evidence: &[Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 }],
+    evidence: &[WRITE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

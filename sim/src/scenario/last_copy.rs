@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::common::{all_count, all_resumed, draw_cluster, draw_cluster_tuned, start};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::{EVICTION, MOVED_SLOTS, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -25,11 +26,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               key as missing",
     nodes_default: 5,
     nodes_min: 5,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a read without a quorum", met: |report| report.figures.quorum.refused > 0 },
-        Evidence { what: "slots that moved", met: |report| report.figures.configurations > 2 },
-    ],
+    evidence: &[QUORUM_WRITE, NO_QUORUM, MOVED_SLOTS],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -39,10 +36,7 @@ pub(super) const EVICTED: Scenario = Scenario {
               whole value or miss",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: &[
-        Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
-    ],
+    evidence: &[EVICTION, QUORUM_READ],
     script: |world, nodes| -> Script { Box::pin(evicted_script(world, nodes)) },
 };
 

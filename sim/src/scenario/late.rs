@@ -10,7 +10,8 @@ use rumour::{EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::{Instant, sleep};
 
 use super::common::{SLOW_LINK_FORGOTTEN, pass, start};
-use super::{Evidence, Figures, Scenario, Script, eviction};
+use super::evidence::{COLLECTED_TOMBSTONE, WRITE};
+use super::{Figures, Scenario, Script, eviction};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -20,10 +21,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "values are delayed until after their keys were deleted and the tombstones collected",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[
-        Evidence { what: "a write", met: |report| report.figures.acked_writes > 0 },
-        Evidence { what: "a collected tombstone", met: |report| report.figures.removed.collected > 0 },
-    ],
+    evidence: &[WRITE, COLLECTED_TOMBSTONE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -8,7 +8,8 @@ use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
 use super::common::{draw_cluster, draw_links, draw_workload, heal_and_check, pass, start};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::{COMPLETE_HANDOVER, WRITE};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut};
 use crate::runner::World;
 use crate::workload::burst;
@@ -19,13 +20,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               present",
     nodes_default: 5,
     nodes_min: 2,
-    evidence: &[
-        Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 },
-        Evidence {
-            what: "a node that handed over all its data",
-            met: |report| report.figures.lost_from_memory == 0,
-        },
-    ],
+    evidence: &[WRITE, COMPLETE_HANDOVER],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -8,7 +8,8 @@ use rand::Rng;
 use rumour::Tuning;
 
 use super::common::{all_count, all_settled, eventually, issue, pass};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::WRITE;
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -19,7 +20,7 @@ pub(super) const REPLACED: Scenario = Scenario {
               write",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: EVIDENCE,
+    evidence: &[WRITE],
     script: |world, nodes| -> Script { Box::pin(replaced(world, nodes)) },
 };
 
@@ -29,7 +30,7 @@ pub(super) const EARLY: Scenario = Scenario {
               lack writes",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: EVIDENCE,
+    evidence: &[WRITE],
     script: |world, nodes| -> Script { Box::pin(early(world, nodes)) },
 };
 
@@ -39,11 +40,10 @@ pub(super) const LOST: Scenario = Scenario {
               them",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: EVIDENCE,
+    evidence: &[WRITE],
     script: |world, nodes| -> Script { Box::pin(lost(world, nodes)) },
 };
 
-const EVIDENCE: &[Evidence] = &[Evidence { what: "a write", met: |report| report.figures.acked_writes > 0 }];
 const WRITER: usize = 0;
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const KEYS: usize = 40;

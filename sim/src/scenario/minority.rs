@@ -10,7 +10,9 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::{Cache, CacheError, Consistency};
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, draw_cluster, draw_links, draw_workload_of, end, heal, pass, start};
+use super::common::{
+    all_count, draw_cluster, draw_links, draw_workload_of, heal_and_check, pass, start, start_each,
+};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};
 use crate::runner::World;
@@ -65,9 +67,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     let mut rng = world.rng("sides");
     let mut members: Vec<usize> = (0..nodes - NEWCOMERS).collect();
-    for member in &members {
-        start(&cluster, *member).await;
-    }
+    start_each(&cluster, &members).await;
     draw_links(&world);
     let clients = QuorumClients::start(&cluster, 2);
     let (workload, settings) = draw_workload_of(&cluster, |settings, _| settings.flush_permille = 0);
@@ -78,15 +78,12 @@ async fn script(world: World, nodes: usize) -> Figures {
         let (smaller, larger) = members.split_at(rng.random_range(1..=(members.len() - 1) / 2));
         let newcomers: Vec<usize> = (nodes - NEWCOMERS..nodes).collect();
         cluster.cut(Cut::BothWays, &[smaller, &newcomers].concat(), larger);
-        for newcomer in &newcomers {
-            start(&cluster, *newcomer).await;
-        }
+        start_each(&cluster, &newcomers).await;
         tally = try_both(&cluster, &mut rng, smaller, &newcomers, larger).await;
         cluster.join_sides();
     }
     let quorum = clients.stop().await;
-    let healed = heal(&cluster, workload, settings, Duration::ZERO).await;
-    Figures { quorum, sides: tally, ..end(&cluster, healed).await }
+    Figures { quorum, sides: tally, ..heal_and_check(&cluster, workload, settings, Duration::ZERO).await }
 }
 
 /// Issues writes on both sides for a while, longer than it takes to remove the unreachable members.

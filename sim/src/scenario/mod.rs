@@ -1,18 +1,16 @@
 //! The scenarios that the binary offers. Each lists the situations that a sweep must reach to count as a real
 //! test.
 
-mod amnesia;
 mod churn;
 mod clock_jump;
 mod common;
 mod costs;
-mod crash;
 mod deletes;
 mod dependants;
 mod disk;
 mod divergent_views;
 mod eviction;
-mod expiry;
+mod evidence;
 mod formation;
 mod former_owners;
 mod founder;
@@ -21,7 +19,6 @@ mod history;
 mod idle_expiry;
 mod invalidation;
 mod join;
-mod large;
 mod last_copy;
 mod late;
 mod leave;
@@ -37,8 +34,8 @@ mod notices;
 mod overfull;
 mod overlapping;
 mod overtaken_copy;
-mod partition;
 mod placement;
+mod presets;
 mod quorum;
 mod rate_limits;
 mod removal;
@@ -180,9 +177,9 @@ pub struct Figures {
 /// Returns every scenario, in the order of `rumour-sim list`.
 pub fn all() -> &'static [Scenario] {
     &[
-        partition::SCENARIO,
-        crash::SCENARIO,
-        large::SCENARIO,
+        presets::PARTITION,
+        presets::CRASH,
+        presets::LARGE,
         deletes::SCENARIO,
         removal::LEFT_BEHIND,
         removal::NEVER_BACK,
@@ -249,8 +246,8 @@ pub fn all() -> &'static [Scenario] {
         churn::REPLACE,
         churn::FLAPPING,
         churn::ASYMMETRIC,
-        amnesia::SCENARIO,
-        expiry::SCENARIO,
+        presets::AMNESIA,
+        presets::EXPIRY,
         idle_expiry::SCENARIO,
         rate_limits::SCENARIO,
         routing::ROUTING,

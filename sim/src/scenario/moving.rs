@@ -11,9 +11,11 @@ use rumour::Tuning;
 use tokio::time::{Instant, sleep};
 
 use super::common::{
-    all_count, draw_cluster_tuned, draw_links, draw_workload_of, end, heal, pass, slots_move, start,
+    all_count, draw_cluster_tuned, draw_links, draw_workload_of, heal_and_check, pass, slots_move, start,
+    start_each,
 };
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::{MOVED_SLOTS, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut};
 use crate::runner::World;
 use crate::workload::QuorumClients;
@@ -24,12 +26,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               earlier quorum write",
     nodes_default: 5,
     nodes_min: 4,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
-        Evidence { what: "an operation without a quorum", met: |report| report.figures.quorum.refused > 0 },
-        Evidence { what: "slots that moved", met: |report| report.figures.configurations > 2 },
-    ],
+    evidence: &[QUORUM_WRITE, QUORUM_READ, NO_QUORUM, MOVED_SLOTS],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -51,9 +48,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     };
     let cluster = draw_cluster_tuned(&world.clone().with_replicas(OWNERS), nodes, &tuning);
     let founders: Vec<usize> = (0..rng.random_range(usize::from(OWNERS.get())..=nodes)).collect();
-    for node in &founders {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &founders).await;
     draw_links(&world);
     all_count(&cluster, &founders).await;
     let clients = QuorumClients::start(&cluster, CLIENTS);
@@ -90,10 +85,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     pass(&cluster, Duration::from_secs(1)).await;
     let quorum = clients.stop().await;
     let figures = match others {
-        Some((workload, settings)) => {
-            let healed = heal(&cluster, workload, settings, Duration::ZERO).await;
-            end(&cluster, healed).await
-        }
+        Some((workload, settings)) => heal_and_check(&cluster, workload, settings, Duration::ZERO).await,
         None => {
             let configurations = cluster.latest_epoch().map_or(0, |latest| latest.number);
             cluster.end().await;

@@ -17,6 +17,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::{Instant, sleep, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::evidence::{CUT_DATAGRAM, LOST_DATAGRAM};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::net::{LinkFaults, SimSocket, node_address};
 use crate::runner::World;
@@ -27,8 +28,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 8,
     nodes_min: 3,
     evidence: &[
-        Evidence { what: "a randomly dropped datagram", met: |report| report.traffic.lost > 0 },
-        Evidence { what: "a datagram dropped by a partition", met: |report| report.traffic.cut > 0 },
+        LOST_DATAGRAM,
+        CUT_DATAGRAM,
         Evidence { what: "a duplicate", met: |report| report.traffic.duplicated > 0 },
         Evidence { what: "a corrupted datagram", met: |report| report.traffic.corrupted > 0 },
     ],

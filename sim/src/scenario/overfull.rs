@@ -9,7 +9,8 @@ use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
 use super::common::{all_count, eventually, issue, pass};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::EVICTION;
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers, node_name};
 use crate::runner::World;
 
@@ -19,7 +20,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               returns",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: &[Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 }],
+    evidence: &[EVICTION],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -9,7 +9,8 @@ use rumour::placement::{Table, slot_of};
 use rumour::{Consistency, Tuning};
 
 use super::common::{all_settled, eventually, issue, pass, skew_clocks, start};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::WRITE;
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -19,7 +20,7 @@ pub(super) const TWO_DOWN: Scenario = Scenario {
     summary: "two of seven nodes die, together or while slots move: both are removed and every copy is restored",
     nodes_default: 7,
     nodes_min: 7,
-    evidence: WRITTEN,
+    evidence: &[WRITE],
     script: |world, _| play(world, 7, two_down),
 };
 
@@ -29,7 +30,7 @@ pub(super) const DEAD_NEWCOMERS: Scenario = Scenario {
               with their keys",
     nodes_default: 7,
     nodes_min: 7,
-    evidence: WRITTEN,
+    evidence: &[WRITE],
     script: |world, _| play(world, 7, dead_newcomers),
 };
 
@@ -38,7 +39,7 @@ pub(super) const EXCUSED_ELSEWHERE: Scenario = Scenario {
     summary: "a node is missing because of other slots when its co-owner restarts: the write that only it holds is not missed",
     nodes_default: 7,
     nodes_min: 7,
-    evidence: WRITTEN,
+    evidence: &[WRITE],
     script: |world, _| play(world, 7, excused_elsewhere),
 };
 
@@ -48,7 +49,7 @@ pub(super) const FENCED: Scenario = Scenario {
               operations",
     nodes_default: 5,
     nodes_min: 5,
-    evidence: WRITTEN,
+    evidence: &[WRITE],
     script: |world, _| play(world, 5, fenced),
 };
 
@@ -57,7 +58,7 @@ pub(super) const DRAINED: Scenario = Scenario {
     summary: "missing owners return over slow links: the suspension lasts until their writes are with a quorum",
     nodes_default: 5,
     nodes_min: 5,
-    evidence: WRITTEN,
+    evidence: &[WRITE],
     script: |world, _| play(world, 5, drained),
 };
 
@@ -66,12 +67,10 @@ pub(super) const DOWN_AND_RESTARTED: Scenario = Scenario {
     summary: "one of three nodes is down when another restarts: the restarted node fills itself from the third",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: WRITTEN,
+    evidence: &[WRITE],
     script: |world, _| play(world, 3, down_and_restarted),
 };
 
-const WRITTEN: &[Evidence] =
-    &[Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 }];
 const REBALANCE_AFTER: Duration = Duration::from_secs(15);
 const SUSPENSION_BOUND: Duration = Duration::from_secs(60);
 const RECOVERY_BOUND: Duration = Duration::from_secs(90);

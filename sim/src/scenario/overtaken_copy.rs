@@ -9,7 +9,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::common::{all_count, issue};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::{EVICTION, READ};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Writers, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -20,10 +21,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               earlier ones",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: &[
-        Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
-        Evidence { what: "a read", met: |report| report.figures.reads > 0 },
-    ],
+    evidence: &[EVICTION, READ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

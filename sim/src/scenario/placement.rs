@@ -9,9 +9,11 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use super::common::{
-    all_count, all_settled, draw_cluster, draw_links, draw_workload_of, end, heal, pass, start,
+    all_count, all_settled, draw_cluster, draw_links, draw_workload_of, end, heal, heal_and_check, pass,
+    start, start_each,
 };
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::{LOST_ENTRY, QUORUM_READ, QUORUM_WRITE, RELEASED_SLOT, WRITE};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, node_name};
 use crate::runner::World;
 use crate::workload::QuorumClients;
@@ -21,14 +23,7 @@ pub(super) const PLACEMENT: Scenario = Scenario {
     summary: "three owners of each key among more nodes, which join, leave and crash one at a time",
     nodes_default: 7,
     nodes_min: 5,
-    evidence: &[
-        Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 },
-        Evidence { what: "entries lost from memory", met: |report| report.figures.lost_from_memory > 0 },
-        Evidence {
-            what: "a slot that moved to other nodes",
-            met: |report| report.figures.removed.released > 0,
-        },
-    ],
+    evidence: &[WRITE, LOST_ENTRY, RELEASED_SLOT],
     script: |world, nodes| -> Script { Box::pin(placement(world, nodes)) },
 };
 
@@ -38,14 +33,7 @@ pub(super) const REBALANCE: Scenario = Scenario {
               moves",
     nodes_default: 7,
     nodes_min: 5,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
-        Evidence {
-            what: "a slot that moved to other nodes",
-            met: |report| report.figures.removed.released > 0,
-        },
-    ],
+    evidence: &[QUORUM_WRITE, QUORUM_READ, RELEASED_SLOT],
     script: |world, nodes| -> Script { Box::pin(rebalance(world, nodes)) },
 };
 
@@ -59,9 +47,7 @@ async fn placement(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world.clone().with_replicas(OWNERS), nodes);
     let mut rng = world.rng("members");
     let mut running = first(nodes);
-    for node in &running {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &running).await;
     draw_links(&world);
     let (workload, settings) = draw_workload_of(&cluster, |_, _| {});
     for _ in 0..rng.random_range(3..=8) {
@@ -101,9 +87,7 @@ async fn rebalance(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world.clone().with_replicas(OWNERS), nodes);
     let mut rng = world.rng("members");
     let mut running = first(nodes);
-    for node in &running {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &running).await;
     draw_links(&world);
     all_count(&cluster, &running).await;
     let clients = QuorumClients::start(&cluster, rng.random_range(2..=5));
@@ -121,8 +105,7 @@ async fn rebalance(world: World, nodes: usize) -> Figures {
     }
     all_count(&cluster, &(0..nodes).collect::<Vec<_>>()).await;
     let quorum = clients.stop().await;
-    let healed = heal(&cluster, workload, settings, Duration::ZERO).await;
-    Figures { quorum, ..end(&cluster, healed).await }
+    Figures { quorum, ..heal_and_check(&cluster, workload, settings, Duration::ZERO).await }
 }
 
 /// Makes a random node leave once all nodes count towards quorums, however much it still has to hand over.

@@ -10,9 +10,10 @@ use rumour::Consistency;
 use tokio::time::{Instant, sleep};
 
 use super::common::{
-    CLOCK_MS_MAX, all_count, cut_for_a_while, draw_cluster, draw_links, draw_workload_of, end, heal, pass,
-    skew_clocks, start,
+    CLOCK_MS_MAX, all_count, cut_for_a_while, draw_cluster, draw_links, draw_workload_of, heal_and_check,
+    pass, skew_clocks, start, start_each,
 };
+use super::evidence::{LOST_ENTRY, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, node_name};
 use crate::net::LinkFaults;
@@ -26,14 +27,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
+        QUORUM_WRITE,
+        QUORUM_READ,
         Evidence {
             what: "a write that was not confirmed",
             met: |report| report.figures.quorum.unconfirmed > 0,
         },
-        Evidence { what: "an operation without a quorum", met: |report| report.figures.quorum.refused > 0 },
-        Evidence { what: "entries lost from memory", met: |report| report.figures.lost_from_memory > 0 },
+        NO_QUORUM,
+        LOST_ENTRY,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
@@ -45,8 +46,8 @@ pub(super) const SKEWED: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
+        QUORUM_WRITE,
+        QUORUM_READ,
         Evidence {
             what: "a write retried with a later timestamp",
             met: |report| report.figures.overtaken > 0,
@@ -60,16 +61,14 @@ pub(super) const AMNESIA: Scenario = Scenario {
     summary: "owners restart empty between a quorum write and its reads",
     nodes_default: 5,
     nodes_min: 3,
-    evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
-        Evidence { what: "a quorum read", met: |report| report.figures.quorum.reads > 0 },
-        Evidence { what: "entries lost from memory", met: |report| report.figures.lost_from_memory > 0 },
-    ],
+    evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
     script: |world, nodes| -> Script { Box::pin(amnesia(world, nodes)) },
 };
 
 /// Maximum time until a node reaches a quorum again.
 const READ_BOUND: Duration = Duration::from_secs(90);
+/// The largest difference between two skewed clocks.
+const CLOCK_ERROR_MAX: Duration = Duration::from_millis(2 * CLOCK_MS_MAX.unsigned_abs());
 
 async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
@@ -93,8 +92,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         lose_some(&cluster, &mut rng, Duration::from_secs(20)).await;
     }
     let quorum = clients.stop().await;
-    let healed = heal(&cluster, workload, settings, Duration::from_millis(2 * CLOCK_MS_MAX as u64)).await;
-    Figures { quorum, ..end(&cluster, healed).await }
+    Figures { quorum, ..heal_and_check(&cluster, workload, settings, CLOCK_ERROR_MAX).await }
 }
 
 /// Resets and skews all clocks, keeping every pair within the skew limit.
@@ -120,8 +118,7 @@ async fn skewed(world: World, nodes: usize) -> Figures {
         set_clocks_apart(&cluster, &mut rng);
     }
     let quorum = clients.stop().await;
-    let healed = heal(&cluster, workload, settings, Duration::from_millis(2 * CLOCK_MS_MAX as u64)).await;
-    Figures { quorum, ..end(&cluster, healed).await }
+    Figures { quorum, ..heal_and_check(&cluster, workload, settings, CLOCK_ERROR_MAX).await }
 }
 
 /// Writes a key on one node, then on a second node that receives the first write late, and reads it on a
@@ -169,8 +166,7 @@ async fn amnesia(world: World, nodes: usize) -> Figures {
             quorum.reads += u64::from(reads(&cluster, *reader, &key, &value).await);
         }
     }
-    let healed = heal(&cluster, workload, settings, Duration::ZERO).await;
-    Figures { quorum, ..end(&cluster, healed).await }
+    Figures { quorum, ..heal_and_check(&cluster, workload, settings, Duration::ZERO).await }
 }
 
 /// Crashes up to as many nodes as a quorum tolerates, and restarts them after a while.
@@ -180,9 +176,7 @@ async fn lose_some(cluster: &Cluster, rng: &mut SmallRng, away_max: Duration) {
     let victims: Vec<usize> = all.choose_multiple(rng, lost).copied().collect();
     victims.iter().for_each(|victim| cluster.crash(*victim));
     pass(cluster, away_max.mul_f64(rng.random_range(0.0..1.0))).await;
-    for victim in victims {
-        start(cluster, victim).await;
-    }
+    start_each(cluster, &victims).await;
 }
 
 /// Reads with a quorum on a node as soon as that is possible, and checks for `value`. Returns whether a

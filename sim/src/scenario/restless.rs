@@ -10,7 +10,8 @@ use rand::Rng;
 use rumour::Consistency;
 use tokio::time::sleep;
 
-use super::common::{all_count, draw_cluster, pass, start};
+use super::common::{all_count, draw_cluster, pass, start_each};
+use super::evidence::QUORUM_WRITE;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, node_name};
 use crate::runner::World;
@@ -22,7 +23,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 4,
     evidence: &[
-        Evidence { what: "a quorum write", met: |report| report.figures.quorum.acknowledged > 0 },
+        QUORUM_WRITE,
         Evidence { what: "a new node that was admitted", met: |report| report.figures.admissions > 0 },
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
@@ -39,9 +40,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world.clone().with_replicas(OWNERS), nodes);
     let mut rng = world.rng("newcomers");
     let (sound, newcomers): (Vec<usize>, Vec<usize>) = (0..nodes).partition(|node| *node < nodes - 2);
-    for node in &sound {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &sound).await;
     if !all_count(&cluster, &sound).await {
         return Figures::default();
     }
@@ -49,16 +48,12 @@ async fn script(world: World, nodes: usize) -> Figures {
     let tally = Arc::<Mutex<QuorumTally>>::default();
     let writer = tokio::spawn(write(cluster.clone(), sound, Arc::clone(&tally)));
     for _ in 0..rng.random_range(2..=5) {
-        for newcomer in &newcomers {
-            start(&cluster, *newcomer).await;
-        }
+        start_each(&cluster, &newcomers).await;
         pass(&cluster, Duration::from_millis(rng.random_range(1_000..LIFE_MS_MAX))).await;
         newcomers.iter().for_each(|newcomer| cluster.crash(*newcomer));
         pass(&cluster, Duration::from_millis(rng.random_range(100..3_000))).await;
     }
-    for newcomer in &newcomers {
-        start(&cluster, *newcomer).await;
-    }
+    start_each(&cluster, &newcomers).await;
     let admissions = if all_count(&cluster, &newcomers).await { newcomers.len() as u64 } else { 0 };
     writer.abort();
     cluster.inspect();

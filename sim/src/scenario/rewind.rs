@@ -8,7 +8,8 @@ use rand::seq::IndexedRandom;
 use tokio::time::sleep;
 
 use super::common::{draw_cluster, draw_workload, heal_and_check, pass};
-use super::{Evidence, Figures, Scenario, Script};
+use super::evidence::{LOST_ENTRY, WRITE};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -18,10 +19,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "nodes with fast clocks crash and restart empty, with clocks behind their earlier writes",
     nodes_default: 5,
     nodes_min: 2,
-    evidence: &[
-        Evidence { what: "an entry lost from memory", met: |report| report.figures.lost_from_memory > 0 },
-        Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 },
-    ],
+    evidence: &[LOST_ENTRY, WRITE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

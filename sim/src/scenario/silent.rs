@@ -13,8 +13,9 @@ use rand::seq::IndexedRandom;
 use rumour::Consistency;
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, draw_cluster, pass, start};
-use super::{Evidence, Figures, Scenario, Script};
+use super::common::{all_count, draw_cluster, pass, start, start_each};
+use super::evidence::{LOST_ENTRY, READ};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, node_name};
 use crate::runner::World;
 
@@ -24,10 +25,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               delayed",
     nodes_default: 6,
     nodes_min: 5,
-    evidence: &[
-        Evidence { what: "a read", met: |report| report.figures.reads > 0 },
-        Evidence { what: "entries lost from memory", met: |report| report.figures.lost_from_memory > 0 },
-    ],
+    evidence: &[READ, LOST_ENTRY],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -52,9 +50,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world.clone().with_replicas(OWNERS), nodes);
     let mut rng = world.rng("silences");
     let all: Vec<usize> = (0..nodes).collect();
-    for node in &all {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &all).await;
     if !all_count(&cluster, &all).await || !write_all(&cluster).await {
         return Figures::default();
     }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use rand::Rng;
 
-use super::common::{draw_cluster, draw_links, draw_workload, heal_and_check, pass};
+use super::common::{CLOCK_MS_MAX, draw_cluster, draw_links, draw_workload, heal_and_check, pass};
+use super::evidence::{CONFLICT, REFUSED_FOR_CLOCK};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::Cut;
 use crate::runner::World;
@@ -19,17 +20,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
             what: "a timestamp too far in the future",
             met: |report| report.figures.refused_future > 0,
         },
-        Evidence {
-            what: "a write refused because of the clock",
-            met: |report| report.figures.refused_for_clock > 0,
-        },
-        Evidence { what: "a conflict", met: |report| report.figures.conflicts > 0 },
+        REFUSED_FOR_CLOCK,
+        CONFLICT,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
-/// Half of the skew that nodes tolerate, so that any two nodes with this error stay within the limit.
-const MILD_MS_MAX: i64 = 240;
 const WILD_MS_MAX: i64 = 20_000;
 const DRIFT_PPM_MAX: i32 = 500;
 
@@ -37,7 +33,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     let mut rng = world.rng("clocks");
     for node in 0..nodes {
-        cluster.jump_clock(node, rng.random_range(-MILD_MS_MAX..=MILD_MS_MAX));
+        cluster.jump_clock(node, rng.random_range(-CLOCK_MS_MAX..=CLOCK_MS_MAX));
         cluster.drift_clock(node, rng.random_range(-DRIFT_PPM_MAX..=DRIFT_PPM_MAX));
     }
     let jumps = rng.random_range(1..=5);
@@ -51,7 +47,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     if let Some(loner) = loner {
         let others: Vec<usize> = (0..nodes).filter(|node| *node != loner).collect();
         cluster.cut(Cut::BothWays, &[loner], &others);
-        cluster.jump_clock(loner, rng.random_range(-WILD_MS_MAX + MILD_MS_MAX..=WILD_MS_MAX - MILD_MS_MAX));
+        cluster.jump_clock(loner, rng.random_range(-WILD_MS_MAX + CLOCK_MS_MAX..=WILD_MS_MAX - CLOCK_MS_MAX));
     }
     cluster.start_all().await;
     if loner.is_none() {
@@ -65,7 +61,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     for _ in 0..jumps {
         pass(&cluster, Duration::from_millis(rng.random_range(500..10_000))).await;
-        let reach = if wild { WILD_MS_MAX } else { MILD_MS_MAX };
+        let reach = if wild { WILD_MS_MAX } else { CLOCK_MS_MAX };
         let node = rng.random_range(0..nodes);
         let ms = rng.random_range(-reach..=reach);
         // Only one jump is in effect at a time, so that errors do not add up.

@@ -11,8 +11,9 @@ use rumour::values::VALUE_BYTES_LIMIT;
 use tokio::time::{Instant, sleep};
 
 use super::common::{all_count, pass, start};
+use super::evidence::{COLLECTED_TOMBSTONE, RECEIVED_PART};
 use super::late::delete_once_there;
-use super::{Evidence, Figures, Scenario, Script};
+use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
@@ -23,10 +24,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               collected meanwhile",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[
-        Evidence { what: "a part of a long value", met: |report| report.figures.parts_received > 0 },
-        Evidence { what: "a collected tombstone", met: |report| report.figures.removed.collected > 0 },
-    ],
+    evidence: &[RECEIVED_PART, COLLECTED_TOMBSTONE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -15,6 +15,7 @@ use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
 use super::common::{all_settled, require, skew_clocks, start};
+use super::evidence::EVICTION;
 use super::{Evidence, Figures, Script};
 use crate::cluster::{Cluster, Cut, Writers};
 use crate::runner::World;
@@ -32,7 +33,7 @@ const SPREAD: Duration = Duration::from_secs(3);
 /// Time in which nodes reconnect, purge and repair after a fault.
 const RECOVERY_BOUND: Duration = Duration::from_secs(90);
 
-const EVICTED: &[Evidence] = &[Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 }];
+const EVICTED: &[Evidence] = &[EVICTION];
 
 /// An error that prevented a scenario from setting up its test.
 type Setback = Box<dyn std::error::Error>;

@@ -17,8 +17,10 @@ use tokio::time::sleep;
 
 use super::common::{
     CLOCK_MS_MAX, all_count, draw_cluster_tuned, draw_links, draw_settings, end, heal, pass, start,
+    start_each,
 };
-use super::{Evidence, Figures, MET, Scenario, Script, eviction};
+use super::evidence::{FORCED_TOMBSTONE, WRITE};
+use super::{Figures, MET, Scenario, Script, eviction};
 use crate::check::Broken;
 use crate::cluster::{Cluster, Cut};
 use crate::net::LinkFaults;
@@ -34,13 +36,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "each seed chooses its own cluster, clients and mix of faults",
     nodes_default: 7,
     nodes_min: 3,
-    evidence: &[
-        Evidence { what: "an acknowledged write", met: |report| report.figures.acked_writes > 0 },
-        Evidence {
-            what: "a tombstone removed without an absent member",
-            met: |report| report.figures.removed.forced > 0,
-        },
-    ],
+    evidence: &[WRITE, FORCED_TOMBSTONE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -67,9 +63,7 @@ async fn storm(world: World, nodes: usize) -> Figures {
     };
     let (cluster, keys) = draw_cluster(&world, &plan, &mut rng);
     let founders: Vec<usize> = (0..rng.random_range(plan.nodes / 2 + 1..=plan.nodes)).collect();
-    for node in &founders {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &founders).await;
     draw_links(&world);
     all_count(&cluster, &founders).await;
     let clients = QuorumClients::start_over(&cluster, plan.quorum, plan.quorum_keys);
