@@ -39,15 +39,14 @@ fn same_seed_gives_same_trace_within_and_across_processes() {
 
 #[test]
 fn runs_with_real_nodes_are_deterministic() {
-    // The number picks the scenario and its seed.
-    let chance = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
-        Ok("random") => std::hash::RandomState::new().hash_one(0) >> 32,
-        Ok(seed) => seed.parse().expect("RUMOUR_TEST_SEED is a number or `random`"),
+    // `.ci/soak` passes new seeds, each of which also picks the scenario.
+    let seed = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
+        Ok("random") => std::hash::RandomState::new().hash_one(0),
+        Ok(seed) => seed.parse().expect("RUMOUR_TEST_SEED must be a number or `random`"),
         Err(_) => 1,
     };
-    println!("to repeat it: RUMOUR_TEST_SEED={chance}");
-    let name = ["partition", "crash", "join"][(chance % 3) as usize];
-    assert_repeats(name, chance);
+    println!("to repeat it: RUMOUR_TEST_SEED={seed}");
+    assert_repeats(["partition", "crash", "join"][(seed % 3) as usize], seed);
 }
 
 #[test]
@@ -94,12 +93,6 @@ async fn send_in_map_order(world: World, map_key: u64) {
 fn trace_hash_detects_unseeded_map_iteration() {
     let hash =
         |map_key| run(Settings::new(1), move |world| send_in_map_order(world, map_key)).unwrap().trace.hash;
-    let random_key = || {
-        use std::hash::BuildHasher;
-        // This is not a simulation thread, so its hash keys are truly random.
-        std::hash::RandomState::new().hash_one(0)
-    };
-    let fixed = random_key();
-    assert_eq!(hash(fixed), hash(fixed), "the planted fault alone must be able to change the run");
-    assert_ne!(hash(random_key()), hash(random_key()));
+    assert_eq!(hash(1), hash(1), "the planted fault alone must be able to change the run");
+    assert_ne!(hash(1), hash(2));
 }

@@ -10,7 +10,6 @@ mod determinism;
 mod evicted;
 mod explain;
 mod parts;
-mod release_only_regressions;
 mod runner;
 mod scenario_files;
 mod scenarios;

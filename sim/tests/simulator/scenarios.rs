@@ -1,38 +1,9 @@
-//! Runs one fixed seed of `swarm`. `.ci/soak` and `.ci/release` run all scenarios with new seeds.
+//! Runs one fixed seed of `swarm`. `.ci/release` runs all scenarios with fixed seeds, and `.ci/soak` with new ones.
 
 use std::time::Duration;
 
-use rumour_sim::ownership::Ownership;
+use rumour_sim::runner::Settings;
 use rumour_sim::scenario::find;
-use rumour_sim::sweep::{Failure, SweepReport, SweepSettings, sweep};
-
-pub(crate) fn settings(name: &str, seed: u64) -> SweepSettings<'static> {
-    let scenario = find(name).unwrap();
-    SweepSettings {
-        scenario,
-        nodes: scenario.nodes_default,
-        ownership: Ownership::default(),
-        seeds: seed..seed + 1,
-        jobs: 1,
-        // A heavy seed takes minutes in an unoptimised build on a shared core.
-        wall_budget: Duration::from_secs(900),
-    }
-}
-
-/// Panics with the replay command if a run violated a rule.
-#[track_caller]
-pub(crate) fn assert_kept(report: &SweepReport) {
-    if let Some(Failure { violations, replay, .. }) = report.failures.first() {
-        panic!("{violations:#?}\nto repeat it: cargo run --profile quick -p rumour-sim -- {replay}");
-    }
-}
-
-/// Runs one fixed seed, typically one that once found a bug.
-#[track_caller]
-pub(crate) fn assert_seed_passes(name: &str, seed: u64) {
-    let report = sweep(&settings(name, seed), |_| ()).unwrap();
-    assert_kept(&report);
-}
 
 #[test]
 fn released_names_are_still_accepted() {
@@ -43,5 +14,14 @@ fn released_names_are_still_accepted() {
 
 #[test]
 fn swarm() {
-    assert_seed_passes("swarm", 1006);
+    let swarm = find("swarm").unwrap();
+    // A heavy seed takes minutes in an unoptimised build on a shared core.
+    let settings = Settings { wall_budget: Duration::from_secs(900), ..Settings::new(1006) };
+    let report = swarm.run(swarm.nodes_default, settings).unwrap();
+    assert!(
+        report.violations.is_empty(),
+        "{:#?}\nto repeat it: cargo run --profile quick -p rumour-sim -- {}",
+        report.violations,
+        report.replay_arguments()
+    );
 }
