@@ -11,7 +11,7 @@ use rumour::{Cache, CacheError, Consistency};
 use tokio::time::{Instant, sleep};
 
 use super::common::{
-    all_count, draw_cluster, draw_links, draw_workload_of, heal_and_check, pass, start, start_each,
+    all_count, draw_cluster, draw_links, draw_workload_of, heal_and_check, pass, start_each,
 };
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, node_name};

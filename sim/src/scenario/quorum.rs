@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::common::{
     CLOCK_MS_MAX, all_count, cut_for_a_while, draw_cluster, draw_links, draw_workload_of, heal_and_check,
-    pass, skew_clocks, start, start_each,
+    pass, skew_clocks, start_each,
 };
 use super::evidence::{LOST_ENTRY, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
 use super::{Evidence, Figures, Scenario, Script};
