@@ -39,14 +39,15 @@ fn same_seed_gives_same_trace_within_and_across_processes() {
 
 #[test]
 fn runs_with_real_nodes_are_deterministic() {
-    // `.ci/soak` passes new seeds, each of which also picks the scenario.
-    let seed = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
-        Ok("random") => std::hash::RandomState::new().hash_one(0),
-        Ok(seed) => seed.parse().expect("RUMOUR_TEST_SEED must be a number or `random`"),
+    // The number picks the scenario and its seed.
+    let chance = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
+        Ok("random") => std::hash::RandomState::new().hash_one(0) >> 32,
+        Ok(seed) => seed.parse().expect("RUMOUR_TEST_SEED is a number or `random`"),
         Err(_) => 1,
     };
-    println!("to repeat it: RUMOUR_TEST_SEED={seed}");
-    assert_repeats(["partition", "crash", "join"][(seed % 3) as usize], seed);
+    println!("to repeat it: RUMOUR_TEST_SEED={chance}");
+    let name = ["partition", "crash", "join"][(chance % 3) as usize];
+    assert_repeats(name, chance);
 }
 
 #[test]
