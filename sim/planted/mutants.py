@@ -28,8 +28,8 @@ FILES = {
     "eviction": [
         "node/src/{services,replica,runtime}/eviction.rs",
         "node/src/services/reads/{evicted,recall}.rs",
-        "node/src/store/{eviction,confirmations,debts,horizon}/**",
-        "node/src/store/{doubt,purge,recent_evictions}.rs",
+        "node/src/store/eviction/{mod,last_resort}.rs",
+        "node/src/store/coherence/**",
     ],
     "invalidation": [
         "node/src/{services,replica,engine,store}/invalidation.rs",

@@ -7,10 +7,10 @@ use rumour_crdt::reconcile::{Position, Replica};
 use rumour_crdt::{Cell, DigestKey, Entry, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
-use super::actors::Actors;
-use super::copies::Copies;
-use super::record::Record;
-use super::slots::Slot;
+use super::layout::actors::Actors;
+use super::layout::copies::Copies;
+use super::layout::record::Record;
+use super::layout::slots::Slot;
 use super::{SLOTS_PER_SHARD, Store};
 use crate::cluster::slot::SLOTS;
 

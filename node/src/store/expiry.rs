@@ -1,7 +1,7 @@
 //! Active expiry: incrementally finds expired values that are not being read.
 
 use super::ExpiryStatus;
-use super::shard::Place;
+use super::layout::shard::Place;
 use super::{SHARDS, Store};
 use crate::caching::tracked_keys::Cause;
 

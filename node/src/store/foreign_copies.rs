@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqC
 use bytes::Bytes;
 use rumour_crdt::Entry;
 
-use super::horizon::Cause;
-use super::key_filter::EvictedWrite;
-use super::record::Record;
-use super::shard::Shard;
-use super::slots::Slot;
+use super::coherence::horizon::Cause;
+use super::coherence::key_filter::EvictedWrite;
+use super::layout::record::Record;
+use super::layout::shard::Shard;
+use super::layout::slots::Slot;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::env::Removal;
 use crate::cluster::slot::{SLOTS, slot_of};

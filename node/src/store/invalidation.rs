@@ -4,9 +4,9 @@
 use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Entry, Stamp, Tags};
 
-use super::actors::Actors;
-use super::record::Record;
-use super::shard::Shard;
+use super::layout::actors::Actors;
+use super::layout::record::Record;
+use super::layout::shard::Shard;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
 use crate::caching::tracked_keys::Cause;
 use crate::cluster::slot::SLOTS;

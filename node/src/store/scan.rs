@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::record::Record;
+use super::layout::record::Record;
 use super::{SLOTS_PER_SHARD, Store};
 use crate::base::database::database_of;
 use crate::cluster::slot::SLOTS;

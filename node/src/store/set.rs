@@ -5,9 +5,9 @@
 
 use rumour_crdt::{Entry, Stamp};
 
+use super::layout::record::Record;
+use super::layout::shard::Shard;
 use super::overwrite::{Overwrite, Overwritten, Target};
-use super::record::Record;
-use super::shard::Shard;
 use super::{SLOTS_PER_SHARD, Store};
 
 impl Store {

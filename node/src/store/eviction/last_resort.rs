@@ -2,8 +2,8 @@
 
 use super::{DEAD_SHARE, Room};
 use crate::base::database::{JOURNAL, database_of};
-use crate::store::shard::Candidate;
-use crate::store::shares::weight;
+use crate::store::eviction::shares::weight;
+use crate::store::layout::shard::Candidate;
 use crate::store::{Held, SHARDS, SLOTS_PER_SHARD, Store};
 
 /// The result of a search through all shards.

@@ -5,18 +5,27 @@
 //! sample. Every record is sampled equally often. Under LFU, newcomers are evicted first if they exceed their
 //! share and were not used since they arrived.
 
+pub(super) mod access;
+pub(super) mod budget;
+pub(super) mod ghosts;
+pub(super) mod hints;
+pub(super) mod hot_keys;
 mod last_resort;
+pub(super) mod memory;
+pub(super) mod newcomers;
+pub(super) mod probation;
+pub(super) mod shares;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 
-use super::budget::Hooks;
+use self::budget::Hooks;
+use self::memory::EvictionPolicy;
+use super::coherence::horizon::Cause;
 use super::disk_index::OnDisk;
-use super::horizon::Cause;
-use super::memory::EvictionPolicy;
-use super::open_writes::{OpenWrite, OpenWrites};
-use super::record::{Held, Record};
-use super::shard::Candidate;
+use super::layout::record::{Held, Record};
+use super::layout::shard::Candidate;
+use super::removal::open_writes::{OpenWrite, OpenWrites};
 use super::{Actors, SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
 use crate::cluster::slot::slot_of;

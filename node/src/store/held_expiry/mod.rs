@@ -4,9 +4,9 @@
 
 use rumour_crdt::{Body, Entry};
 
-use super::actors::Actors;
 use super::apply::Located;
-use super::record::Record;
+use super::layout::actors::Actors;
+use super::layout::record::Record;
 use super::{SLOTS_PER_SHARD, ShardGuard, Store};
 
 impl Store {

@@ -1,0 +1,290 @@
+//! Purges that owners are owed.
+//!
+//! A node that evicts a write which an owner may lack can no longer send that write, and the owner may serve
+//! an older value. The node therefore *owes* the owner a purge of the key. Debts are also handed to third
+//! nodes, so that they survive the debtor and no node copies the older value in the meantime. Paid debts are
+//! kept until the watermark passes them, for owners that have copied from the creditor.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rumour_crdt::{ActorId, Hlc};
+use serde::{Deserialize, Serialize};
+
+use super::confirmations::Confirmations;
+use super::doubt::Doubt;
+use super::key_filter::{EvictedWrite, KeyFilter};
+use crate::cluster::slot_set::SlotSet;
+
+/// Maximum number of creditors for which peers can hand over debts.
+const CREDITORS_LIMIT: usize = 256;
+
+/// Keys of which one owner, the creditor, may hold stale copies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Debt {
+    pub(in crate::store) keys: KeyFilter,
+    slots: SlotSet,
+    /// The time of the earliest evicted write.
+    oldest: Hlc,
+    /// The time of each writer's latest evicted write. The debt is void once all of them are confirmed.
+    writers: BTreeMap<ActorId, Hlc>,
+    /// The nodes that evicted, each with its clock at its latest addition. They distinguish a repeated debt
+    /// from a new one.
+    origins: BTreeMap<ActorId, Hlc>,
+}
+
+/// A debt that is being sent to a peer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Handover {
+    pub(crate) creditor: ActorId,
+    pub(crate) debt: Arc<Debt>,
+    pub(crate) is_paid: bool,
+}
+
+#[derive(Debug, Default)]
+struct Account {
+    /// The debt added since the last handover. A payment in flight does not cover it.
+    open: Option<Arc<Debt>>,
+    unpaid: Option<Arc<Debt>>,
+    paid: Option<Arc<Debt>>,
+    /// The local time of the latest payment.
+    paid_at: Hlc,
+    /// The local time of the latest addition.
+    changed: Hlc,
+    /// The origins of the creditor's debts that this node has applied to its own store.
+    applied: BTreeMap<ActorId, Hlc>,
+}
+
+/// All debts that one node knows, by creditor.
+#[derive(Debug)]
+pub(crate) struct Debts {
+    me: ActorId,
+    accounts: BTreeMap<ActorId, Account>,
+    /// The slots that this node recently filled, and the local time at which the fill ended. Any node that it
+    /// copied from may have been stale, or may have copied from a stale owner in turn.
+    filled: Option<(SlotSet, Hlc)>,
+    /// A time that increases with every addition, even while the clock stands still.
+    added: Hlc,
+}
+
+fn raise(times: &mut BTreeMap<ActorId, Hlc>, actor: ActorId, time: Hlc) {
+    let known = times.entry(actor).or_default();
+    *known = (*known).max(time);
+}
+
+impl Debt {
+    /// The time of the latest evicted write.
+    pub(in crate::store) fn until(&self) -> Hlc {
+        self.writers.values().copied().max().unwrap_or_default()
+    }
+
+    /// The time of the earliest evicted write.
+    pub(crate) fn oldest(&self) -> Hlc {
+        self.oldest
+    }
+
+    pub(crate) fn is_well_formed(&self) -> bool {
+        self.keys.is_well_formed()
+    }
+
+    fn is_within(&self, origins: &BTreeMap<ActorId, Hlc>) -> bool {
+        self.origins.iter().all(|(origin, added)| origins.get(origin) >= Some(added))
+    }
+
+    fn merge_into(self: &Arc<Self>, other: &mut Option<Arc<Self>>) {
+        let Some(other) = other else { return *other = Some(Arc::clone(self)) };
+        let other = Arc::make_mut(other);
+        other.keys.merge(&self.keys);
+        other.slots = &other.slots | &self.slots;
+        other.oldest = other.oldest.min(self.oldest);
+        self.writers.iter().for_each(|(writer, time)| raise(&mut other.writers, *writer, *time));
+        self.origins.iter().for_each(|(origin, time)| raise(&mut other.origins, *origin, *time));
+    }
+}
+
+impl Account {
+    fn outstanding(&self) -> impl Iterator<Item = &Arc<Debt>> {
+        self.open.iter().chain(&self.unpaid)
+    }
+
+    fn close(&mut self) {
+        self.open.take().into_iter().for_each(|open| open.merge_into(&mut self.unpaid));
+    }
+
+    fn has_paid(&self, debt: &Debt) -> bool {
+        self.paid.as_ref().is_some_and(|paid| debt.is_within(&paid.origins))
+    }
+
+    fn pay(&mut self, debt: &Arc<Debt>, clock: Hlc) {
+        debt.merge_into(&mut self.paid);
+        self.paid_at = clock;
+        if self.unpaid.as_ref().is_some_and(|unpaid| self.has_paid(unpaid)) {
+            self.unpaid = None;
+        }
+    }
+}
+
+impl Debts {
+    pub(in crate::store) fn new(me: ActorId) -> Self {
+        Self { me, accounts: BTreeMap::new(), filled: None, added: Hlc::ZERO }
+    }
+
+    /// Records that this node has evicted a write that the creditor may lack.
+    pub(in crate::store) fn add(
+        &mut self,
+        creditor: ActorId,
+        (slot, hash): (u16, u64),
+        (writer, write): (ActorId, EvictedWrite),
+        clock: Hlc,
+    ) {
+        let account = self.accounts.entry(creditor).or_default();
+        account.changed = clock;
+        let debt = Arc::make_mut(account.open.get_or_insert_with(|| {
+            let (keys, writers, origins) = Default::default();
+            Arc::new(Debt { keys, slots: SlotSet::none(), oldest: Hlc::MAX, writers, origins })
+        }));
+        debt.keys.insert(hash, write);
+        debt.slots.insert(slot);
+        debt.oldest = debt.oldest.min(write.time);
+        raise(&mut debt.writers, writer, write.time);
+        self.added = clock.max(Hlc::from_bits(self.added.bits() + 1));
+        debt.origins.insert(self.me, self.added);
+    }
+
+    /// Cancels debts whose writes have been confirmed meanwhile, and forgets those that the watermark has passed.
+    pub(in crate::store) fn review(&mut self, confirmations: &Confirmations, clock: Hlc) {
+        let floor = confirmations.floor();
+        self.accounts.retain(|_, account| account.changed >= floor);
+        self.filled.take_if(|(_, until)| *until < floor);
+        for (creditor, account) in &mut self.accounts {
+            let is_confirmed = |debt: &Arc<Debt>| {
+                !confirmations.may_have_copied(*creditor, debt.oldest)
+                    && debt
+                        .writers
+                        .iter()
+                        .all(|(writer, time)| confirmations.until(*writer, *creditor) >= *time)
+            };
+            if account.outstanding().all(is_confirmed) {
+                account.close();
+                account.unpaid.clone().into_iter().for_each(|debt| account.pay(&debt, clock));
+            }
+        }
+    }
+
+    /// Returns the debts to send to a peer. Debts to other creditors are sent together with the peer's own,
+    /// or in a repair.
+    pub(crate) fn handovers(
+        &mut self,
+        peer: ActorId,
+        is_repair: bool,
+        confirmations: &Confirmations,
+    ) -> Vec<Handover> {
+        let mut handovers = Vec::new();
+        if !is_repair && !self.owes(peer) {
+            return handovers;
+        }
+        for (creditor, account) in &mut self.accounts {
+            account.close();
+            let is_inherited =
+                |debt: &Debt| *creditor != peer && confirmations.has_gained_since(peer, debt.oldest);
+            let paid = account.paid.iter().filter(|debt| is_inherited(debt)).map(|debt| (debt, true));
+            let is_wanted = |debt: &Debt| confirmations.is_owner(*creditor) || is_inherited(debt);
+            let unpaid = account.unpaid.iter().filter(|debt| is_wanted(debt)).map(|debt| (debt, false));
+            let handover =
+                |(debt, is_paid)| Handover { creditor: *creditor, debt: Arc::clone(debt), is_paid };
+            handovers.extend(paid.chain(unpaid).map(handover));
+        }
+        handovers
+    }
+
+    /// Records that the creditor has applied a debt. `clock` must be past the clock of its reply.
+    pub(crate) fn note_paid(&mut self, creditor: ActorId, debt: &Arc<Debt>, clock: Hlc) {
+        self.accounts.get_mut(&creditor).into_iter().for_each(|account| account.pay(debt, clock));
+    }
+
+    /// Records a debt from a peer. If this node is the creditor, or was filled after the debt's writes, its
+    /// own copies may be stale: then it returns the slots to purge, and up to which epoch. The purge must be
+    /// followed by [`note_applied`](Self::note_applied).
+    pub(crate) fn take_over(&mut self, handover: &Handover, clock: Hlc) -> Option<(SlotSet, Hlc)> {
+        let Handover { creditor, debt, is_paid } = handover;
+        if self.accounts.len() >= CREDITORS_LIMIT
+            && *creditor != self.me
+            && !self.accounts.contains_key(creditor)
+        {
+            return None;
+        }
+        let account = self.accounts.entry(*creditor).or_default();
+        if !account.has_paid(debt) {
+            account.changed = clock;
+            match *is_paid || *creditor == self.me {
+                true => account.pay(debt, clock),
+                false => debt.merge_into(&mut account.unpaid),
+            }
+        }
+        if debt.is_within(&account.applied) {
+            return None;
+        }
+        if *creditor == self.me {
+            return Some((debt.slots.clone(), Hlc::MAX));
+        }
+        let (slots, until) = self.filled.as_ref().filter(|(_, until)| debt.oldest <= *until)?;
+        Some((slots & &debt.slots, *until))
+    }
+
+    /// Records that this node has dropped its outdated copies of the keys that a debt names. A debt lists
+    /// writes that were evicted before an owner received them.
+    pub(crate) fn note_applied(&mut self, Handover { creditor, debt, .. }: &Handover, clock: Hlc) {
+        let applied = &mut self.accounts.entry(*creditor).or_default().applied;
+        debt.origins.iter().for_each(|(origin, added)| raise(applied, *origin, *added));
+        // Nodes that are filled from this one inherit the debt in turn.
+        let own = self.accounts.entry(self.me).or_default();
+        own.changed = clock;
+        own.pay(debt, clock);
+    }
+
+    /// Records that this node is filling these slots, and may receive stale copies until the given time.
+    pub(crate) fn note_filling(&mut self, slots: &SlotSet, until: Hlc) {
+        let (filled, ended) = self.filled.get_or_insert_with(|| (SlotSet::none(), until));
+        *ended = until.max(*ended);
+        if !(slots & &!&*filled).is_empty() {
+            *filled = &*filled | slots;
+            // Debts that were applied before have not covered the new slots.
+            let others = self.accounts.iter_mut().filter(|(creditor, _)| **creditor != self.me);
+            others.for_each(|(_, account)| account.applied.clear());
+        }
+    }
+
+    pub(crate) fn owes(&self, creditor: ActorId) -> bool {
+        self.accounts.get(&creditor).is_some_and(|account| account.outstanding().next().is_some())
+    }
+
+    /// How many owners are still owed a purge.
+    pub(in crate::store) fn creditors(&self, confirmations: &Confirmations) -> usize {
+        self.accounts
+            .keys()
+            .filter(|creditor| self.owes(**creditor) && confirmations.is_owner(**creditor))
+            .count()
+    }
+
+    /// Returns the doubt that these debts cast on copies of a key, if any.
+    pub(in crate::store) fn doubt(&self, hash: u64, confirmations: &Confirmations) -> Option<Doubt> {
+        let mut found: Option<Doubt> = None;
+        for (creditor, account) in &self.accounts {
+            for (debt, is_paid) in [(&account.open, false), (&account.unpaid, false), (&account.paid, true)] {
+                let Some((debt, write)) = debt.as_ref().and_then(|debt| Some((debt, debt.keys.get(hash)?)))
+                else {
+                    continue;
+                };
+                let doubt = found.get_or_insert(Doubt::new(write, Vec::new(), Hlc::ZERO));
+                doubt.write = doubt.write.merged(write);
+                doubt.settled = doubt.settled.max(if is_paid { account.paid_at } else { Hlc::ZERO });
+                doubt.lacking.extend((!is_paid).then_some(*creditor));
+                doubt.lacking.extend(confirmations.unchecked_since(debt.oldest));
+            }
+        }
+        found
+    }
+}
+
+#[cfg(test)]
+mod tests;

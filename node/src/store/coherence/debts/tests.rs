@@ -1,0 +1,74 @@
+use super::*;
+use crate::store::coherence::confirmations::{Confirmed, OwnerView};
+
+const DEBTOR: ActorId = ActorId::new(1);
+const CREDITOR: ActorId = ActorId::new(2);
+const THIRD: ActorId = ActorId::new(3);
+
+fn at(time: u64) -> Hlc {
+    Hlc::from_bits(time)
+}
+
+fn node(me: ActorId) -> (Debts, Confirmations) {
+    let others = [DEBTOR, CREDITOR, THIRD].into_iter().filter(|actor| *actor != me);
+    let owners = Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true }));
+    let mut confirmations = Confirmations::new(me);
+    confirmations.track(&owners, at(1));
+    (Debts::new(me), confirmations)
+}
+
+fn owe(debts: &mut Debts, hash: u64, time: u64) {
+    debts.add(CREDITOR, (0, hash), (THIRD, EvictedWrite { time: at(time), version: 0 }), at(time));
+}
+
+#[test]
+fn payment_does_not_cover_later_additions() {
+    let (mut debts, confirmations) = node(DEBTOR);
+    owe(&mut debts, 7, 10);
+    let first = debts.handovers(CREDITOR, false, &confirmations).remove(0);
+    owe(&mut debts, 8, 11);
+    debts.note_paid(CREDITOR, &first.debt, at(12));
+    let lacking = |hash| debts.doubt(hash, &confirmations).map(|doubt| doubt.lacking);
+    assert_eq!([lacking(7), lacking(8), lacking(9)], [Some(vec![]), Some(vec![CREDITOR]), None]);
+    let second = debts.handovers(CREDITOR, false, &confirmations).remove(0);
+    assert!(second.debt.keys.get(7).is_none(), "a paid key is not purged again");
+}
+
+#[test]
+fn debt_is_cancelled_once_its_writes_are_confirmed() {
+    let (mut debts, mut confirmations) = node(DEBTOR);
+    owe(&mut debts, 7, 10);
+    for (confirmed, owes) in [(9, true), (10, false)] {
+        confirmations.report(THIRD, &Confirmed([(CREDITOR, at(confirmed))].into()), at(20));
+        debts.review(&confirmations, at(20));
+        assert_eq!(debts.owes(CREDITOR), owes);
+    }
+}
+
+#[test]
+fn handed_over_debt_is_applied_once_and_does_not_circulate() {
+    let ((mut debtor, of_debtor), (mut third, of_third)) = (node(DEBTOR), node(THIRD));
+    let mut creditor = Debts::new(CREDITOR);
+    owe(&mut debtor, 7, 10);
+    let handover = debtor.handovers(THIRD, true, &of_debtor).remove(0);
+    assert_eq!(third.take_over(&handover, at(11)), None);
+    let passed_on = third.handovers(CREDITOR, false, &of_third).remove(0);
+    assert_eq!(creditor.take_over(&passed_on, at(12)).map(|(_, until)| until), Some(Hlc::MAX));
+    creditor.note_applied(&passed_on, at(12));
+    third.note_paid(CREDITOR, &passed_on.debt, at(13));
+    assert_eq!(creditor.take_over(&handover, at(14)), None);
+    third.take_over(&handover, at(15));
+    assert!(!third.owes(CREDITOR));
+}
+
+#[test]
+fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
+    let (mut debtor, confirmations) = node(DEBTOR);
+    owe(&mut debtor, 7, 10);
+    let handover = debtor.handovers(THIRD, true, &confirmations).remove(0);
+    for (copied, purged) in [(9, None), (30, Some(at(30)))] {
+        let mut third = Debts::new(THIRD);
+        third.note_filling(&SlotSet::all(), at(copied));
+        assert_eq!(third.take_over(&handover, at(40)).map(|(_, until)| until), purged);
+    }
+}

@@ -1,0 +1,66 @@
+//! Decides whether a peer's copy of a key contains every write to that key that some node has evicted.
+
+use rumour_crdt::{ActorId, Hlc};
+use serde::{Deserialize, Serialize};
+
+use super::key_filter::EvictedWrite;
+
+/// An evicted write that a copy of its key may lack.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Doubt {
+    pub(in crate::store) write: EvictedWrite,
+    /// The owners for which the write is not confirmed.
+    pub(in crate::store) lacking: Vec<ActorId>,
+    /// The other owners had the write when their clocks passed this time.
+    pub(in crate::store) settled: Hlc,
+    /// Whether only a delta was lost, which contains nothing older than its own write.
+    pub(in crate::store) is_delta: bool,
+}
+
+/// An owner's copy of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Copy {
+    pub(crate) owner: ActorId,
+    /// The owner's clock before it read the copy.
+    pub(crate) read: Hlc,
+    pub(crate) version: u64,
+}
+
+/// The owners' answers about one key.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Evidence {
+    pub(crate) copies: Vec<Copy>,
+    /// The doubts reported by the owners that lack the key.
+    pub(crate) doubts: Vec<Doubt>,
+    pub(crate) answered: Vec<ActorId>,
+    /// Deltas after this time are concurrent with the request, and the result need not contain them.
+    pub(crate) until: Hlc,
+}
+
+/// The conclusion drawn from the [`Evidence`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The store holds a copy that contains all evicted writes.
+    Held,
+    /// No owner that answered holds the key.
+    Absent,
+    /// No owner that answered holds the key, but a stale copy may be on an owner that did not answer, or in
+    /// flight.
+    StaleElsewhere,
+    /// All copies may be stale. Confirmations in flight can change that.
+    Stale,
+}
+
+impl Doubt {
+    pub(in crate::store) fn new(write: EvictedWrite, lacking: Vec<ActorId>, settled: Hlc) -> Self {
+        Self { write, lacking, settled, is_delta: false }
+    }
+
+    /// Whether the merge of these copies, which has this epoch, contains or replaces the write.
+    pub(in crate::store) fn is_resolved(&self, epoch: Hlc, copies: &[Copy]) -> bool {
+        copies.iter().any(|copy| {
+            !self.write.may_be_missing_from(epoch, copy.version)
+                || !self.lacking.contains(&copy.owner) && copy.read > self.settled
+        })
+    }
+}

@@ -1,0 +1,327 @@
+//! Handles the loss of an entry: its slot gets a horizon, and a copy of its key is accepted only if it is
+//! provably not older.
+//!
+//! An entry of an epoch above the horizon replaces whatever was lost. Any other copy must resolve the key's [doubts](Doubt).
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use rumour_crdt::{ActorId, Entry, Hlc};
+use smallvec::{SmallVec, smallvec};
+
+use super::doubt::{Copy, Doubt, Evidence, Verdict};
+use super::key_filter::EvictedWrite;
+use super::pins::Pin;
+use crate::base::database::{JOURNAL, database_of};
+use crate::cluster::slot_set::SlotSet;
+use crate::store::disk_index::OnDisk;
+use crate::store::eviction::access::USES;
+use crate::store::layout::record::Record;
+use crate::store::layout::shard::Shard;
+use crate::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
+
+/// Two nodes that recreate a key within this time cannot be expected to know of each other's write.
+const CONCURRENT_START_MS: u64 = 1_000;
+
+/// Why an entry leaves memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::store) enum Cause {
+    /// Its memory is needed. The flag says whether its latest change is still queued for a peer.
+    Memory(bool),
+    /// It is a foreign copy that only disconnected owners lack.
+    Delivered,
+    /// It may be stale.
+    Stale,
+}
+
+impl Cause {
+    fn is_queued(self) -> bool {
+        matches!(self, Self::Memory(true) | Self::Delivered)
+    }
+}
+
+impl Store {
+    /// Returns whether any node is known to have evicted anything. Until then no key can be missing because
+    /// of eviction. Takes no lock.
+    pub(crate) fn has_evicted_keys(&self) -> bool {
+        self.memory.has_evicted_keys.load(Relaxed)
+    }
+
+    /// Records that this node or a peer has evicted something.
+    pub(crate) fn note_evictions(&self) {
+        if !self.has_evicted_keys() {
+            self.memory.has_evicted_keys.store(true, Relaxed);
+        }
+    }
+
+    /// Whether a key must be recalled before a write that depends on it: it is absent here, and a peer or the disk may hold it.
+    pub(crate) fn may_be_evicted(&self, key: &[u8]) -> bool {
+        let (slot, hash) = self.locate(key);
+        self.lacks(&self.shard(slot), slot, hash, key)
+    }
+
+    /// Like `may_be_evicted`, for a request that has not pinned the key. It ignores another request's finding
+    /// that the key is absent, which may not last.
+    pub(crate) fn needs_recall(&self, key: &[u8]) -> bool {
+        let (slot, hash) = self.locate(key);
+        self.may_be_elsewhere(&self.shard(slot), slot, hash, key)
+    }
+
+    pub(in crate::store) fn lacks(&self, shard: &Shard, slot: usize, hash: u64, key: &[u8]) -> bool {
+        self.may_be_elsewhere(shard, slot, hash, key)
+            && self.pins.with(hash, |pin| pin.absent_since.is_some()) != Some(true)
+    }
+
+    fn may_be_elsewhere(&self, shard: &Shard, slot: usize, hash: u64, key: &[u8]) -> bool {
+        let (here, is_served) = (shard.slot(slot % SLOTS_PER_SHARD), self.served.contains(slot));
+        let may_be_elsewhere = || {
+            !is_served
+                || here.on_disk(hash).is_some()
+                || !self.memory.is_alone.load(Relaxed) && self.has_horizon(shard, slot, key)
+        };
+        (self.has_evicted_keys() || !is_served) && here.find(hash, key).is_none() && may_be_elsewhere()
+    }
+
+    /// Whether this node may have lost an entry of this key.
+    pub(in crate::store) fn has_horizon(&self, shard: &Shard, slot: usize, key: &[u8]) -> bool {
+        shard.recent.horizon(slot) > Hlc::ZERO && self.may_evict(key, || true)
+    }
+
+    /// Returns whether this node's limits and policy allow it to evict a key. `expires` returns whether its
+    /// entry has an expiry.
+    pub(in crate::store) fn may_evict(&self, key: &[u8], expires: impl FnOnce() -> bool) -> bool {
+        let by_policy = || match self.memory.limit.policy {
+            _ if self.memory.limit.bytes.is_none() => false,
+            EvictionPolicy::NoEviction => false,
+            EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => true,
+            EvictionPolicy::VolatileTtl => expires(),
+        };
+        let has_share = || self.memory.hooks.get().is_some_and(|hooks| (hooks.has_share)(key));
+        database_of(key) != JOURNAL && (by_policy() || self.memory.has_shares.load(Relaxed) && has_share())
+    }
+
+    /// Whether a key is absent here, and an entry of this epoch or a later one may have been evicted.
+    pub(crate) fn may_have_evicted_since(&self, key: &[u8], epoch: Hlc) -> bool {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        shard.recent.horizon(slot) >= epoch.max(Hlc::from_bits(1))
+            && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none()
+    }
+
+    /// Returns whether a write to this specific key after `time` may have been evicted or purged on this
+    /// node.
+    pub(crate) fn may_have_evicted_after(&self, key: &[u8], time: Hlc) -> bool {
+        if !self.has_evicted_keys() {
+            return false;
+        }
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        let peers = self.peers();
+        shard.recent.may_have_evicted_after((slot, hash), time)
+            || peers.debts.doubt(hash, &peers.confirmations).is_some_and(|doubt| doubt.write.time > time)
+    }
+
+    /// This node's doubts about other owners' copies of a key that it lacks. `None` if it cannot have evicted the key.
+    pub(crate) fn doubts_about(&self, key: &[u8]) -> Option<Vec<Doubt>> {
+        if !self.has_evicted_keys() {
+            return None;
+        }
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        self.has_horizon(&shard, slot, key).then(|| self.doubts(&shard, slot, hash))
+    }
+
+    pub(in crate::store) fn doubts(&self, shard: &Shard, slot: usize, hash: u64) -> Vec<Doubt> {
+        let peers = self.peers();
+        let mut doubts = shard.recent.doubts((slot, hash), &peers.confirmations);
+        doubts.extend(peers.debts.doubt(hash, &peers.confirmations));
+        doubts
+    }
+
+    /// Evaluates the owners' answers about a pinned key, and stores the merge of their copies if it is
+    /// current.
+    pub(crate) fn conclude(&self, key: &[u8], evidence: &Evidence, now_ms: u64) -> Verdict {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        let (mut copies, mut doubts) = (evidence.copies.clone(), evidence.doubts.clone());
+        for copy in &mut copies {
+            if !self.peers().confirmations.covers(copy.owner, slot as u16, copy.read) {
+                // Only its epoch or version can prove such a copy current.
+                copy.read = Hlc::ZERO;
+            }
+        }
+        let held = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key);
+        let epoch = match held {
+            Some(record) if !self.may_drop(slot, record) => return Verdict::Held,
+            Some(record) => {
+                // No write is sent to a node that does not serve the slot. If no owner has a copy, this one is as old as its latest write.
+                let (is_served, version) = (self.served.contains(slot), record.version(shard.actors()));
+                let read =
+                    if is_served { Hlc::MAX } else { record.look(shard.actors(), |held| held.newest().time) };
+                if is_served || copies.is_empty() {
+                    copies.push(Copy { owner: self.actor, read, version });
+                }
+                Some(record.stamp(shard.actors()).time)
+            }
+            None => {
+                // An owner sends no entry for the version that this node had when it asked. If that entry has
+                // been removed since, the owner must be asked again.
+                let is_missing =
+                    |pin: &mut Pin| copies.iter().any(|copy| pin.removed.contains(&copy.version));
+                if self.pins.with(hash, is_missing) == Some(true) {
+                    return Verdict::Stale;
+                }
+                doubts.extend(self.doubts(&shard, slot, hash));
+                let kept = |entry: &Entry| (entry.is_delta(), entry.stamp().time);
+                match self.pins.with(hash, |pin| pin.unproven.as_ref().map(kept)).flatten() {
+                    // Only a delta has arrived. Its writer holds the rest of the key, or did a moment ago.
+                    Some((true, _)) => return Verdict::Stale,
+                    kept => kept.map(|(_, epoch)| epoch),
+                }
+            }
+        };
+        let Some(epoch) = epoch.filter(|_| !copies.is_empty()) else {
+            // An owner that has answered may still have older writes in flight to this node, which a new
+            // epoch would reject. A recent write may be another node's recreation of the key, which must
+            // merge with this node's.
+            let is_missed = |doubt: &Doubt| {
+                let is_recent = doubt.write.time.millis() + CONCURRENT_START_MS > evidence.until.millis();
+                let has_answered =
+                    |owner: &ActorId| *owner == self.actor || evidence.answered.contains(owner);
+                !doubt.lacking.iter().all(|owner| is_recent && has_answered(owner))
+            };
+            let was_owed = || {
+                let peers = self.peers();
+                peers.debts.doubt(hash, &peers.confirmations).is_some()
+            };
+            return match doubts.iter().any(is_missed) || was_owed() {
+                true => Verdict::StaleElsewhere,
+                false => Verdict::Absent,
+            };
+        };
+        let is_concurrent = |doubt: &Doubt| doubt.is_delta && doubt.write.time > evidence.until;
+        if !doubts.iter().all(|doubt| is_concurrent(doubt) || doubt.is_resolved(epoch, &copies)) {
+            return Verdict::Stale;
+        }
+        self.admit_unproven(&mut shard, (slot, hash, key), now_ms, |_| true);
+        drop(shard);
+        self.keep_within_limit();
+        Verdict::Held
+    }
+
+    /// Records that no owner had a pinned key when asked at `asked`, so a write may recreate the key from
+    /// empty.
+    pub(crate) fn note_absent(&self, key: &[u8], asked: Hlc, now_ms: u64) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        // Accept the entry if another node has recreated the key since. A delta would be mistaken for the
+        // complete key.
+        let is_fresh_start = |entry: &Entry| !entry.is_delta() && entry.newest().time > asked;
+        self.admit_unproven(&mut shard, (slot, hash, key), now_ms, is_fresh_start);
+        shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD).unlist(hash);
+        self.pins.with(hash, |pin| pin.absent_since = Some(asked));
+    }
+
+    /// Evicts this node's copy of a key, which a recall has found to be stale.
+    pub(crate) fn drop_stale(&self, key: &[u8]) {
+        let (slot, hash) = self.locate(key);
+        let mut shard = self.lock(slot / SLOTS_PER_SHARD);
+        self.remove_record_if(&mut shard, (slot, hash), Cause::Stale, |record, _| record.key() == key);
+        self.pins.with(hash, |pin| pin.unproven = None);
+    }
+
+    pub(in crate::store) fn may_drop(&self, slot: usize, record: &Record) -> bool {
+        let is_foreign = !self.held.contains(slot) && database_of(record.key()) != JOURNAL;
+        is_foreign || self.may_evict(record.key(), || record.has_expiry())
+    }
+
+    /// Removes the record with this hash from memory if `may_go` allows it. Returns whether it did.
+    pub(in crate::store) fn remove_record_if(
+        &self,
+        shard: &mut Shard,
+        (slot, hash): (usize, u64),
+        cause: Cause,
+        may_go: impl Fn(&Record, &crate::store::Actors) -> bool,
+    ) -> bool {
+        let mut open = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
+        let Some(record) = open.take(hash, may_go) else { return false };
+        let disk =
+            self.disk().filter(|_| cause != Cause::Stale && record.is_live() && self.held.contains(slot));
+        if let Some(disk) = disk {
+            let entry = record.to_entry(open.actors);
+            // Other policies count no uses.
+            let was_used =
+                self.memory.limit.policy != EvictionPolicy::AllKeysLfu || record.access() & USES > 0;
+            disk.offer((record.key(), hash), &entry, was_used, &self.invalidations);
+            open.list(OnDisk::new(hash, &entry, database_of(record.key()) == 0));
+        }
+        open.record_ghost(hash, &record);
+        drop(open);
+        self.note_lost(shard, (slot, hash), &record, cause);
+        if self.is_former(slot) {
+            // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
+            self.merged.retain(&!&SlotSet::from_iter([slot as u16]));
+        }
+        self.pins.with(hash, |pin| {
+            pin.absent_since = None;
+            pin.note_removed(record.version(shard.actors()));
+        });
+        if record.is_live() {
+            self.memory.hooks.get().into_iter().for_each(|hooks| (hooks.evicted)(record.key()));
+            self.memory.evicted.fetch_add(1, Relaxed);
+        }
+        if let Some(observer) = &self.observer {
+            let is_queued = cause.is_queued();
+            record.read(shard.actors(), |entry| observer.evicted(&self.node, record.key(), entry, is_queued));
+        }
+        true
+    }
+
+    /// Raises the horizon, and remembers the writes in a record until every owner has confirmed them.
+    fn note_lost(&self, shard: &mut Shard, at: (usize, u64), record: &Record, cause: Cause) {
+        let (stamp, floor, is_queued) = (record.stamp(shard.actors()), self.floor_time(), cause.is_queued());
+        let may_be_undelivered = cause != Cause::Delivered && !self.held.contains(at.0);
+        let contributed = record.with_writes(shard.actors(), |entry, writes| {
+            self.note_contributions(entry);
+            if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {
+                self.note_undelivered(contents.last_of(self.actor));
+            }
+            (entry.version(), writes.of(entry).collect::<SmallVec<[_; 4]>>())
+        });
+        let (version, writes) = contributed
+            .unwrap_or_else(|| (Entry::version_written(stamp), smallvec![(stamp.writer(), stamp.time)]));
+        self.note_evictions();
+        // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
+        shard.recent.raise_horizon(at.0, record.look(shard.actors(), |held| held.newest().time));
+        // Without other owners there is no confirmation to wait for.
+        let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
+        let mut remember = |(writer, time): (_, Hlc)| {
+            if is_settled {
+                shard.recent.forget(time);
+            } else if time > floor {
+                shard.recent.push(at, writer, EvictedWrite { time, version }, false);
+            }
+        };
+        writes.into_iter().for_each(&mut remember);
+        // A loaded value is stamped with the start of its load, which may be confirmed already.
+        if let Some(hooks) = self.memory.hooks.get().filter(|_| is_queued && stamp.writer() == self.actor) {
+            remember((self.actor, stamp.time.max((hooks.clock)())));
+        }
+        self.memory.note_recent();
+    }
+
+    /// Records this node's contributions to a lost entry, so that its later contributions do not continue
+    /// them.
+    pub(in crate::store) fn note_contributions(&self, entry: &Entry) {
+        if let Some(contents) = entry.contents() {
+            self.memory.contributed_until.fetch_max(contents.last_of(self.actor), Relaxed);
+        }
+    }
+
+    /// Returns the latest contribution by this node that it may have evicted.
+    pub(crate) fn contributed_until(&self) -> u64 {
+        self.memory.contributed_until.load(Relaxed)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,52 @@
+//! Tracks whose writes an entry contains, so that its eviction can be checked against their confirmations.
+
+use rumour_crdt::{ActorId, Entry, Hlc};
+use smallvec::SmallVec;
+
+use super::confirmations::ANY_WRITER;
+
+/// The nodes that have changed an entry under its epoch, each with the time of its latest change. The entry
+/// itself cannot provide this, because a removal leaves no trace of its writer.
+#[derive(Debug, Clone, Default)]
+pub(in crate::store) struct LastWrites(SmallVec<[(ActorId, Hlc); 1]>);
+
+impl FromIterator<(ActorId, Hlc)> for LastWrites {
+    fn from_iter<I: IntoIterator<Item = (ActorId, Hlc)>>(writes: I) -> Self {
+        Self(writes.into_iter().collect())
+    }
+}
+
+impl LastWrites {
+    pub(in crate::store) fn as_slice(&self) -> &[(ActorId, Hlc)] {
+        &self.0
+    }
+
+    /// Records a change. Writes up to `floor` are confirmed everywhere, so they are dropped to save space.
+    pub(in crate::store) fn note(&mut self, writer: ActorId, entry: &Entry, floor: Hlc) {
+        let (epoch, time) = (entry.stamp().time, entry.newest().time);
+        self.0.retain(|(other, time)| {
+            *other != writer && *time > epoch && (*time > floor || *other == ANY_WRITER)
+        });
+        if entry.newest() != entry.stamp() {
+            self.0.push((writer, time));
+        }
+    }
+
+    /// Each writer with its latest write in the entry.
+    pub(in crate::store) fn of(&self, entry: &Entry) -> impl Iterator<Item = (ActorId, Hlc)> {
+        let (stamp, newest) = (entry.stamp(), entry.newest());
+        // The epoch that follows an expiry is not a write. One that follows a write of another type stands for it.
+        let follows_expiry = stamp.writer() != stamp.actor;
+        let epoch = (!follows_expiry || entry.contents().is_none()).then(|| (stamp.writer(), stamp.time));
+        let unknown = (self.0.is_empty() && newest != stamp).then_some((ANY_WRITER, newest.time));
+        epoch.into_iter().chain(unknown).chain(self.0.iter().copied())
+    }
+
+    pub(in crate::store) fn has_merged_state(&self) -> bool {
+        self.0.iter().any(|(writer, _)| *writer == ANY_WRITER)
+    }
+
+    pub(in crate::store) fn heap_bytes(&self) -> usize {
+        if self.0.spilled() { self.0.capacity() * size_of::<(ActorId, Hlc)>() } else { 0 }
+    }
+}

@@ -1,0 +1,207 @@
+//! A shard's record of its evictions: each evicted write for a second or two, and a horizon for each slot.
+
+use std::collections::VecDeque;
+
+use rumour_crdt::{ActorId, Hlc};
+
+use super::confirmations::Confirmations;
+use super::debts::Debts;
+use super::doubt::Doubt;
+use super::key_filter::EvictedWrite;
+use crate::store::SLOTS_PER_SHARD;
+
+/// How long an evicted write waits for its confirmation before a connected owner is owed a purge.
+const PATIENCE_MS: u64 = 2_000;
+/// How long a confirmed write is remembered. A copy that takes longer to arrive is checked against the
+/// shard-wide `forgotten` time.
+const RETENTION_MS: u64 = 1_000;
+/// Limits the eviction records of all 256 shards to 16 MB in total.
+const WAITING_LIMIT: usize = 1024;
+const SETTLED_LIMIT: usize = 256;
+/// Number of recent evictions that are searched for an eviction of the same key to merge with.
+const COALESCED: usize = 4;
+
+/// One writer's latest write in an evicted entry.
+#[derive(Debug, Clone, Copy)]
+struct Eviction {
+    hash: u64,
+    writer: ActorId,
+    write: EvictedWrite,
+    /// The local time of the first review, or the time when the eviction was settled. Zero until the first
+    /// review.
+    at: Hlc,
+    slot: u16,
+    is_delta: bool,
+}
+
+/// The evictions of one shard.
+#[derive(Debug)]
+pub(in crate::store) struct RecentEvictions {
+    /// The highest evicted epoch of each slot. Zero if the slot has evicted nothing.
+    horizons: [Hlc; SLOTS_PER_SHARD],
+    waiting: VecDeque<Eviction>,
+    /// Writes for which every owner has either sent a confirmation or is owed a purge.
+    settled: VecDeque<Eviction>,
+    /// The latest settlement time among the writes that are no longer remembered.
+    forgotten: Hlc,
+}
+
+/// One pass over the evictions of all shards.
+pub(in crate::store) struct Review<'a> {
+    pub(in crate::store) confirmations: &'a Confirmations,
+    pub(in crate::store) debts: &'a mut Debts,
+    pub(in crate::store) clock: Hlc,
+    /// An owner that is immediately owed a purge for the evictions reviewed up to this time.
+    pub(in crate::store) due: Option<(ActorId, Hlc)>,
+    /// The writers seen in this pass, each with the time up to which all owners have its writes, and whether
+    /// any of its writes is still waiting.
+    pub(in crate::store) writers: &'a mut Vec<(ActorId, Hlc, bool)>,
+}
+
+impl Default for RecentEvictions {
+    fn default() -> Self {
+        let (waiting, settled) = Default::default();
+        Self { horizons: [Hlc::ZERO; SLOTS_PER_SHARD], waiting, settled, forgotten: Hlc::ZERO }
+    }
+}
+
+impl RecentEvictions {
+    pub(in crate::store) fn horizon(&self, slot: usize) -> Hlc {
+        self.horizons[slot % SLOTS_PER_SHARD]
+    }
+
+    /// Records that the slot may have lost entries up to this epoch.
+    pub(in crate::store) fn raise_horizon(&mut self, slot: usize, epoch: Hlc) {
+        let horizon = &mut self.horizons[slot % SLOTS_PER_SHARD];
+        // Counters and collections begin at epoch zero, but a zero horizon means that nothing was evicted.
+        *horizon = (*horizon).max(epoch).max(Hlc::from_bits(1));
+    }
+
+    pub(in crate::store) fn clear_horizon(&mut self, slot: usize) {
+        self.horizons[slot % SLOTS_PER_SHARD] = Hlc::ZERO;
+    }
+
+    pub(in crate::store) fn push(
+        &mut self,
+        (slot, hash): (usize, u64),
+        writer: ActorId,
+        write: EvictedWrite,
+        is_delta: bool,
+    ) {
+        // The deltas of a hot key that is absent here arrive back to back, so merge them into one record.
+        let mut unreviewed =
+            self.waiting.iter_mut().rev().take(COALESCED).take_while(|one| one.at == Hlc::ZERO);
+        match unreviewed.find(|one| (one.hash, one.writer) == (hash, writer)) {
+            Some(earlier) => {
+                (earlier.write, earlier.is_delta) =
+                    (earlier.write.merged(write), earlier.is_delta && is_delta);
+            }
+            None => self.waiting.push_back(Eviction {
+                hash,
+                writer,
+                write,
+                at: Hlc::ZERO,
+                slot: slot as u16,
+                is_delta,
+            }),
+        }
+    }
+
+    /// Records the settlement time of a write that is not remembered individually.
+    pub(in crate::store) fn forget(&mut self, settled: Hlc) {
+        self.forgotten = self.forgotten.max(settled);
+    }
+
+    pub(in crate::store) fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.settled.is_empty()
+    }
+
+    /// Settles confirmed writes, and turns writes that have waited too long into debts.
+    pub(in crate::store) fn review(&mut self, review: &mut Review<'_>) {
+        let (clock, mut excess) = (review.clock, self.waiting.len().saturating_sub(WAITING_LIMIT));
+        self.waiting.retain_mut(|eviction| {
+            if eviction.at == Hlc::ZERO {
+                eviction.at = clock;
+            }
+            let is_overdue = excess > 0 || clock.millis() >= eviction.at.millis() + PATIENCE_MS;
+            excess = excess.saturating_sub(1);
+            let waits = review.must_wait(eviction, is_overdue);
+            if !waits {
+                // The write may have arrived after the review read the clock. Only a copy that was read after
+                // the write contains it.
+                self.settled.push_back(Eviction { at: clock.max(eviction.write.time), ..*eviction });
+            }
+            waits
+        });
+        while let Some(oldest) = self.settled.front()
+            && (self.settled.len() > SETTLED_LIMIT || clock.millis() >= oldest.at.millis() + RETENTION_MS)
+        {
+            self.forget(oldest.at);
+            self.settled.pop_front();
+        }
+        if self.is_empty() {
+            (self.waiting, self.settled) = Default::default();
+        }
+    }
+
+    /// Returns the reasons, other than debts, why copies of a key may be stale.
+    pub(in crate::store) fn doubts(
+        &self,
+        (slot, hash): (usize, u64),
+        confirmations: &Confirmations,
+    ) -> Vec<Doubt> {
+        let write = EvictedWrite { time: self.horizon(slot), version: 0 };
+        let mut doubts =
+            vec![Doubt::new(write, Vec::new(), self.forgotten.max(confirmations.floor_adopted()))];
+        for one in self.settled.iter().filter(|one| one.hash == hash) {
+            doubts.push(Doubt {
+                write: one.write,
+                lacking: Vec::new(),
+                settled: one.at,
+                is_delta: one.is_delta,
+            });
+        }
+        for one in self.waiting.iter().filter(|one| one.hash == hash) {
+            let lacking = confirmations.lacking(one.slot, one.writer, one.write.time).collect();
+            // Even the writer's copies contain the write only if they were read after it.
+            let settled = confirmations.updated().max(one.write.time);
+            doubts.push(Doubt { write: one.write, lacking, settled, is_delta: one.is_delta });
+        }
+        doubts
+    }
+
+    /// Returns whether a write to this key later than `time` may have been evicted. Ignores debts.
+    pub(in crate::store) fn may_have_evicted_after(&self, (slot, hash): (usize, u64), time: Hlc) -> bool {
+        let mut known = self.waiting.iter().chain(&self.settled);
+        self.horizon(slot) > time
+            && (self.forgotten > time || known.any(|one| one.hash == hash && one.write.time > time))
+    }
+}
+
+impl Review<'_> {
+    /// Records the debts that an eviction has caused so far. Returns whether some owner may still confirm the
+    /// write in time.
+    fn must_wait(&mut self, eviction: &Eviction, is_overdue: bool) -> bool {
+        let Eviction { hash, writer, write, at, slot, .. } = *eviction;
+        let index = self.writers.iter().position(|(known, ..)| *known == writer).unwrap_or_else(|| {
+            self.writers.push((writer, self.confirmations.confirmed_by_all_until(writer), false));
+            self.writers.len() - 1
+        });
+        if write.time <= self.writers[index].1 {
+            return false;
+        }
+        let lacking = || self.confirmations.lacking(slot, writer, write.time);
+        // A purged owner must learn which other owners lack the write, or it would copy the old value from
+        // them. The debt to a disconnected owner can be deferred, because the waiting list covers the write
+        // until then.
+        let is_purged = |owner| self.due.is_some_and(|(due, until)| due == owner && at <= until);
+        let waits = !is_overdue
+            && !lacking().any(is_purged)
+            && lacking().any(|owner| self.confirmations.is_connected(owner));
+        for owner in lacking().filter(|_| !waits) {
+            self.debts.add(owner, (slot, hash), (writer, write), self.clock);
+        }
+        self.writers[index].2 |= waits;
+        waits
+    }
+}

@@ -1,0 +1,194 @@
+//! The memory limit, how much of it is used, and the state that all shards share about eviction.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+
+use rumour_crdt::{Entry, Hlc, Stamp};
+
+use super::memory::MemoryLimit;
+use super::newcomers::NewcomerCounts;
+use crate::caching::tracked_keys::Cause;
+use crate::store::disk::DiskTier;
+use crate::store::layout::slots::Counts;
+use crate::store::{MemoryStatus, SHARDS, Store};
+
+/// A node that uses more than this share of its limit, in percent, does not ask repairs for the keys that it lacks.
+const NEARLY_FULL_PERCENT: usize = 97;
+/// Memory overhead of a dead record in its table and in the tombstone queue.
+const DEAD_OVERHEAD_BYTES: usize = 64;
+/// What a dead record may cost beyond that: a table of its own, and the spare capacity of the queue.
+const DEAD_SLACK_BYTES: usize = 64;
+
+/// Callbacks from the store into the rest of the node. All are called under a shard's lock, so they must not
+/// block or call the store.
+pub(crate) struct Hooks {
+    /// Whether the latest change of a key is still in flight to a connected peer. Such keys are evicted last.
+    pub(crate) is_in_transit: KeyHook<bool>,
+    /// Whether the namespace of a key has had a memory limit of its own.
+    pub(crate) has_share: KeyHook<bool>,
+    /// The latest time that this node has stamped, sent or received.
+    pub(crate) clock: Box<dyn Fn() -> Hlc + Send + Sync>,
+    pub(crate) evicted: KeyHook<()>,
+}
+
+type KeyHook<R> = Box<dyn Fn(&[u8]) -> R + Send + Sync>;
+/// Callback for a key whose value has expired or was invalidated. If the old entry may be served as a stale
+/// value, it is passed with the key's latest known stamp.
+type ValueEndedHook = Box<dyn Fn(&[u8], Cause, Option<(&Entry, Stamp)>) + Send + Sync>;
+
+/// The memory limit and the current usage.
+#[derive(Default)]
+pub(in crate::store) struct Memory {
+    pub(in crate::store) limit: MemoryLimit,
+    used: AtomicUsize,
+    dead_bytes: AtomicUsize,
+    /// Number of dead records, and of those that the latest removal had to keep.
+    pub(in crate::store) dead: AtomicUsize,
+    pub(in crate::store) kept: AtomicUsize,
+    /// Number of keys with a value. Maintained only under LFU, like `newcomers`.
+    pub(in crate::store) live: AtomicUsize,
+    pub(in crate::store) newcomers: Arc<NewcomerCounts>,
+    /// Entries of the disk index, and their bytes.
+    on_disk: AtomicUsize,
+    pub(in crate::store) version_bytes: AtomicUsize,
+    /// Whether any namespace has its own memory limit.
+    pub(in crate::store) has_shares: AtomicBool,
+    /// Whether the store has ever held a key of a database other than 0.
+    pub(in crate::store) has_databases: AtomicBool,
+    /// Whether this node or a peer has evicted anything.
+    pub(in crate::store) has_evicted_keys: AtomicBool,
+    /// Whether any shard may remember an eviction.
+    pub(in crate::store) has_recent: AtomicBool,
+    /// Whether a delta was discarded for a key that this node may not evict. Only a repair restores that key.
+    pub(in crate::store) misses_unevictable: AtomicBool,
+    pub(in crate::store) is_alone: AtomicBool,
+    /// The bits of the time up to which all owners have all writes.
+    pub(in crate::store) floor: AtomicU64,
+    /// The latest contribution by this node that it has evicted.
+    pub(in crate::store) contributed_until: AtomicU64,
+    /// The latest contribution by this node that an owner may lack although it has acknowledged all writes.
+    pub(in crate::store) undelivered_until: AtomicU64,
+    pub(in crate::store) evicted: AtomicU64,
+    pub(in crate::store) discarded: AtomicU64,
+    unlisted: AtomicU64,
+    /// Round-robin shard cursors for samples, newcomers, dead records and the disk index. They are separate,
+    /// because cursors that move in step would always visit the same shards.
+    pub(in crate::store) hand: AtomicUsize,
+    pub(in crate::store) newcomer_hand: AtomicUsize,
+    pub(in crate::store) dead_hand: AtomicUsize,
+    pub(in crate::store) version_hand: AtomicUsize,
+    pub(in crate::store) hooks: OnceLock<Hooks>,
+    pub(in crate::store) disk: OnceLock<Arc<DiskTier>>,
+    /// Notified of values that expire or are invalidated.
+    pub(in crate::store) tell_ending: OnceLock<ValueEndedHook>,
+    /// For each shard, the number of changes in progress that are not in the peers' queues yet.
+    pub(in crate::store) unqueued: Box<[AtomicUsize]>,
+    /// Whether `unqueued` is maintained even if the store never drops an entry.
+    pub(in crate::store) counts_unqueued: AtomicBool,
+}
+
+/// Adds `after - before` to a total. A decrease is a wrapping addition.
+fn follow(total: &AtomicUsize, before: usize, after: usize) {
+    if before != after {
+        total.fetch_add(after.wrapping_sub(before), Relaxed);
+    }
+}
+
+impl Memory {
+    pub(in crate::store) fn new(limit: MemoryLimit, newcomers: Arc<NewcomerCounts>) -> Self {
+        Self {
+            limit,
+            newcomers,
+            unqueued: (0..SHARDS).map(|_| AtomicUsize::new(0)).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Updates the totals after a change of a shard's counts.
+    pub(in crate::store) fn moved(&self, before: &Counts, after: &Counts) {
+        self.grew(before.bytes, after.bytes);
+        follow(&self.dead_bytes, before.dead_bytes, after.dead_bytes);
+        follow(&self.dead, before.dead, after.dead);
+        follow(&self.on_disk, before.on_disk, after.on_disk);
+        follow(&self.version_bytes, before.version_bytes, after.version_bytes);
+        if self.limit.bytes.is_some() {
+            follow(&self.live, before.live, after.live);
+        }
+        if before.databases != after.databases {
+            self.has_databases.store(true, Relaxed);
+        }
+    }
+
+    /// Updates the total after a change of only a shard's bytes.
+    pub(in crate::store) fn grew(&self, before: usize, after: usize) {
+        follow(&self.used, before, after);
+    }
+
+    /// Counts entries that were dropped from the disk index although their keys may still exist.
+    pub(in crate::store) fn note_unlisted(&self, entries: usize) {
+        self.unlisted.fetch_add(entries as u64, Relaxed);
+    }
+
+    pub(in crate::store) fn note_recent(&self) {
+        if !self.has_recent.load(Relaxed) {
+            self.has_recent.store(true, Relaxed);
+        }
+    }
+
+    /// Returns whether a shard has a change in progress that is not in the peers' queues yet.
+    pub(in crate::store) fn is_changing(&self, shard: usize) -> bool {
+        self.unqueued[shard].load(SeqCst) > 0
+    }
+
+    pub(in crate::store) fn bytes_limit(&self) -> usize {
+        self.limit.bytes.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX))
+    }
+
+    pub(in crate::store) fn dead_bytes(&self) -> usize {
+        self.dead_bytes.load(Relaxed) + self.dead.load(Relaxed) * DEAD_OVERHEAD_BYTES
+    }
+
+    /// Returns about the most memory that removing all dead records can free.
+    pub(in crate::store) fn dead_cost(&self) -> usize {
+        self.dead_bytes() + self.dead.load(Relaxed) * DEAD_SLACK_BYTES
+    }
+
+    pub(in crate::store) fn used(&self) -> usize {
+        self.used.load(Relaxed)
+    }
+
+    pub(in crate::store) fn exceeded(&self) -> bool {
+        self.used.load(Relaxed) > self.bytes_limit()
+    }
+
+    pub(in crate::store) fn is_nearly_full(&self) -> bool {
+        self.used.load(Relaxed) > self.bytes_limit() / 100 * NEARLY_FULL_PERCENT
+    }
+}
+
+impl Store {
+    /// Returns memory statistics.
+    pub(crate) fn memory_use(&self) -> MemoryStatus {
+        MemoryStatus {
+            used_bytes: self.memory.used.load(Relaxed) as u64,
+            max_bytes: self.memory.limit.bytes.unwrap_or(0),
+            policy: self.memory.limit.policy,
+            evicted: self.memory.evicted.load(Relaxed),
+            stubs: self.memory.on_disk.load(Relaxed) as u64,
+            stubs_dropped: self.memory.unlisted.load(Relaxed),
+            // The layer above the store fills in these two counts.
+            recalled: 0,
+            recalls_failed: 0,
+        }
+    }
+
+    /// Returns how many entries from peers were discarded.
+    pub(crate) fn discarded(&self) -> u64 {
+        self.memory.discarded.load(Relaxed)
+    }
+
+    /// Whether a key that may not be evicted has turned out to be missing since the last call.
+    pub(crate) fn take_missing_unevictable(&self) -> bool {
+        self.memory.misses_unevictable.swap(false, Relaxed)
+    }
+}

@@ -1,0 +1,99 @@
+//! Access hints: owners notify each other of the keys that their clients read, so that all of them keep those
+//! keys.
+
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rumour_crdt::reconcile::Position;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::slot::SLOTS;
+use crate::store::{PREFETCH_LIMIT, SHARDS, SLOTS_PER_SHARD, Store};
+
+/// Maximum number of hints that a shard buffers between two batches. Further hints are dropped.
+pub(in crate::store) const HINTS_PER_SHARD: usize = 64;
+/// An owner that lacks a key asks for it once the key has been read this often.
+const USES_TO_FETCH: u8 = 2;
+/// Maximum number of missed keys that wait for a background recall.
+const MISSED_LIMIT: usize = 1024;
+/// Maximum size of an entry that is sent in response to a hint.
+const FETCHED_BYTES_LIMIT: usize = 64 * 1024;
+
+/// A key that a client has read, with its use count afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Hint {
+    pub(crate) at: Position,
+    pub(in crate::store) uses: u8,
+}
+
+/// Hint state shared by all shards.
+#[derive(Debug, Default)]
+pub(in crate::store) struct Hints {
+    /// Whether any other owner may evict.
+    pub(in crate::store) are_wanted: AtomicBool,
+    pub(in crate::store) are_waiting: AtomicBool,
+    /// Keys that clients have missed here although another owner holds them.
+    missed: Mutex<Vec<Bytes>>,
+}
+
+impl Hints {
+    pub(in crate::store) fn note_missed(&self, key: &[u8]) {
+        let mut missed = self.missed.lock();
+        if missed.len() < MISSED_LIMIT {
+            missed.push(Bytes::copy_from_slice(key));
+        }
+    }
+}
+
+impl Store {
+    pub(crate) fn collect_hints(&self, are_wanted: bool) {
+        self.hints.are_wanted.store(are_wanted, Relaxed);
+    }
+
+    /// Returns the hints collected since the last call.
+    pub(crate) fn take_hints(&self) -> Vec<Hint> {
+        let mut hints = Vec::new();
+        if self.hints.are_waiting.swap(false, Relaxed) {
+            (0..SHARDS).for_each(|index| {
+                self.lock_shard_for_read(index).drain_hints(index * SLOTS_PER_SHARD, &mut hints);
+            });
+        }
+        hints
+    }
+
+    /// Counts the reads of another owner. Returns the keys that are absent here and worth sending.
+    pub(crate) fn apply_hints(&self, mut hints: Vec<Hint>, now_ms: u64) -> Vec<Position> {
+        hints.truncate(SHARDS * HINTS_PER_SHARD);
+        hints.retain(|hint| {
+            usize::from(hint.at.slot) < SLOTS && self.held.contains(usize::from(hint.at.slot))
+        });
+        let mut absent = Vec::new();
+        for hints in hints.chunks(PREFETCH_LIMIT) {
+            self.prefetch_at(&hints.iter().map(|hint| hint.at).collect::<Vec<_>>());
+            for hint @ Hint { at, uses } in hints {
+                let (slot, mut shard) = (usize::from(at.slot), self.shard(usize::from(at.slot)));
+                let bytes = shard.counts().bytes;
+                let is_held = shard.apply_hint(&self.digest_key, slot % SLOTS_PER_SHARD, *hint, now_ms);
+                self.memory.grew(bytes, shard.counts().bytes);
+                absent.extend((!is_held && *uses >= USES_TO_FETCH).then_some(*at));
+            }
+        }
+        self.keep_within_limit();
+        absent
+    }
+
+    /// The key of a small value that a peer has asked for after a hint.
+    pub(crate) fn hinted_key(&self, at: Position) -> Option<Bytes> {
+        let slot = Some(usize::from(at.slot)).filter(|slot| *slot < SLOTS && self.served.contains(*slot))?;
+        let shard = self.shard(slot);
+        let record = shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, at.hash).next()?;
+        (record.is_live() && record.heap_bytes() <= FETCHED_BYTES_LIMIT)
+            .then(|| Bytes::copy_from_slice(record.key()))
+    }
+
+    /// The keys that clients have missed since the last call although another owner holds them.
+    pub(crate) fn take_missed(&self) -> Vec<Bytes> {
+        std::mem::take(&mut self.hints.missed.lock())
+    }
+}

@@ -1,0 +1,97 @@
+//! Keys that were recently added to a shard. Under LFU they are evicted first unless they are used before
+//! their turn, so that keys requested once do not displace keys requested often.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
+
+use super::probation::{Probation, Victim};
+
+/// A shard tracks this many newcomers beyond its share.
+const LEAST: usize = 64;
+
+/// The location of a newcomer.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::store) struct Newcomer {
+    pub(in crate::store) hash: u64,
+    /// The number of newcomers that arrived before this one, in all shards.
+    number: u32,
+    pub(in crate::store) slot: u8,
+}
+
+/// Newcomer counts shared by all shards.
+#[derive(Debug, Default)]
+pub(in crate::store) struct NewcomerCounts {
+    /// The current number of newcomers.
+    pub(in crate::store) present: AtomicUsize,
+    /// The total number of arrivals. It wraps around.
+    come: AtomicU32,
+    pub(in crate::store) probation: Probation,
+}
+
+/// The newcomers of one shard, oldest first. The queue may hold removed keys and duplicates.
+pub(in crate::store) struct Newcomers {
+    queue: VecDeque<Newcomer>,
+    /// The hash of the newcomer that left the queue last.
+    latest: u64,
+    counts: Arc<NewcomerCounts>,
+}
+
+impl Newcomers {
+    pub(in crate::store) fn new(counts: Arc<NewcomerCounts>) -> Self {
+        Self { queue: VecDeque::new(), latest: 0, counts }
+    }
+
+    pub(in crate::store) fn push(&mut self, slot: usize, hash: u64) {
+        // The slot fits into a `u8`, because a shard has fewer than 256 slots.
+        let number = self.counts.come.fetch_add(1, Relaxed);
+        if self.queue.len() == self.queue.capacity() {
+            // Doubling would waste memory that counts towards the limit.
+            self.queue.reserve_exact(self.queue.len() / 8 + 2);
+        }
+        self.queue.push_back(Newcomer { hash, number, slot: slot as u8 });
+        self.counts.present.fetch_add(1, Relaxed);
+    }
+
+    pub(in crate::store) fn oldest(&self) -> Option<Newcomer> {
+        self.queue.front().copied()
+    }
+
+    /// Removes the oldest newcomer, and frees memory if the queue has much spare capacity.
+    pub(in crate::store) fn pop(&mut self) -> Option<Newcomer> {
+        let oldest = self.queue.pop_front()?;
+        self.counts.present.fetch_sub(1, Relaxed);
+        self.latest = oldest.hash;
+        if self.queue.len() * 3 / 2 + 4 < self.queue.capacity() {
+            self.queue.shrink_to(self.queue.len() * 9 / 8);
+        }
+        Some(oldest)
+    }
+
+    /// Returns whether at least `later` newcomers have arrived after the oldest one.
+    pub(in crate::store) fn has_newer_than_oldest(&self, later: u32) -> bool {
+        let come = self.counts.come.load(Relaxed);
+        self.queue.front().is_some_and(|oldest| come.wrapping_sub(oldest.number) > later)
+    }
+
+    /// Returns whether the queue is longer than is worth its memory in a shard of `records` records.
+    pub(in crate::store) fn is_oversized(&self, records: usize) -> bool {
+        self.queue.len() > LEAST + self.counts.probation.tracked(records)
+    }
+
+    /// Counts the eviction of a key and returns its kind. An unused newcomer is evicted right after it has left the queue.
+    pub(in crate::store) fn note_evicted(&self, hash: u64) -> Victim {
+        let victim = if hash == self.latest { Victim::Newcomer } else { Victim::Settled };
+        self.counts.probation.note_evicted(victim);
+        victim
+    }
+
+    pub(in crate::store) fn note_returned(&self, victim: Victim) {
+        self.counts.probation.note_returned(victim);
+    }
+
+    /// Returns the heap size in bytes.
+    pub(in crate::store) fn bytes(&self) -> usize {
+        self.queue.capacity() * size_of::<Newcomer>()
+    }
+}

@@ -1,0 +1,10 @@
+//! How entries are laid out in memory: shards, slots and packed records.
+
+pub(super) mod actors;
+pub(super) mod compaction;
+pub(super) mod copies;
+pub(super) mod prefetch;
+pub(super) mod record;
+pub(super) mod shard;
+pub(super) mod slots;
+pub(super) mod table_place;

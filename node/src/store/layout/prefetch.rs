@@ -1,0 +1,119 @@
+//! Prefetches the memory of keys into the processor's caches.
+//!
+//! A lookup takes three dependent memory accesses: the slot, a bucket in the slot's table, and the record.
+//! With a million keys none of them is cached, so sequential lookups mostly wait for memory. The address of
+//! each table is kept in an array that is small enough to stay cached, so the first two accesses overlap. For
+//! a batch of keys, all accesses overlap.
+//!
+//! Prefetching changes only the processor's caches. It does nothing on platforms without such an instruction.
+
+use std::sync::Arc;
+
+use rumour_crdt::reconcile::Position;
+
+use super::record::Record;
+use super::shard::Shard;
+use super::slots::Slot;
+use super::table_place::TablePlace;
+use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
+
+/// Maximum number of keys prefetched at once. A processor cannot track more outstanding loads.
+pub(crate) const PREFETCH_LIMIT: usize = 32;
+/// Size of a cache line in bytes.
+const LINE: usize = 64;
+/// Number of cache lines prefetched per record. The processor detects the sequential read and fetches the
+/// rest by itself.
+const RECORD_LINES: usize = 4;
+
+/// The addresses of a shard's slots, which never move, and of their tables.
+pub(in crate::store) struct Places {
+    slots_at: usize,
+    tables: Arc<[TablePlace]>,
+}
+
+impl Places {
+    pub(in crate::store) fn of(shard: &Shard) -> Self {
+        Self { slots_at: shard.slots().as_ptr().addr(), tables: shard.tables() }
+    }
+}
+
+/// Prefetches the control byte and the bucket that a lookup of `hash` reads first.
+fn prefetch_first_bucket(table: &TablePlace, hash: u64) {
+    let (buckets, control) = table.get();
+    let bucket = hash as usize & (buckets - 1);
+    fetch(control.wrapping_add(bucket));
+    fetch(control.wrapping_sub((bucket + 1) * size_of::<Record>()));
+}
+
+impl Store {
+    /// Prefetches the records of at most [`PREFETCH_LIMIT`] of these keys.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.prefetch_located(keys.map(|key| self.place_of(key)));
+    }
+
+    /// Prefetches the records at these positions.
+    pub(crate) fn prefetch_at(&self, positions: &[Position]) {
+        self.prefetch_located(positions.iter().map(|at| (usize::from(at.slot), at.hash)));
+    }
+
+    /// Prefetches a slot, and the first bucket for `hash` in its table.
+    pub(in crate::store) fn prefetch_table(&self, slot: usize, hash: u64) {
+        let (shard, index) = (&self.places[slot / SLOTS_PER_SHARD], slot % SLOTS_PER_SHARD);
+        fetch(shard.slots_at + index * size_of::<Slot>());
+        prefetch_first_bucket(&shard.tables[index], hash);
+    }
+
+    /// Advances all keys one step at a time, so that the memory for the next step is already loading for all
+    /// of them.
+    fn prefetch_located(&self, located: impl Iterator<Item = (usize, u64)>) {
+        let mut places = [(0, 0); PREFETCH_LIMIT];
+        let mut count = 0;
+        for (place, (slot, hash)) in places.iter_mut().zip(located) {
+            let table = &self.places[slot / SLOTS_PER_SHARD].tables[slot % SLOTS_PER_SHARD];
+            fetch(std::ptr::from_ref(table).addr());
+            *place = (slot, hash);
+            count += 1;
+        }
+        if count < 2 {
+            return;
+        }
+        for (slot, hash) in &places[..count] {
+            self.prefetch_table(*slot, *hash);
+        }
+        for (slot, hash) in &places[..count] {
+            prefetch_record(self.shard(*slot).slot(slot % SLOTS_PER_SHARD), *hash);
+        }
+    }
+
+    /// Prepares the evictions that follow one from this shard. Shards take turns, so the next shard's oldest newcomer is due
+    /// next: its record is fetched, and the table entry of the one after it.
+    pub(in crate::store) fn prefetch_newcomers(&self, after: usize) {
+        let [next, later] = [1, 2].map(|step| (after + step) % SHARDS);
+        if let Some(oldest) = self.lock_shard_for_read(later).usage().newcomers().oldest() {
+            self.prefetch_table(later * SLOTS_PER_SHARD + usize::from(oldest.slot), oldest.hash);
+        }
+        let shard = self.lock_shard_for_read(next);
+        if let Some(oldest) = shard.usage().newcomers().oldest() {
+            prefetch_record(shard.slot(usize::from(oldest.slot)), oldest.hash);
+        }
+    }
+}
+
+fn prefetch_record(slot: &Slot, hash: u64) {
+    if let Some(record) = slot.of_hash(hash).next() {
+        let addrs = record.addrs();
+        (addrs.start / LINE..addrs.end.div_ceil(LINE)).take(RECORD_LINES).for_each(|line| fetch(line * LINE));
+    }
+}
+
+/// Prefetches the cache line at this address, which need not be valid.
+#[cfg(all(target_arch = "x86_64", not(miri)))]
+#[allow(unsafe_code, reason = "pipelines of 64 take a third less time with it; see docs/performance.md")]
+fn fetch(addr: usize) {
+    use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+    // SAFETY: the instruction reads nothing that the program could see and never faults, whatever the address is.
+    unsafe { _mm_prefetch::<_MM_HINT_T0>(std::ptr::without_provenance(addr)) }
+}
+
+#[cfg(not(all(target_arch = "x86_64", not(miri))))]
+fn fetch(_: usize) {}

@@ -1,0 +1,536 @@
+//! One slot: a hash table of records, the index of those on disk, and their digest cell.
+//!
+//! Every change goes through [`SlotMut`], which keeps the cells and the counts up to date.
+
+use std::hint::black_box;
+
+use hashbrown::HashTable;
+use hashbrown::hash_table::{Entry as TableEntry, VacantEntry};
+use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
+
+use super::actors::Actors;
+use super::record::Record;
+use super::table_place::TablePlace;
+use crate::base::database::{DATABASES, database_of};
+use crate::store::coherence::last_writes::LastWrites;
+use crate::store::disk_index::{DiskIndex, OnDisk};
+use crate::store::eviction::access::Usage;
+use crate::store::eviction::memory::EvictionPolicy;
+use crate::store::removal::tombstone_queue::TombstoneQueue;
+use crate::store::tag_index::{ShardTags, listed};
+
+/// Counts of the live keys in one database other than 0.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::store) struct DatabaseCounts {
+    pub(in crate::store) keys: u32,
+    /// Number of live keys with an expiry.
+    pub(in crate::store) expiring: u32,
+}
+
+/// Record counts and memory usage of one shard.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(in crate::store) struct Counts {
+    /// Counts for databases 1 to 15 and for the journal.
+    pub(in crate::store) databases: [DatabaseCounts; DATABASES as usize],
+    /// Number of records with visible data.
+    pub(in crate::store) live: usize,
+    /// Number of live records with an expiry.
+    pub(in crate::store) expiring: usize,
+    /// Sum of the expiry times of those records.
+    pub(in crate::store) ends_ms: u128,
+    /// Number of expiries applied so far.
+    pub(in crate::store) expired: usize,
+    /// Number of records that have expiring elements.
+    pub(in crate::store) expiring_elements: usize,
+    /// Number of tombstones and expired entries.
+    pub(in crate::store) dead: usize,
+    /// Heap bytes of the dead records.
+    pub(in crate::store) dead_bytes: usize,
+    /// Number of entries in the disk index.
+    pub(in crate::store) on_disk: usize,
+    /// Heap bytes of all records and tables.
+    pub(in crate::store) bytes: usize,
+    /// The part of `bytes` that the disk index takes.
+    pub(in crate::store) version_bytes: usize,
+}
+
+/// A slot: its records, its disk index, and the sum of the versions in both. Fits in one CPU cache line.
+#[derive(Default)]
+#[repr(align(64))]
+pub(in crate::store) struct Slot {
+    pub(in crate::store) records: HashTable<Record>,
+    pub(in crate::store) cell: Cell,
+    pub(in crate::store) on_disk: DiskIndex,
+}
+
+const _: () = assert!(size_of::<Slot>() == 64, "a slot takes one line");
+
+/// Mutable access to a slot. Updates the shard's aggregates when dropped.
+pub(in crate::store) struct SlotMut<'a> {
+    pub(in crate::store) slot: &'a mut Slot,
+    pub(in crate::store) index: usize,
+    pub(in crate::store) occupied: &'a mut u64,
+    pub(in crate::store) table_place: &'a TablePlace,
+    pub(in crate::store) tombstone_queue: &'a mut TombstoneQueue,
+    pub(in crate::store) digest_key: &'a DigestKey,
+    pub(in crate::store) sum: &'a mut Cell,
+    pub(in crate::store) counts: &'a mut Counts,
+    pub(in crate::store) actors: &'a mut Actors,
+    pub(in crate::store) usage: &'a mut Usage,
+    pub(in crate::store) tags: &'a ShardTags,
+    /// The writer of the next change, and the time up to which all writes are confirmed.
+    pub(in crate::store) change: Option<(ActorId, Hlc)>,
+    /// Size of the tables and actors when the slot was opened. `version_bytes` is the size of the disk index
+    /// alone.
+    pub(in crate::store) table_bytes: usize,
+    pub(in crate::store) version_bytes: usize,
+}
+
+impl SlotMut<'_> {
+    /// Calls `modify` to change a key's state in place. The state is stored even if `modify` panics.
+    pub(in crate::store) fn modify<R>(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        now_ms: u64,
+        modify: impl FnOnce(&mut Option<Entry>) -> R,
+    ) -> R {
+        let digest_key = self.digest_key;
+        let rehash = |record: &Record| digest_key.key_hash(record.key());
+        let found = self.slot.records.entry(hash, |record| record.key() == key, rehash);
+        // Fields that are already expired in a new record were never visible, so they count as reported.
+        let (mut before, mut writes, mut reported_fields) = (None, LastWrites::default(), u32::MAX);
+        let (mut tags_before, mut spare) = (Vec::new(), None);
+        let (state, place, access) = match found {
+            TableEntry::Occupied(present) => {
+                let (mut record, place) = present.remove();
+                self.counts.take(&record);
+                let (access, is_live) = (record.access(), record.is_live());
+                reported_fields = record.reported_fields();
+                tags_before = listed(record.tags());
+                let entry;
+                (entry, writes) = record.take(self.actors);
+                let version = entry.version();
+                (before, spare) = (Some((version, is_live)), Some(record));
+                self.slot.cell.remove(digest_key, hash, version);
+                (Some(entry), place, access)
+            }
+            TableEntry::Vacant(place) => (None, place, 0),
+        };
+        let mut open = Open {
+            state,
+            place: Some(place),
+            spare,
+            before,
+            writes,
+            reported_fields,
+            change: self.change.take(),
+            slot: self.index,
+            hash,
+            key,
+            access,
+            usage: self.usage,
+            tags: self.tags,
+            tags_before,
+            now_ms,
+            tombstone_queue: self.tombstone_queue,
+            cell: &mut self.slot.cell,
+            on_disk: &mut self.slot.on_disk,
+            digest_key,
+            counts: self.counts,
+            actors: self.actors,
+        };
+        modify(&mut open.state)
+    }
+
+    /// Returns the slot in its current state.
+    pub(in crate::store) fn slot(&self) -> &Slot {
+        self.slot
+    }
+
+    /// Calls `expire` if the key's expiry is due. Expiring keeps the version, so the cell does not change.
+    pub(in crate::store) fn expire_if_due(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        now_ms: u64,
+        expire: impl FnOnce(&[u8], &mut Entry) -> bool,
+    ) {
+        if self.slot.find(hash, key).is_some_and(|record| record.is_due(now_ms)) {
+            let mut has_expired = false;
+            self.modify(hash, key, now_ms, |entry| {
+                has_expired = entry.as_mut().is_some_and(|entry| expire(key, entry));
+            });
+            self.counts.expired += usize::from(has_expired);
+        }
+    }
+
+    /// Returns whether a field of the hash under `key` has expired since the last report.
+    pub(in crate::store) fn report_expired_fields(&mut self, hash: u64, key: &[u8], now_ms: u64) -> bool {
+        let records = Some(&mut self.slot.records).filter(|_| self.counts.expiring_elements > 0);
+        let record = records.and_then(|records| records.find_mut(hash, |record| record.key() == key));
+        record.is_some_and(|record| record.report_expired_fields(now_ms))
+    }
+
+    /// Drops the elements of a key that were due by `due_ms`.
+    pub(in crate::store) fn purge(&mut self, hash: u64, key: &[u8], due_ms: u64, now_ms: u64) {
+        self.modify(hash, key, now_ms, |entry| entry.iter_mut().for_each(|entry| _ = entry.purge(due_ms)));
+    }
+
+    /// Applies all due expiries in the slot.
+    pub(in crate::store) fn expire_all(
+        &mut self,
+        now_ms: u64,
+        mut expire: impl FnMut(&[u8], &mut Entry) -> bool,
+    ) {
+        if self.counts.expiring == 0 {
+            return;
+        }
+        let due = self.slot.records.iter().filter(|record| record.is_due(now_ms));
+        let due: Vec<Box<[u8]>> = due.map(|record| record.key().into()).collect();
+        for key in due {
+            self.expire_if_due(self.digest_key.key_hash(&key), &key, now_ms, &mut expire);
+        }
+    }
+
+    /// Removes and returns the records with this key hash for which `which` returns `true`.
+    pub(in crate::store) fn remove(
+        &mut self,
+        hash: u64,
+        mut which: impl FnMut(&[u8], &Entry) -> bool,
+    ) -> Vec<(Box<[u8]>, Entry)> {
+        let (digest_key, actors) = (self.digest_key, &*self.actors);
+        let mut removed = Vec::new();
+        while let Ok(found) = self.slot.records.find_entry(hash, |record| {
+            digest_key.key_hash(record.key()) == hash
+                && record.read(actors, |entry| which(record.key(), entry))
+        }) {
+            let (mut record, _) = found.remove();
+            self.counts.take(&record);
+            self.tags.replace(self.index, hash, &listed(record.tags()), &[]);
+            self.slot.cell.remove(digest_key, hash, record.version(actors));
+            removed.push((record.key().into(), record.take(actors).0));
+        }
+        removed
+    }
+
+    /// Removes everything stamped below the flush watermark.
+    pub(in crate::store) fn remove_up_to(&mut self, watermark: Stamp) {
+        self.unlist_where(|on_disk| on_disk.may_be_flushed(watermark));
+        let Self { slot, digest_key, counts, actors, tags, index, .. } = self;
+        let cell = &mut slot.cell;
+        slot.records.retain(|record| {
+            let keep = record.stamp(actors) >= watermark || database_of(record.key()) != 0;
+            if !keep {
+                let hash = digest_key.key_hash(record.key());
+                counts.take(record);
+                tags.replace(*index, hash, &listed(record.tags()), &[]);
+                cell.remove(digest_key, hash, record.version(actors));
+            }
+            keep
+        });
+    }
+
+    /// Removes and returns the record with this hash if `may_go` allows it.
+    pub(in crate::store) fn take(
+        &mut self,
+        hash: u64,
+        may_go: impl Fn(&Record, &Actors) -> bool,
+    ) -> Option<Record> {
+        let (digest_key, actors) = (self.digest_key, &*self.actors);
+        let is_it = |record: &Record| digest_key.key_hash(record.key()) == hash && may_go(record, actors);
+        let (record, _) = self.slot.records.find_entry(hash, is_it).ok()?.remove();
+        self.counts.take(&record);
+        self.tags.replace(self.index, hash, &listed(record.tags()), &[]);
+        self.slot.cell.remove(digest_key, hash, record.version(actors));
+        Some(record)
+    }
+
+    /// Remembers how often an evicted key was used.
+    pub(in crate::store) fn record_ghost(&mut self, hash: u64, record: &Record) {
+        self.usage.evicted(hash, record.access(), self.counts.live);
+    }
+
+    pub(in crate::store) fn mark_held_elsewhere(&mut self, hash: u64) {
+        self.usage.ghosts.mark_held_elsewhere(hash, self.counts.live);
+    }
+
+    /// Adds an entry to the disk index.
+    pub(in crate::store) fn list(&mut self, on_disk: OnDisk) {
+        self.slot.cell.insert(self.digest_key, on_disk.hash, on_disk.version);
+        match self.slot.on_disk.insert(on_disk) {
+            None => self.counts.on_disk += 1,
+            Some(other) => self.slot.cell.remove(self.digest_key, other.hash, other.version),
+        }
+    }
+
+    pub(in crate::store) fn unlist(&mut self, hash: u64) {
+        if self.slot.on_disk(hash).is_some() {
+            self.unlist_where(|on_disk| on_disk.hash == hash);
+        }
+    }
+
+    /// Removes the selected entries from the disk index and returns their number.
+    pub(in crate::store) fn unlist_where(&mut self, mut which: impl FnMut(&OnDisk) -> bool) -> usize {
+        let (cell, before) = (&mut self.slot.cell, self.counts.on_disk);
+        self.slot.on_disk.retain(|on_disk| {
+            let goes = which(on_disk);
+            if goes {
+                cell.remove(self.digest_key, on_disk.hash, on_disk.version);
+                self.counts.on_disk -= 1;
+            }
+            !goes
+        });
+        before - self.counts.on_disk
+    }
+
+    /// Shrinks the tables if they are mostly empty.
+    fn shrink(&mut self) {
+        let digest_key = self.digest_key;
+        let records = &mut self.slot.records;
+        if records.len() * 4 < records.capacity() {
+            records.shrink_to(records.len() * 2, |record| digest_key.key_hash(record.key()));
+        }
+        self.slot.on_disk.shrink();
+    }
+}
+
+impl Drop for SlotMut<'_> {
+    fn drop(&mut self) {
+        *self.sum += self.slot.cell;
+        self.shrink();
+        self.table_place.follow(&self.slot.records, self.digest_key);
+        let queues = self.tombstone_queue.bytes() + self.usage.bytes();
+        let table_bytes = self.slot.table_bytes() + self.actors.bytes() + queues;
+        self.counts.bytes = self.counts.bytes + table_bytes - self.table_bytes;
+        let bit = 1 << self.index;
+        if self.slot.is_vacant() {
+            *self.occupied &= !bit;
+        } else {
+            *self.occupied |= bit;
+        }
+        self.counts.version_bytes =
+            self.counts.version_bytes + self.slot.on_disk.bytes() - self.version_bytes;
+    }
+}
+
+/// A key's state, removed from its table during a change. Dropping the guard reinserts the state, so the cell
+/// and the counts stay correct after a panic.
+struct Open<'a> {
+    state: Option<Entry>,
+    place: Option<VacantEntry<'a, Record>>,
+    /// The key's previous record, without its entry.
+    spare: Option<Record>,
+    /// The version before the change, and whether the key was live.
+    before: Option<(u64, bool)>,
+    writes: LastWrites,
+    reported_fields: u32,
+    change: Option<(ActorId, Hlc)>,
+    slot: usize,
+    tombstone_queue: &'a mut TombstoneQueue,
+    hash: u64,
+    key: &'a [u8],
+    access: u16,
+    usage: &'a mut Usage,
+    tags: &'a ShardTags,
+    tags_before: Vec<u64>,
+    now_ms: u64,
+    cell: &'a mut Cell,
+    on_disk: &'a mut DiskIndex,
+    digest_key: &'a DigestKey,
+    counts: &'a mut Counts,
+    actors: &'a mut Actors,
+}
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        let tags = self.state.as_ref().map(|entry| listed(entry.tags())).unwrap_or_default();
+        self.tags.replace(self.slot, self.hash, &self.tags_before, &tags);
+        let (Some(entry), Some(place)) = (self.state.take(), self.place.take()) else { return };
+        let version = entry.version();
+        self.cell.insert(self.digest_key, self.hash, version);
+        if !entry.is_visible() && self.before.is_none_or(|(before, live)| live || before != version) {
+            self.tombstone_queue.push(self.slot, self.hash, version);
+        }
+        if let Some(on_disk) = self.on_disk.remove(self.hash) {
+            self.cell.remove(self.digest_key, on_disk.hash, on_disk.version);
+            self.counts.on_disk -= 1;
+        }
+        let has_changed = self.before.is_none_or(|(before, _)| before != version);
+        if let Some((writer, floor)) = self.change.filter(|_| has_changed) {
+            self.writes.note(writer, &entry, floor);
+        }
+        let records = self.counts.live + self.counts.dead;
+        let access = match self.before {
+            Some(_) => self.usage.used(self.access, has_changed, records, self.now_ms),
+            None => self.usage.created((self.slot, self.hash), records, self.now_ms),
+        };
+        let state = (entry, std::mem::take(&mut self.writes));
+        let mut record = Record::new(self.key, state, access, self.actors, self.spare.take());
+        record.set_reported_fields(self.reported_fields, self.now_ms);
+        self.counts.add(&record);
+        place.insert(record);
+    }
+}
+
+impl Counts {
+    /// Returns whether the shard has expiring records or entries on disk.
+    pub(in crate::store) fn expires(&self) -> bool {
+        self.has_expiring() || self.on_disk > 0
+    }
+
+    /// Returns whether any record or element has an expiry.
+    pub(in crate::store) fn has_expiring(&self) -> bool {
+        self.expiring + self.expiring_elements > 0
+    }
+
+    /// Returns the number of records that the policy may evict.
+    pub(in crate::store) fn evictable(&self, policy: EvictionPolicy) -> usize {
+        match policy {
+            EvictionPolicy::NoEviction => 0,
+            EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLfu => self.live,
+            EvictionPolicy::VolatileTtl => self.expiring,
+        }
+    }
+
+    /// Whether the policy may evict any record outside the journal.
+    pub(in crate::store) fn has_evictable_keys(&self, policy: EvictionPolicy) -> bool {
+        let journal = self.databases.last().copied().unwrap_or_default();
+        let in_journal = if policy.evicts_any() { journal.keys } else { journal.expiring };
+        self.evictable(policy) > in_journal as usize
+    }
+
+    pub(in crate::store) fn add(&mut self, record: &Record) {
+        self.bytes += record.heap_bytes();
+        let live = record.is_live();
+        self.live += usize::from(live);
+        if live && let Some(database) = self.database(record) {
+            database.keys += 1;
+        }
+        self.dead += usize::from(!live);
+        self.dead_bytes += if live { 0 } else { record.heap_bytes() };
+        self.add_expiry(record);
+        self.expiring_elements += usize::from(record.has_expiring_elements());
+    }
+
+    /// Returns the number of keys visible to clients.
+    pub(in crate::store) fn shown(&self) -> usize {
+        self.live - self.databases.last().map_or(0, |journal| journal.keys as usize)
+    }
+
+    pub(in crate::store) fn take(&mut self, record: &Record) {
+        self.bytes -= record.heap_bytes();
+        let live = record.is_live();
+        self.live -= usize::from(live);
+        if live && let Some(database) = self.database(record) {
+            database.keys -= 1;
+        }
+        self.dead -= usize::from(!live);
+        self.dead_bytes -= if live { 0 } else { record.heap_bytes() };
+        self.remove_expiry(record);
+        self.expiring_elements -= usize::from(record.has_expiring_elements());
+    }
+
+    #[inline]
+    fn database(&mut self, record: &Record) -> Option<&mut DatabaseCounts> {
+        let database = usize::from(database_of(record.key()));
+        database.checked_sub(1).map(|at| &mut self.databases[at])
+    }
+
+    fn add_expiry(&mut self, record: &Record) {
+        if let Some(at_ms) = record.ends_at_ms() {
+            self.expiring += 1;
+            self.database(record).into_iter().for_each(|database| database.expiring += 1);
+            self.ends_ms += u128::from(at_ms);
+        }
+    }
+
+    fn remove_expiry(&mut self, record: &Record) {
+        if let Some(at_ms) = record.ends_at_ms() {
+            self.expiring -= 1;
+            self.database(record).into_iter().for_each(|database| database.expiring -= 1);
+            self.ends_ms -= u128::from(at_ms);
+        }
+    }
+
+    /// Calls `overwrite` and updates the size and expiry counts. The record must hold a value before and
+    /// after the call.
+    pub(in crate::store) fn overwrite(&mut self, record: &mut Record, overwrite: impl FnOnce(&mut Record)) {
+        self.bytes -= record.heap_bytes();
+        self.remove_expiry(record);
+        overwrite(record);
+        self.bytes += record.heap_bytes();
+        self.add_expiry(record);
+    }
+}
+
+impl Slot {
+    /// Returns whether the slot has no allocated tables and an empty cell.
+    pub(in crate::store) fn is_vacant(&self) -> bool {
+        self.table_bytes() == 0 && self.cell == Cell::default()
+    }
+
+    pub(in crate::store) fn cell(&self) -> Cell {
+        self.cell
+    }
+
+    pub(in crate::store) fn find(&self, hash: u64, key: &[u8]) -> Option<&Record> {
+        self.records.find(hash, |record| record.key() == key)
+    }
+
+    pub(in crate::store) fn on_disk(&self, hash: u64) -> Option<&OnDisk> {
+        self.on_disk.find(hash)
+    }
+
+    pub(in crate::store) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.records.iter()
+    }
+
+    /// Returns the records whose key has this hash, with occasional false positives.
+    pub(in crate::store) fn of_hash(&self, hash: u64) -> impl Iterator<Item = &Record> {
+        self.records.iter_hash(hash)
+    }
+
+    /// Returns the records whose key has this hash: at most one, unless hashes collide.
+    pub(in crate::store) fn find_hash(
+        &self,
+        digest_key: &DigestKey,
+        hash: u64,
+    ) -> impl Iterator<Item = &Record> {
+        self.of_hash(hash).filter(move |record| digest_key.key_hash(record.key()) == hash)
+    }
+
+    pub(in crate::store) fn has_due_version(&self, now_ms: u64) -> bool {
+        self.on_disk.all().iter().any(|on_disk| on_disk.ends_at_ms() < now_ms)
+    }
+
+    pub(in crate::store) fn table_bytes(&self) -> usize {
+        self.records.allocation_size() + self.on_disk.bytes()
+    }
+
+    /// Returns the hash and version of each entry in the slot, including entries on disk that have not
+    /// expired by `now_ms`.
+    pub(in crate::store) fn versions<'a>(
+        &'a self,
+        digest_key: &'a DigestKey,
+        actors: &'a Actors,
+        now_ms: u64,
+    ) -> impl Iterator<Item = (u64, u64)> + 'a {
+        // Records are scattered in memory. Touching them all first lets the CPU overlap the cache misses.
+        black_box(self.records.iter().fold(0, |all, record| all ^ record.access()));
+        let records =
+            self.records.iter().map(|record| (digest_key.key_hash(record.key()), record.version(actors)));
+        let on_disk = self.on_disk.all().iter().filter(move |on_disk| on_disk.ends_at_ms() > now_ms);
+        records.chain(on_disk.map(|on_disk| (on_disk.hash, on_disk.version)))
+    }
+
+    /// Recomputes the cell from the records and the disk index. The result equals [`Self::cell`] unless there
+    /// is a bug.
+    pub(in crate::store) fn rebuilt_cell(&self, digest_key: &DigestKey, actors: &Actors) -> Cell {
+        let mut cell = Cell::default();
+        for (hash, version) in self.versions(digest_key, actors, 0) {
+            cell.insert(digest_key, hash, version);
+        }
+        cell
+    }
+}

@@ -1,0 +1,305 @@
+//! Removes tombstones and expired entries in the order in which they were deleted or expired on this node.
+//!
+//! This module knows nothing about peers. [`removal`](crate::replica::removal) decides up to which time removal is
+//! safe.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use rumour_crdt::{Body, Entry, Hlc};
+
+use super::tombstone_queue::{PRUNE_LEN_MIN, QueuedTombstone};
+use crate::base::env::Removal;
+use crate::store::coherence::horizon::Cause;
+use crate::store::layout::actors::Actors;
+use crate::store::layout::record::{Held, Record};
+use crate::store::layout::shard::Shard;
+use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
+
+/// If they cannot be evicted, tombstones and expired entries may use `1 / TOMBSTONES_SHARE` of the memory limit.
+const TOMBSTONES_SHARE: usize = 4;
+/// Maximum number of queued tombstones examined per acquisition of a shard's lock.
+const TOMBSTONES_PER_LOCK: usize = 256;
+/// Maximum number of records that are kept for absent members, beyond the limit of tombstones.
+const KEPT_LIMIT: usize = 1_000_000;
+
+/// Selects dead records by the local time of their deletion or expiry.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rule {
+    /// Every member has the records from before this time, and no older copy is in flight.
+    pub(crate) complete: Hlc,
+    /// Later records from before this time go only if older copies of their keys would be recognised.
+    pub(crate) until: Hlc,
+    /// Whether some members may lack those later records.
+    pub(crate) lacks_members: bool,
+    /// Whether they go even if older copies would not be recognised.
+    pub(crate) forces: bool,
+}
+
+/// The numbers of records that were removed with and without all members.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Collected {
+    pub(crate) collected: u64,
+    pub(crate) forced: u64,
+    /// Whether every record that the rule selects was examined.
+    pub(crate) is_complete: bool,
+}
+
+/// How urgently dead records must be removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Pressure {
+    Low,
+    /// They take half of their room.
+    Rising,
+    /// They exceed their room, or the store is nearly full.
+    High,
+    /// The records that are kept for absent members exceed the room, and there is no other.
+    Overfull,
+}
+
+/// A function that is called before a record is removed, and one that returns whether an owner has a foreign key.
+/// Both are called under a shard's lock.
+type Hooks<'a> = (&'a dyn Fn(), &'a dyn Fn(&[u8]) -> bool);
+
+impl Store {
+    /// Removes the records that `rule` selects, examining at most `limit` queued tombstones.
+    ///
+    /// `now` reads the node's clock and is called under a shard's lock. An expired entry is retained until the rule
+    /// has passed its expiry time, so that it has expired by every owner's clock.
+    pub(crate) fn collect(
+        &self,
+        rule: Rule,
+        limit: usize,
+        now: impl Fn() -> Hlc,
+        hooks: Hooks<'_>,
+    ) -> Collected {
+        let (mut collected, mut left, mut kept) = (Collected::default(), limit, 0);
+        // Most queues are empty most of the time, and locking a shard for a change costs several times as much.
+        for index in
+            (0..SHARDS).filter(|index| self.lock_shard_for_read(*index).tombstone_queue.needs_attention())
+        {
+            loop {
+                let mut shard = self.lock(index);
+                shard.tombstone_queue.date(&now);
+                let step = left.min(TOMBSTONES_PER_LOCK).min(shard.tombstone_queue.len());
+                let mut popped = 0;
+                while popped < step
+                    && let Some(queued) = shard.tombstone_queue.pop_covered(rule.until)
+                {
+                    popped += 1;
+                    let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
+                    match self.clear(&mut shard, (slot, queued), rule, hooks) {
+                        Some(Removal::Collected) => collected.collected += 1,
+                        Some(_) => collected.forced += 1,
+                        None => {}
+                    }
+                }
+                left -= popped;
+                if popped < TOMBSTONES_PER_LOCK {
+                    kept += shard.tombstone_queue.kept();
+                    shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
+                    break;
+                }
+            }
+        }
+        self.memory.kept.store(kept, Relaxed);
+        // Records that are put back count as examined, so they alone must not ask for another call.
+        Collected { is_complete: left > 0 || collected == Collected::default(), ..collected }
+    }
+
+    /// Removes the record of a queued tombstone if it is still dead and may go. Returns why it went.
+    fn clear(
+        &self,
+        shard: &mut Shard,
+        (slot, queued): (usize, QueuedTombstone),
+        rule: Rule,
+        (before, is_delivered): Hooks<'_>,
+    ) -> Option<Removal> {
+        let (index, hash) = (usize::from(queued.slot), queued.hash);
+        let is_it =
+            |record: &Record, actors: &Actors| !record.is_live() && record.version(actors) == queued.version;
+        let record = shard
+            .slot(index)
+            .find_hash(&self.digest_key, hash)
+            .find(|record| is_it(record, shard.actors()))?;
+        let (key, entry) = (record.key(), record.to_entry(shard.actors()));
+        if !is_past(&entry, rule.until) {
+            // The entry expired by a clock that was ahead, so retry it later.
+            shard.change_tombstone_queue(|queue| queue.put_back(queued));
+            return None;
+        }
+        let is_complete = queued.at < rule.complete && is_past(&entry, rule.complete);
+        let is_held = self.held.contains(slot);
+        // A key that may be evicted does not count as deleted when it is absent. A debt keeps its old copies away.
+        let needs_debt = !is_complete
+            && is_held
+            && (rule.lacks_members || self.has_evicted_keys())
+            && self.may_evict(key, || true);
+        let is_guarded = || match is_held {
+            true if needs_debt && self.may_evict(key, || false) => true,
+            true => self.has_merged(slot, hash, &entry) && !self.merged.has_gap_before(slot, entry.dots()),
+            false => is_delivered(key),
+        };
+        let is_guarded = is_complete || is_guarded();
+        if !is_guarded && !rule.forces {
+            shard.change_tombstone_queue(|queue| queue.keep(queued));
+            return None;
+        }
+        let is_in_transit = |held: Held<'_>| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, key, held);
+        if !is_complete && rule.forces && record.look(shard.actors(), is_in_transit) {
+            shard.change_tombstone_queue(|queue| queue.put_back(queued));
+            return None;
+        }
+        before();
+        if is_complete && is_held {
+            self.note_removed(slot, hash, &entry);
+        }
+        let why = if is_complete || is_guarded && !rule.lacks_members {
+            Removal::Collected
+        } else {
+            Removal::Forced
+        };
+        match needs_debt {
+            true => _ = self.remove_record_if(shard, (slot, hash), Cause::Memory(false), is_it),
+            false => _ = self.remove(shard, index, hash, why, |_, entry| entry.version() == queued.version),
+        }
+        Some(why)
+    }
+
+    /// Lets the next removal examine the kept records again, in the shards where the oldest is from before `time`.
+    pub(crate) fn review_kept(&self, time: Hlc) {
+        for index in (0..SHARDS).filter(|_| self.memory.kept.load(Relaxed) > 0) {
+            self.lock(index).change_tombstone_queue(|queue| queue.restore(time));
+        }
+    }
+
+    /// Returns the number of records that are kept because they removed writes that may not count as merged.
+    pub(crate) fn kept_tombstones(&self) -> usize {
+        self.memory.kept.load(Relaxed).min(self.tombstones())
+    }
+
+    /// Releases the spare memory of all tombstone queues, including short ones. Returns whether there was
+    /// any.
+    pub(in crate::store) fn shrink_tombstone_queues(&self) -> bool {
+        (0..SHARDS).filter(|index| self.lock(*index).shrink_tombstone_queue(&self.digest_key, 0)).count() > 0
+    }
+
+    /// Returns how urgently dead records must be removed if there may be `limit` of them.
+    pub(crate) fn pressure(&self, limit: usize) -> Pressure {
+        // Such a store evicts its tombstones instead.
+        if self.evicts_any() {
+            return Pressure::Low;
+        }
+        let (dead, kept) = (self.tombstones(), self.kept_tombstones());
+        let (cost, room) = (self.memory.dead_cost(), self.memory.bytes_limit() / TOMBSTONES_SHARE);
+        let is_short =
+            cost > room || self.memory.is_nearly_full() && cost > room / 64 || self.memory.exceeded();
+        if kept > limit.saturating_add(KEPT_LIMIT)
+            || self.memory.exceeded() && cost / dead.max(1) * kept > room
+        {
+            Pressure::Overfull
+        } else if dead - kept > limit || is_short && dead > kept {
+            Pressure::High
+        } else if dead - kept > limit / 2 || cost > room / 2 && dead > kept {
+            Pressure::Rising
+        } else {
+            Pressure::Low
+        }
+    }
+
+    /// Returns whether dead records exceed `limit` or their room, or keep the store above its memory limit.
+    pub(crate) fn has_excess_dead(&self, limit: usize) -> bool {
+        let (dead, room) = (self.tombstones(), self.memory.bytes_limit() / TOMBSTONES_SHARE);
+        !self.evicts_any()
+            && (dead > limit || self.memory.dead_cost() > room || dead > 0 && self.memory.exceeded())
+    }
+
+    /// Returns whether the store is above its limit only until dead records are removed. Writes may then be delayed,
+    /// but not refused.
+    #[inline]
+    pub(crate) fn awaits_removal(&self) -> bool {
+        self.memory.exceeded() && !self.evicts_any() && self.is_full_of_dead()
+    }
+
+    fn is_full_of_dead(&self) -> bool {
+        let (limit, used) = (self.memory.bytes_limit(), self.memory.used());
+        let is_removable = self.tombstones() > self.kept_tombstones();
+        let live_bytes_limit = if is_removable { limit } else { limit - limit / TOMBSTONES_SHARE };
+        // Requests that do not wait, such as a running script, must not grow the store without bound.
+        used.saturating_sub(self.memory.dead_cost()) <= live_bytes_limit && used / 2 <= limit
+    }
+
+    /// Evicts the oldest dead records beyond `limit`, if the policy evicts every key. Eviction records a horizon and
+    /// debts, so deleted keys cannot reappear.
+    pub(crate) fn evict_dead_beyond(&self, limit: usize) {
+        let dead = self.tombstones();
+        if self.evicts_any() && dead > limit {
+            // Evict an extra tenth of the limit, so that it is not exceeded again immediately.
+            (0..dead - limit + limit / 10).map_while(|_| self.evict_dead().then_some(())).for_each(drop);
+        }
+    }
+
+    /// Evicts the oldest dead record of the next shard that has one. Returns whether there was one.
+    pub(crate) fn evict_dead(&self) -> bool {
+        (0..SHARDS).any(|_| {
+            let index = self.memory.dead_hand.fetch_add(1, Relaxed) % SHARDS;
+            let mut shard = self.lock(index);
+            let mut spared = None;
+            let mut has_gone = false;
+            while !has_gone && spared.is_none() {
+                let Some(queued) = shard.tombstone_queue.pop() else { break };
+                let slot = index * SLOTS_PER_SHARD + usize::from(queued.slot);
+                let is_it = |record: &Record, actors: &Actors| {
+                    !record.is_live() && record.version(actors) == queued.version
+                };
+                let found =
+                    shard.slot(slot % SLOTS_PER_SHARD).find_hash(&self.digest_key, queued.hash).next();
+                let Some(record) = found.filter(|record| is_it(record, shard.actors())) else { continue };
+                let is_queued =
+                    record.look(shard.actors(), |held| self.may_be_unacknowledged(index, record.key(), held));
+                match is_queued || self.is_unevictable(record.key(), queued.hash) {
+                    true => spared = Some(queued),
+                    false => {
+                        has_gone = self.remove_record_if(
+                            &mut shard,
+                            (slot, queued.hash),
+                            Cause::Memory(false),
+                            is_it,
+                        );
+                    }
+                }
+            }
+            spared.into_iter().for_each(|queued| shard.tombstone_queue.requeue_unstamped(queued));
+            shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
+            has_gone
+        })
+    }
+
+    pub(in crate::store) fn remove(
+        &self,
+        shard: &mut Shard,
+        slot: usize,
+        hash: u64,
+        why: Removal,
+        which: impl FnMut(&[u8], &Entry) -> bool,
+    ) -> usize {
+        let removed = shard.slot_mut(&self.digest_key, slot).remove(hash, which);
+        if why == Removal::Released {
+            // The slot's owners have these entries.
+            removed.iter().for_each(|(_, entry)| self.note_contributions(entry));
+        }
+        if let Some(observer) = &self.observer {
+            for (key, entry) in &removed {
+                observer.removed(&self.node, key, entry, why);
+            }
+        }
+        removed.len()
+    }
+}
+
+/// Returns `false` if the entry is expired with an expiry time that is not before `floor`.
+fn is_past(entry: &Entry, floor: Hlc) -> bool {
+    *entry.body() != Body::Expired || entry.expiry().at_ms.is_none_or(|at_ms| at_ms < floor.millis())
+}
+
+#[cfg(test)]
+mod tests;
