@@ -148,6 +148,7 @@ impl Replica {
             Applied::Collected(_) => self.counters.collected_again.add(1),
             Applied::Merged(_)
             | Applied::Fenced(_)
+            | Applied::Rebased(_)
             | Applied::Flushed
             | Applied::Discarded
             | Applied::NeedsWhole => {}
@@ -155,21 +156,23 @@ impl Replica {
         applied
     }
 
-    /// Merges an entry into the store, and replicates the removal of its dead parts. Never returns
-    /// [`Applied::Fenced`].
+    /// Merges an entry into the store, and replicates the result if the other owners need it. Never returns
+    /// [`Applied::Fenced`] or [`Applied::Rebased`].
     #[inline]
     fn merge(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Delivery) -> Applied {
         let is_collected = |dead: &Entry, is_merged| self.watermarks.lock().is_collected(dead, is_merged);
-        match self.store.apply(key, entry, due_ms, brought, is_collected) {
+        let merged = match self.store.apply(key, entry, due_ms, brought, is_collected) {
             Applied::Fenced(merged) => {
                 self.counters.collected_again.add(1);
-                if !self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None) {
-                    self.keep_unsent(key);
-                }
-                Applied::Merged(merged)
+                merged
             }
-            applied => applied,
+            Applied::Rebased(merged) => merged,
+            applied => return applied,
+        };
+        if !self.fanout.enqueue(key, &Change::Whole, Priority::Normal, None) {
+            self.keep_unsent(key);
         }
+        Applied::Merged(merged)
     }
 
     /// Returns the memory statistics.

@@ -48,6 +48,9 @@ pub(crate) enum Applied {
     Collected(Dead),
     /// The entry was merged without the parts that had been removed here. The other owners need the result.
     Fenced(Merged),
+    /// Contributions have outlived their epoch. Each owner's record of the ended ones depends on the order of its
+    /// merges, and sync does not compare them once keys are evicted. So the other owners need the result.
+    Rebased(Merged),
     /// The entry may be older than an evicted entry, or only part of one. It counts as merged and immediately
     /// evicted.
     Discarded,
@@ -392,9 +395,15 @@ impl Store {
                 self.notify_ended(key, tracked_keys::Cause::Expired, Some((entry, entry.newest())));
             }
             let before = self.observer.is_some().then(|| entry.clone());
-            let mut replaced = SmallVec::<[Dot; 4]>::new();
+            let (mut replaced, mut is_rebased) = (SmallVec::<[Dot; 4]>::new(), false);
             if entry.stamp() != incoming.stamp() {
-                replaced.extend(if entry.stamp() < incoming.stamp() { &*entry } else { &incoming }.dots());
+                let (low, high) = if entry.stamp() < incoming.stamp() {
+                    (&*entry, &incoming)
+                } else {
+                    (&incoming, &*entry)
+                };
+                replaced.extend(low.dots());
+                is_rebased = low.contents().is_some_and(|contents| contents.latest() > high.stamp());
             }
             let merged = entry.receive(&incoming, life_ms);
             if !replaced.is_empty() {
@@ -403,7 +412,10 @@ impl Store {
             if let Some(observer) = &self.observer {
                 observer.merged(&self.node, key, before.as_ref(), &incoming, entry);
             }
-            applied(merged)
+            match is_rebased && merged.changed && self.has_evicted_keys() && self.held.contains(at.0) {
+                true => Applied::Rebased(merged),
+                false => applied(merged),
+            }
         })
     }
 }

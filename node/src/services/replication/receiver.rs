@@ -158,6 +158,7 @@ pub(super) fn apply(
                 Some(
                     Applied::Merged(_)
                     | Applied::Fenced(_)
+                    | Applied::Rebased(_)
                     | Applied::Flushed
                     | Applied::Discarded
                     | Applied::NeedsWhole,

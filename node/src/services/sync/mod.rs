@@ -182,6 +182,7 @@ fn merge(replica: &Replica, sender: Sender, mut entries: impl Iterator<Item = (B
                 Some(
                     Applied::Merged(_)
                     | Applied::Fenced(_)
+                    | Applied::Rebased(_)
                     | Applied::Flushed
                     | Applied::Discarded
                     | Applied::NeedsWhole,

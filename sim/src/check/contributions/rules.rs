@@ -70,7 +70,7 @@ impl History {
     /// before the two could meet.
     pub(crate) fn has_outlived_record(&self, state: &Entry) -> bool {
         let may_show = |one: &Contribution| match &one.end {
-            Some(end) => self.is_renewed(end),
+            Some(end) => self.is_renewed(one, end),
             None => self.may_have_missed_record(one),
         };
         self.held(state).is_ok_and(|held| held.iter().all(|dot| may_show(&self.made[dot])))
@@ -150,12 +150,13 @@ impl History {
     fn lasting_end<'a>(&self, one: &'a Contribution) -> Option<&'a End> {
         // A flush drops the record of the removal, while a concurrent delete may carry the contribution past it.
         let has_passed_flush = one.epoch < self.swept && self.swept < one.started;
-        one.end.as_ref().filter(|end| !self.is_renewed(end) && !has_passed_flush)
+        one.end.as_ref().filter(|end| !self.is_renewed(one, end) && !has_passed_flush)
     }
 
-    /// Once a record has gone without an absent member, that member's concurrent `EXPIRE` keeps the key.
-    fn is_renewed(&self, end: &End) -> bool {
-        self.was_forced && end.is_renewed
+    /// Once a record has gone without an absent member, that member's concurrent `EXPIRE` keeps the key. So does
+    /// that of a node whose clock has not reached the expiry yet.
+    fn is_renewed(&self, one: &Contribution, end: &End) -> bool {
+        (self.was_forced || one.has_expired) && end.is_renewed
     }
 
     /// Whether the record of a concurrent write may have gone without waiting for the contribution's writer.
