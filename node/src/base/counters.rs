@@ -106,6 +106,8 @@ pub(crate) struct Counters {
     pub(crate) collected_again: Counter,
     /// Records removed because a peer reported them as deleted.
     pub(crate) removed_gone: Counter,
+    /// Former slots whose comparison with an owner has ended.
+    pub(crate) former_slots_compared: Counter,
     /// Messages with entries that were refused for being too old.
     pub(crate) refused_stale: Counter,
     /// Writes refused because this node's clock was wrong.

@@ -98,6 +98,8 @@ impl Replica {
         }
         let given_up = &slot_state.holds & &!&new.holds;
         self.keep_former_slots(&given_up);
+        // The store may discard a write to a slot that it no longer holds, so such writes must first stop counting.
+        self.follow_slots(lineage, &(&slot_state.holds & &new.holds));
         self.store.hold(&new.holds, &new.serves);
         self.follow_slots(lineage, &new.holds);
         // This node receives no more changes for the slots that it has given up.

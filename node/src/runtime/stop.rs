@@ -173,8 +173,9 @@ impl Runtime {
         let (mut deadline, mut hurried) = (Instant::now() + DRAIN_TIMEOUT, false);
         let mut stalls = Instant::now() + DRAIN_STALL;
         let mut least = usize::MAX;
-        let parts = &self.replica.counters.replication_parts_sent;
-        let mut sent = parts.get();
+        let counters = &self.replica.counters;
+        let progress = || counters.replication_parts_sent.get() + counters.former_slots_compared.get();
+        let mut sent = progress();
         loop {
             if !hurried && hurry.clone().now_or_never().is_some() {
                 (deadline, hurried) = (deadline.min(Instant::now() + DRAIN_LIMIT), true);
@@ -183,14 +184,14 @@ impl Runtime {
             let fanout = &self.replica.fanout;
             // A connection that broke just now may come back.
             let most = fanout.max_missing_keys(&peers);
-            if fanout.queued() < least || parts.get() > sent {
-                (least, sent) = (least.min(fanout.queued()), parts.get());
+            if fanout.queued() < least || progress() > sent {
+                (least, sent) = (least.min(fanout.queued()), progress());
                 stalls = Instant::now() + DRAIN_STALL;
             }
             // Foreign copies that did not fit into the queues are added as the queues empty.
             while self.replica.clear_foreign() {}
             let foreign_copies = self.replica.store.foreign_len();
-            if most == 0 && foreign_copies == 0 {
+            if most == 0 && foreign_copies == 0 && !self.replica.store.has_former_slots() {
                 // The connected peers may not be the ones that share this node's slots.
                 return fanout.stranded(&peers);
             }

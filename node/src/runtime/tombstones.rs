@@ -21,8 +21,9 @@ const RISING_TICK: Duration = Duration::from_millis(100);
 const PRESSED_TICK: Duration = Duration::from_millis(5);
 /// Minimum time after a sync session with a peer before removal requests another.
 const SESSION_PAUSE: Duration = Duration::from_secs(2);
-/// The number of failed comparisons of former slots after which removal goes on until the next attempt.
-const FORMER_ATTEMPTS: usize = 3;
+/// How long each attempt to compare former slots waits for large entries. After the last, removal goes on for a while.
+const FORMER_PATIENCE: [Duration; 3] =
+    [Duration::from_secs(2), Duration::from_secs(20), Duration::from_secs(200)];
 /// Minimum time between two events about removal without the same members.
 const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -124,11 +125,11 @@ impl Runtime {
         self.jobs.spawn(&self.peers, Job::CompareFormerSlots, async move {
             let (replica, mut failures) = (&runtime.replica, 0);
             let hold = replica.hold_for_former_slots();
-            while failures < FORMER_ATTEMPTS
+            while let Some(patience) = FORMER_PATIENCE.get(failures)
                 && let Some((owner, slots)) = replica.next_former_slots()
                 && let Some(link) = runtime.peers.by_name(&owner)
             {
-                match runtime.services.sync.compare_former(&link, &slots).await {
+                match runtime.services.sync.compare_former(&link, &slots, *patience).await {
                     true => replica.release_former_slots(|_| slots),
                     false => failures += 1,
                 }

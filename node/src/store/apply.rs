@@ -153,7 +153,7 @@ impl Store {
             && self.has_evicted_keys()
             && !self.held.contains(slot)
             && shard.slot(index).find(hash, key).is_none();
-        let applied = if is_stray_delta || is_absent && !self.is_current(&shard, at, &incoming, brought) {
+        let mut applied = if is_stray_delta || is_absent && !self.is_current(&shard, at, &incoming, brought) {
             self.discard(&mut shard, at, incoming, now_ms, brought);
             Applied::Discarded
         } else {
@@ -173,13 +173,10 @@ impl Store {
         };
         drop(shard);
         self.keep_within_limit();
-        match applied {
-            Applied::Merged(merged) => Applied::Merged(Merged {
-                overtaken: merged.overtaken || was_hidden || may_be_overtaken,
-                ..merged
-            }),
-            applied => applied,
+        if let Applied::Merged(merged) | Applied::Fenced(merged) | Applied::Rebased(merged) = &mut applied {
+            merged.overtaken |= was_hidden || may_be_overtaken;
         }
+        applied
     }
 
     /// Returns whether merging a delta would make it look like a complete key. The rest of the key may be

@@ -12,6 +12,9 @@ use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
 use crate::replica::watermarks::Transfer;
 
+/// Maximum number of slots in one comparison. Their owner's keys take memory here until it ends.
+const COMPARED_LIMIT: usize = 1024;
+
 /// The slots that wait for their comparison.
 pub(super) struct FormerSlots {
     slots: SlotSet,
@@ -48,19 +51,22 @@ impl Replica {
         Some(hold.unwrap_or_else(|| Transfer::begin(&self.watermarks, Instant::now())))
     }
 
-    /// Returns a connected owner, and the former slots for which it has every acknowledged write.
+    /// Returns a connected owner, and some former slots for which it has every acknowledged write.
     pub(crate) fn next_former_slots(&self) -> Option<(NodeId, SlotSet)> {
         // The sessions that have filled a slot again have also compared it.
         self.release_former_slots(SlotSet::clone);
         let former = self.removals.state.lock().former.as_ref()?.slots.clone();
-        let (cluster, mut owner, mut slots) = (self.cluster.lock(), None, SlotSet::none());
-        for slot in former.iter() {
-            let (sources, counting) = cluster.sources(slot);
-            if sources[..counting].iter().any(|source| owner.get_or_insert_with(|| source.clone()) == source)
-            {
-                slots.insert(slot);
-            }
-        }
+        let (cluster, mut owner) = (self.cluster.lock(), None);
+        let is_its = |slot: &u16| {
+            let (sources, counting) = cluster.sources(*slot);
+            // A former owner may drop the slot at any moment.
+            let is_owner = |source: &&NodeId| cluster.owners_among(*slot, std::slice::from_ref(source)) > 0;
+            sources[..counting]
+                .iter()
+                .filter(is_owner)
+                .any(|source| owner.get_or_insert_with(|| source.clone()) == source)
+        };
+        let slots = former.iter().filter(is_its).take(COMPARED_LIMIT).collect();
         Some((owner?, slots))
     }
 
@@ -79,6 +85,7 @@ impl Replica {
             self.store.set_former(&left);
             released
         };
+        self.counters.former_slots_compared.add(released.len() as u64);
         self.departing.lock().note_shown(&(&released & &!&slot_state.holds));
     }
 }

@@ -33,8 +33,8 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for a whole session. Entries merged before the timeout are kept.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How long the comparison of former slots waits for large entries before it starts again.
-const ARRIVAL_WAIT: Duration = Duration::from_secs(5);
+/// Interval at which the comparison of former slots checks whether its large entries have arrived.
+const ARRIVAL_CHECK: Duration = Duration::from_millis(50);
 
 /// Maximum number of concurrent sessions started by this node. Further sessions wait.
 const SESSIONS_LIMIT: usize = 4;
@@ -189,17 +189,18 @@ impl SyncService {
     }
 
     /// Compares slots that this node has given up with an owner. Returns whether all differing entries have arrived.
-    pub(crate) async fn compare_former(&self, link: &Peer, slots: &SlotSet) -> bool {
+    /// Large ones may take `patience` more than the session.
+    pub(crate) async fn compare_former(&self, link: &Peer, slots: &SlotSet, patience: Duration) -> bool {
         let salt = self.peers.rng.lock().random();
-        let mut session =
-            SyncSession::new((link.node().clone(), actor_of(link)), salt, false).over_former(slots);
+        let mut session = SyncSession::new((link.node().clone(), actor_of(link)), salt, false)
+            .over_former(&self.replica, slots);
         let compared = async {
             self.drive(&mut session, link, Some(Scope::Former), Hlc::ZERO).await.ok()?;
             let is_awaited = || self.replica.awaited.lock().iter().any(|at| slots.contains(at.slot));
-            let deadline = Instant::now() + ARRIVAL_WAIT;
+            let deadline = Instant::now() + patience;
             while is_awaited() {
                 (Instant::now() < deadline).then_some(())?;
-                sleep(ARRIVAL_WAIT / 100).await;
+                sleep(ARRIVAL_CHECK).await;
             }
             Some(())
         };

@@ -156,10 +156,12 @@ impl SyncSession {
         Self { scope, settles, ..self }
     }
 
-    /// Makes this a session over slots that this node has given up. It needs no common terms.
-    pub(crate) fn over_former(self, slots: &SlotSet) -> Self {
+    /// Makes this a session over slots that this node has given up. It fails unless the peer has the same
+    /// configuration at its end.
+    pub(crate) fn over_former(self, replica: &Replica, slots: &SlotSet) -> Self {
+        let common = replica.cluster.lock().common(replica.incarnation, self.peer.get());
         let listing = Some(Listing::new(&Vec::from_iter(slots.iter())));
-        Self { scope: Scope::Former, latest: Latest::Versions, listing, ..self }
+        Self { scope: Scope::Former, latest: Latest::Versions, listing, common, ..self }
     }
 
     /// Returns the slots that the session covers.
@@ -183,6 +185,7 @@ impl SyncSession {
                 let request = self.root(replica, now);
                 return Ok(self.send(Latest::Root, request));
             }
+            Latest::Done if self.scope == Scope::Former => return Ok(Step::Done(self.report())),
             Latest::Done => return self.end(replica),
             _ => {}
         }
@@ -269,9 +272,6 @@ impl SyncSession {
 
     /// Returns the next action once all entries are exchanged.
     fn finish(&mut self, replica: &Replica, now: Instant) -> Result<Step, &'static str> {
-        if self.scope == Scope::Former {
-            return Ok(Step::Done(self.report()));
-        }
         if std::mem::take(&mut self.settles) {
             return Ok(Step::Settle);
         }

@@ -32,7 +32,7 @@ pub(crate) struct MergedWrites {
     /// The bits of a time that no merged write exceeds. It lets new writes pass without the lock.
     until: AtomicU64,
     /// While members are absent, the merged writes when the last of them went. Lock it before `layers`.
-    before_absence: Mutex<DotSet>,
+    before_absence: Mutex<Vec<Layer>>,
 }
 
 impl Layer {
@@ -78,12 +78,11 @@ impl MergedWrites {
 
     /// Records that a member has become absent.
     pub(crate) fn begin_absence(&self) {
-        let mut merged = self.before_absence.lock();
-        self.layers.read().iter().for_each(|layer| _ = merged.join(&layer.dots));
+        *self.before_absence.lock() = self.layers();
     }
 
     pub(crate) fn end_absences(&self) {
-        *self.before_absence.lock() = DotSet::default();
+        self.before_absence.lock().clear();
     }
 
     /// Returns whether an absent member may hold a write that precedes one of `dots` and lies in a gap of the merged
@@ -95,13 +94,17 @@ impl MergedWrites {
         }
         let layers = self.layers.read();
         dots.any(|Dot { actor, seq }| {
-            let of_slot = layers.iter().filter(|layer| layer.slots.contains(slot as u16));
-            let mut runs: SmallVec<[_; 4]> = of_slot.flat_map(|layer| layer.dots.runs_of(actor)).collect();
+            let has_slot = |layer: &&Layer| layer.slots.contains(slot as u16);
+            let mut runs: SmallVec<[_; 4]> =
+                layers.iter().filter(has_slot).flat_map(|layer| layer.dots.runs_of(actor)).collect();
             runs.sort_unstable();
-            let join = |(first, end), (next, last): (u64, u64)| {
-                (first, if next - 1 <= end { last.max(end) } else { end })
-            };
-            runs.into_iter().reduce(join).is_some_and(|(_, end)| end < seq.min(before_absence.last_of(actor)))
+            // A slot that was gained later without a source has lost its earlier writes, and can never cover them.
+            let was_held = before_absence.iter().filter(has_slot).any(|layer| layer.dots.last_of(actor) > 0);
+            let start = runs.first().filter(|_| !was_held).map_or(0, |(first, _)| first - 1);
+            let end = runs
+                .iter()
+                .fold(start, |end, (first, last)| if first - 1 <= end { end.max(*last) } else { end });
+            end < seq && before_absence.iter().any(|layer| end < layer.dots.last_of(actor))
         })
     }
 
@@ -141,15 +144,16 @@ mod tests {
     #[test]
     fn gap_matters_only_if_an_absent_member_may_have_received_its_writes() {
         let merged = MergedWrites::default();
-        let has_gap = |seq| merged.has_gap_before(1, [Dot { actor: ActorId::new(1), seq }].into_iter());
+        let has_gap =
+            |slot, seq| merged.has_gap_before(slot, [Dot { actor: ActorId::new(1), seq }].into_iter());
         add(&merged, &[1], 1, 2);
         merged.begin_absence();
         add(&merged, &[1, 2], 5, 9);
-        assert!(!has_gap(6));
+        assert!(!has_gap(1, 6) && !has_gap(2, 6));
         merged.begin_absence();
-        assert_eq!([2, 6].map(has_gap), [false, true]);
+        assert_eq!([has_gap(1, 2), has_gap(1, 6), has_gap(2, 6)], [false, true, true]);
         add(&merged, &[1, 3], 3, 4);
-        assert!(!has_gap(6));
+        assert!(!has_gap(1, 6));
     }
 
     #[test]

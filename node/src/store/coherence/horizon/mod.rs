@@ -257,7 +257,7 @@ impl Store {
         open.record_ghost(hash, &record);
         drop(open);
         self.note_lost(shard, (slot, hash), &record, cause);
-        if self.is_former(slot) {
+        if self.is_former(slot) && !self.may_evict(record.key(), || record.has_expiry()) {
             // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
             self.merged.retain(&!&SlotSet::from_iter([slot as u16]));
         }
