@@ -27,7 +27,7 @@ FILES = {
     "quorums": ["node/src/services/reads/{quorum,respond,outcome}.rs", "node/src/engine/{blind_write,consistency_levels}.rs"],
     "eviction": [
         "node/src/{services,replica,runtime}/eviction.rs",
-        "node/src/services/reads/{evicted,recall}.rs",
+        "node/src/services/reads/{evicted,fetch}.rs",
         "node/src/store/eviction/{mod,last_resort}.rs",
         "node/src/store/coherence/**",
     ],
