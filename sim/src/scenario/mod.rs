@@ -183,6 +183,7 @@ pub fn all() -> &'static [Scenario] {
         deletes::SCENARIO,
         removal::LEFT_BEHIND,
         removal::NEVER_BACK,
+        removal::PREVIOUS_LIFE,
         removal::FULL_OF_TOMBSTONES,
         loading::SCENARIO,
         invalidation::SCENARIO,

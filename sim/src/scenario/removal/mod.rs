@@ -5,6 +5,7 @@ mod absence;
 mod churn;
 mod keys;
 mod replacement;
+mod reuse;
 
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::workload::{Failed, Reply};
 pub(super) use absence::SCENARIO as LEFT_BEHIND;
 pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
+pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
 
 const FORCED: Evidence = Evidence {
     what: "a tombstone removed without a member",
