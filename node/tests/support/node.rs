@@ -338,7 +338,7 @@ pub(crate) fn cluster(dir: &TempDir, nodes: usize) -> Vec<Node> {
 /// Starts a cluster like `cluster`, applying `settings` to each spec.
 pub(crate) fn cluster_with(dir: &TempDir, nodes: usize, settings: impl Fn(Spec) -> Spec) -> Vec<Node> {
     let mut running: Vec<Node> = Vec::new();
-    for name in ["a", "b", "c", "d", "e"].iter().take(nodes) {
+    for name in &["a", "b", "c", "d", "e", "f"][..nodes] {
         let spec = settings(Spec::keyed(dir, name));
         let spec = match running.first() {
             Some(first) => spec.seed(first.spec.peer()),
