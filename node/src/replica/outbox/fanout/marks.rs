@@ -6,6 +6,7 @@ use rumour_transport::NodeId;
 use super::Fanout;
 use crate::cluster::slot_runs::SlotRuns;
 use crate::replica::outbox::confirmed::Mark;
+use crate::replica::outbox::routing::Routing;
 
 impl Fanout {
     /// Offers every queue a mark before which all writes were queued. `latest` returns the sequence number of this
@@ -38,7 +39,7 @@ impl Fanout {
     /// `counts_absent` is set.
     pub(crate) fn released_until(&self, counts_absent: bool) -> Hlc {
         let queues = self.queues.read();
-        let waiting = queues.routing.iter().flat_map(|routing| routing.queues()).filter_map(|queue| {
+        let waiting = queues.routing.iter().flat_map(Routing::queues).filter_map(|queue| {
             let outbox = queue.outbox.lock();
             let until = outbox.delivery.acknowledged.until().map_or(Hlc::ZERO, |(_, mark)| mark.at);
             (outbox.len() > 0 && (counts_absent || outbox.linked().is_some())).then_some(until)
