@@ -365,6 +365,8 @@ impl Store {
                 let is_removed = match was_live {
                     // The other owners of a former slot would not hear of the removal without a tombstone.
                     true => kept.as_ref().is_some_and(|kept| kept.is_dead(now_ms)) && !self.is_former(at.0),
+                    // A request that has fetched a foreign key needs its state, even if that is dead.
+                    false if !self.held.contains(at.0) && self.pins.contains(hash) => false,
                     false => is_collected(&incoming, self.has_had(at.0, hash, &incoming)),
                 };
                 if is_removed {

@@ -181,3 +181,17 @@ async fn read_delete_and_nx_of_evicted_key_contact_no_peer() {
     let if_absent = SetOptions { condition: crate::engine::Condition::IfAbsent, ..SetOptions::default() };
     assert_eq!(here.set(b"lock", "mine".into(), if_absent), Ok(true));
 }
+
+#[test]
+fn fetched_tombstone_counts_as_an_answer_although_this_node_has_removed_those_of_its_time() {
+    let (here, owner) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
+    let engine = Engine::offline(owner.clone());
+    engine.set(b"key", "value".into(), SetOptions::default()).expect("it serves");
+    engine.delete(b"key").expect("it serves");
+    here.store.hold(&SlotSet::none(), &SlotSet::none());
+    here.watermarks.lock().completed(ActorId::new(owner.incarnation), Hlc::MAX, &[]);
+    here.watermarks.lock().collecting(Hlc::MAX);
+    let _pinned = PinGuard::new(&here, vec!["key".into()]);
+    send(&owner, &here, b"key");
+    assert!(!Engine::offline(here).is_state_uncertain(b"key"));
+}
