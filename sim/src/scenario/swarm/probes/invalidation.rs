@@ -40,7 +40,9 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
     }
 
     let meter = stage.cluster.meter();
-    let (mut rule, mut bound) = ("invalidated values are reclaimed promptly", stage.trips(1));
+    // In a full cluster, the listing of a routine session may fill a link's congestion window for a round trip.
+    let (mut rule, mut bound) =
+        ("invalidated values are reclaimed promptly", stage.trips(1 + u64::from(stage.is_full())));
     if !matches!(scope, Scope::Tag(_)) {
         bound += PASS_BOUND;
     }
