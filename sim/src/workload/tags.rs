@@ -137,6 +137,7 @@ impl TagClients {
         let (began, is_quorum) = (Instant::now(), level != Consistency::One);
         // For clients that do not load, a soft invalidation behaves like a normal one.
         match session.invalidate(&scope, rng.random_ratio(1, 4)).await {
+            Ok(()) if self.is_cut_off_before_joining(node) => {}
             Ok(()) => {
                 let invalidated = Invalidated { scope, began, ended: Instant::now(), by, is_quorum };
                 self.history.lock().invalidated.push(invalidated);
@@ -148,6 +149,12 @@ impl TagClients {
                     .violation("a healthy node accepts invalidations", format!("{by}: {error}"));
             }
         }
+    }
+
+    /// Such a node knows no members to wait for, so it retires its invalidations at once.
+    fn is_cut_off_before_joining(&self, node: usize) -> bool {
+        self.cluster.engine(node).is_some_and(|engine| engine.configuration().is_none())
+            && self.cluster.world().network().calm_since().is_none()
     }
 
     pub(crate) async fn read(&self, node: usize, level: Consistency, rng: &mut SmallRng) {
