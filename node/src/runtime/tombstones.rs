@@ -21,7 +21,8 @@ const RISING_TICK: Duration = Duration::from_millis(100);
 const PRESSED_TICK: Duration = Duration::from_millis(5);
 /// Minimum time after a sync session with a peer before removal requests another.
 const SESSION_PAUSE: Duration = Duration::from_secs(2);
-/// How long each attempt to compare former slots waits for large entries. After the last, removal goes on for a while.
+/// How long each attempt to compare former slots waits for large entries. After the last attempt, tombstones are
+/// removed for one tick, and the attempts begin again.
 const FORMER_PATIENCE: [Duration; 3] =
     [Duration::from_secs(2), Duration::from_secs(20), Duration::from_secs(200)];
 /// Minimum time between two events about removal without the same members.

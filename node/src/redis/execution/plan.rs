@@ -71,8 +71,8 @@ impl Pipeline {
         self.executor.session.authenticated && self.executor.transaction.open().is_none()
     }
 
-    /// Starts asking the peers for the scripts of a request that this node lacks. Returns whether the request
-    /// must wait for that.
+    /// If a request names scripts that this node lacks, starts to fetch them from the peers. Returns whether the
+    /// request must wait for them.
     #[cfg_attr(not(feature = "scripts"), allow(unused_variables, reason = "there are no scripts to fetch"))]
     fn fetches_scripts(&mut self, args: Args<'_>) -> bool {
         #[cfg(feature = "scripts")]

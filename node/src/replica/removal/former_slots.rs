@@ -70,7 +70,7 @@ impl Replica {
         Some((owner?, slots))
     }
 
-    /// Lets the keys of former slots go. `select` is given the slots that this node serves.
+    /// Releases the keys of the former slots that `select` returns. Its argument is the slots that this node serves.
     pub(crate) fn release_former_slots(&self, select: impl FnOnce(&SlotSet) -> SlotSet) {
         let slot_state = self.slot_state.lock();
         let released = {
