@@ -176,7 +176,8 @@ pub struct Figures {
 
 /// Returns every scenario, in the order of `rumour-sim list`.
 pub fn all() -> &'static [Scenario] {
-    &[
+    // A constant would be inlined, and each calling crate would compile all scenarios again.
+    static ALL: &[Scenario] = &[
         presets::PARTITION,
         presets::CRASH,
         presets::LARGE,
@@ -264,7 +265,8 @@ pub fn all() -> &'static [Scenario] {
         locks::LOST_SESSION,
         locks::IDLE,
         swarm::SCENARIO,
-    ]
+    ];
+    ALL
 }
 
 /// Returns the scenario with this name. The deprecated names of scenarios that `swarm` has replaced run `swarm`.
