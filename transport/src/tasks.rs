@@ -87,7 +87,7 @@ mod tests {
     use std::sync::atomic::{AtomicBool, Ordering};
     use tokio::sync::oneshot;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn ended_tasks_are_dropped_and_none_start_again() {
         let tasks = Tasks::default();
         let (tx, rx) = oneshot::channel::<()>();

@@ -1,7 +1,7 @@
 use crdts::CvRDT;
 
 use super::*;
-use crate::{ActorId, Amount, Data, Dot, Hlc, Kind, Lattice, List, Origin, Position};
+use crate::{ActorId, Amount, Data, Dot, Fields, Hlc, Kind, Lattice, List, Origin, Position};
 
 fn stamp(ms: u64, actor: u64, seq: u64) -> Stamp {
     Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(actor), seq }
@@ -21,8 +21,16 @@ fn merged(one: &Entry, two: &Entry) -> Entry {
     entry
 }
 
-fn body_of(entry: &Entry) -> Body {
-    entry.body().clone()
+fn transmitted(entry: &Entry) -> Entry {
+    let wire = bincode::serde::encode_to_vec(entry, bincode::config::standard()).unwrap();
+    bincode::serde::decode_from_slice(&wire, bincode::config::standard()).unwrap().0
+}
+
+/// Returns a copy of `entry` with another expiry.
+fn ending(entry: &Entry, policy: ExpiryPolicy, at_ms: Option<u64>, at: Stamp) -> Entry {
+    let mut entry = entry.clone();
+    assert!(entry.set_expiry_by(policy, at_ms, at));
+    entry
 }
 
 fn actors(entry: &Entry) -> Vec<u64> {
@@ -63,7 +71,7 @@ fn concurrent_writes_are_reported_once_with_the_losing_value() {
             first,
             Merged { changed: true, overtaken, conflicts: 1, described: vec![expected.clone()] }
         );
-        assert_eq!(body_of(&entry), body_of(&high));
+        assert_eq!(entry.body(), high.body());
         assert_eq!(Entry::merge(&mut entry, from), Merged { overtaken, ..Merged::default() });
     }
 }
@@ -72,9 +80,9 @@ fn concurrent_writes_are_reported_once_with_the_losing_value() {
 fn a_delete_beats_what_it_saw_and_loses_to_later_writes() {
     let old = value("old", stamp(1, 1, 1), None);
     let gone = Entry::tombstone(stamp(2, 1, 2), Some(&old));
-    assert_eq!(body_of(&merged(&gone, &old)), Body::Tombstone);
+    assert_eq!(merged(&gone, &old).body(), &Body::Tombstone);
     let new = value("new", stamp(3, 2, 1), Some(&gone));
-    assert_eq!(body_of(&merged(&gone, &new)), body_of(&new));
+    assert_eq!(merged(&gone, &new).body(), new.body());
     assert_eq!(gone.payload_bytes(), 0);
     assert_eq!(new.payload_bytes(), 3);
 }
@@ -89,8 +97,8 @@ fn expiring_is_final_and_does_not_change_the_version() {
     assert!(dropped.expire(100) && !dropped.expire(101));
     assert_eq!(dropped.version(), alive.version());
     assert!(dropped.is_due(0) && dropped.live_value(0).is_none());
-    assert_eq!(body_of(&merged(&dropped, &alive)), Body::Expired);
-    assert_eq!(body_of(&merged(&alive, &dropped)), Body::Expired);
+    assert_eq!(merged(&dropped, &alive).body(), &Body::Expired);
+    assert_eq!(merged(&alive, &dropped).body(), &Body::Expired);
 }
 
 #[test]
@@ -171,7 +179,7 @@ fn pruned_writer_causes_only_a_false_conflict() {
     }
     let mut again = first.clone();
     assert!(Entry::merge(&mut again, &entry).conflicts == 1);
-    assert_eq!(body_of(&again), body_of(&entry));
+    assert_eq!(again.body(), entry.body());
 }
 
 #[test]
@@ -180,8 +188,8 @@ fn contradictions_are_detected_and_still_converge() {
     let (one, two) = (value("one", at, None), value("two", at, None));
     assert_eq!(one.validate_merge(&two), Err(BrokenInvariant::ValueDiffers { stamp: at }));
     assert_eq!(one.validate_merge(&one), Ok(()));
-    assert_eq!(body_of(&merged(&one, &two)), body_of(&merged(&two, &one)));
-    assert_eq!(body_of(&merged(&one, &two)), body_of(&two));
+    assert_eq!(merged(&one, &two).body(), merged(&two, &one).body());
+    assert_eq!(merged(&one, &two).body(), two.body());
     assert_eq!(
         one.validate_merge(&Entry::tombstone(at, None)),
         Err(BrokenInvariant::ValueDiffers { stamp: at })
@@ -230,7 +238,7 @@ fn counted(present: Option<Entry>, by: i64, at: Stamp) -> Entry {
 fn with_member(present: Option<Entry>, name: &[u8], at: Stamp) -> Entry {
     let mut entry = Entry::grounded(present, Kind::Set, Stamp::ZERO);
     if let Some(Data::Set(fields)) = entry.contents_mut().map(|contents| contents.data_mut(at)) {
-        fields.put(name, (), None, Origin { stamp: at, unbroken_since: 0 }, &mut crate::Fields::delta());
+        fields.put(name, (), None, Origin { stamp: at, unbroken_since: 0 }, &mut Fields::delta());
     }
     entry
 }
@@ -267,9 +275,7 @@ fn write_after_evicting_own_write_is_not_out_of_order() {
 
     // The later dot of the value's own actor survives serialization.
     let all = merged(&both, &evicted);
-    let wire = bincode::serde::encode_to_vec(&all, bincode::config::standard()).unwrap();
-    let (back, _): (Entry, _) =
-        bincode::serde::decode_from_slice(&wire, bincode::config::standard()).unwrap();
+    let back = transmitted(&all);
     assert_eq!(back, all);
     assert_eq!(back.seen().get(ActorId::new(1)), 2);
 }
@@ -337,21 +343,16 @@ fn policy_names_round_trip() {
 fn policy_decides_only_between_concurrent_expiries() {
     use ExpiryPolicy::{LastWriter, Longest, Shortest};
     let first = Entry::value(Bytes::from_static(b"v"), Some(1_000), stamp(1, 1, 1), None);
-    let set = |over: &Entry, policy, at_ms, at| {
-        let mut entry = over.clone();
-        assert!(entry.set_expiry_by(policy, at_ms, at));
-        entry
-    };
     for (policy, expected) in [(LastWriter, 400), (Longest, 900), (Shortest, 200)] {
-        let three =
-            [(900, 2), (200, 3), (400, 4)].map(|(at_ms, n)| set(&first, policy, Some(at_ms), stamp(n, n, 1)));
+        let three = [(900, 2), (200, 3), (400, 4)]
+            .map(|(at_ms, n)| ending(&first, policy, Some(at_ms), stamp(n, n, 1)));
         let all = merged(&merged(&three[0], &three[1]), &three[2]);
         assert_eq!(all, merged(&three[2], &merged(&three[1], &three[0])));
         assert_eq!(ends(&all), Some(expected), "the value's own end was seen by all: {policy}");
         assert_eq!(ends(&merged(&all, &first)), Some(expected));
         // An expiry whose writer has seen the others replaces them, regardless of policy.
         for later in [LastWriter, Longest, Shortest] {
-            let later = set(&all, later, Some(500), stamp(9, 1, 2));
+            let later = ending(&all, later, Some(500), stamp(9, 1, 2));
             assert_eq!(ends(&later), Some(500));
             for old in &three {
                 assert!(merged(old, &later).equivalent(&later));
@@ -359,8 +360,10 @@ fn policy_decides_only_between_concurrent_expiries() {
             }
         }
     }
-    let stays =
-        merged(&set(&first, Longest, None, stamp(2, 2, 1)), &set(&first, Longest, Some(9), stamp(3, 3, 1)));
+    let stays = merged(
+        &ending(&first, Longest, None, stamp(2, 2, 1)),
+        &ending(&first, Longest, Some(9), stamp(3, 3, 1)),
+    );
     assert_eq!(ends(&stays), None, "to stay is the longest");
 }
 
@@ -368,9 +371,8 @@ fn policy_decides_only_between_concurrent_expiries() {
 #[test]
 fn value_returns_when_applied_expiry_loses() {
     let first = Entry::value(Bytes::from_static(b"v"), None, stamp(1, 1, 1), None);
-    let (mut short, mut long) = (first.clone(), first);
-    assert!(short.set_expiry_by(ExpiryPolicy::Longest, Some(100), stamp(2, 2, 1)));
-    assert!(long.set_expiry_by(ExpiryPolicy::Longest, Some(500), stamp(3, 3, 1)));
+    let mut short = ending(&first, ExpiryPolicy::Longest, Some(100), stamp(2, 2, 1));
+    let long = ending(&first, ExpiryPolicy::Longest, Some(500), stamp(3, 3, 1));
     assert!(short.expire(100) && short.live_value(100).is_none());
     let both = merged(&short, &long);
     assert_eq!(both.live_value(100), Some("v".into()));
@@ -401,17 +403,12 @@ fn expiry_merge_is_idempotent_with_full_vectors() {
         let lost = actors.map(|actor| value("lost", stamp(1, actor, 1), None));
         lost.iter().fold(written.clone(), |entry, lost| merged(&entry, lost))
     };
-    let ending = |entry: &Entry, policy, at_ms, stamp| {
-        let mut entry = entry.clone();
-        assert!(entry.set_expiry_by(policy, Some(at_ms), stamp));
-        entry
-    };
     let one = over([1, 2]);
     let one = merged(
-        &ending(&one, ExpiryPolicy::Longest, 500, stamp(12, 1, 2)),
-        &ending(&one, ExpiryPolicy::LastWriter, 50, stamp(5, 2, 2)),
+        &ending(&one, ExpiryPolicy::Longest, Some(500), stamp(12, 1, 2)),
+        &ending(&one, ExpiryPolicy::LastWriter, Some(50), stamp(5, 2, 2)),
     );
-    let two = ending(&over([3, 4]), ExpiryPolicy::Shortest, 100, stamp(10, 3, 2));
+    let two = ending(&over([3, 4]), ExpiryPolicy::Shortest, Some(100), stamp(10, 3, 2));
     for (one, two) in [(&one, &two), (&two, &one)] {
         let both = merged(one, two);
         assert_eq!(ends(&both), Some(50));
@@ -482,9 +479,7 @@ fn expired_number() -> Entry {
 #[test]
 fn expiry_of_an_expired_value_ends_with_it_in_every_form() {
     let expired = expired_number();
-    let wire = bincode::serde::encode_to_vec(&expired, bincode::config::standard()).unwrap();
-    let (received, _): (Entry, _) =
-        bincode::serde::decode_from_slice(&wire, bincode::config::standard()).unwrap();
+    let received = transmitted(&expired);
     let mut bytes = Vec::new();
     assert!(expired.pack(&mut bytes, &mut |actor| u16::try_from(actor.get()).ok()));
     let unpacked = PackedEntry::new(&bytes).unpack(&|number| ActorId::new(number.into()));
@@ -507,7 +502,7 @@ fn delete_ends_only_the_earlier_elements_of_a_list() {
     for at in [stamp(10, 1, 1), stamp(30, 1, 2)] {
         if let Some(Data::Values(fields)) = list.contents_mut().map(|contents| contents.data_mut(at)) {
             let origin = Origin { stamp: at, unbroken_since: 0 };
-            fields.put(Position::tail(at).as_ref(), "v".into(), None, origin, &mut crate::Fields::delta());
+            fields.put(Position::tail(at).as_ref(), "v".into(), None, origin, &mut Fields::delta());
         }
     }
     let both = merged(&list, &Entry::tombstone(stamp(20, 2, 1), None));
@@ -518,11 +513,8 @@ fn delete_ends_only_the_earlier_elements_of_a_list() {
 #[test]
 fn delete_ends_only_the_earlier_of_two_competing_expiries() {
     let set = with_member(None, b"m", stamp(10, 1, 1));
-    let [early, late] = [(100, stamp(20, 2, 1)), (900, stamp(40, 3, 1))].map(|(at_ms, at)| {
-        let mut set = set.clone();
-        assert!(set.set_expiry_by(ExpiryPolicy::Shortest, Some(at_ms), at));
-        set
-    });
+    let early = ending(&set, ExpiryPolicy::Shortest, Some(100), stamp(20, 2, 1));
+    let late = ending(&set, ExpiryPolicy::Shortest, Some(900), stamp(40, 3, 1));
     let both = merged(&early, &late);
     assert_eq!(ends(&both), Some(100));
     assert_eq!(ends(&merged(&both, &Entry::tombstone(stamp(30, 4, 1), None))), Some(900));
@@ -535,7 +527,7 @@ fn contributions_stamped_after_an_expiry_end_with_it() {
     let mut set = with_member(Some(set), b"late", stamp(60, 1, 3));
     assert!(set.expire(70));
     let next = with_member(Some(set.clone()), b"new", stamp(70, 2, 1));
-    assert_eq!(merged(&next, &set).members().map(crate::Fields::len), Some(1));
+    assert_eq!(merged(&next, &set).members().map(Fields::len), Some(1));
 }
 
 #[test]
@@ -549,7 +541,7 @@ fn empty_collection_does_not_expire() {
     let mut set = with_member(None, b"m", stamp(10, 1, 1));
     assert!(set.set_expiry(Some(50), stamp(20, 1, 2)));
     if let Some(Data::Set(fields)) = set.contents_mut().map(|contents| contents.data_mut(stamp(30, 1, 3))) {
-        assert!(fields.remove(b"m", &mut crate::Fields::delta()));
+        assert!(fields.remove(b"m", &mut Fields::delta()));
     }
     assert!(!set.expire(60) && set.is_dead(60));
 }
@@ -559,8 +551,8 @@ fn reset_share_is_closed_only_by_a_receiver_that_holds_the_key() {
     let mut map = Entry::grounded(None, Kind::Map, Stamp::ZERO);
     let origin = Origin { stamp: stamp(10, 1, 1), unbroken_since: 0 };
     if let Some(Data::Map(fields)) = map.contents_mut().map(|contents| contents.data_mut(origin.stamp)) {
-        fields.add(b"f", Amount::Integer(1), origin, &mut crate::Fields::delta());
-        fields.remove(b"f", &mut crate::Fields::delta());
+        fields.add(b"f", Amount::Integer(1), origin, &mut Fields::delta());
+        fields.remove(b"f", &mut Fields::delta());
     }
     assert_eq!(map.without_removed(None, 60, |_| true), None);
     let held = Entry::grounded(None, Kind::Map, Stamp::ZERO);
@@ -575,12 +567,12 @@ fn live_key_does_not_yield_to_a_replica_whose_clock_is_ahead() {
     assert!(set.set_expiry(Some(50), stamp(20, 3, 1)));
     assert!(set.dots().any(|dot| dot == stamp(20, 3, 1).dot()));
     let _ = set.receive(&with_member(None, b"new", stamp(60, 2, 1)), 40);
-    assert_eq!((set.members().map(crate::Fields::len), ends(&set)), (Some(2), Some(50)));
+    assert_eq!((set.members().map(Fields::len), ends(&set)), (Some(2), Some(50)));
 }
 
 #[test]
 fn expired_field_does_not_hide_its_next_life() {
-    let written = |at: Stamp, write: &dyn Fn(&mut crate::Fields<Bytes>, Origin)| {
+    let written = |at: Stamp, write: &dyn Fn(&mut Fields<Bytes>, Origin)| {
         let mut map = Entry::grounded(None, Kind::Map, Stamp::ZERO);
         if let Some(Data::Map(fields)) = map.contents_mut().map(|contents| contents.data_mut(at)) {
             write(fields, Origin { stamp: at, unbroken_since: 0 });
@@ -588,11 +580,11 @@ fn expired_field_does_not_hide_its_next_life() {
         map
     };
     let mut old = written(stamp(10, 1, 1), &|fields, origin| {
-        fields.put(b"f", "5".into(), Some(30), origin, &mut crate::Fields::delta());
+        fields.put(b"f", "5".into(), Some(30), origin, &mut Fields::delta());
     });
     assert!(old.set_expiry(Some(900), stamp(20, 1, 2)));
     let new = written(stamp(60, 2, 1), &|fields, origin| {
-        fields.add(b"f", Amount::Integer(1), origin, &mut crate::Fields::delta());
+        fields.add(b"f", Amount::Integer(1), origin, &mut Fields::delta());
     });
     let _ = old.receive(&new, 70);
     let shown = old.map().and_then(|fields| fields.get(b"f", 70)).map(crate::Field::text);

@@ -268,17 +268,20 @@ fn peak_bytes() -> u64 {
     peak.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
 }
 
+fn assert_claimed_length_is_refused(claimed: u64) {
+    let mut bytes = encode(&(true, Vec::<(u64, u64, u64)>::new()));
+    bytes.extend(encode(&(1_u8, Bytes::from("a"), claimed)));
+    assert_eq!(decode::<Fields<Bytes>>(&bytes), None);
+    assert_eq!(decode::<DotSet>(&encode(&claimed)), None);
+    assert_eq!(decode::<Counter>(&encode(&claimed)), None);
+}
+
 /// Decoding must not preallocate the length that a list of puts claims.
 #[cfg(target_os = "linux")]
 #[test]
 fn claimed_lengths_are_not_preallocated() {
-    const CLAIMED: u64 = 1 << 25;
     let before = peak_bytes();
-    let mut bytes = encode(&(true, Vec::<(u64, u64, u64)>::new()));
-    bytes.extend(encode(&(1_u8, Bytes::from("a"), CLAIMED)));
-    assert_eq!(decode::<Fields<Bytes>>(&bytes), None);
-    assert_eq!(decode::<DotSet>(&encode(&CLAIMED)), None);
-    assert_eq!(decode::<Counter>(&encode(&CLAIMED)), None);
+    assert_claimed_length_is_refused(1 << 25);
     let grown = peak_bytes() - before;
     assert!(grown < 512 << 20, "{grown} bytes for nothing");
 }
@@ -286,9 +289,5 @@ fn claimed_lengths_are_not_preallocated() {
 /// A claimed length that exceeds any memory must not cause a panic.
 #[test]
 fn impossible_lengths_are_refused() {
-    let mut bytes = encode(&(true, Vec::<(u64, u64, u64)>::new()));
-    bytes.extend(encode(&(1_u8, Bytes::from("a"), 1_u64 << 40)));
-    assert_eq!(decode::<Fields<Bytes>>(&bytes), None);
-    assert_eq!(decode::<DotSet>(&encode(&(1_u64 << 40))), None);
-    assert_eq!(decode::<Counter>(&encode(&(1_u64 << 40))), None);
+    assert_claimed_length_is_refused(1 << 40);
 }

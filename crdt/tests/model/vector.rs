@@ -4,6 +4,8 @@ use crdts::{CmRDT, CvRDT, VClock};
 use proptest::prelude::*;
 use rumour_crdt::{ActorId, Dot, Lattice, VersionVector};
 
+use crate::lattice::joined;
+
 fn dots() -> impl Strategy<Value = Vec<Dot>> {
     let dot = (0..6_u64, 0..6_u64).prop_map(|(actor, seq)| Dot { actor: ActorId::new(actor), seq });
     prop::collection::vec(dot, 0..10)
@@ -19,12 +21,6 @@ fn vector_of(dots: &[Dot]) -> VersionVector {
 
 fn clock_of(dots: &[Dot]) -> VClock<u64> {
     dots.iter().filter(|dot| dot.seq > 0).map(|dot| crdts::Dot::new(dot.actor.get(), dot.seq)).collect()
-}
-
-fn joined(one: &VersionVector, two: &VersionVector) -> VersionVector {
-    let mut vector = one.clone();
-    vector.join(two);
-    vector
 }
 
 proptest! {

@@ -77,40 +77,46 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
-    use crate::engine::SetOptions;
-    use crate::engine::testing::engine_at;
+    use crate::engine::testing::{engine_at, engines};
     use crate::services::replication::testing::carry;
     use crate::store::Delivery;
+
+    /// Makes a quorum write that waits in the queue for `there`, and returns the engine that tracks it.
+    fn quorum_write(here: &Arc<Replica>, there: &Replica) -> Engine {
+        here.fanout.queue(&there.node);
+        let writer = here.engine().at(Consistency::Quorum.into());
+        writer.set_plain(b"k", "v");
+        writer
+    }
+
+    fn held_and_superseded(writer: &Engine, there: &Replica) -> (bool, bool) {
+        let tracker = writer.tracker.as_ref().expect("a quorum is asked for");
+        (tracker.is_held_by(there.incarnation), tracker.is_superseded())
+    }
 
     #[test]
     fn owners_report_whether_they_held_a_later_write() {
         for (clock_ms, overtaken) in [(999_900, true), (1_000_100, false)] {
             let (here, there) = (engine_at(1, clock_ms), engine_at(2, 1_000_000));
-            here.fanout.queue(&there.node);
-            let set = |engine: &Engine| engine.set(b"k", Bytes::from_static(b"v"), SetOptions::default());
-            set(&Engine::offline(there.clone())).expect("it serves");
-            let writer = Engine::offline(here.clone()).at(Consistency::Quorum.into());
-            set(&writer).expect("it serves");
+            there.engine().set_plain(b"k", "v");
+            let writer = quorum_write(&here, &there);
             carry(&here, &there);
-            let tracker = writer.tracker.as_ref().expect("a quorum is asked for");
-            assert!(tracker.is_held_by(there.incarnation));
-            assert_eq!(tracker.is_superseded(), overtaken, "written at {clock_ms}");
+            assert_eq!(held_and_superseded(&writer, &there), (true, overtaken), "written at {clock_ms}");
         }
     }
 
     #[test]
     fn write_fetched_before_delivery_is_not_overtaken() {
-        let [here, there] = [1, 2].map(|actor| engine_at(actor, 1_000_000));
-        here.fanout.queue(&there.node);
-        let writer = Engine::offline(here.clone()).at(Consistency::Quorum.into());
-        writer.set(b"k", Bytes::from_static(b"v"), SetOptions::default()).expect("it serves");
+        let [here, there] = engines();
+        let writer = quorum_write(&here, &there);
         for (key, entry) in here.export() {
             there.apply(&key, entry, Delivery::AsHeld).expect("not in the future");
         }
         carry(&here, &there);
-        let tracker = writer.tracker.as_ref().expect("a quorum is asked for");
-        assert_eq!((tracker.is_held_by(there.incarnation), tracker.is_superseded()), (true, false));
+        assert_eq!(held_and_superseded(&writer, &there), (true, false));
     }
 
     /// The outbox then sends the winning write for the key, and a peer that already has that write reports
@@ -119,16 +125,12 @@ mod tests {
     fn write_superseded_before_sending_counts_as_overtaken() {
         let (here, there, ahead) =
             (engine_at(1, 1_000_000), engine_at(2, 1_000_000), engine_at(3, 1_000_200));
-        here.fanout.queue(&there.node);
         [&here, &there].iter().for_each(|node| _ = ahead.fanout.queue(&node.node));
-        let set = |engine: &Engine| engine.set(b"k", Bytes::from_static(b"v"), SetOptions::default());
-        set(&Engine::offline(ahead.clone())).expect("it serves");
+        ahead.engine().set_plain(b"k", "v");
         carry(&ahead, &there);
-        let writer = Engine::offline(here.clone()).at(Consistency::Quorum.into());
-        set(&writer).expect("it serves");
+        let writer = quorum_write(&here, &there);
         carry(&ahead, &here);
         carry(&here, &there);
-        let tracker = writer.tracker.as_ref().expect("a quorum is asked for");
-        assert_eq!((tracker.is_held_by(there.incarnation), tracker.is_superseded()), (true, true));
+        assert_eq!(held_and_superseded(&writer, &there), (true, true));
     }
 }

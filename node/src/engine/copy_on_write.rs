@@ -133,33 +133,29 @@ mod tests {
 
     use rumour_crdt::Fields;
 
+    use crate::engine::Writer;
     use crate::engine::testing::engine_at;
-    use crate::engine::{Engine, Writer};
 
     fn add(key: &mut Writer<'_>, name: &str) {
         key.members().expect("a set").put(name.as_bytes(), (), None);
     }
 
-    fn members(engine: &Engine) -> Option<usize> {
-        engine.read(b"set", |view| view.and_then(|view| view.members()).map(Fields::len))
-    }
-
     #[test]
     fn snapshot_does_not_see_later_writes() {
-        let mut engine = Engine::offline(engine_at(1, 1_000_000));
+        let mut engine = engine_at(1, 1_000_000).engine();
         let other = engine.clone();
         other.write(b"set", |key| add(key, "a")).expect("it serves");
         engine.take_snapshot(b"set");
         engine.take_snapshot(b"missing");
         other.write(b"set", |key| add(key, "b")).expect("it serves");
-        assert_eq!((members(&engine), members(&other)), (Some(1), Some(2)));
+        assert_eq!((engine.member_count("set"), other.member_count("set")), (Some(1), Some(2)));
         assert_eq!(engine.drop_snapshots().len(), 1);
-        assert_eq!(members(&engine), Some(2));
+        assert_eq!(engine.member_count("set"), Some(2));
     }
 
     #[test]
     fn change_on_a_copy_loses_no_concurrent_write() {
-        let engine = Engine::offline(engine_at(1, 1_000_000));
+        let engine = engine_at(1, 1_000_000).engine();
         for flushes in [false, true] {
             for disturbed in 0..5 {
                 let tries = Cell::new(0);
@@ -179,9 +175,9 @@ mod tests {
                 let seen = written.expect("it serves");
                 assert_eq!(tries.get(), disturbed.min(super::ATTEMPTS) + 1);
                 assert_eq!(
-                    members(&engine),
+                    engine.member_count("set"),
                     Some(seen + 1),
-                    "disturbed {disturbed} times, by flushes: {flushes}"
+                    "{disturbed} times, flushes: {flushes}"
                 );
                 assert!(flushes || seen >= disturbed.min(super::ATTEMPTS));
             }

@@ -112,7 +112,6 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
 
     use super::*;
     use crate::caching::namespace::NamespaceSettings;
@@ -126,40 +125,40 @@ mod tests {
         [NamespaceSettings::new("users", "user:").cascade()]
     }
 
-    fn set(engine: &Engine, key: &str, value: &'static str) {
-        engine
-            .set(key.as_bytes(), Bytes::from_static(value.as_bytes()), SetOptions::default())
-            .expect("it serves");
+    fn cascading() -> Engine {
+        engine_in(1, NOW_MS, &parents()).engine()
     }
 
     fn make(engine: &Engine, key: &str, from: &[&str]) {
-        let basis = engine
-            .basis(key.as_bytes(), Vec::new(), from.iter().map(|key| key.as_bytes()), None)
-            .expect("they cascade");
-        let made = engine.set_with_dependencies(key.as_bytes(), "made".into(), SetOptions::default(), &basis);
+        let basis = engine.basis(key.as_bytes(), Vec::new(), from.iter().map(|key| key.as_bytes()), None);
+        store(engine, key, &basis.expect("they cascade"));
+    }
+
+    fn store(engine: &Engine, key: &str, basis: &Basis) {
+        let made = engine.set_with_dependencies(key.as_bytes(), "made".into(), SetOptions::default(), basis);
         assert_eq!(made, Ok(true));
     }
 
     #[test]
     fn derived_value_is_invalidated_when_its_parent_changes() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
-        set(&engine, "user:1", "ada");
+        let engine = cascading();
+        engine.set_plain("user:1", "ada");
         for change in [
-            |engine: &Engine| set(engine, "user:1", "Ada"),
+            |engine: &Engine| engine.set_plain("user:1", "Ada"),
             |engine: &Engine| _ = engine.delete(b"user:1").expect("it serves"),
-            |engine: &Engine| set(engine, "user:1", "back"),
+            |engine: &Engine| engine.set_plain("user:1", "back"),
             |engine: &Engine| _ = engine.expire_at(b"user:1", Some(NOW_MS + 50)).expect("it serves"),
         ] {
             make(&engine, "page", &["user:1", "user:2"]);
             assert!(engine.exists(b"page"));
-            set(&engine, "user:3", "another");
+            engine.set_plain("user:3", "another");
             assert!(engine.exists(b"page"));
             change(&engine);
             assert!(!engine.exists(b"page"));
         }
         make(&engine, "page", &["user:1", "user:2"]);
         assert_eq!(engine.expiry(b"page"), Ttl::At(NOW_MS + 50), "it ends with what it was made from");
-        set(&engine, "user:2", "new");
+        engine.set_plain("user:2", "new");
         assert!(!engine.exists(b"page"), "there was nothing before");
         engine.expire_at(b"user:2", Some(NOW_MS)).expect("it serves");
         make(&engine, "page", &["user:2"]);
@@ -173,7 +172,7 @@ mod tests {
             [(1, NOW_MS), (2, NOW_MS - 20)].map(|(actor, now_ms)| engine_in(actor, now_ms, &parents()));
         let engines = [&here, &there].map(|state| Engine::offline(state.clone()));
         there.fanout.queue(&here.node);
-        set(&engines[1], "user:1", "new");
+        engines[1].set_plain("user:1", "new");
         make(&engines[0], "page", &["user:1"]);
         carry(&there, &here);
         assert!(!engines[0].exists(b"page"), "also where its writer told nobody");
@@ -183,9 +182,9 @@ mod tests {
 
     #[test]
     fn parent_change_during_derivation_hides_the_value() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
+        let engine = cascading();
         let basis = engine.basis(b"page", Vec::new(), [&b"user:1"[..]], None).expect("it cascades");
-        set(&engine, "user:1", "new");
+        engine.set_plain("user:1", "new");
         let options = SetOptions { expiry: SetExpiry::At(NOW_MS + 9), ..SetOptions::default() };
         assert_eq!(engine.set_with_dependencies(b"page", "old".into(), options, &basis), Ok(true));
         assert!(!engine.exists(b"page"));
@@ -194,11 +193,11 @@ mod tests {
     /// A load may read from an owner that lags behind the owner that is queried afterwards.
     #[test]
     fn basis_uses_the_parent_version_that_the_load_saw() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
+        let engine = cascading();
         let (_watching, began) = (engine.inner.shown.watch(), Instant::now());
         for old in ["", "ada"] {
             assert_eq!(engine.get(b"user:1").unwrap_or_default(), old);
-            set(&engine, "user:1", "ada");
+            engine.set_plain("user:1", "ada");
             let basis =
                 engine.basis(b"page", Vec::new(), [&b"user:1"[..]], Some(began)).expect("it cascades");
             assert!(basis.tags.parents()[0].seen < engine.inner.newest(b"user:1"), "{old:?}");
@@ -207,12 +206,9 @@ mod tests {
 
     #[test]
     fn non_cascading_or_too_many_parents_are_refused() {
-        let plain = Engine::offline(engine_at(1, NOW_MS));
-        assert!(matches!(
-            plain.basis(b"page", Vec::new(), [&b"a"[..]], None),
-            Err(CacheError::NotCascading { .. })
-        ));
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
+        let plain = engine_at(1, NOW_MS).engine().basis(b"page", Vec::new(), [&b"a"[..]], None);
+        assert!(matches!(plain, Err(CacheError::NotCascading { .. })));
+        let engine = cascading();
         let many: Vec<String> = (0..17).map(|number| format!("user:{number}")).collect();
         let basis = engine.basis(b"page", Vec::new(), many.iter().map(String::as_bytes), None);
         assert!(matches!(basis, Err(CacheError::InvalidTags { .. })));
@@ -220,50 +216,48 @@ mod tests {
 
     #[test]
     fn change_reaches_dependants_of_dependants_to_a_depth_of_16() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
+        let engine = cascading();
         let chain = Vec::from_iter((0..=17).map(|number| format!("user:{number}")));
-        set(&engine, &chain[0], "root");
+        engine.set_plain(&chain[0], "root");
         chain.windows(2).for_each(|pair| make(&engine, &pair[1], &[&pair[0]]));
         assert_eq!(engine.expiry(b"user:16"), Ttl::Persistent);
         assert!(
             matches!(engine.expiry(b"user:17"), Ttl::At(end) if end <= engine.now_ms() + PARTLY_TRACKED_MS)
         );
-        set(&engine, &chain[0], "changed");
+        engine.set_plain(&chain[0], "changed");
         // The last is read first, so that no value in between has been reclaimed yet.
         assert!(chain[1..=16].iter().rev().all(|key| !engine.exists(key.as_bytes())));
     }
 
     #[test]
     fn cycles_are_refused_until_the_other_value_is_gone() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
+        let engine = cascading();
         make(&engine, "user:b", &["user:a"]);
         make(&engine, "user:c", &["user:b"]);
         for parent in ["user:a", "user:b", "user:c"] {
             let basis = engine.basis(b"user:a", Vec::new(), [parent.as_bytes()], None);
             assert!(basis.is_err_and(|error| error.to_string().contains("its own key")), "{parent}");
         }
-        set(&engine, "user:a", "new");
+        engine.set_plain("user:a", "new");
         make(&engine, "user:a", &["user:c"]);
     }
 
     #[test]
     fn load_inherits_from_a_parent_that_was_invalidated_after_it_was_read() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
+        let engine = cascading();
         make(&engine, "user:b", &["user:a"]);
         let (_watching, began) = (engine.inner.shown.watch(), Instant::now());
         assert!(engine.get(b"user:b").is_some());
-        set(&engine, "user:a", "new");
+        engine.set_plain("user:a", "new");
         assert!(engine.get(b"user:b").is_none());
         let basis = engine.basis(b"page", Vec::new(), [&b"user:b"[..]], Some(began)).expect("it cascades");
-        engine
-            .set_with_dependencies(b"page", "old".into(), SetOptions::default(), &basis)
-            .expect("it serves");
+        store(&engine, "page", &basis);
         assert!(!engine.exists(b"page"));
     }
 
     #[test]
     fn deleting_an_absent_parent_counts_as_a_change() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
+        let engine = cascading();
         make(&engine, "page", &["user:1"]);
         assert_eq!(engine.delete(b"user:1"), Ok(false));
         assert!(!engine.exists(b"page"));
@@ -271,8 +265,8 @@ mod tests {
 
     #[test]
     fn derived_value_cannot_outlive_its_parent() {
-        let engine = Engine::offline(engine_in(1, NOW_MS, &parents()));
-        set(&engine, "user:1", "ada");
+        let engine = cascading();
+        engine.set_plain("user:1", "ada");
         engine.expire_at(b"user:1", Some(NOW_MS + 50)).expect("it serves");
         make(&engine, "page", &["user:1"]);
         let changed = [None, Some(NOW_MS + 60), Some(NOW_MS + 40)].map(|end| engine.expire_at(b"page", end));

@@ -175,12 +175,11 @@ fn check(holds: bool, problem: impl FnOnce() -> String) -> Result<(), CacheError
 
 #[cfg(test)]
 mod tests {
-    use crate::replica::Replica;
-    use rumour_crdt::Entry;
-    use rumour_crdt::Kind;
+    use rumour_crdt::{Entry, Kind};
 
     use super::*;
     use crate::engine::testing::{JUST_SENT, engine_at};
+    use crate::replica::Replica;
     use crate::services::replication::testing::carry;
     use crate::store::Applied;
 
@@ -199,15 +198,15 @@ mod tests {
         engine.store.invalidations().swept(number, engine.clock.send_time());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn tag_invalidation_hides_tagged_values_but_not_overwrites() {
         let state = engine_at(1, NOW_MS);
-        let engine = Engine::offline(state.clone());
+        let engine = state.engine();
         for key in ["a", "b", "c"] {
             put(&engine, key, "old", "t");
         }
         put(&engine, "other", "stays", "u");
-        engine.set(b"c", "plain".into(), SetOptions::default()).expect("it serves");
+        engine.set_plain(b"c", "plain");
         engine.invalidate(tagged(b"t").expect("a tag"), false).await.expect("it serves");
         assert_eq!((engine.get(b"a"), engine.exists(b"b")), (None, false), "before it is swept");
         let (mut cursor, mut keys) = engine.scan(0, 100);
@@ -223,10 +222,10 @@ mod tests {
         assert_eq!(shown, [None, Some("new".into()), Some("plain".into()), Some("stays".into())]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn replicas_converge_regardless_of_invalidation_order() {
         let [here, there] = [1, 2].map(|actor| engine_at(actor, NOW_MS));
-        let engines = [&here, &there].map(|state| Engine::offline(state.clone()));
+        let engines = [&here, &there].map(|state| state.engine());
         here.fanout.queue(&there.node);
         there.fanout.queue(&here.node);
         put(&engines[0], "k", "old", "t");
@@ -235,7 +234,7 @@ mod tests {
         engines[0].invalidate(tagged(b"t").expect("a tag"), false).await.expect("it serves");
         engines[0].invalidate(beginning("user:".into()).expect("a prefix"), false).await.expect("it serves");
         // The second node has not received the invalidations yet, and overwrites one of the keys.
-        engines[1].set(b"k", "new".into(), SetOptions::default()).expect("it serves");
+        engines[1].set_plain(b"k", "new");
         carry(&there, &here);
         assert_eq!(engines[0].get(b"k"), Some("new".into()));
         let (told, _) = here.store.invalidations().after(0, usize::MAX);
@@ -246,29 +245,26 @@ mod tests {
     }
 
     /// An old value that arrives late must not discard the contributions made since the invalidation.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn contributions_after_invalidation_survive_a_late_old_value() {
         let [here, late] = [(1, NOW_MS), (2, NOW_MS - 1)].map(|(actor, now_ms)| engine_at(actor, now_ms));
-        let (engine, other) = (Engine::offline(here.clone()), Engine::offline(late.clone()));
+        let (engine, other) = (here.engine(), late.engine());
         late.fanout.queue(&here.node);
         engine.delete(b"user:n").expect("it serves");
-        other.set(b"user:n", "40".into(), SetOptions::default()).expect("it serves");
+        other.set_plain(b"user:n", "40");
         engine.invalidate(beginning("user:".into()).expect("a prefix"), false).await.expect("it serves");
         assert_eq!(engine.write(b"user:n", |key| key.add(2)), Ok(Ok(2)));
-        let add = |key: &mut crate::engine::Writer<'_>| {
-            key.members().map(|mut members| members.put(b"a", (), None)).is_ok()
-        };
-        assert_eq!(engine.write(b"user:set", add), Ok(true));
+        engine.add_members("user:set", 0..1);
         carry(&late, &here);
         sweep(&here);
         assert_eq!(engine.get(b"user:n"), Some("2".into()));
         assert_eq!(engine.read(b"user:set", |view| view.map(|view| view.kind())), Some(Kind::Set));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn peer_write_older_than_invalidation_is_overtaken_and_hidden() {
         let [here, behind] = [(1, NOW_MS), (2, NOW_MS - 200)].map(|(actor, now_ms)| engine_at(actor, now_ms));
-        let engine = Engine::offline(here.clone());
+        let engine = here.engine();
         engine.invalidate(beginning("user:".into()).expect("a prefix"), false).await.expect("it serves");
         let entry = Entry::value("late".into(), None, behind.clock.mint(None), None);
         let applied = here.apply(b"user:1", entry, JUST_SENT);
@@ -277,10 +273,10 @@ mod tests {
     }
 
     /// Otherwise tombstones would be kept forever once a peer echoes an invalidation back.
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn known_invalidation_does_not_delay_tombstone_collection() {
         let here = engine_at(1, NOW_MS);
-        let engine = Engine::offline(here.clone());
+        let engine = here.engine();
         engine.invalidate(tagged(b"t").expect("a tag"), false).await.expect("it serves");
         assert!(here.unswept.lock().is_some());
         sweep(&here);

@@ -1,13 +1,16 @@
 //! Engines with a fixed clock, for tests.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use rumour_crdt::{ActorId, Hlc};
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Fields, Hlc};
 
 use super::offline::{OfflineSettings, offline_replica};
 use super::{Engine, SetOptions};
 use crate::base::env::WallClock;
 use crate::caching::namespace::NamespaceSettings;
+use crate::cluster::placement::testing::name;
 use crate::replica::Replica;
 use crate::store::{Delivery, EvictionPolicy, MemoryLimit, Sender};
 
@@ -40,6 +43,11 @@ pub(crate) fn engine_at(actor: u64, now_ms: u64) -> Arc<Replica> {
     engine_in(actor, now_ms, &[])
 }
 
+/// Returns engines with the actors 1, 2 and so on, whose wall clocks agree.
+pub(crate) fn engines<const N: usize>() -> [Arc<Replica>; N] {
+    std::array::from_fn(|index| engine_at(index as u64 + 1, 1_000_000))
+}
+
 /// Like `engine_at`, with namespaces.
 pub(crate) fn engine_in(actor: u64, now_ms: u64, namespaces: &[NamespaceSettings]) -> Arc<Replica> {
     engine_of(actor, now_ms, OfflineSettings { namespaces, ..OfflineSettings::default() })
@@ -47,10 +55,7 @@ pub(crate) fn engine_in(actor: u64, now_ms: u64, namespaces: &[NamespaceSettings
 
 /// Like `engine_at`, with LRU eviction above a memory limit of `bytes`.
 pub(crate) fn engine_within(actor: u64, now_ms: u64, bytes: u64) -> Arc<Replica> {
-    engine_limited(actor, now_ms, MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru })
-}
-
-pub(crate) fn engine_limited(actor: u64, now_ms: u64, limit: MemoryLimit) -> Arc<Replica> {
+    let limit = MemoryLimit { bytes: Some(bytes), policy: EvictionPolicy::AllKeysLru };
     engine_of(actor, now_ms, OfflineSettings { limit, ..OfflineSettings::default() })
 }
 
@@ -60,11 +65,7 @@ pub(crate) fn engine_with(actor: u64, now_ms: u64, whole_entry_bytes: usize) -> 
 }
 
 fn engine_of(actor: u64, now_ms: u64, settings: OfflineSettings<'_>) -> Arc<Replica> {
-    offline_replica(
-        (format!("n{actor}").parse().expect("a name"), actor),
-        Arc::new(At::new(now_ms)),
-        settings,
-    )
+    offline_replica((name(actor), actor), Arc::new(At::new(now_ms)), settings)
 }
 
 /// The origin of an entry that arrived by replication, with no eviction since it was sent.
@@ -77,8 +78,34 @@ pub(crate) fn evict(engine: &Engine, key: &[u8]) {
         if engine.key_use(key).is_none() {
             return;
         }
-        let filler = format!("filler {n}");
-        engine.set(filler.as_bytes(), vec![b'x'; 500].into(), SetOptions::default()).expect("it serves");
+        engine.set_plain(format!("filler {n}"), [b'x'; 500]);
     }
     panic!("it was not evicted");
+}
+
+impl Replica {
+    pub(crate) fn engine(self: &Arc<Self>) -> Engine {
+        Engine::offline(self.clone())
+    }
+}
+
+impl Engine {
+    /// Sets a value without options, and expects that to succeed.
+    pub(crate) fn set_plain(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+        self.set(key.as_ref(), Bytes::copy_from_slice(value.as_ref()), SetOptions::default())
+            .expect("it serves");
+    }
+
+    /// Adds numbered members to a set.
+    pub(crate) fn add_members(&self, key: impl AsRef<[u8]>, numbers: Range<u32>) {
+        let added = self.write(key.as_ref(), |key| {
+            let mut set = key.members().expect("it is a set or nothing");
+            numbers.for_each(|number| set.put(format!("member-{number:09}").as_bytes(), (), None));
+        });
+        added.expect("it serves");
+    }
+
+    pub(crate) fn member_count(&self, key: impl AsRef<[u8]>) -> Option<usize> {
+        self.read(key.as_ref(), |view| view?.members().map(Fields::len))
+    }
 }

@@ -355,25 +355,18 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
-    use std::num::NonZeroU16;
-    use std::sync::Arc;
 
     use super::*;
     use crate::cluster::configuration::Standing;
-    use crate::cluster::placement::{Lineage, Owners, Replicas, RingEpoch, Share};
+    use crate::cluster::placement::Owners;
+    use crate::cluster::placement::testing::{copies, founded, members, name};
+    use crate::engine::PinGuard;
     use crate::engine::testing::{engine_at, engine_within};
-    use crate::engine::{Engine, PinGuard, SetOptions};
     use crate::services::replication::testing::carry;
 
     /// Nodes 2, 3 and 4 own all slots, two of them each.
     fn configuration() -> Configuration {
-        let share = |incarnation: u64| {
-            let node = format!("n{incarnation}").parse().expect("a name");
-            Share { node, incarnation, weight: NonZeroU16::MIN, zone: String::new() }
-        };
-        let lineage = Lineage { founded_ms: 1, founder: 2, alone: true };
-        let two = Replicas::Count(NonZeroU16::new(2).expect("not zero"));
-        Configuration::new(lineage, RingEpoch::FIRST, two, vec![share(2), share(3), share(4)]).expect("valid")
+        founded(copies(2), members(2..=4))
     }
 
     /// Returns a key that node 2 owns.
@@ -381,11 +374,6 @@ mod tests {
         let owners = Owners::of(&configuration());
         let is_theirs = |key: &String| owners.now(slot_of(key.as_bytes())).contains(&0);
         (0..).map(|number| format!("{number}")).find(is_theirs).expect("one of many")
-    }
-
-    fn set(here: &Arc<Replica>, key: &str) {
-        let set = Engine::offline(here.clone()).set(key.as_bytes(), "v".into(), SetOptions::default());
-        set.expect("it serves");
     }
 
     fn receive_configuration(here: &Replica, from: &Replica) {
@@ -405,7 +393,7 @@ mod tests {
             if has_evicted {
                 here.store.note_evictions();
             }
-            set(&here, &key);
+            here.engine().set_plain(&key, "v");
             receive_configuration(&here, &owner);
             here.apply_configuration(true);
             here.clear_foreign();
@@ -425,7 +413,7 @@ mod tests {
             if has_evicted {
                 here.store.note_evictions();
             }
-            set(&here, &key);
+            here.engine().set_plain(&key, "v");
             here.clear_foreign();
             assert!(here.store.version(key.as_bytes()).is_some(), "no owner has the write yet");
             carry(&here, &owner);
@@ -439,7 +427,7 @@ mod tests {
         let others = [2, 3, 4].map(|actor| engine_at(actor, 1_000_000));
         learn_configuration(&here, &others[0]);
         let pinned = PinGuard::new(&here, vec![key.clone().into()]);
-        set(&here, &key);
+        here.engine().set_plain(&key, "v");
         others.iter().for_each(|owner| _ = carry(&here, owner));
         assert!(here.store.version(key.as_bytes()).is_some());
         drop(pinned);
@@ -450,7 +438,7 @@ mod tests {
     fn foreign_key_stays_queued_for_a_restarted_owner() {
         let (here, owner, key) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), key_of_others());
         learn_configuration(&here, &owner);
-        set(&here, &key);
+        here.engine().set_plain(&key, "v");
         here.restart_queue(&owner.node);
         carry(&here, &owner);
         assert!(owner.store.version(key.as_bytes()).is_some());
@@ -462,16 +450,14 @@ mod tests {
         let [here, met] = [1, 2].map(|actor| engine_at(actor, 1_000_000));
         here.fanout.queue(&met.node);
         let key = key_of_others();
-        set(&here, &key);
+        here.engine().set_plain(&key, "v");
         learn_configuration(&here, &met);
         assert!(here.store.is_foreign(key.as_bytes()));
         carry(&here, &met);
         assert!(here.store.version(key.as_bytes()).is_some(), "the other owner lacks it");
         here.clear_foreign();
-        let holds = |node: &str| {
-            here.fanout.queue(&node.parse().expect("a name")).outbox.lock().holds(key.as_bytes())
-        };
-        assert!(holds("n3") || holds("n4"));
+        let holds = |node: u64| here.fanout.queue(&name(node)).outbox.lock().holds(key.as_bytes());
+        assert!(holds(3) || holds(4));
         let written = here.store.newest_at(here.store.position(key.as_bytes()));
         assert!(written.iter().all(|stamp| here.given(Hlc::MAX) < stamp.time), "an owner was not given it");
     }

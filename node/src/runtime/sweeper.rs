@@ -158,7 +158,7 @@ mod tests {
     /// Starts a sweeper that has used up its allowance, so that its next pass has to wait.
     async fn busy_node() -> (Arc<Replica>, Engine) {
         let state = engine_at(1, 1_000_000);
-        let engine = Engine::offline(state.clone());
+        let engine = state.engine();
         tokio::spawn(Sweeper::new(state.clone()).run());
         for _ in 0..10 {
             engine.invalidate(beginning("unused:".into()).unwrap(), false).await.unwrap();
@@ -172,16 +172,10 @@ mod tests {
         let (state, engine) = busy_node().await;
         let basis = engine.basis(b"", tags_of(["t"]).unwrap(), [], None).unwrap();
         for number in 0..1_000 {
-            engine
-                .set_with_dependencies(
-                    format!("tagged:{number}").as_bytes(),
-                    "v".into(),
-                    SetOptions::default(),
-                    &basis,
-                )
-                .unwrap();
+            let key = format!("tagged:{number}");
+            engine.set_with_dependencies(key.as_bytes(), "v".into(), SetOptions::default(), &basis).unwrap();
         }
-        engine.set(b"user:1", "v".into(), SetOptions::default()).unwrap();
+        engine.set_plain(b"user:1", "v");
         engine.invalidate(beginning("user:".into()).unwrap(), false).await.unwrap();
         engine.invalidate(tagged(b"t").unwrap(), false).await.unwrap();
 
@@ -201,7 +195,7 @@ mod tests {
             state.tracked.listen(inboxes[at].clone(), false, Some([0, 0, 0, 3][at]), prefixes[at].clone())
         };
         let keys = [&b"user:1:feed"[..], b"user:1:name"];
-        keys.iter().for_each(|key| _ = engine.set(key, "v".into(), SetOptions::default()).unwrap());
+        keys.iter().for_each(|key| engine.set_plain(key, "v"));
         let listeners = [0, 1, 2, 3].map(listen);
         keys.iter().for_each(|key| listeners[0].track(key));
 

@@ -1,9 +1,8 @@
 use std::collections::{BTreeMap, BTreeSet};
-use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rumour_crdt::{Hlc, Stamp};
-use rumour_transport::{ClusterKey, NodeId};
+use rumour_transport::ClusterKey;
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -11,13 +10,10 @@ use super::envelope::{Unreadable, open, seal};
 use super::plan::{Next, RestoreBarrier, assign, latest};
 use super::protocol::State;
 use super::{Manifest, NodeShare, SnapshotId};
-use crate::cluster::placement::{Configuration, Lineage, Owners, Replicas, RingEpoch, Share};
+use crate::cluster::placement::testing::{LINEAGE, founded, members, name};
+use crate::cluster::placement::{Owners, Replicas};
 use crate::cluster::slot::SLOTS;
 use crate::cluster::slot_set::SlotSet;
-
-fn name(number: u64) -> NodeId {
-    format!("n{number}").parse().unwrap()
-}
 
 #[test]
 fn truncated_or_corrupted_file_is_rejected() {
@@ -58,16 +54,7 @@ fn encrypted_file_hides_contents_and_needs_its_key() {
 
 #[test]
 fn assignment_needs_half_of_owners_or_all_live_ones() {
-    let share = |incarnation| Share {
-        node: name(incarnation),
-        incarnation,
-        weight: NonZeroU16::MIN,
-        zone: String::new(),
-    };
-    let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
-    let owners = Owners::of(
-        &Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, (1..=3).map(share).collect()).unwrap(),
-    );
+    let owners = Owners::of(&founded(Replicas::All, members(1..=3)));
     let written = |offering: &[u64], dead: &[u64], is_shared| {
         let offers = offering.iter().map(|node| (*node, SlotSet::all())).collect();
         let assigned = assign(&owners, &offers, &BTreeSet::from_iter(dead.iter().copied()), is_shared);
@@ -119,7 +106,7 @@ fn snapshots_of_different_origins_need_operator_choice() {
 
 #[test]
 fn node_does_not_start_empty_beside_running_cluster() {
-    let lives = State::Lives { lineage: Lineage { founded_ms: 1, founder: 1, alone: true }, origin: None };
+    let lives = State::Lives { lineage: LINEAGE, origin: None };
     let states = BTreeMap::from([(name(1), State::Waits(None)), (name(2), lives)]);
     assert!(matches!(RestoreBarrier::default().next(&name(1), &states, Instant::now()), Next::Wait(_)));
 }

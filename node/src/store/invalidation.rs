@@ -187,17 +187,15 @@ impl Store {
 
 #[cfg(test)]
 mod tests {
-    use rumour_crdt::{ActorId, DigestKey, Minter};
+    use rumour_crdt::Minter;
 
     use super::*;
-    use crate::store::tests::write;
-    use crate::store::{EvictionPolicy, MemoryLimit};
+    use crate::store::EvictionPolicy;
+    use crate::store::tests::{limited, write};
 
     #[test]
     fn the_tag_index_forgets_keys_that_are_replaced_deleted_evicted_or_flushed() {
-        let limit = MemoryLimit { bytes: Some(300_000), policy: EvictionPolicy::AllKeysLru };
-        let store = Store::new("a".parse().unwrap(), ActorId::new(1), DigestKey::new(&[7; 32]), None, limit);
-        let mut minter = Minter::new(ActorId::new(1));
+        let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 300_000);
         let write_tagged = |minter: &mut Minter, key: &[u8]| {
             let tags = Tags::new(vec![1 << 40, 2 << 40], Vec::new()).unwrap();
             let entry = Entry::value("v".into(), None, minter.mint(1, None), None).tagged(tags);

@@ -2,20 +2,27 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use rumour_crdt::{ActorId, Cell, Minter};
+use rumour_crdt::{ActorId, Cell, Hlc, Minter};
 
 use super::ExpiryStatus;
 use super::*;
 use crate::base::trials::effort;
 
 pub(super) fn store() -> Store {
-    Store::new(
-        "a".parse().expect("a name"),
-        ActorId::new(1),
-        DigestKey::new(&[7; 32]),
-        None,
-        MemoryLimit::default(),
-    )
+    store_with(ActorId::new(1), MemoryLimit::default())
+}
+
+pub(super) fn store_with(actor: ActorId, limit: MemoryLimit) -> Store {
+    Store::new("a".parse().expect("a name"), actor, DigestKey::new(&[7; 32]), None, limit)
+}
+
+/// Returns a store with a memory limit, and the minter of its node.
+pub(super) fn limited(policy: EvictionPolicy, bytes: u64) -> (Store, Minter) {
+    (store_with(ActorId::new(1), MemoryLimit { bytes: Some(bytes), policy }), Minter::new(ActorId::new(1)))
+}
+
+pub(super) fn at(ms: u64) -> Hlc {
+    Hlc::from_parts(ms, 0)
 }
 
 impl Store {

@@ -1,7 +1,9 @@
 //! Contract cases for traffic between two well-behaved nodes.
 
 use super::Network;
-use super::node::{ECHO, HANG, PATIENCE, REFUSE, SLOW, echo, eventually, start};
+use super::node::{
+    ECHO, HANG, PATIENCE, REFUSE, SLOW, Setup, assert_within, echo, eventually, node_id, pair, start,
+};
 use crate::error::{RequestError, StreamError};
 use crate::frame::MAX_BODY_BYTES;
 use crate::peer::MAX_GOSSIP_BYTES;
@@ -13,17 +15,12 @@ use tokio::time::Instant;
 
 /// A request gets its reply, in both directions of one connection.
 pub async fn a_request_brings_a_reply(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (a, b, peer) = pair(network, &Setup::default()).await;
     assert_eq!((peer.node().as_str(), peer.info().addr, peer.info().incarnation), ("b", b.addr, 1));
     assert_eq!((peer.info().started_ms, peer.protocol_version()), (1_000, crate::PROTOCOL_VERSION));
     echo(&peer, b"there").await;
     echo(&peer, b"").await;
-    echo(
-        &b.transport.peer(a.transport.info().node.as_ref().parse().as_ref().expect("a name")).expect("a"),
-        b"back",
-    )
-    .await;
+    echo(&b.transport.peer(&node_id("a")).expect("a"), b"back").await;
     let (at_a, at_b) = (a.transport.stats(), b.transport.stats());
     assert_eq!((at_a.handshakes_dialed, at_a.requests_out, at_a.requests_in, at_a.peers), (1, 2, 1, 1));
     assert_eq!((at_b.handshakes_accepted, at_b.requests_out, at_b.requests_in, at_b.peers), (1, 1, 2, 1));
@@ -33,8 +30,7 @@ pub async fn a_request_brings_a_reply(network: &impl Network) {
 
 /// Slow requests do not hold up others.
 pub async fn many_requests_run_at_once(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (_a, _b, peer) = pair(network, &Setup::default()).await;
     let start = Instant::now();
     let mut running = JoinSet::new();
     for number in 0..200_u64 {
@@ -48,14 +44,13 @@ pub async fn many_requests_run_at_once(network: &impl Network) {
         finished.expect("every request got its own reply");
     }
     // Run sequentially, the requests would take 40 seconds.
-    assert!(start.elapsed() < Duration::from_secs(10), "{:?}", start.elapsed());
+    assert_within(network, start, Duration::from_secs(10));
 }
 
 /// Under bulk traffic, datagrams soon grow to the largest size that both the network and the transport
 /// support. Larger probe datagrams may be lost, but no message is.
 pub async fn datagrams_grow_to_what_the_network_carries(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (a, _b, peer) = pair(network, &Setup::default()).await;
     let longest = network.datagram_bytes_max().min(DATAGRAM_BYTES_MAX.into()) as u64;
     let body = Bytes::from(vec![0; 1 << 20]);
     let mut mean = 0;
@@ -84,8 +79,7 @@ pub async fn a_refused_request_says_why(network: &impl Network) {
 
 /// An unanswered request times out and leaves the connection usable.
 pub async fn a_request_without_reply_times_out(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (_a, b, peer) = pair(network, &Setup::default()).await;
     let error = peer.request(HANG, Bytes::new(), Duration::from_millis(300)).await.expect_err("a timeout");
     assert_eq!(error, RequestError::Timeout { sent: true });
     assert!(error.may_have_run());
@@ -95,8 +89,7 @@ pub async fn a_request_without_reply_times_out(network: &impl Network) {
 
 /// A frame of the maximum size is delivered, and a larger frame is not sent.
 pub async fn frames_up_to_the_limit_pass(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (_a, b, peer) = pair(network, &Setup::default()).await;
     for bytes in [70_000, 1 << 20, MAX_BODY_BYTES] {
         let body: Bytes = (0..bytes).map(|at| (at % 251) as u8).collect();
         let reply = peer.request(ECHO, body.clone(), PATIENCE * 4).await;
@@ -111,8 +104,7 @@ pub async fn frames_up_to_the_limit_pass(network: &impl Network) {
 
 /// Short gossip is sent as a datagram, long gossip on a stream, and oversized gossip is dropped.
 pub async fn gossip_passes_by_datagram_and_by_stream(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (a, b, peer) = pair(network, &Setup::default()).await;
     let mut bodies: Vec<Bytes> = [0, 1, 1000, 1400, 10_000, 65_507, MAX_GOSSIP_BYTES]
         .into_iter()
         .map(|bytes| (0..bytes).map(|at| (at % 249) as u8).collect())
@@ -139,15 +131,14 @@ pub async fn gossip_passes_by_datagram_and_by_stream(network: &impl Network) {
 
 /// Sending gossip never blocks and buffers little. Excess messages are dropped.
 pub async fn gossip_never_waits(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (a, b, peer) = pair(network, &Setup::default()).await;
     b.transport.abort();
     let start = Instant::now();
     for _ in 0..100 {
         peer.gossip(Bytes::from(vec![1; MAX_GOSSIP_BYTES]));
         peer.gossip(Bytes::from(vec![1; 900]));
     }
-    assert!(start.elapsed() < Duration::from_secs(2));
+    assert_within(network, start, Duration::from_secs(2));
     assert_eq!(a.refused().gossip_overflow, 96, "four of a hundred are on their way");
 }
 
@@ -181,8 +172,7 @@ pub async fn a_channel_keeps_order_both_ways(network: &impl Network) {
 /// A sender that cancels in the middle of a frame resets the stream. The peer neither accepts the partial
 /// frame nor counts a protocol violation.
 pub async fn a_frame_given_up_is_no_end_of_stream(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (_a, b, peer) = pair(network, &Setup::default()).await;
     let (mut tx, mut rx) = peer.open_channel().await.expect("a channel");
     tx.send(1, Bytes::from_static(b"whole")).await.expect("sent");
     assert_eq!(rx.recv().await.expect("a frame").map(|frame| frame.body), Some(Bytes::from_static(b"whole")));

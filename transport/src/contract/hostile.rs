@@ -2,7 +2,7 @@
 //! peers.
 
 use super::Network;
-use super::node::{ECHO, Event, PATIENCE, echo, eventually, start};
+use super::node::{ECHO, Event, PATIENCE, Setup, TestNode, echo, eventually, pair, start};
 use super::stranger::{Noise, Stranger, framed};
 use crate::error::StreamError;
 use crate::frame::MAX_BODY_BYTES;
@@ -10,6 +10,13 @@ use crate::stream::{FrameReceiver, StreamKind};
 use bytes::Bytes;
 use quinn::{Connection, ReadError, ReadToEndError};
 use std::time::Duration;
+
+/// Starts a node, and connects a member that can send it arbitrary bytes.
+async fn with_raw_member(network: &impl Network) -> (TestNode, Stranger, Connection) {
+    let (a, member) = (start(network, 0, "a").await, Stranger::member(network, 1, "b").await);
+    let connection = member.join(a.addr, "b").await;
+    (a, member, connection)
+}
 
 /// Sends raw `bytes` on a new bidirectional stream, finishing it if `whole`. Returns the response or the
 /// error that ended the stream.
@@ -37,9 +44,7 @@ async fn raw_echo(connection: &Connection) {
 
 /// A frame length over the limit ends only its own stream, without waiting for the body.
 pub async fn oversized_frames_are_refused(network: &impl Network) {
-    let a = start(network, 0, "a").await;
-    let member = Stranger::member(network, 1, "b").await;
-    let connection = member.join(a.addr, "b").await;
+    let (a, _member, connection) = with_raw_member(network).await;
     for (count, length) in (1..).zip([MAX_BODY_BYTES as u32 + 1, u32::MAX]) {
         let [b0, b1, b2, b3] = length.to_be_bytes();
         let outcome =
@@ -61,9 +66,7 @@ pub async fn oversized_frames_are_refused(network: &impl Network) {
 /// A truncated message, or one with an unknown layout version, is refused. A message that its sender resets
 /// is not counted as a violation.
 pub async fn half_a_message_is_refused(network: &impl Network) {
-    let a = start(network, 0, "a").await;
-    let member = Stranger::member(network, 1, "b").await;
-    let connection = member.join(a.addr, "b").await;
+    let (a, _member, connection) = with_raw_member(network).await;
     let mut whole = vec![StreamKind::Request as u8];
     whole.extend_from_slice(&framed(ECHO, &Bytes::from_static(b"hundred")));
     for (count, bytes) in (1..).zip([1, 3, 7, whole.len() - 1]) {
@@ -96,9 +99,7 @@ pub async fn half_a_message_is_refused(network: &impl Network) {
 
 /// Streams that start with an unknown kind byte are refused.
 pub async fn unknown_streams_are_refused(network: &impl Network) {
-    let a = start(network, 0, "a").await;
-    let member = Stranger::member(network, 1, "b").await;
-    let connection = member.join(a.addr, "b").await;
+    let (a, _member, connection) = with_raw_member(network).await;
     for (count, mark) in (1..).zip([0, 3, 99, 255]) {
         assert!(was_reset(&request_with(&connection, &[mark, 0, 0, 0, 0, 1, 0], true).await));
         assert_eq!(a.refused().bad_frame, count);
@@ -113,8 +114,7 @@ pub async fn unknown_streams_are_refused(network: &impl Network) {
 
 /// The number of open channels per peer is limited, and closing one makes room for another.
 pub async fn channels_are_bounded(network: &impl Network) {
-    let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
-    let peer = a.dial(&b).await;
+    let (_a, b, peer) = pair(network, &Setup::default()).await;
     let mut open = Vec::new();
     for _ in 0..8 {
         let (mut tx, mut rx) = peer.open_channel().await.expect("a channel");

@@ -32,6 +32,12 @@ pub trait Network: Send + Sync {
     fn datagram_bytes_max(&self) -> usize {
         usize::MAX
     }
+
+    /// Returns whether tokio's clock follows real time. A busy machine can then delay anything, so the cases check
+    /// what happens and in which order, and leave tight time limits to networks with a paused clock.
+    fn runs_in_real_time(&self) -> bool {
+        false
+    }
 }
 
 /// Calls the macro `$case` with the name of every case of the contract.

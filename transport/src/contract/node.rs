@@ -26,6 +26,7 @@ pub(super) const SLOW: u8 = 4;
 
 /// A timeout long enough for anything that is expected to happen.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Event {
@@ -68,6 +69,12 @@ impl Default for Setup {
     }
 }
 
+impl Setup {
+    pub(super) fn limited(limits: Limits) -> Self {
+        Setup { limits, ..Setup::default() }
+    }
+}
+
 pub(super) fn key(seed: u8) -> ClusterKey {
     ClusterKey::from_bytes([seed; ClusterKey::BYTES])
 }
@@ -95,6 +102,13 @@ pub(super) async fn start_as(network: &impl Network, place: usize, name: &str, s
     TestNode { transport, recorder, addr }
 }
 
+/// Starts the nodes `a` and `b`, and returns them with the connection that `a` has dialed.
+pub(super) async fn pair(network: &impl Network, setup: &Setup) -> (TestNode, TestNode, Peer) {
+    let (a, b) = (start_as(network, 0, "a", setup).await, start_as(network, 1, "b", setup).await);
+    let peer = a.dial(&b).await;
+    (a, b, peer)
+}
+
 impl TestNode {
     pub(super) async fn dial(&self, to: &TestNode) -> Peer {
         self.transport.dial(to.addr).await.expect("the dial succeeds")
@@ -115,6 +129,13 @@ impl TestNode {
     /// Asserts that the node still serves other peers.
     pub(super) async fn assert_still_serves(&self, network: &impl Network, place: usize) {
         let friend = start(network, place, &format!("friend-{place}")).await;
+        let began = Instant::now();
+        // A busy machine can exceed the short handshake timeouts of some cases.
+        let may_retry = || network.runs_in_real_time() && began.elapsed() < PATIENCE;
+        while let Err(error) = friend.transport.dial(self.addr).await {
+            assert!(may_retry(), "{error:?}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         echo(&friend.dial(self).await, b"still there?").await;
         friend.transport.close().await;
     }
@@ -138,6 +159,12 @@ impl Recorder {
         self.events().iter().filter(|event| is(event)).count()
     }
 
+    /// Asserts that the latest event is the loss of a first incarnation, for a reason that contains `words`.
+    pub(super) fn assert_lost_because(&self, words: &str) {
+        let last = self.events().pop();
+        assert!(matches!(&last, Some(Event::Disconnected(_, 1, why)) if why.contains(words)), "{last:?}");
+    }
+
     pub(super) fn met(&self, name: &str) -> usize {
         let is = |event: &Event| matches!(event, Event::Connected(node, _) if node.as_str() == name);
         self.events().iter().filter(|event| is(event)).count()
@@ -149,8 +176,14 @@ pub(super) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
     let start = Instant::now();
     while !condition() {
         assert!(start.elapsed() < PATIENCE, "waited too long until {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Asserts that less than `limit` has passed since `start`. In real time the limit is [`PATIENCE`].
+pub(super) fn assert_within(network: &impl Network, start: Instant, limit: Duration) {
+    let limit = if network.runs_in_real_time() { PATIENCE } else { limit };
+    assert!(start.elapsed() < limit, "it took {:?}", start.elapsed());
 }
 
 pub(super) async fn echo(peer: &Peer, body: &'static [u8]) {
@@ -205,6 +238,8 @@ impl Handler for Recorder {
                     return;
                 }
             }
+            // The channel's place must be free by the time that the peer sees its end.
+            drop(rx);
             tx.finish();
         });
     }

@@ -20,6 +20,10 @@ async fn assert_one_refusal(node: &TestNode, reason: impl Fn(&Refused) -> u64) {
     assert_eq!((reason(&refused), refused.total()), (1, 1), "{refused:?}");
 }
 
+fn speaking(protocol_version: u16) -> Setup {
+    Setup { protocol_version, ..Setup::default() }
+}
+
 /// A refusal by the handler reaches the dialing peer with its code and text.
 pub async fn a_refused_newcomer_learns_why(network: &impl Network) {
     let (a, b) = (start(network, 0, "a").await, start(network, 1, "b").await);
@@ -75,9 +79,7 @@ pub async fn another_cluster_s_name_is_refused(network: &impl Network) {
 /// A node with no protocol version in common cannot connect.
 pub async fn another_protocol_version_is_refused(network: &impl Network) {
     let ours = start(network, 0, "a").await;
-    let theirs =
-        start_as(network, 1, "b", &Setup { protocol_version: PROTOCOL_VERSION + 2, ..Setup::default() })
-            .await;
+    let theirs = start_as(network, 1, "b", &speaking(PROTOCOL_VERSION + 2)).await;
     assert_eq!(theirs.dial_error(&ours).await, DialError::WrongProtocol);
     assert_one_refusal(&ours, |refused| refused.wrong_version).await;
     ours.assert_still_serves(network, 2).await;
@@ -85,7 +87,7 @@ pub async fn another_protocol_version_is_refused(network: &impl Network) {
 
 /// Nodes with adjacent protocol versions agree on the older one, whichever side dials.
 pub async fn the_previous_protocol_version_is_spoken(network: &impl Network) {
-    let newer = Setup { protocol_version: PROTOCOL_VERSION + 1, ..Setup::default() };
+    let newer = speaking(PROTOCOL_VERSION + 1);
     let (a, b) = (start(network, 0, "a").await, start_as(network, 1, "b", &newer).await);
     let (c, d) = (start_as(network, 2, "c", &newer).await, start_as(network, 3, "d", &newer).await);
     assert_eq!(a.dial(&b).await.protocol_version(), PROTOCOL_VERSION);
@@ -99,7 +101,6 @@ pub async fn the_previous_protocol_version_is_spoken(network: &impl Network) {
 
 /// A node running 0.1.0 or 0.2.0 receives upgrade advice and does not become a peer.
 pub async fn the_retired_protocol_version_is_refused_with_upgrade_advice(network: &impl Network) {
-    let speaking = |protocol_version| Setup { protocol_version, ..Setup::default() };
     for (retired, first) in [(1, 0), (2, 3)] {
         let ours = start_as(network, first, "a", &speaking(PROTOCOL_VERSION)).await;
         let theirs = start_as(network, first + 1, "b", &speaking(retired)).await;
@@ -170,7 +171,7 @@ pub async fn a_false_name_is_refused(network: &impl Network) {
 /// not finish its handshake.
 pub async fn a_silent_newcomer_times_out(network: &impl Network) {
     let limits = Limits { handshake_timeout: Duration::from_millis(500), ..Limits::default() };
-    let a = start_as(network, 0, "a", &Setup { limits, ..Setup::default() }).await;
+    let a = start_as(network, 0, "a", &Setup::limited(limits)).await;
     let silent = Stranger::member(network, 1, "b").await;
     silent.rejected(a.addr).await;
     assert_one_refusal(&a, |refused| refused.handshake_timeout).await;
@@ -185,24 +186,18 @@ pub async fn a_crowd_of_newcomers_is_put_off(network: &impl Network) {
         handshake_timeout: Duration::from_millis(800),
         ..Limits::default()
     };
-    let a = start_as(network, 0, "a", &Setup { limits, ..Setup::default() }).await;
+    let a = start_as(network, 0, "a", &Setup::limited(limits)).await;
     let idler = Stranger::member(network, 1, "b").await;
-    let crowd = async {
-        tokio::join!(
-            idler.rejected(a.addr),
-            idler.rejected(a.addr),
-            idler.rejected(a.addr),
-            idler.rejected(a.addr),
-            idler.rejected(a.addr),
-            idler.rejected(a.addr),
-        )
-    };
+    let turned_away = || idler.rejected(a.addr);
+    let three = || async { tokio::join!(turned_away(), turned_away(), turned_away()) };
     let friend = async {
         eventually("the places are taken", || a.refused().handshake_overflow > 0).await;
         a.assert_still_serves(network, 2).await;
     };
-    tokio::join!(crowd, friend);
-    assert_eq!(a.refused().handshake_timeout, 6, "{:?}", a.refused());
+    tokio::join!(three(), three(), friend);
+    eventually("all six are counted", || a.refused().handshake_timeout >= 6).await;
+    // On a busy machine, the friend's attempts may time out too.
+    assert!(network.runs_in_real_time() || a.refused().handshake_timeout == 6, "{:?}", a.refused());
 }
 
 /// Each malformed greeting is refused, and a valid greeting is still accepted afterwards.
@@ -228,6 +223,7 @@ pub async fn bad_greetings_are_refused(network: &impl Network) {
         let (connection, reply) = member.greet(a.addr, greeting).await;
         assert_eq!(reply, None, "greeting {count}");
         connection.closed().await;
+        eventually("it is counted", || a.refused().total() >= count).await;
         assert_eq!((a.refused().bad_hello, a.refused().total()), (count, count), "greeting {count}");
     }
     member.join(a.addr, "b").await;

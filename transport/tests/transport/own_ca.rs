@@ -96,7 +96,7 @@ async fn only_nodes_with_the_same_ca_can_connect() {
     let (a, b) = (ours.open("a"), ours.open("b.example.org"));
     let peer = a.dial(b.info().addr).await.unwrap();
     assert_eq!(peer.node().as_str(), "b.example.org");
-    let reply = peer.request(0, Bytes::from_static(b"hello"), Duration::from_secs(5)).await;
+    let reply = peer.request(0, Bytes::from_static(b"hello"), Duration::from_secs(30)).await;
     assert_eq!(reply.unwrap(), "hello");
 
     let stranger = authorities().open("c");

@@ -16,6 +16,10 @@ impl Network for Loopback {
         let addr = *self.0.lock().entry(n).or_insert_with(free_addr);
         (Binding::Udp(addr), addr)
     }
+
+    fn runs_in_real_time(&self) -> bool {
+        true
+    }
 }
 
 /// Returns an address below the ephemeral ports, so that no other test takes it while its endpoint restarts.

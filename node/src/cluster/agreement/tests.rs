@@ -6,39 +6,31 @@ use proptest::strategy::ValueTree;
 
 use super::*;
 use crate::base::trials::effort;
+use crate::cluster::placement::testing::member;
 use crate::cluster::placement::{Lineage, Replicas, RingEpoch, Share};
 
+/// Incarnations with the same last digit are restarts of the same node.
 fn share(incarnation: u64, weight: u16) -> Share {
-    Share {
-        // Incarnations with the same last digit are restarts of the same node.
-        node: format!("n{}", incarnation % 10).parse().expect("a name"),
-        incarnation,
-        weight: NonZeroU16::new(weight).expect("a weight"),
-        zone: String::new(),
-    }
+    Share { weight: NonZeroU16::new(weight).expect("a weight"), ..member(incarnation % 10, incarnation) }
 }
 
-fn lineage(founder: u64) -> Lineage {
-    Lineage { founded_ms: 1, founder, alone: false }
+fn shares(incarnations: impl IntoIterator<Item = u64>) -> Vec<Share> {
+    incarnations.into_iter().map(|incarnation| share(incarnation, 1)).collect()
 }
 
 fn first(members: u64) -> Configuration {
-    changed(1, (1..=members).map(|incarnation| share(incarnation, 1)).collect())
-}
-
-/// Returns the configuration with this number and these members, in the first generation.
-fn changed(number: u64, members: Vec<Share>) -> Configuration {
-    of_lineage(7, number, members)
+    of_lineage(7, 1, shares(1..=members))
 }
 
 fn of_lineage(founder: u64, number: u64, members: Vec<Share>) -> Configuration {
     let epoch = RingEpoch { number, ..RingEpoch::FIRST };
-    Configuration::new(lineage(founder), epoch, Replicas::All, members).expect("it is one")
+    let lineage = Lineage { founded_ms: 1, founder, alone: false };
+    Configuration::new(lineage, epoch, Replicas::All, members).expect("it is one")
 }
 
 /// Returns the successor of `base` with these members.
-fn after(base: &Configuration, members: Vec<Share>) -> Configuration {
-    base.followed_by(members).expect("it is one")
+fn after(base: &Configuration, members: impl IntoIterator<Item = u64>) -> Configuration {
+    base.followed_by(shares(members)).expect("it is one")
 }
 
 /// One step of a random schedule.
@@ -269,23 +261,21 @@ proptest! {
         });
         // If no member is running, their new incarnations take over.
         let alive = if alive.is_empty() { successors.collect() } else { alive };
-        {
-            world.learn(alive[0], &latest);
-            let newcomer = world.nodes.iter().find(|node| !latest.names(**node)).copied();
-            for turn in 0..30 {
-                let by = alive[turn % alive.len()];
-                world.propose(by, newcomer.unwrap_or(alive[alive.len() - 1]));
-                world.recover(by);
-                let mut under_way = std::mem::take(&mut world.messages);
-                while !under_way.is_empty() {
-                    let message = under_way.remove(0);
-                    world.deliver(message);
-                    under_way.append(&mut world.messages);
-                }
+        world.learn(alive[0], &latest);
+        let newcomer = world.nodes.iter().find(|node| !latest.names(**node)).copied();
+        for turn in 0..30 {
+            let by = alive[turn % alive.len()];
+            world.propose(by, newcomer.unwrap_or(alive[alive.len() - 1]));
+            world.recover(by);
+            let mut under_way = std::mem::take(&mut world.messages);
+            while !under_way.is_empty() {
+                let message = under_way.remove(0);
+                world.deliver(message);
+                under_way.append(&mut world.messages);
             }
-            let last = world.agreed.keys().next_back();
-            prop_assert!(last > Some(&latest.epoch()), "nothing more is agreed on");
         }
+        let last = world.agreed.keys().next_back();
+        prop_assert!(last > Some(&latest.epoch()), "nothing more is agreed on");
     }
 }
 
@@ -319,7 +309,7 @@ fn member_of(configuration: &Configuration, incarnation: u64) -> Acceptor {
 #[test]
 fn proposal_needs_a_majority_in_both_phases() {
     let base = first(4);
-    let wish = after(&base, first(3).members().to_vec());
+    let wish = after(&base, 1..=3);
     let mut proposal = Proposal::new(&mut member_of(&base, 1), wish.clone()).expect("it follows");
     let promises = [1, 2, 1, 2].map(|from| asked(&proposal, from));
     for asked in promises {
@@ -339,11 +329,8 @@ fn proposal_needs_a_majority_in_both_phases() {
 #[test]
 fn newcomer_promises_but_cannot_accept() {
     let base = first(3);
-    let mut members = base.members().to_vec();
-    members.push(share(4, 1));
-    let next = after(&base, members);
-    let mut proposer = member_of(&base, 1);
-    let mut proposal = Proposal::new(&mut proposer, next.clone()).expect("it follows");
+    let next = after(&base, 1..=4);
+    let mut proposal = Proposal::new(&mut member_of(&base, 1), next.clone()).expect("it follows");
     let mut newcomer = Acceptor::new(4);
     let request = asked(&proposal, 4);
     assert_eq!(newcomer.answer(1, &request), Reply::Promised(None));
@@ -353,8 +340,7 @@ fn newcomer_promises_but_cannot_accept() {
     );
     assert_eq!(newcomer.agreed(), Some(&base));
     for (from, progress) in [(1, Progress::Waits), (2, Progress::Waits), (4, Progress::Asks)] {
-        let asked = asked(&proposal, from);
-        assert_eq!(proposal.hear(&asked, Reply::Promised(None)), progress);
+        assert_eq!(proposal.hear(&asked(&proposal, from), Reply::Promised(None)), progress);
     }
     assert_eq!((newcomer.learn(&next), newcomer.learn(&base)), (Learned::News, Learned::Known));
     assert_eq!(newcomer.answer(1, &request), Reply::Agreed(next));
@@ -363,7 +349,7 @@ fn newcomer_promises_but_cannot_accept() {
 #[test]
 fn restarted_node_does_not_vote_for_old_incarnation() {
     let base = first(3);
-    let wish = after(&base, vec![share(1, 1), share(12, 1), share(3, 1)]);
+    let wish = after(&base, [1, 12, 3]);
     let proposal = Proposal::new(&mut member_of(&base, 1), wish).expect("it follows");
     let mut anew = Acceptor::new(12);
     assert_eq!(anew.answer(1, &asked(&proposal, 2)), Reply::NoSay);
@@ -373,13 +359,10 @@ fn restarted_node_does_not_vote_for_old_incarnation() {
 #[test]
 fn next_proposer_adopts_the_accepted_value() {
     let base = first(3);
-    let (one, two) =
-        (after(&base, first(2).members().to_vec()), after(&base, vec![share(1, 1), share(3, 1)]));
-    let mut first_proposer = member_of(&base, 1);
-    let mut proposal = Proposal::new(&mut first_proposer, one.clone()).expect("it follows");
+    let (one, two) = (after(&base, 1..=2), after(&base, [1, 3]));
+    let mut proposal = Proposal::new(&mut member_of(&base, 1), one.clone()).expect("it follows");
     for from in [1, 2] {
-        let asked = asked(&proposal, from);
-        proposal.hear(&asked, Reply::Promised(None));
+        proposal.hear(&asked(&proposal, from), Reply::Promised(None));
     }
     let mut witness = member_of(&base, 3);
     assert_eq!(witness.answer(1, &asked(&proposal, 3)), Reply::Accepted);
@@ -399,16 +382,14 @@ fn next_proposer_adopts_the_accepted_value() {
 #[test]
 fn accepted_value_with_highest_ballot_is_proposed() {
     let base = first(3);
-    let (early, late) =
-        (after(&base, first(2).members().to_vec()), after(&base, vec![share(1, 1), share(3, 1)]));
+    let (early, late) = (after(&base, 1..=2), after(&base, [1, 3]));
     let accepted =
         |round, next: &Configuration| Reply::Promised(Some((Ballot { round, proposer: 2 }, next.clone())));
     for replies in [[accepted(1, &early), accepted(2, &late)], [accepted(2, &late), accepted(1, &early)]] {
-        let wish = after(&base, vec![share(2, 1), share(3, 1)]);
+        let wish = after(&base, [2, 3]);
         let mut proposal = Proposal::new(&mut member_of(&base, 1), wish).expect("it follows");
         for (from, reply) in [2, 3].into_iter().zip(replies) {
-            let asked = asked(&proposal, from);
-            proposal.hear(&asked, reply);
+            proposal.hear(&asked(&proposal, from), reply);
         }
         assert_eq!(asked(&proposal, 1).ask, Ask::Accept(late.clone()));
     }
@@ -420,14 +401,12 @@ fn recovery_ignores_previously_accepted_values() {
     let wish = base.survived_by(&[1, 2].into()).expect("two survive");
     let ballot = Ballot { round: 1, proposer: 3 };
     // One value comes from the dead member, the other from a recovery with a different set of survivors.
-    let others =
-        [after(&base, first(2).members().to_vec()), base.survived_by(&[2].into()).expect("one survives")];
+    let others = [after(&base, 1..=2), base.survived_by(&[2].into()).expect("one survives")];
     for accepted in others {
         let mut proposal = Proposal::new(&mut member_of(&base, 1), wish.clone()).expect("it follows");
         for (from, progress) in [(1, Progress::Waits), (2, Progress::Asks)] {
-            let asked = asked(&proposal, from);
             let promised = Reply::Promised(Some((ballot, accepted.clone())));
-            assert_eq!(proposal.hear(&asked, promised), progress);
+            assert_eq!(proposal.hear(&asked(&proposal, from), promised), progress);
         }
         assert_eq!(asked(&proposal, 2).ask, Ask::Accept(wish.clone()));
     }
@@ -435,16 +414,12 @@ fn recovery_ignores_previously_accepted_values() {
 
 #[test]
 fn two_clusters_do_not_mix() {
-    let (ours, theirs) = (first(3), of_lineage(8, 5, first(3).members().to_vec()));
+    let (ours, theirs) = (first(3), of_lineage(8, 5, shares(1..=3)));
     let mut member = member_of(&ours, 1);
     assert_eq!(member.learn(&theirs), Learned::Foreign);
-    assert_eq!(
-        member.learn(&changed(1, first(2).members().to_vec())),
-        Learned::Foreign,
-        "it contradicts ours"
-    );
+    assert_eq!(member.learn(&first(2)), Learned::Foreign, "it contradicts ours");
     assert_eq!(member.agreed(), Some(&ours));
-    let wish = after(&theirs, first(2).members().to_vec());
+    let wish = after(&theirs, 1..=2);
     let proposal = Proposal::new(&mut member_of(&theirs, 2), wish.clone()).expect("it follows");
     assert_eq!(member.answer(2, &asked(&proposal, 1)), Reply::NoSay);
     assert!(Proposal::new(&mut member, wish).is_none());
@@ -453,7 +428,7 @@ fn two_clusters_do_not_mix() {
 #[test]
 fn implausible_ballots_do_not_block_agreement() {
     let base = first(3);
-    let wish = after(&base, first(2).members().to_vec());
+    let wish = after(&base, 1..=2);
     let mut member = member_of(&base, 2);
     let proposal = Proposal::new(&mut member_of(&base, 1), wish.clone()).expect("it follows");
     let request = asked(&proposal, 2);

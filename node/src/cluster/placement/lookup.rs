@@ -179,7 +179,7 @@ mod tests {
     use std::num::NonZeroU16;
 
     use super::*;
-    use crate::cluster::placement::Lineage;
+    use crate::cluster::placement::testing::{copies, founded};
 
     /// Returns the owners for members `a`, `b` and so on with the given weights.
     fn owners(replicas: Replicas, weights: &[u16]) -> Owners {
@@ -189,10 +189,7 @@ mod tests {
             weight: NonZeroU16::new(*weight).expect("a weight"),
             zone: String::new(),
         };
-        let members = weights.iter().enumerate().map(share).collect();
-        let lineage = Lineage { founded_ms: 1, founder: 0, alone: true };
-        let configuration = Configuration::new(lineage, RingEpoch::FIRST, replicas, members);
-        Owners::of(&configuration.expect("it is valid"))
+        Owners::of(&founded(replicas, weights.iter().enumerate().map(share).collect()))
     }
 
     #[test]
@@ -212,8 +209,7 @@ mod tests {
 
     #[test]
     fn led_by_skips_slots_without_another_live_owner() {
-        let two = Replicas::Count(NonZeroU16::new(2).expect("a number"));
-        let owners = owners(two, &[1; 4]);
+        let owners = owners(copies(2), &[1; 4]);
         let a: NodeId = "a".parse().expect("a name");
         let owned = owners.slots_of(0);
         let first = owned.iter().filter(|slot| owners.in_order(*slot)[0] == 0).count();

@@ -22,6 +22,8 @@ mod memo;
 mod rendezvous;
 mod replicas;
 mod suspension;
+#[cfg(test)]
+pub(crate) mod testing;
 
 use std::collections::BTreeSet;
 

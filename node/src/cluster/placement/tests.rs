@@ -3,30 +3,23 @@ use std::num::NonZeroU16;
 
 use proptest::prelude::*;
 
+use super::testing::{LINEAGE, copies, founded, name};
 use super::*;
 use crate::base::trials::effort;
 
-fn member(name: usize, weight: u16, zone: usize) -> Share {
-    Share {
-        node: format!("n{name}").parse().expect("a name"),
-        incarnation: name as u64,
-        weight: NonZeroU16::new(weight).expect("a weight"),
-        zone: format!("z{zone}"),
-    }
+fn member(node: usize, weight: u16, zone: usize) -> Share {
+    let weight = NonZeroU16::new(weight).expect("a weight");
+    Share { weight, zone: format!("z{zone}"), ..testing::member(node, node as u64) }
 }
 
 fn configuration(replicas: usize, members: Vec<Share>) -> Configuration {
-    let replicas = u16::try_from(replicas).ok().and_then(NonZeroU16::new).expect("a number");
-    Configuration::new(lineage(7), RingEpoch::FIRST, Replicas::Count(replicas), members).expect("it is one")
-}
-
-fn lineage(founder: u64) -> Lineage {
-    Lineage { founded_ms: 1, founder, alone: true }
+    founded(copies(replicas as u16), members)
 }
 
 /// Returns a configuration with the given number in which every member owns every slot.
 fn numbered(founder: u64, number: u64, members: Vec<Share>) -> Result<Configuration, InvalidConfiguration> {
-    Configuration::new(lineage(founder), RingEpoch { number, ..RingEpoch::FIRST }, Replicas::All, members)
+    let epoch = RingEpoch { number, ..RingEpoch::FIRST };
+    Configuration::new(Lineage { founder, ..LINEAGE }, epoch, Replicas::All, members)
 }
 
 /// Returns members with equal weights in one zone, one for each number in the range.
@@ -57,11 +50,7 @@ fn loads_are_balanced_and_membership_changes_move_few_slots() {
                 let fair = (SLOTS * replicas) as f64 / table.nodes.len() as f64;
                 for (node, load) in loads(table) {
                     let off = load as f64 / fair - 1.0;
-                    assert!(
-                        off.abs() <= 0.03,
-                        "{node} of {members}, {replicas} copies: {:.1} %",
-                        off * 100.0
-                    );
+                    assert!(off.abs() <= 0.03, "{node} of {members}, {replicas} copies: off by {off:.3}");
                 }
             }
             // With one copy per slot, the random imbalance to be corrected exceeds a tenth of one member's
@@ -72,11 +61,8 @@ fn loads_are_balanced_and_membership_changes_move_few_slots() {
             let [small, large] = &tables;
             let share = (SLOTS * replicas.min(members + 1)) as f64 / (members + 1) as f64;
             for (what, moved) in [("join", moved(small, large)), ("leave", moved(large, small))] {
-                assert!(
-                    moved as f64 <= share * 1.1,
-                    "{what}, {members} members, {replicas} copies: {:.3} shares",
-                    moved as f64 / share
-                );
+                let shares = moved as f64 / share;
+                assert!(shares <= 1.1, "{what}, {members} members, {replicas} copies: {shares:.3} shares");
             }
         }
     }
@@ -101,7 +87,7 @@ fn large_clusters_have_tables() {
 fn member_with_full_share_owns_nearly_every_slot() {
     let members = (0..13).map(|name| member(name, if name == 12 { 4 } else { 3 }, 0)).collect();
     let loads = loads(&Table::new(&configuration(10, members)));
-    let heavy = loads[&"n12".parse().expect("a name")];
+    let heavy = loads[&name(12)];
     assert!(heavy as f64 >= SLOTS as f64 * 0.97, "{heavy}");
 }
 
@@ -137,13 +123,12 @@ fn invalid_configuration_is_refused() {
     assert_eq!(numbered(7, last.number, alike(0..1)), Err(InvalidConfiguration::Epoch(last)));
     assert_eq!(refused(alike(0..257)), Err(InvalidConfiguration::TooMany { members: 257 }));
     let twice = vec![member(1, 1, 0), member(1, 2, 3)];
-    assert_eq!(refused(twice), Err(InvalidConfiguration::Twice("n1".parse().expect("a name"))));
+    assert_eq!(refused(twice), Err(InvalidConfiguration::Twice(name(1))));
     let one_incarnation = Share { incarnation: 2, ..member(1, 1, 0) };
     let refused_as = refused(vec![one_incarnation, member(2, 1, 0)]);
-    assert_eq!(refused_as, Err(InvalidConfiguration::Twice("n2".parse().expect("a name"))));
-    let mut long = member(1, 1, 0);
-    long.zone = "z".repeat(65);
-    assert_eq!(refused(vec![long]), Err(InvalidConfiguration::ZoneTooLong("n1".parse().expect("a name"))));
+    assert_eq!(refused_as, Err(InvalidConfiguration::Twice(name(2))));
+    let long = Share { zone: "z".repeat(65), ..member(1, 1, 0) };
+    assert_eq!(refused(vec![long]), Err(InvalidConfiguration::ZoneTooLong(name(1))));
 }
 
 #[test]

@@ -3,7 +3,7 @@ use rumour_crdt::{ActorId, Hlc};
 use super::*;
 use crate::cluster::slot_set::SlotSet;
 use crate::engine::SetOptions;
-use crate::engine::testing::{engine_at, engine_within, evict};
+use crate::engine::testing::{engine_at, engine_within, engines, evict};
 use crate::store::{Copies, Copy, Delivery, Evidence, Found, OwnerView, Verdict};
 
 /// Copies a key's state from one engine to another.
@@ -11,9 +11,7 @@ fn send(from: &Replica, to: &Replica, key: &[u8]) {
     if let Found::Entries(held) =
         from.store.entries_at(from.store.position(key), usize::MAX, 0, &mut Copies::default())
     {
-        held.into_iter().for_each(|(key, entry)| {
-            to.apply(&key, entry, Delivery::AsHeld);
-        });
+        held.into_iter().for_each(|(key, entry)| _ = to.apply(&key, entry, Delivery::AsHeld));
     }
 }
 
@@ -23,6 +21,14 @@ fn pair() -> (Arc<Replica>, Arc<Replica>) {
     let owner = OwnerView { actor: ActorId::new(peer.incarnation), is_connected: true };
     small.store.peers().confirmations.track(&[owner], Hlc::ZERO);
     (small, peer)
+}
+
+fn with_evicted_counter() -> (Arc<Replica>, Engine) {
+    let (small, _) = pair();
+    let here = small.engine();
+    here.write(b"counted", |key| key.add(2)).expect("it serves").expect("a number");
+    evict(&here, b"counted");
+    (small, here)
 }
 
 /// Recalls a key as the read service would if `from` were the only other owner.
@@ -35,17 +41,17 @@ fn recall_from(from: &Replica, to: &Arc<Replica>, key: &[u8]) {
     if to.store.conclude(key, &evidence, 0) != Verdict::Held {
         let absent = [Bytes::copy_from_slice(key)].into_iter().collect();
         let recalled = Fetched { absent, ..Fetched::default() };
-        Engine::offline(to.clone()).apply_fetched(&mut pinned, recalled, Access::Write);
+        to.engine().apply_fetched(&mut pinned, recalled, Access::Write);
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn evicted_key_is_recalled_before_it_is_changed() {
     let (small, peer) = pair();
-    let (here, there) = (Engine::offline(small.clone()), Engine::offline(peer.clone()));
+    let (here, there) = (small.engine(), peer.engine());
     for key in [&b"number"[..], b"counted"] {
         if key == b"number" {
-            here.set(key, "40".into(), SetOptions::default()).expect("it serves");
+            here.set_plain(key, "40");
         }
         here.write(key, |key| key.add(2)).expect("it serves").expect("a number");
         send(&small, &peer, key);
@@ -59,71 +65,58 @@ async fn evicted_key_is_recalled_before_it_is_changed() {
     assert_eq!((there.get(b"number"), there.get(b"counted")), (Some("43".into()), Some("3".into())));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn contributions_missed_by_a_peer_survive_later_ones() {
     let (small, peer) = pair();
     let other = engine_at(3, 1_000_000);
-    let here = Engine::offline(small.clone());
+    let here = small.engine();
     let add = |by| here.write(b"counted", |key| key.add(by)).expect("it serves").expect("a number");
-    let put = |member: &str| {
-        let put = here.write(b"set", |key| {
-            let mut set = key.members().expect("a set");
-            set.put(member.as_bytes(), (), None);
-        });
-        put.expect("it serves");
-    };
+    let put = |member| here.add_members("set", member..member + 1);
     let both = |from: &Replica, to: &Replica| {
         send(from, to, b"counted");
         send(from, to, b"set");
     };
     add(5);
-    put("a");
+    put(0);
     both(&small, &peer);
     // The third node gets these, the peer does not.
     add(3);
-    put("b");
+    put(1);
     both(&small, &other);
     evict(&here, b"counted");
     evict(&here, b"set");
     recall_from(&peer, &small, b"counted");
     recall_from(&peer, &small, b"set");
     add(1);
-    put("c");
+    put(2);
     both(&small, &other);
     both(&other, &peer);
     for engine in [other, peer] {
-        let engine = Engine::offline(engine);
+        let engine = engine.engine();
         assert_eq!(engine.get(b"counted"), Some("9".into()));
-        let members = engine.read(b"set", |view| view?.members().map(rumour_crdt::Fields::len));
-        assert_eq!(members, Some(3));
+        assert_eq!(engine.member_count("set"), Some(3));
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn present_key_stays_pinned_while_others_are_fetched() {
     let (small, peer) = pair();
-    let here = Engine::offline(small.clone());
+    let here = small.engine();
     for key in [&b"away"[..], b"here"] {
-        here.set(key, "v".into(), SetOptions::default()).expect("it serves");
+        here.set_plain(key, "v");
         send(&small, &peer, key);
     }
     evict(&here, b"away");
     drop(here.recall([&b"here"[..]], Access::Read).await);
     let kept = here.recall([&b"here"[..], b"away"], Access::Write).await;
-    for n in 0..1_000 {
-        let set = here.set(format!("more {n}").as_bytes(), vec![b'x'; 500].into(), SetOptions::default());
-        set.expect("it serves");
-    }
+    (0..1_000).for_each(|n| here.set_plain(format!("more {n}"), [b'x'; 500]));
     assert_eq!(here.get(b"here"), Some("v".into()));
     drop(kept);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn failed_recall_refuses_an_increment_but_allows_set() {
-    let (small, _) = pair();
-    let here = Engine::offline(small.clone());
-    here.write(b"counted", |key| key.add(2)).expect("it serves").expect("a number");
-    evict(&here, b"counted");
+    let (small, here) = with_evicted_counter();
     let key = Bytes::from("counted");
     let mut pinned = PinGuard::new(&small, vec![key.clone()]);
     here.apply_fetched(&mut pinned, Fetched { unsure: [key].into(), ..Fetched::default() }, Access::Write);
@@ -133,12 +126,9 @@ async fn failed_recall_refuses_an_increment_but_allows_set() {
     assert_eq!(here.write(b"counted", |key| key.add(1)), Ok(Ok(8)));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn key_lost_on_all_owners_starts_empty() {
-    let (small, _) = pair();
-    let here = Engine::offline(small.clone());
-    here.write(b"counted", |key| key.add(2)).expect("it serves").expect("a number");
-    evict(&here, b"counted");
+    let (small, here) = with_evicted_counter();
     drop(here.recall([&b"counted"[..]], Access::Read).await);
     assert_eq!(here.get(b"counted"), None);
     let _kept = here.recall([&b"counted"[..]], Access::Write).await;
@@ -147,11 +137,11 @@ async fn key_lost_on_all_owners_starts_empty() {
 }
 
 /// The node owns no slots, so it recalls every key.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn dropping_one_guard_keeps_the_recall_result_for_another() {
     let (small, _) = pair();
     small.store.hold(&SlotSet::none(), &SlotSet::none());
-    let here = Engine::offline(small);
+    let here = small.engine();
     let [reads, writes] = [Access::Read, Access::Write].map(|access| {
         let key = Bytes::from("counted");
         let mut pinned = PinGuard::new(&here.inner, vec![key.clone()]);
@@ -163,12 +153,12 @@ async fn dropping_one_guard_keeps_the_recall_result_for_another() {
     drop(writes);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn read_delete_and_nx_of_evicted_key_contact_no_peer() {
     let (small, _) = pair();
-    let here = Engine::offline(small.clone());
+    let here = small.engine();
     for key in [b"read", b"gone", b"lock"] {
-        here.set(key, "v".into(), SetOptions::default()).expect("it serves");
+        here.set_plain(key, "v");
         evict(&here, key);
     }
     assert!(!here.lacks(b"read", Access::Read));
@@ -184,14 +174,14 @@ async fn read_delete_and_nx_of_evicted_key_contact_no_peer() {
 
 #[test]
 fn fetched_tombstone_counts_as_an_answer_although_this_node_has_removed_those_of_its_time() {
-    let (here, owner) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
-    let engine = Engine::offline(owner.clone());
-    engine.set(b"key", "value".into(), SetOptions::default()).expect("it serves");
+    let [here, owner] = engines();
+    let engine = owner.engine();
+    engine.set_plain(b"key", "value");
     engine.delete(b"key").expect("it serves");
     here.store.hold(&SlotSet::none(), &SlotSet::none());
     here.watermarks.lock().completed(ActorId::new(owner.incarnation), Hlc::MAX, &[]);
     here.watermarks.lock().collecting(Hlc::MAX);
     let _pinned = PinGuard::new(&here, vec!["key".into()]);
     send(&owner, &here, b"key");
-    assert!(!Engine::offline(here).is_state_uncertain(b"key"));
+    assert!(!here.engine().is_state_uncertain(b"key"));
 }

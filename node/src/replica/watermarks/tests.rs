@@ -1,14 +1,11 @@
 use super::*;
+use crate::cluster::placement::testing::name;
 
 /// A set of nodes that know each other.
 struct Nodes {
     all: Vec<Watermarks>,
     now: Instant,
     clock_ms: u64,
-}
-
-fn name(node: usize) -> NodeId {
-    format!("n{node}").parse().expect("a name")
 }
 
 fn actor(node: usize) -> ActorId {

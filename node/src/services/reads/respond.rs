@@ -155,18 +155,12 @@ mod tests {
 
     use super::*;
     use crate::engine::testing::engine_at;
-    use crate::engine::{Engine, SetOptions};
 
     #[test]
     fn small_read_omits_large_keys_unless_peer_holds_part() {
         let replica = engine_at(1, 1_000_000);
         for (key, bytes) in [("small", SMALL_BYTES / 2), ("large", 2 * SMALL_BYTES)] {
-            let set = Engine::offline(replica.clone()).set(
-                key.as_bytes(),
-                vec![b'x'; bytes].into(),
-                SetOptions::default(),
-            );
-            set.expect("it serves");
+            replica.engine().set_plain(key, vec![b'x'; bytes]);
         }
         let peer = "peer".parse().expect("a name");
         let ask = |wanted, held| {

@@ -24,16 +24,12 @@ impl Capability {
 
 #[cfg(test)]
 mod tests {
-    use rumour_transport::NodeId;
     use tokio::time::Instant;
 
     use super::Capability::{self, Commands, Lists, Scripts};
+    use crate::cluster::placement::testing::name;
     use crate::cluster::slot_set::SlotSet;
     use crate::services::routing::primaries::{Choice, Primaries, Surroundings};
-
-    fn name(index: usize) -> NodeId {
-        format!("n{index}").parse().expect("a valid name")
-    }
 
     /// Runs an election among connected nodes, of which the one with the index `resigned` offers no slots.
     fn elect(capabilities: &[Capability], resigned: Option<usize>) -> Vec<Primaries> {

@@ -156,19 +156,15 @@ pub(in crate::store) fn rank(shard: &Shard, record: &Record, now_ms: u64) -> u64
 mod tests {
     use crate::caching::namespace::NamespaceSettings;
     use crate::engine::testing::engine_in;
-    use crate::engine::{Engine, SetOptions};
     use crate::store::Shares;
 
     #[test]
     fn only_the_namespace_over_its_limit_loses_keys() {
         let small = NamespaceSettings::new("small", "small:").max_memory(50_000);
         let (now_ms, state) = (1_000_000, engine_in(1, 1_000_000, &[small]));
-        let engine = Engine::offline(state.clone());
-        let set = |engine: &Engine, key: String| {
-            engine.set(key.as_bytes(), vec![b'v'; 500].into(), SetOptions::default()).expect("it serves");
-        };
-        (0..1000).for_each(|number| set(&engine, format!("small:{number}")));
-        (0..300).for_each(|number| set(&engine, format!("other:{number}")));
+        let engine = state.engine();
+        (0..1000).for_each(|number| engine.set_plain(format!("small:{number}"), [b'v'; 500]));
+        (0..300).for_each(|number| engine.set_plain(format!("other:{number}"), [b'v'; 500]));
         let trim = |now_ms| {
             let (mut shares, mut part) = (Shares::default(), Some(0));
             let limit = |key: &[u8]| state.namespaces.now().limit(key);

@@ -1,18 +1,18 @@
 use bytes::Bytes;
-use rumour_crdt::{ActorId, DigestKey, Entry, Hlc, Minter};
+use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
-use crate::store::tests::{get, store, write};
+use crate::store::tests::{get, limited, store, write};
 use crate::store::*;
 
-fn small_store(policy: EvictionPolicy, bytes: u64) -> Store {
-    let limit = MemoryLimit { bytes: Some(bytes), policy };
-    Store::new("a".parse().expect("a name"), ActorId::new(1), DigestKey::new(&[7; 32]), None, limit)
+/// Writes a value of 100 bytes.
+fn put(store: &Store, minter: &mut Minter, key: impl AsRef<[u8]>) {
+    write(store, minter, key.as_ref(), Some(&[b'v'; 100]), 1000);
 }
 
 #[test]
 fn evicted_keys_leave_no_memory_behind() {
     for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl] {
-        let (store, mut remote) = (small_store(policy, 250_000), Minter::new(ActorId::new(2)));
+        let ((store, _), mut remote) = (limited(policy, 250_000), Minter::new(ActorId::new(2)));
         for n in 0..10_000 {
             let entry =
                 Entry::value(vec![b'v'; 1_000].into(), Some(10_000 + n), remote.mint(1000, None), None);
@@ -27,20 +27,19 @@ fn evicted_keys_leave_no_memory_behind() {
 
 #[test]
 fn unacknowledged_and_recently_used_keys_are_not_evicted() {
-    let store = small_store(EvictionPolicy::AllKeysLru, 150_000);
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 150_000);
     store.set_hooks(Hooks {
         is_in_transit: Box::new(|key| key.starts_with(b"queued")),
         has_share: Box::new(|_| false),
         clock: Box::new(Hlc::default),
         evicted: Box::new(|_| ()),
     });
-    let mut minter = Minter::new(ActorId::new(1));
     for n in 0..50 {
-        write(&store, &mut minter, format!("queued{n}").as_bytes(), Some(&[b'v'; 100]), 1000);
-        write(&store, &mut minter, format!("used{n}").as_bytes(), Some(&[b'v'; 100]), 1000);
+        put(&store, &mut minter, format!("queued{n}"));
+        put(&store, &mut minter, format!("used{n}"));
     }
     for n in 0..1000 {
-        write(&store, &mut minter, format!("k{n}").as_bytes(), Some(&[b'v'; 100]), 1000);
+        put(&store, &mut minter, format!("k{n}"));
         for n in 0..50 {
             get(&store, format!("used{n}").as_bytes(), 1000);
         }
@@ -54,12 +53,11 @@ fn unacknowledged_and_recently_used_keys_are_not_evicted() {
 
 #[test]
 fn one_off_keys_do_not_evict_frequently_used_keys() {
-    let store = small_store(EvictionPolicy::AllKeysLfu, 150_000);
-    let mut minter = Minter::new(ActorId::new(1));
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 150_000);
     let mut ask = |key: String| {
         let is_there = get(&store, key.as_bytes(), 1000).is_some();
         if !is_there {
-            write(&store, &mut minter, key.as_bytes(), Some(&[b'v'; 100]), 1000);
+            put(&store, &mut minter, &key);
         }
         is_there
     };
@@ -84,14 +82,12 @@ fn one_off_keys_do_not_evict_frequently_used_keys() {
 #[test]
 fn keys_read_at_another_owner_are_not_evicted() {
     for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
-        let [reader, replica] = [(); 2].map(|()| small_store(policy, 400_000));
+        let [reader, replica] = [(); 2].map(|()| limited(policy, 400_000).0);
         reader.collect_hints(true);
         let mut minter = Minter::new(ActorId::new(1));
         let hot = || (0..100).map(|n| format!("hot{n}").into_bytes());
         for key in hot().chain((0..20_000).map(|n| format!("cold{n}").into_bytes())) {
-            [&reader, &replica]
-                .into_iter()
-                .for_each(|store| write(store, &mut minter, &key, Some(&[b'v'; 100]), 1000));
+            [&reader, &replica].into_iter().for_each(|store| put(store, &mut minter, &key));
             if key.ends_with(b"0") {
                 hot().for_each(|key| _ = get(&reader, &key, 1000));
                 replica.apply_hints(reader.take_hints(), 1000);
@@ -105,8 +101,7 @@ fn keys_read_at_another_owner_are_not_evicted() {
 #[test]
 fn new_key_is_not_evicted_by_its_own_write() {
     for bytes in [100, 80_000] {
-        let store = small_store(EvictionPolicy::AllKeysLfu, 1_000_000);
-        let mut minter = Minter::new(ActorId::new(1));
+        let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 1_000_000);
         for n in 0..10_000_000 / bytes {
             let key = format!("k{n}").into_bytes();
             write(&store, &mut minter, &key, Some(&vec![b'v'; bytes]), 1000);
@@ -118,13 +113,8 @@ fn new_key_is_not_evicted_by_its_own_write() {
 
 #[test]
 fn key_with_unqueued_change_is_not_evicted() {
-    let store = small_store(EvictionPolicy::AllKeysLru, 150_000);
-    let mut minter = Minter::new(ActorId::new(1));
-    let mut fill = |from: u32| {
-        for n in from..from + 2000 {
-            write(&store, &mut minter, format!("k{n}").as_bytes(), Some(&[b'v'; 100]), 1000);
-        }
-    };
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 150_000);
+    let mut fill = |from: u32| (from..from + 2000).for_each(|n| put(&store, &mut minter, format!("k{n}")));
     let changing = store.changing(b"k0");
     fill(0);
     assert!(get(&store, b"k0", 1000).is_some(), "it looks as if every peer had it");
@@ -135,11 +125,10 @@ fn key_with_unqueued_change_is_not_evicted() {
 
 #[test]
 fn without_eviction_clients_are_refused_and_peers_are_not() {
-    let store = small_store(EvictionPolicy::NoEviction, 10_000);
-    let mut minter = Minter::new(ActorId::new(1));
+    let (store, mut minter) = limited(EvictionPolicy::NoEviction, 10_000);
     let mut n = 0;
     while store.has_room() {
-        write(&store, &mut minter, format!("k{n}").as_bytes(), Some(&[b'v'; 100]), 1000);
+        put(&store, &mut minter, format!("k{n}"));
         n += 1;
     }
     assert!(n > 10 && store.len() == n);
@@ -163,8 +152,7 @@ fn evict_all(store: &Store, minter: &mut Minter) {
 
 #[test]
 fn key_pinned_twice_stays_until_unpinned_twice() {
-    let (store, mut minter) =
-        (small_store(EvictionPolicy::AllKeysLru, 250_000), Minter::new(ActorId::new(1)));
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 250_000);
     let key = [Bytes::from_static(b"k")];
     store.apply(b"k", value(&mut minter, None), 1000, Delivery::AsHeld, |_, _| false);
     store.pin(&key);
@@ -181,7 +169,7 @@ fn key_pinned_twice_stays_until_unpinned_twice() {
 #[test]
 fn past_deletes_do_not_use_up_the_memory() {
     for policy in [EvictionPolicy::NoEviction, EvictionPolicy::AllKeysLru] {
-        let (store, mut minter) = (small_store(policy, 100_000), Minter::new(ActorId::new(1)));
+        let (store, mut minter) = limited(policy, 100_000);
         for key in (0..40).cycle().take(8_000) {
             write(&store, &mut minter, format!("k{key}").as_bytes(), None, 1000);
             assert!(store.has_room(), "{policy}: {:?}", store.memory_use());
@@ -191,8 +179,7 @@ fn past_deletes_do_not_use_up_the_memory() {
 
 #[test]
 fn tables_of_pinned_keys_do_not_make_the_store_refuse_writes() {
-    let (store, mut minter) =
-        (small_store(EvictionPolicy::AllKeysLfu, 100_000), Minter::new(ActorId::new(1)));
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLfu, 100_000);
     let pinned: Vec<Bytes> = (0..3_000).map(|n| format!("pinned{n}").into()).collect();
     store.pin(&pinned);
     pinned.iter().for_each(|key| write(&store, &mut minter, key, Some(b"v"), 1000));
@@ -202,7 +189,7 @@ fn tables_of_pinned_keys_do_not_make_the_store_refuse_writes() {
 #[test]
 fn key_that_samples_miss_among_pinned_keys_is_evicted() {
     for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
-        let (store, mut minter) = (small_store(policy, 1_000_000), Minter::new(ActorId::new(1)));
+        let (store, mut minter) = limited(policy, 1_000_000);
         let pinned: Vec<Bytes> = (0..2_000).map(|n| format!("pinned{n}").into()).collect();
         store.pin(&pinned);
         pinned.iter().for_each(|key| write(&store, &mut minter, key, Some(b"v"), 1000));
@@ -228,7 +215,7 @@ fn listeners_are_notified_when_a_peer_reports_a_value_as_gone() {
 #[test]
 fn every_policy_spares_a_share_of_unacknowledged_keys() {
     for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu, EvictionPolicy::VolatileTtl] {
-        let (store, mut minter) = (small_store(policy, 1_000_000), Minter::new(ActorId::new(1)));
+        let (store, mut minter) = limited(policy, 1_000_000);
         for key in 0..100 {
             write(&store, &mut minter, format!("{key}").as_bytes(), Some(b"v"), 1000);
         }

@@ -2,6 +2,7 @@ use rumour_crdt::ActorId;
 
 use super::table::TAGS_LIMIT;
 use super::*;
+use crate::store::tests::at;
 
 fn stamp(ms: u64) -> Stamp {
     Stamp { time: Hlc::from_parts(ms, 0), actor: ActorId::new(1), seq: ms }
@@ -9,10 +10,6 @@ fn stamp(ms: u64) -> Stamp {
 
 fn hashes(hashes: impl IntoIterator<Item = u64>) -> Tags {
     Tags::new(hashes.into_iter().collect(), Vec::new()).expect("there are few")
-}
-
-fn at(ms: u64) -> Hlc {
-    Hlc::from_parts(ms, 0)
 }
 
 fn tag(name: &str, ms: u64) -> Invalidation {

@@ -114,7 +114,6 @@ impl Store {
 mod tests {
     use super::*;
     use crate::engine::testing::engine_at;
-    use crate::engine::{Engine, SetOptions};
 
     #[test]
     fn emptiest_regions_are_chosen_within_the_budget() {
@@ -126,14 +125,13 @@ mod tests {
     #[test]
     fn compaction_moves_records_and_changes_no_data() {
         let replica = engine_at(1, 1_000_000);
-        let (engine, store) = (Engine::offline(replica.clone()), &replica.store);
+        let (engine, store) = (replica.engine(), &replica.store);
         for number in 0..600_usize {
             let key = format!("{{{}}}{number}", number % 7);
             match number % 3 {
-                0 => engine.write(key.as_bytes(), |key| key.add(1)).expect("it serves").map(drop),
-                _ => engine.set(key.as_bytes(), vec![1; number * 9].into(), SetOptions::default()).map(drop),
+                0 => assert_eq!(engine.write(key.as_bytes(), |key| key.add(1)), Ok(Ok(1))),
+                _ => engine.set_plain(key, vec![1; number * 9]),
             }
-            .expect("it is written");
         }
         let entries = || BTreeMap::from_iter(replica.export());
         let before = entries();

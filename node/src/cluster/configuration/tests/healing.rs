@@ -6,10 +6,8 @@ use crate::base::consistency::Consistency;
 use crate::cluster::agreement::{Ask, Proposal};
 use crate::cluster::placement::Suspension;
 
-fn configuration(members: usize) -> Configuration {
-    let lineage = Lineage { founded_ms: 1, founder: 0, alone: true };
-    let members = (0..members).map(|node| member(node, node as u64)).collect();
-    Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, members).unwrap()
+fn configuration(count: u64) -> Configuration {
+    founded(Replicas::All, members(0..count))
 }
 
 /// Returns the first member of `known`, connected to all other members and caught up.
@@ -142,9 +140,7 @@ async fn member_with_accepted_successor_refuses_leases_and_reproposes_it() {
 
 #[tokio::test(start_paused = true)]
 async fn batch_removal_suspends_only_slots_shared_by_dead_members() {
-    let mut world = World::replicating(7, 3);
-    world.settle(SOON);
-    world.pass(SOON);
+    let mut world = World::replicating(7, 3).at_rest();
     let before = world.cluster(0).owners().cloned().unwrap();
     let [one, other] = [5, 6].map(|node| before.slots_of(world.incarnation(node).unwrap()));
     world.stop(5);

@@ -2,8 +2,6 @@ mod healing;
 mod quorum;
 mod world;
 
-use std::num::NonZeroU16;
-
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use rumour_crdt::Hlc;
@@ -11,11 +9,8 @@ use rumour_crdt::Hlc;
 use super::*;
 use crate::base::trials::{effort, seeds};
 use crate::cluster::placement::Lineage;
-use world::{REBALANCE_AFTER, SOON, World, name};
-
-fn member(node: usize, incarnation: u64) -> Share {
-    Share { node: name(node), incarnation, weight: NonZeroU16::MIN, zone: String::new() }
-}
+use crate::cluster::placement::testing::{founded, member, members, name};
+use world::{REBALANCE_AFTER, SOON, World};
 
 fn settings() -> ClusterConfigSettings {
     ClusterConfigSettings {
@@ -79,8 +74,7 @@ async fn restarted_node_replaces_its_old_incarnation() {
     for (nodes, restarted) in
         [(3, vec![2]), (2, vec![1]), (2, vec![0]), (5, vec![0, 1, 3]), (4, vec![1, 2, 3])]
     {
-        let mut world = World::seeded(nodes);
-        world.settle(SOON);
+        let mut world = World::seeded(nodes).settled();
         // The first node is started with seeds from now on.
         world.nodes[0].founding = Founding::Others;
         restarted.iter().for_each(|node| world.stop(*node));
@@ -95,8 +89,7 @@ async fn restarted_node_replaces_its_old_incarnation() {
 /// The member whose turn it is to propose is dead, and its new incarnation proposes nothing.
 #[tokio::test(start_paused = true)]
 async fn restarted_first_member_is_readmitted_immediately() {
-    let mut world = World::seeded(4);
-    world.settle(SOON);
+    let mut world = World::seeded(4).settled();
     world.nodes[0].founding = Founding::Others;
     world.stop(0);
     world.pass(Duration::from_secs(2));
@@ -106,16 +99,14 @@ async fn restarted_first_member_is_readmitted_immediately() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_majority_removes_silent_members_after_the_timeout() {
-    let mut world = World::seeded(5);
-    world.settle(SOON);
+    let mut world = World::seeded(5).settled();
     let before = world.epoch(0);
     world.separate(&[0, 1], &[2, 3, 4]);
     world.pass(REBALANCE_AFTER - Duration::from_secs(1));
     assert_eq!((world.epoch(0), world.epoch(4)), (before, before));
     world.pass(Duration::from_secs(10));
     assert_eq!(world.epoch(0), before, "the smaller side changes nothing");
-    let members = world.cluster(4).configuration().expect("it knows one").members().len();
-    assert_eq!(members, 3, "the larger one takes the others out");
+    assert_eq!(world.members(4).len(), 3, "the larger one takes the others out");
     world.cut.clear();
     world.settle(SOON);
 }
@@ -150,9 +141,7 @@ async fn slots_are_suspended_while_former_owners_may_form_a_quorum() {
 /// replace the dead owners waits for the former owners.
 #[tokio::test(start_paused = true)]
 async fn dead_owners_are_replaced_while_others_wait_for_them() {
-    let mut world = World::replicating(5, 2);
-    world.settle(SOON);
-    world.pass(SOON);
+    let mut world = World::replicating(5, 2).at_rest();
     world.nodes[0].founding = Founding::Others;
     [0, 1].into_iter().for_each(|node| world.stop(node));
     world.start(0);
@@ -170,59 +159,46 @@ async fn dead_owners_are_replaced_while_others_wait_for_them() {
 
 #[tokio::test(start_paused = true)]
 async fn leaving_or_forgotten_member_is_removed_immediately() {
-    let mut world = World::seeded(3);
-    world.settle(SOON);
+    let mut world = World::seeded(3).settled();
     world.leave(1);
     world.settle(Duration::from_secs(1));
     // One of the two members crashes. The survivor cannot tell this from a partition.
     world.stop(2);
     world.pass(REBALANCE_AFTER * 3);
     assert!(!world.is_settled());
-    let gone = world.cluster(0).incarnations_of(&name(2));
-    world.cluster(0).forget(&gone);
+    world.forget(0, 2);
     world.settle(Duration::from_secs(1));
     assert_eq!(world.epoch(0).map(|epoch| epoch.generation), Some(1));
 }
 
 /// A stopped member keeps its place in the configuration, so the members that would remain are not a
-/// majority.
+/// majority. A crashed member must not block a departure once it has been unreachable for long enough.
 #[tokio::test(start_paused = true)]
-async fn departing_member_does_not_wait_for_a_stopped_member() {
-    let mut world = World::replicating(3, 3);
-    world.settle(SOON);
-    world.pass(SOON);
-    world.say_goodbye(0, false);
-    assert!(world.cluster(1).depart());
-    world.pass(SOON);
-    assert!(!world.cluster(1).is_member());
-}
-
-/// A crashed member must not block a departure once it has been unreachable for long enough.
-#[tokio::test(start_paused = true)]
-async fn departing_member_does_not_wait_for_a_crashed_member() {
-    let mut world = World::replicating(3, 3);
-    world.settle(SOON);
-    world.pass(SOON);
-    world.stop(0);
-    assert!(world.cluster(1).depart());
-    world.pass(REBALANCE_AFTER + SOON);
-    assert!(!world.cluster(1).is_member());
+async fn departing_member_does_not_wait_for_a_stopped_or_crashed_member() {
+    for (has_crashed, within) in [(false, SOON), (true, REBALANCE_AFTER + SOON)] {
+        let mut world = World::replicating(3, 3).at_rest();
+        if has_crashed {
+            world.stop(0);
+        } else {
+            world.say_goodbye(0, false);
+        }
+        assert!(world.cluster(1).depart());
+        world.pass(within);
+        assert!(!world.cluster(1).is_member(), "crashed: {has_crashed}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn recovery_waits_for_members_with_a_possibly_later_configuration() {
-    let mut world = World::seeded(3);
-    world.settle(SOON);
+    let mut world = World::seeded(3).settled();
     // Two members remove the partitioned third one, then node 0 restarts.
     world.separate(&[2], &[0, 1]);
     world.pass(REBALANCE_AFTER + SOON);
     world.nodes[0].founding = Founding::Others;
-    world.stop(0);
-    world.start(0);
+    world.restart(0);
     world.pass(SOON);
     let knows_more = world.epoch(1);
-    world.stop(0);
-    world.start(0);
+    world.restart(0);
     // The third member connects only to the restarted node, which knows no configuration yet.
     world.separate(&[0], &[1]);
     world.cut.retain(|pair| !matches!(pair, (0, 2) | (2, 0)));
@@ -236,8 +212,7 @@ async fn recovery_waits_for_members_with_a_possibly_later_configuration() {
 
 #[tokio::test(start_paused = true)]
 async fn first_node_restarted_without_seeds_rejoins_its_cluster() {
-    let mut world = World::seeded(3);
-    world.settle(SOON);
+    let mut world = World::seeded(3).settled();
     world.stop(0);
     world.pass(SOON);
     world.start(0);
@@ -256,7 +231,7 @@ async fn separately_founded_clusters_do_not_merge() {
     let lineage = |world: &mut World, node| world.cluster(node).configuration().map(Configuration::lineage);
     assert_ne!(lineage(&mut world, 0), lineage(&mut world, 2));
     assert_eq!(lineage(&mut world, 0), lineage(&mut world, 1));
-    assert_eq!(world.cluster(0).configuration().map(|all| all.members().len()), Some(2));
+    assert_eq!(world.members(0).len(), 2);
 }
 
 /// A member of the older cluster restarts and connects to the younger cluster first.
@@ -268,8 +243,7 @@ async fn node_returning_to_its_former_cluster_leaves_the_other() {
     world.stop(2);
     world.nodes[2].founding = Founding::Alone;
     world.start(2);
-    world.stop(1);
-    world.start(1);
+    world.restart(1);
     world.cut.clear();
     world.separate(&[0], &[1, 2]);
     world.settle_among(&[1, 2]);
@@ -277,12 +251,8 @@ async fn node_returning_to_its_former_cluster_leaves_the_other() {
     world.settle_among(&[0, 1]);
     world.pass(SOON);
     assert!(world.foreign > 0);
-    let members = |world: &mut World, node| {
-        let known = world.cluster(node).configuration().map(Configuration::members).unwrap_or_default();
-        known.iter().map(|member| member.node.clone()).collect::<Vec<_>>()
-    };
-    assert_eq!(members(&mut world, 2), [name(2)], "it goes on alone");
-    assert_eq!(members(&mut world, 0), [name(0), name(1)]);
+    assert_eq!(world.members(2), [name(2)], "it goes on alone");
+    assert_eq!(world.members(0), [name(0), name(1)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -299,12 +269,10 @@ async fn jointly_founded_cluster_yields_to_an_older_one() {
 
 #[tokio::test(start_paused = true)]
 async fn stopping_node_does_not_vote() {
-    let mut world = World::seeded(3);
-    world.settle(SOON);
+    let mut world = World::seeded(3).settled();
     let before = world.epoch(0);
     (1..3).for_each(|node| world.cluster(node).close());
-    world.stop(2);
-    world.start(2);
+    world.restart(2);
     world.pass(SOON);
     assert_eq!(world.epoch(0), before);
 }
@@ -346,11 +314,7 @@ async fn random_partitions_and_restarts_converge_on_one_configuration() {
             world.pass(Duration::from_secs(rng.random_range(0..60)));
         }
         world.cut.clear();
-        for node in 0..nodes {
-            if world.nodes[node].cluster.is_none() {
-                world.start(node);
-            }
-        }
+        world.start_stopped();
         world.settle(Duration::from_secs(120));
         recovered += u32::from(world.epoch(0).is_some_and(|epoch| epoch.generation > 0));
     }
@@ -361,8 +325,7 @@ async fn random_partitions_and_restarts_converge_on_one_configuration() {
 #[tokio::test(start_paused = true)]
 async fn remaining_members_continue_after_others_leave() {
     for leavers in [vec![1], vec![2, 3], vec![1, 2, 3]] {
-        let mut world = World::seeded(if leavers.len() == 1 { 2 } else { 4 });
-        world.settle(SOON);
+        let mut world = World::seeded(if leavers.len() == 1 { 2 } else { 4 }).settled();
         leavers.iter().for_each(|node| world.leave(*node));
         world.settle(SOON);
     }
@@ -370,11 +333,9 @@ async fn remaining_members_continue_after_others_leave() {
 
 #[tokio::test(start_paused = true)]
 async fn cluster_settles_after_one_leave_and_one_restart() {
-    let mut world = World::seeded(3);
-    world.settle(SOON);
+    let mut world = World::seeded(3).settled();
     world.leave(1);
-    world.stop(2);
-    world.start(2);
+    world.restart(2);
     world.settle(SOON);
 }
 
@@ -382,8 +343,7 @@ async fn cluster_settles_after_one_leave_and_one_restart() {
 /// lists is dead.
 #[tokio::test(start_paused = true)]
 async fn new_incarnations_of_dead_members_recover_the_cluster() {
-    let mut world = World::seeded(3);
-    world.settle(SOON);
+    let mut world = World::seeded(3).settled();
     world.nodes[0].founding = Founding::Others;
     (0..2).for_each(|node| world.stop(node));
     world.start(0);
@@ -432,30 +392,20 @@ async fn new_incarnation_marks_the_old_member_as_ended() {
     world.pass(Duration::from_secs(10));
     assert!(world.cluster(3).is_member());
     world.start(0);
-    for node in [1, 2] {
-        world.stop(node);
-        world.start(node);
-    }
+    world.restart(1);
+    world.restart(2);
     world.settle(SOON);
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_one_of_two_mutually_forgotten_nodes_continues() {
-    let mut world = World::seeded(2);
-    world.settle(SOON);
+    let mut world = World::seeded(2).settled();
     world.separate(&[0], &[1]);
     world.pass(Duration::from_secs(1));
-    for (node, other) in [(0, 1), (1, 0)] {
-        let gone = world.cluster(node).incarnations_of(&name(other));
-        world.cluster(node).forget(&gone);
-    }
+    world.forget(0, 1);
+    world.forget(1, 0);
     world.pass(SOON);
-    let standings = [(0, 1), (1, 0)].map(|(from, to)| {
-        let incarnation = world.incarnation(to).expect("it runs");
-        let clock = world.clock();
-        Standing { clock, ..world.cluster(from).standing(&name(to), incarnation) }
-    });
-    let [of_first, of_second] = standings;
+    let (of_first, of_second) = (world.standing(0, 1), world.standing(1, 0));
     let forgotten = [world.cluster(1).met(of_first, 1), world.cluster(0).met(of_second, 1)];
     assert_eq!(forgotten.iter().filter(|heard| **heard == Heard::Forgotten).count(), 1, "{forgotten:?}");
 }
@@ -463,12 +413,7 @@ async fn only_one_of_two_mutually_forgotten_nodes_continues() {
 /// Two sides that are unaware of each other recover the same generation.
 #[test]
 fn recoveries_from_different_bases_have_different_epochs() {
-    let member = |number: u64| member(number as usize, number);
-    let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
-    let base = |members: &[u64]| {
-        let members = members.iter().map(|incarnation| member(*incarnation)).collect();
-        Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, members).expect("it is one")
-    };
+    let base = |incarnations: &[u64]| founded(Replicas::All, members(incarnations.iter().copied()));
     let one = base(&[1, 2, 3]).survived_by(&BTreeSet::from([1])).expect("it is one");
     let two = base(&[1, 2, 4]).survived_by(&BTreeSet::from([1])).expect("it is one");
     let three = base(&[1, 2, 3]).survived_by(&BTreeSet::from([1, 2])).expect("it is one");
@@ -484,8 +429,7 @@ async fn joiner_follows_first_node_back_to_its_cluster() {
     world.settle_among(&[0, 1, 2]);
     world.cut.clear();
     world.separate(&[1, 2], &[0, 3]);
-    world.stop(0);
-    world.start(0);
+    world.restart(0);
     world.pass(SOON);
     assert!(world.cluster(3).is_member(), "of the new one");
     world.cut.clear();
@@ -496,16 +440,13 @@ async fn joiner_follows_first_node_back_to_its_cluster() {
 /// configuration that added it.
 #[test]
 fn peers_report_the_end_of_an_unseen_member() {
-    let member = |number: u64| member(number as usize, number);
-    let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
-    let with = Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, (1..=5).map(member).collect());
-    let with = with.expect("it is one");
-    let without = with.followed_by((1..=4).map(member).collect()).expect("it is one");
-    for told in [false, true] {
-        let mut cluster = ClusterConfig::new(member(4), settings());
+    let with = founded(Replicas::All, members(1..=5));
+    let without = with.followed_by(members(1..=4)).expect("it is one");
+    for (told, ended) in [(false, BTreeSet::new()), (true, BTreeSet::from([5]))] {
+        let mut cluster = ClusterConfig::new(member(4, 4), settings());
         for peer in 1..=3 {
             let standing = Standing {
-                share: member(peer),
+                share: member(peer, peer),
                 configuration: Some(without.clone()),
                 knows_you: true,
                 forgot_you: false,
@@ -513,7 +454,7 @@ fn peers_report_the_end_of_an_unseen_member() {
                 caught_up: (peer < 3).then_some(with.epoch()),
                 moved_on: None,
                 departs: false,
-                ended: if told && peer == 1 { BTreeSet::from([5]) } else { BTreeSet::new() },
+                ended: if peer == 1 { ended.clone() } else { BTreeSet::new() },
                 clock: Hlc::ZERO,
                 announced: BTreeMap::new(),
                 has_drained: false,
@@ -523,19 +464,13 @@ fn peers_report_the_end_of_an_unseen_member() {
             cluster.met(standing, 1);
         }
         assert_eq!(cluster.catch_up(|_| Hlc::MAX), told);
-        assert_eq!(
-            cluster.standing(&name(3), 3).ended,
-            if told { BTreeSet::from([5]) } else { BTreeSet::new() }
-        );
+        assert_eq!(cluster.standing(&name(3), 3).ended, ended);
     }
 }
 
 #[test]
 fn new_incarnation_marks_a_former_member_as_ended() {
-    let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
-    let members = vec![member(1, 1), member(2, 2), member(3, 3)];
-    let with = Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, members).expect("it is one");
-    let without = with.followed_by(vec![member(1, 1), member(2, 2)]).expect("it is one");
+    let without = founded(Replicas::All, members(1..=3)).followed_by(members(1..=2)).expect("it is one");
     let [mut cluster, later] =
         [member(2, 2), member(3, 9)].map(|share| ClusterConfig::new(share, settings()));
     cluster.handle_peer_config(&without, &member(1, 1), true, 1);
@@ -546,9 +481,7 @@ fn new_incarnation_marks_a_former_member_as_ended() {
 
 #[test]
 fn former_owner_stops_holding_a_slot_after_handover() {
-    let mut world = World::replicating(5, 2);
-    world.settle(SOON);
-    world.pass(SOON);
+    let mut world = World::replicating(5, 2).at_rest();
     let cluster = world.cluster(0);
     let owners = cluster.owners().expect("it is in a cluster").clone();
     let mut given_up = 0;
@@ -570,12 +503,11 @@ fn former_owners_still_hold_their_slots_during_a_join() {
     world.stop(3);
     world.settle(SOON);
     world.pass(SOON);
-    let known = |world: &mut World| world.cluster(0).configuration().map_or(0, |known| known.members().len());
-    assert_eq!(known(&mut world), 3);
+    assert_eq!(world.members(0).len(), 3);
     world.start(3);
     world.connect();
     (0..4).for_each(|node| world.propose(node));
-    assert_eq!(known(&mut world), 4);
+    assert_eq!(world.members(0).len(), 4);
     let cluster = world.cluster(0);
     let owners = cluster.owners().expect("it is in a cluster").clone();
     assert!(owners.configuration().members().iter().all(|member| !cluster.is_caught_up(member.incarnation)));
@@ -594,9 +526,7 @@ async fn new_nodes_are_admitted_after_the_trial_period() {
     world.trial = Duration::from_secs(30);
     (0..3).for_each(|node| world.start(node));
     world.pass(SOON);
-    let members =
-        |world: &mut World| world.cluster(0).configuration().expect("it founded one").members().len();
-    assert_eq!(members(&mut world), 3, "nobody waits in the first minute");
+    assert_eq!(world.members(0).len(), 3, "nobody waits in the first minute");
     world.pass(Duration::from_secs(60));
     for _ in 0..5 {
         world.start(3);
@@ -606,15 +536,14 @@ async fn new_nodes_are_admitted_after_the_trial_period() {
         world.stop(4);
         world.pass(Duration::from_secs(2));
     }
-    assert_eq!(members(&mut world), 3, "they did not last");
+    assert_eq!(world.members(0).len(), 3, "they did not last");
     world.start(3);
     world.pass(Duration::from_secs(25));
-    assert_eq!(members(&mut world), 3);
+    assert_eq!(world.members(0).len(), 3);
     world.pass(SOON);
-    assert_eq!(members(&mut world), 4);
+    assert_eq!(world.members(0).len(), 4);
     // A node that restarts under a member's name has no trial period.
-    world.stop(3);
-    world.start(3);
+    world.restart(3);
     world.pass(Duration::from_secs(5));
     let incarnation = world.incarnation(3).expect("it runs");
     assert!(world.cluster(0).configuration().expect("there is one").names(incarnation));

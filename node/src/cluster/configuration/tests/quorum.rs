@@ -5,7 +5,7 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use rand::seq::IteratorRandom;
 
-use super::world::{SLOTS_WRITTEN, World, Writes, name, slot_of};
+use super::world::{SLOTS_WRITTEN, World, Writes, slot_of};
 use super::*;
 use crate::base::consistency::Consistency;
 use crate::base::trials::seeds;
@@ -64,20 +64,14 @@ impl Clients {
     /// Resends the pending writes, and records those that have reached a quorum.
     fn go_on(&mut self, world: &mut World) {
         for mut pending in std::mem::take(&mut self.pending) {
-            let nodes = 0..world.nodes.len();
-            let node = nodes.into_iter().find(|node| world.incarnation(*node) == Some(pending.coordinator));
             // The waiting client is lost together with its coordinator.
-            let Some(node) = node else { continue };
+            let Some(node) = world.running(pending.coordinator) else { continue };
             self.spread(world, node, &mut pending);
-            match world
-                .cluster(node)
-                .tally_write(Consistency::Quorum, slot_of(pending.write), &pending.holders, 0)
-                .is_reached()
-            {
-                true => {
-                    self.acknowledged.insert(pending.write);
-                }
-                false => self.pending.push(pending),
+            let slot = slot_of(pending.write);
+            if world.cluster(node).tally_write(Consistency::Quorum, slot, &pending.holders, 0).is_reached() {
+                self.acknowledged.insert(pending.write);
+            } else {
+                self.pending.push(pending);
             }
         }
     }
@@ -149,8 +143,7 @@ fn run(seed: u64, replicas: Option<u16>) -> Met {
         match rng.random_range(0..60) {
             // A crash adds one more node that has lost its data, so the quorum must be able to tolerate it.
             0 if count - caught_up < survivable(owners) => {
-                world.stop(node);
-                world.start(node);
+                world.restart(node);
                 met.restarts += 1;
             }
             1 if running.len() == count && caught_up == count && owners > 2 => {
@@ -164,18 +157,14 @@ fn run(seed: u64, replicas: Option<u16>) -> Met {
                 met.cuts += 1;
             }
             3..8 => world.cut.clear(),
-            8..12 => (0..count).filter(|node| !running.contains(node)).for_each(|node| world.start(node)),
+            8..12 => world.start_stopped(),
             _ => {}
         }
     }
     (met.reads, met.acknowledged) = (clients.reads, clients.acknowledged.len());
     world.cut.clear();
     world.loss = 0;
-    (0..count)
-        .filter(|node| world.incarnation(*node).is_none())
-        .collect::<Vec<_>>()
-        .into_iter()
-        .for_each(|node| world.start(node));
+    world.start_stopped();
     world.settle(Duration::from_secs(120));
     met
 }
@@ -197,10 +186,8 @@ async fn quorum_reads_see_acknowledged_writes_with_partial_replication() {
 
 /// Asserts that on average more than 200 of a run's 1200 reads reached a quorum, and likewise for its writes.
 fn assert_operations(all: &[Met]) {
-    let (reads, acknowledged) = (
-        all.iter().map(|met| met.reads as usize).sum::<usize>(),
-        all.iter().map(|met| met.acknowledged).sum::<usize>(),
-    );
+    let reads: usize = all.iter().map(|met| met.reads as usize).sum();
+    let acknowledged: usize = all.iter().map(|met| met.acknowledged).sum();
     println!("{reads} reads, {acknowledged} writes");
     assert!(reads > 200 * all.len() && acknowledged > 200 * all.len(), "{all:?}");
 }

@@ -1,13 +1,13 @@
 //! An in-process cluster of `ClusterConfig` state machines, with a simulated network.
 
 use std::collections::VecDeque;
-use std::num::NonZeroU16;
 
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use super::*;
+use crate::cluster::placement::testing::copies;
 use crate::cluster::placement::{Lineage, RingEpoch};
 use crate::cluster::slot::SLOTS;
 
@@ -82,10 +82,6 @@ pub(super) const SOON: Duration = Duration::from_secs(15);
 pub(super) const TICK: Duration = Duration::from_millis(250);
 pub(super) const REBALANCE_AFTER: Duration = Duration::from_secs(30);
 
-pub(super) fn name(node: usize) -> NodeId {
-    format!("n{node}").parse().expect("a name")
-}
-
 /// An in-process cluster. Each message is either delivered immediately or lost.
 pub(super) struct World {
     pub(super) nodes: Vec<Node>,
@@ -157,13 +153,24 @@ impl World {
     /// Like `seeded`, but with `replicas` owners per slot.
     pub(super) fn replicating(nodes: usize, replicas: u16) -> Self {
         let mut world = Self::seeded(nodes);
-        let replicas = Replicas::Count(replicas.try_into().expect("some"));
+        let replicas = copies(replicas);
         for node in 0..nodes {
-            world.stop(node);
             world.nodes[node].replicas = replicas;
-            world.start(node);
+            world.restart(node);
         }
         world
+    }
+
+    pub(super) fn settled(mut self) -> Self {
+        self.settle(SOON);
+        self
+    }
+
+    /// Like `settled`, and also lets the former owners of slots hand them over.
+    pub(super) fn at_rest(mut self) -> Self {
+        self.settle(SOON);
+        self.pass(SOON);
+        self
     }
 
     /// Returns the writes that a node stores in the slots assigned to it.
@@ -183,9 +190,7 @@ impl World {
     fn move_on(&mut self, node: usize) {
         if let MoveOn::ShowFirst(to_show) = self.cluster(node).move_on() {
             for owner in to_show {
-                let to =
-                    (0..self.nodes.len()).find(|other| self.incarnation(*other) == Some(owner.incarnation));
-                let Some(to) = to.filter(|to| self.reaches(node, *to) && self.reaches(*to, node)) else {
+                let Some(to) = self.running(owner.incarnation).filter(|to| self.are_linked(node, *to)) else {
                     continue;
                 };
                 let epochs = (self.epoch(node), self.epoch(to));
@@ -200,7 +205,7 @@ impl World {
         let foreign_copies: Vec<u64> = foreign_copies.iter().collect();
         for foreign in foreign_copies {
             let owners: Vec<usize> = (0..self.nodes.len())
-                .filter(|other| self.reaches(node, *other) && self.reaches(*other, node))
+                .filter(|other| self.are_linked(node, *other))
                 .filter(|other| self.nodes[*other].connected.contains_key(&node))
                 .collect();
             for owner in owners {
@@ -214,22 +219,22 @@ impl World {
 
     pub(super) fn start(&mut self, node: usize) {
         self.starts += 1;
-        let share = Share {
-            node: name(node),
-            incarnation: self.starts,
-            weight: NonZeroU16::MIN,
-            zone: String::new(),
-        };
         let Node { founding, replicas, .. } = self.nodes[node];
-        let settings = ClusterConfigSettings {
-            founding,
-            replicas,
-            rebalance_after: REBALANCE_AFTER,
-            trial: self.trial,
-            accept_loss_after: None,
-            locks: LockSettings::default(),
-        };
-        self.nodes[node].cluster = Some(ClusterConfig::new(share, settings));
+        let settings = ClusterConfigSettings { founding, replicas, trial: self.trial, ..settings() };
+        self.nodes[node].cluster = Some(ClusterConfig::new(member(node, self.starts), settings));
+    }
+
+    pub(super) fn start_stopped(&mut self) {
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].cluster.is_none() {
+                self.start(node);
+            }
+        }
+    }
+
+    pub(super) fn restart(&mut self, node: usize) {
+        self.stop(node);
+        self.start(node);
     }
 
     pub(super) fn stop(&mut self, node: usize) {
@@ -254,6 +259,15 @@ impl World {
 
     pub(super) fn incarnation(&self, node: usize) -> Option<u64> {
         self.nodes[node].cluster.as_ref().map(|cluster| cluster.me.incarnation)
+    }
+
+    /// Returns the node that runs this incarnation.
+    pub(super) fn running(&self, incarnation: u64) -> Option<usize> {
+        (0..self.nodes.len()).find(|node| self.incarnation(*node) == Some(incarnation))
+    }
+
+    fn are_linked(&self, a: usize, b: usize) -> bool {
+        self.reaches(a, b) && self.reaches(b, a)
     }
 
     pub(super) fn separate(&mut self, left: &[usize], right: &[usize]) {
@@ -296,24 +310,32 @@ impl World {
     /// Sends the standing of `a` to `b`, and that of `b` back. Returns `false` if a message is lost or `b`
     /// belongs to another cluster.
     pub(super) fn exchange(&mut self, a: usize, b: usize) -> bool {
+        self.send_standing(a, b).is_some()
+            && self.send_standing(b, a).is_some_and(|heard| heard != Heard::Foreign)
+    }
+
+    /// Returns what `to` makes of the standing of `from`, or `None` if the message is lost.
+    fn send_standing(&mut self, from: usize, to: usize) -> Option<Heard> {
         if self.is_lost() {
-            return false;
+            return None;
         }
-        let (from, to) = (self.incarnation(a).expect("it runs"), self.incarnation(b).expect("it is reached"));
-        let (ours, now_ms) = {
-            let clock = self.clock();
-            (Standing { clock, ..self.cluster(a).standing(&name(b), to) }, self.now_ms)
-        };
-        let heard = self.cluster(b).met(ours, now_ms);
-        self.heard(b, heard);
-        if self.is_lost() {
-            return false;
+        let (standing, now_ms) = (self.standing(from, to), self.now_ms);
+        let heard = self.cluster(to).met(standing, now_ms);
+        self.heard(to, heard);
+        Some(heard)
+    }
+
+    pub(super) fn standing(&mut self, from: usize, to: usize) -> Standing {
+        let (incarnation, clock) = (self.incarnation(to).expect("it runs"), self.clock());
+        Standing { clock, ..self.cluster(from).standing(&name(to), incarnation) }
+    }
+
+    fn exchange_with_peers(&mut self, node: usize) {
+        for peer in Vec::from_iter(self.nodes[node].connected.keys().copied()) {
+            if self.reaches(node, peer) {
+                self.exchange(node, peer);
+            }
         }
-        let clock = self.clock();
-        let theirs = Standing { clock, ..self.cluster(b).standing(&name(a), from) };
-        let heard = self.cluster(a).met(theirs, now_ms);
-        self.heard(a, heard);
-        heard != Heard::Foreign
     }
 
     pub(super) fn heard(&mut self, node: usize, heard: Heard) {
@@ -322,31 +344,25 @@ impl World {
         let known = self.seen.entry((latest.lineage(), latest.epoch())).or_insert_with(|| latest.clone());
         assert_eq!(*known, latest, "one configuration of each epoch");
         if heard == Heard::News {
-            for peer in self.nodes[node].connected.keys().copied().collect::<Vec<_>>() {
-                if self.reaches(node, peer) {
-                    self.exchange(node, peer);
-                }
-            }
+            self.exchange_with_peers(node);
         }
     }
 
     pub(super) fn send(&mut self, from: usize, requests: Vec<Request>) {
         let mut requests = VecDeque::from(requests);
         while let Some(request) = requests.pop_front() {
-            let to = (0..self.nodes.len()).find(|node| self.incarnation(*node) == Some(request.to));
-            let Some(to) = to.filter(|to| self.reaches(from, *to)) else { continue };
+            let Some(to) = self.running(request.to).filter(|to| self.reaches(from, *to)) else { continue };
             if self.is_lost() {
                 continue;
             }
-            let (proposer, now, now_ms) = (self.incarnation(from).expect("it runs"), self.now, self.now_ms);
+            let (proposer, now_ms) = (self.incarnation(from).expect("it runs"), self.now_ms);
             let (reply, heard) = self.cluster(to).answer(proposer, &request, now_ms);
             self.heard(to, heard);
             if self.is_lost() {
                 continue;
             }
-            let mut rng = self.rng.clone();
-            let (next, heard) = self.cluster(from).hear(&request, reply, now, now_ms, &mut rng);
-            self.rng = rng;
+            let cluster = self.nodes[from].cluster.as_mut().expect("it runs");
+            let (next, heard) = cluster.hear(&request, reply, self.now, now_ms, &mut self.rng);
             self.heard(from, heard);
             requests.extend(next);
         }
@@ -379,10 +395,8 @@ impl World {
     pub(super) fn propose(&mut self, node: usize) {
         let alive = (0..self.nodes.len()).filter(|other| self.reaches(node, *other));
         let alive: BTreeSet<u64> = alive.filter_map(|other| self.incarnation(other)).collect();
-        let (now, now_ms) = (self.now, self.now_ms);
-        let mut rng = self.rng.clone();
-        let (requests, heard) = self.cluster(node).tick(&alive, now, now_ms, &mut rng);
-        self.rng = rng;
+        let cluster = self.nodes[node].cluster.as_mut().expect("it runs");
+        let (requests, heard) = cluster.tick(&alive, self.now, self.now_ms, &mut self.rng);
         self.heard(node, heard);
         self.send(node, requests);
     }
@@ -398,12 +412,8 @@ impl World {
         let given = self.nodes[node].given.clone();
         let given_by = |incarnation| given.get(&incarnation).copied().unwrap_or_default();
         for member in self.cluster(node).catch_up_sources(given_by) {
-            let from =
-                (0..self.nodes.len()).find(|other| self.incarnation(*other) == Some(member.incarnation));
-            let Some(from) = from.filter(|from| self.reaches(node, *from) && self.reaches(*from, node))
-            else {
-                continue;
-            };
+            let from = self.running(member.incarnation).filter(|from| self.are_linked(node, *from));
+            let Some(from) = from else { continue };
             if !self.is_lost() {
                 let clock = self.clock();
                 if self.epoch(from) != self.epoch(node) {
@@ -415,19 +425,15 @@ impl World {
         }
         let given = self.nodes[node].given.clone();
         if self.cluster(node).catch_up(|incarnation| given.get(&incarnation).copied().unwrap_or_default()) {
-            let peers: Vec<usize> = self.nodes[node].connected.keys().copied().collect();
-            for peer in peers.into_iter().filter(|peer| self.reaches(node, *peer)).collect::<Vec<_>>() {
-                self.exchange(node, peer);
-            }
+            self.exchange_with_peers(node);
         }
     }
 
     pub(super) fn campaign(&mut self, node: usize) {
         let Some((candidacy, electors)) = self.cluster(node).electors() else { return };
         for elector in electors {
-            let to =
-                (0..self.nodes.len()).find(|other| self.incarnation(*other) == Some(elector.incarnation));
-            let Some(to) = to.filter(|to| self.reaches(node, *to)) else { continue };
+            let to = self.running(elector.incarnation).filter(|to| self.reaches(node, *to));
+            let Some(to) = to else { continue };
             let yes = self.cluster(to).consent(&name(node), candidacy);
             if !self.is_lost() {
                 let now_ms = self.now_ms;
@@ -446,6 +452,18 @@ impl World {
     /// Returns the epoch of a node's configuration, if it has one.
     pub(super) fn epoch(&mut self, node: usize) -> Option<RingEpoch> {
         self.cluster(node).configuration().map(Configuration::epoch)
+    }
+
+    /// Returns the members that a node's configuration lists.
+    pub(super) fn members(&mut self, node: usize) -> Vec<NodeId> {
+        let known = self.cluster(node).configuration().map(Configuration::members).unwrap_or_default();
+        known.iter().map(|member| member.node.clone()).collect()
+    }
+
+    /// Makes `node` forget every incarnation of `other`, as an operator can.
+    pub(super) fn forget(&mut self, node: usize, other: usize) {
+        let gone = self.cluster(node).incarnations_of(&name(other));
+        self.cluster(node).forget(&gone);
     }
 
     /// Ticks until all running nodes have caught up with one configuration that lists exactly them.
@@ -492,10 +510,7 @@ impl World {
         };
         let same = clusters.windows(2).all(|pair| pair[0].configuration() == pair[1].configuration());
         let caught_up = clusters.iter().all(|cluster| cluster.has_caught_up());
-        same && caught_up
-            && clusters
-                .first()
-                .and_then(|cluster| cluster.configuration())
-                .is_some_and(|all| named(all) == running)
+        let latest = clusters.first().and_then(|cluster| cluster.configuration());
+        same && caught_up && latest.is_some_and(|all| named(all) == running)
     }
 }

@@ -181,8 +181,8 @@ mod tests {
         assert!(check::is_empty_ack(&ChitchatMessage::Ack { delta: Default::default() }.serialize_to_vec()));
     }
 
-    #[test]
-    fn real_chitchat_exchange_passes_validation() {
+    #[tokio::test(start_paused = true)]
+    async fn real_chitchat_exchange_passes_validation() {
         let me = |name: &str, port| PeerInfo {
             node: name.parse().expect("a name"),
             incarnation: 7,
@@ -190,41 +190,37 @@ mod tests {
             addr: SocketAddr::from(([10, 0, 0, 1], port)),
         };
         let redis_of = |me: &PeerInfo| RedisAddr::listening(me.addr, me.addr.ip());
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-        runtime.block_on(async {
-            let (to_b, from_a) = mpsc::channel(16);
-            let (to_a, from_b) = mpsc::channel(16);
-            let (a, b) = (me("a", 1), me("b", 2));
-            let mut handles = Vec::new();
-            for (me, peer, out, incoming) in [(&a, &b, to_b, from_b), (&b, &a, to_a, from_a)] {
-                let from = me.addr;
-                let receiver = id_of(peer);
-                let send: SendGossip = Arc::new(move |_to, body: Bytes| {
-                    check::check(&body, &receiver).expect("honest messages pass");
-                    let _ = out.try_send((from, body));
-                });
-                let transport = GossipTransport::new(me, send, incoming, Arc::default());
-                let config = gossip_config(me, "test", Duration::from_millis(20));
-                let facts = facts(Reported::Ready, me.started_ms);
-                let handle =
-                    chitchat::spawn_chitchat(config, facts, &transport).await.expect("gossip starts");
-                handle.with_chitchat(|chitchat| publish_redis_addr(chitchat, &redis_of(me))).await;
-                handle.gossip(peer.addr).expect("gossip runs");
-                handles.push(handle);
-            }
-            let ready = async {
-                loop {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                    let seen = handles[0].with_chitchat(|chitchat| read_members(chitchat)).await;
-                    let is_known = |seen: &Seen| {
-                        seen.alive && seen.reported == Reported::Ready && seen.redis == Some(redis_of(&b))
-                    };
-                    if seen.iter().any(|seen| seen.info == b && is_known(seen)) {
-                        return;
-                    }
+        let (to_b, from_a) = mpsc::channel(16);
+        let (to_a, from_b) = mpsc::channel(16);
+        let (a, b) = (me("a", 1), me("b", 2));
+        let mut handles = Vec::new();
+        for (me, peer, out, incoming) in [(&a, &b, to_b, from_b), (&b, &a, to_a, from_a)] {
+            let from = me.addr;
+            let receiver = id_of(peer);
+            let send: SendGossip = Arc::new(move |_to, body: Bytes| {
+                check::check(&body, &receiver).expect("honest messages pass");
+                let _ = out.try_send((from, body));
+            });
+            let transport = GossipTransport::new(me, send, incoming, Arc::default());
+            let config = gossip_config(me, "test", Duration::from_millis(20));
+            let facts = facts(Reported::Ready, me.started_ms);
+            let handle = chitchat::spawn_chitchat(config, facts, &transport).await.expect("gossip starts");
+            handle.with_chitchat(|chitchat| publish_redis_addr(chitchat, &redis_of(me))).await;
+            handle.gossip(peer.addr).expect("gossip runs");
+            handles.push(handle);
+        }
+        let ready = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+                let seen = handles[0].with_chitchat(|chitchat| read_members(chitchat)).await;
+                let is_known = |seen: &Seen| {
+                    seen.alive && seen.reported == Reported::Ready && seen.redis == Some(redis_of(&b))
+                };
+                if seen.iter().any(|seen| seen.info == b && is_known(seen)) {
+                    return;
                 }
-            };
-            tokio::time::timeout(Duration::from_secs(10), ready).await.expect("a sees b alive and ready");
-        });
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(10), ready).await.expect("a sees b alive and ready");
     }
 }

@@ -100,11 +100,11 @@ impl Readable {
 
 #[cfg(test)]
 mod tests {
-    use std::num::NonZeroU16;
 
     use rumour_transport::codec;
 
     use super::*;
+    use crate::cluster::placement::testing::{founded, member};
     use crate::cluster::placement::{Quiet, Suspension};
     use crate::cluster::slot_set::SlotSet;
 
@@ -112,11 +112,8 @@ mod tests {
 
     #[test]
     fn only_a_suspension_or_a_group_extends_the_plain_encoding() {
-        let member =
-            Share { node: "a".parse().unwrap(), incarnation: 1, weight: NonZeroU16::MIN, zone: "z".into() };
-        let lineage = Lineage { founded_ms: 1, founder: 1, alone: true };
-        let first =
-            Configuration::new(lineage, RingEpoch::FIRST, Replicas::All, vec![member.clone()]).unwrap();
+        let member = Share { zone: "z".into(), ..member(1, 1) };
+        let first = founded(Replicas::All, vec![member.clone()]);
         let second = first.followed_by(vec![member.clone()]).unwrap();
         let grouped = second.with_group(GroupRecord::founded(7, Quiet::default(), vec![member.clone()]));
         let ended = grouped.ending_group();

@@ -1,13 +1,10 @@
 use super::*;
+use crate::cluster::placement::testing::name;
 
 const LIMIT_MS: u64 = 500;
 const HOUR_MS: i64 = 3_600_000;
 /// The true time at which steady time is zero.
 const BEGIN_MS: i64 = 1_790_000_000_000;
-
-fn name(peer: usize) -> NodeId {
-    format!("n{peer}").parse().expect("a name")
-}
 
 /// Returns a reading, taken at `at_ms` with a round trip of `round_trip_ms`, of a clock that is off by
 /// `error_ms`.

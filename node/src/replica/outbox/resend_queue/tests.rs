@@ -4,6 +4,28 @@ use rumour_crdt::{ActorId, Contents, Data, Entry, Fields, Hlc, Kind, Origin, Sta
 
 use super::*;
 
+impl Outbox {
+    fn write(&mut self, key: impl AsRef<[u8]>) -> Pushed {
+        self.enqueue(key.as_ref(), &Change::Whole, Priority::Normal)
+    }
+
+    fn write_awaited(&mut self, key: impl AsRef<[u8]>) -> Pushed {
+        self.enqueue(key.as_ref(), &Change::Whole, Priority::Awaited)
+    }
+}
+
+/// Returns an outbox with room for `limit` keys, to which `keys` were written.
+fn holding(limit: usize, keys: &[&str]) -> Outbox {
+    let mut outbox = Outbox::new(limit);
+    keys.iter().for_each(|key| _ = outbox.write(key));
+    outbox
+}
+
+fn deliver(outbox: &mut Outbox) {
+    let (batch, _) = drain(outbox);
+    acknowledged(outbox, 0, batch);
+}
+
 fn acknowledged(outbox: &mut Outbox, link: u64, batch: u64) -> Option<Vec<(Bytes, Change)>> {
     outbox.acknowledge(link, batch).map(|acknowledged| acknowledged.keys)
 }
@@ -24,15 +46,11 @@ fn drain(outbox: &mut Outbox) -> (u64, Vec<Bytes>) {
 #[test]
 fn repeated_writes_coalesce_unless_key_is_in_flight() {
     let mut outbox = Outbox::new(10);
-    assert_eq!(outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal), Pushed::Queued);
-    assert_eq!(outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal), Pushed::Waiting);
+    assert_eq!(outbox.write("a"), Pushed::Queued);
+    assert_eq!(outbox.write("a"), Pushed::Waiting);
     let (first, keys) = drain(&mut outbox);
     assert_eq!(keys, [key("a")]);
-    assert_eq!(
-        outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal),
-        Pushed::Queued,
-        "the copy in flight is already old"
-    );
+    assert_eq!(outbox.write("a"), Pushed::Queued, "the copy in flight is already old");
     assert_eq!(acknowledged(&mut outbox, 0, first), Some(vec![whole("a")]));
     assert_eq!(outbox.len(), 1);
 }
@@ -41,9 +59,7 @@ fn repeated_writes_coalesce_unless_key_is_in_flight() {
 fn key_is_not_in_transit_to_lagging_peer() {
     let mut outbox = Outbox::new(10_000);
     outbox.connected(1);
-    for number in 0..1_000 {
-        outbox.enqueue(&Bytes::from(number.to_string()), &Change::Whole, Priority::Normal);
-    }
+    (0..1_000).for_each(|number| _ = outbox.write(format!("{number}")));
     assert!(outbox.is_in_transit(b"7", 1_000));
     assert!(!outbox.is_in_transit(b"7", 999));
 }
@@ -52,9 +68,7 @@ fn key_is_not_in_transit_to_lagging_peer() {
 fn key_that_a_client_awaits_is_in_transit_behind_any_backlog() {
     let (mut outbox, tracker) = (Outbox::new(10_000), Arc::<AckTracker>::default());
     outbox.connected(1);
-    for number in 0..1_000 {
-        outbox.enqueue(&Bytes::from(number.to_string()), &Change::Whole, Priority::Awaited);
-    }
+    (0..1_000).for_each(|number| _ = outbox.write_awaited(format!("{number}")));
     outbox.await_ack(b"7", &tracker);
     assert!(outbox.is_in_transit(b"7", 10) && !outbox.is_in_transit(b"8", 10));
     drop(tracker);
@@ -63,8 +77,7 @@ fn key_that_a_client_awaits_is_in_transit_behind_any_backlog() {
 
 #[test]
 fn key_counts_as_queued_until_acknowledged() {
-    let mut outbox = Outbox::new(1);
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
+    let mut outbox = holding(1, &["a"]);
     assert!(outbox.is_queued(b"a") && !outbox.is_queued(b"b"));
     let (batch, _) = drain(&mut outbox);
     assert!(outbox.is_queued(b"a") && !outbox.is_queued(b"b"), "it may get lost on its way");
@@ -72,7 +85,7 @@ fn key_counts_as_queued_until_acknowledged() {
     assert!(!outbox.is_queued(b"a"));
     outbox.refuse(key("a"), Instant::now());
     assert!(outbox.is_queued(b"a"), "the peer lacks what it refused");
-    assert_eq!(outbox.enqueue(&key("b"), &Change::Whole, Priority::Normal), Pushed::Overflowed);
+    assert_eq!(outbox.write("b"), Pushed::Overflowed);
     assert!(outbox.is_queued(b"b"), "what was left to sync may be any key");
 }
 
@@ -92,6 +105,7 @@ fn deltas_are_joined_when_queued_or_requeued() {
         Change::Delta(delta) => delta.entry.members().map(Fields::len),
         _ => None,
     };
+    let waiting = |outbox: &mut Outbox| outbox.waiting.get_mut(b"a").and_then(|change| members(change));
     let mut outbox = Outbox::new(10);
     outbox.enqueue(&key("a"), &delta(1), Priority::Normal);
     outbox.enqueue(&key("a"), &delta(2), Priority::Normal);
@@ -99,16 +113,11 @@ fn deltas_are_joined_when_queued_or_requeued() {
     assert_eq!(members(&sent[0].1), Some(2));
     outbox.enqueue(&key("a"), &delta(3), Priority::Normal);
     outbox.disconnected(0);
-    assert_eq!(outbox.waiting.get_mut(b"a").and_then(|change| members(change)), Some(3));
+    assert_eq!(waiting(&mut outbox), Some(3));
     assert_eq!(outbox.len(), 1);
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
-    assert_eq!(
-        outbox.waiting.get_mut(b"a").and_then(|change| members(change)),
-        None,
-        "a replaced key is sent whole"
-    );
-    let (batch, _) = drain(&mut outbox);
-    acknowledged(&mut outbox, 0, batch);
+    outbox.write("a");
+    assert_eq!(waiting(&mut outbox), None, "a replaced key is sent whole");
+    deliver(&mut outbox);
     assert_eq!(outbox.bytes, 0);
     outbox.bytes = BYTES_LIMIT - 10;
     assert_eq!(outbox.enqueue(&key("a"), &delta(4), Priority::Normal), Pushed::Queued, "its key fits");
@@ -119,7 +128,7 @@ fn deltas_are_joined_when_queued_or_requeued() {
 fn value_stays_pre_encoded_until_rewrite_or_disconnect() {
     let mut outbox = Outbox::new(10);
     let enqueue_value = |outbox: &mut Outbox, key: &[u8]| {
-        if outbox.enqueue(key, &Change::Whole, Priority::Normal) == Pushed::Queued {
+        if outbox.write(key) == Pushed::Queued {
             outbox.encode_last(Written::Value(Hlc::from_parts(7, 0)), b"encoded");
         }
     };
@@ -146,38 +155,33 @@ fn value_stays_pre_encoded_until_rewrite_or_disconnect() {
 fn batch_is_delayed_until_full_or_awaited() {
     let (mut outbox, tracker) = (Outbox::new(BATCH_KEYS_LIMIT), Arc::<AckTracker>::default());
     for keys in [1_u8, 4] {
-        (0..keys).for_each(|key| _ = outbox.enqueue(&[key], &Change::Whole, Priority::Normal));
+        (0..keys).for_each(|key| _ = outbox.write([key]));
         assert!(!outbox.gathers(), "few are written");
-        let (batch, _) = drain(&mut outbox);
-        acknowledged(&mut outbox, 0, batch);
+        deliver(&mut outbox);
     }
     assert!(!outbox.gathers(), "there are none");
-    outbox.enqueue(b"a", &Change::Whole, Priority::Normal);
+    outbox.write(b"a");
     assert!(outbox.gathers());
-    outbox.enqueue(b"b", &Change::Whole, Priority::Normal);
+    outbox.write(b"b");
     assert!(!outbox.wakes(Pushed::Queued), "the link looks again by itself");
     outbox.await_ack(b"b", &tracker);
     assert!(outbox.wakes(Pushed::Waiting) && !outbox.gathers() && !outbox.wakes(Pushed::Waiting));
-    outbox.enqueue(b"c", &Change::Whole, Priority::Normal);
-    outbox.enqueue(b"d", &Change::Whole, Priority::Normal);
-    let (batch, _) = drain(&mut outbox);
-    acknowledged(&mut outbox, 0, batch);
+    outbox.write(b"c");
+    outbox.write(b"d");
+    deliver(&mut outbox);
     for key in 0..BATCH_KEYS_LIMIT {
         assert!(key == 0 || outbox.gathers());
-        outbox.enqueue(&key.to_le_bytes(), &Change::Whole, Priority::Normal);
+        outbox.write(key.to_le_bytes());
     }
     assert!(outbox.wakes(Pushed::Queued) && !outbox.gathers());
 }
 
 #[test]
 fn a_broken_link_loses_nothing_and_keeps_the_order() {
-    let mut outbox = Outbox::new(10);
-    for name in ["a", "b", "c"] {
-        outbox.enqueue(&key(name), &Change::Whole, Priority::Normal);
-    }
+    let mut outbox = holding(10, &["a", "b", "c"]);
     outbox.next_batch(0, 1).expect("a");
     outbox.next_batch(0, 1).expect("b");
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
+    outbox.write("a");
     outbox.disconnected(0);
     assert_eq!(drain(&mut outbox).1, [key("b"), key("c"), key("a")]);
     assert_eq!(outbox.in_flight(), 1);
@@ -185,10 +189,7 @@ fn a_broken_link_loses_nothing_and_keeps_the_order() {
 
 #[test]
 fn keys_removed_from_batch_start_the_next_batch() {
-    let mut outbox = Outbox::new(10);
-    for name in ["a", "b", "c", "d"] {
-        outbox.enqueue(&key(name), &Change::Whole, Priority::Normal);
-    }
+    let mut outbox = holding(10, &["a", "b", "c", "d"]);
     let (batch, keys) = outbox.next_batch(0, 1).expect("a");
     assert_eq!(keys, [whole("a")]);
     assert!(outbox.holds(b"a"));
@@ -207,7 +208,7 @@ fn keys_removed_from_batch_start_the_next_batch() {
 fn waiter_is_notified_by_batch_carrying_its_write() {
     let (mut outbox, trackers) = (Outbox::new(10), [(); 3].map(|()| Arc::<AckTracker>::default()));
     let write = |outbox: &mut Outbox, tracker| {
-        outbox.enqueue(b"a", &Change::Whole, Priority::Normal);
+        outbox.write(b"a");
         outbox.await_ack(b"a", tracker);
     };
     write(&mut outbox, &trackers[0]);
@@ -239,7 +240,7 @@ fn await_all_covers_keys_reordered_by_requeue() {
     }
     assert_eq!(outbox.await_all(&tracker), Behind::Awaited);
     let (first, _) = outbox.next_batch(0, 3).expect("all");
-    outbox.enqueue(b"b", &Change::Whole, Priority::Normal);
+    outbox.write(b"b");
     // After this call, "c" is queued before "b".
     outbox.take_from_batch(0, first, 2);
     let (second, _) = outbox.next_batch(0, 1).expect("c");
@@ -251,20 +252,16 @@ fn await_all_covers_keys_reordered_by_requeue() {
 
 #[test]
 fn new_keys_overflow_at_the_key_limit() {
-    let mut outbox = Outbox::new(2);
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
-    outbox.enqueue(&key("b"), &Change::Whole, Priority::Normal);
-    assert_eq!(outbox.enqueue(&key("c"), &Change::Whole, Priority::Normal), Pushed::Overflowed);
-    assert_eq!(outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal), Pushed::Waiting);
+    let mut outbox = holding(2, &["a", "b"]);
+    assert_eq!(outbox.write("c"), Pushed::Overflowed);
+    assert_eq!(outbox.write("a"), Pushed::Waiting);
     assert_eq!(outbox.len(), 2);
     assert!(outbox.overflowed());
 }
 
 #[test]
 fn overflow_persists_until_a_sync_session_succeeds() {
-    let mut outbox = Outbox::new(1);
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
-    outbox.enqueue(&key("left to sync"), &Change::Whole, Priority::Normal);
+    let mut outbox = holding(1, &["a", "left to sync"]);
     let (batch, _) = drain(&mut outbox);
     assert!(!outbox.has_drained(), "a batch is under way");
     acknowledged(&mut outbox, 0, batch);
@@ -274,8 +271,8 @@ fn overflow_persists_until_a_sync_session_succeeds() {
     assert!(outbox.is_queued(b"left to sync") && outbox.overflowed(), "the session may bring it last");
     outbox.begin_repair();
     assert!(outbox.is_queued(b"left to sync"), "the one before broke off");
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
-    outbox.enqueue(&key("left to the next"), &Change::Whole, Priority::Normal);
+    outbox.write("a");
+    outbox.write("left to the next");
     outbox.finish_repair();
     assert!(outbox.overflowed(), "it came after the session began");
     outbox.begin_repair();
@@ -285,9 +282,7 @@ fn overflow_persists_until_a_sync_session_succeeds() {
 
 #[test]
 fn acknowledgements_out_of_order_are_refused() {
-    let mut outbox = Outbox::new(10);
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
-    outbox.enqueue(&key("b"), &Change::Whole, Priority::Normal);
+    let mut outbox = holding(10, &["a", "b"]);
     let first = outbox.next_batch(0, 1).expect("a").0;
     let second = outbox.next_batch(0, 1).expect("b").0;
     assert_eq!(acknowledged(&mut outbox, 0, second), None);
@@ -298,7 +293,7 @@ fn acknowledgements_out_of_order_are_refused() {
 #[test]
 fn is_sent_whole_holds_only_while_in_flight() {
     let mut outbox = Outbox::new(10);
-    assert_eq!(outbox.enqueue(&key("a"), &Change::Whole, Priority::Awaited), Pushed::Queued);
+    assert_eq!(outbox.write_awaited("a"), Pushed::Queued);
     assert!(!outbox.is_sent_whole(&key("a")));
     let (batch, _) = drain(&mut outbox);
     assert!(outbox.is_sent_whole(&key("a")) && !outbox.is_sent_whole(&key("b")));
@@ -309,25 +304,22 @@ fn is_sent_whole_holds_only_while_in_flight() {
 #[test]
 fn full_queue_has_bounded_room_for_sync_handovers() {
     let mut outbox = Outbox::new(1);
-    assert_eq!(outbox.enqueue(&key("written"), &Change::Whole, Priority::Normal), Pushed::Queued);
+    assert_eq!(outbox.write("written"), Pushed::Queued);
     for n in 0..HANDED_KEYS_LIMIT {
-        assert_eq!(
-            outbox.enqueue(format!("large {n}").as_bytes(), &Change::Whole, Priority::Awaited),
-            Pushed::Queued
-        );
+        assert_eq!(outbox.write_awaited(format!("large {n}")), Pushed::Queued);
     }
     assert!(!outbox.overflowed());
-    assert_eq!(outbox.enqueue(&key("one more"), &Change::Whole, Priority::Awaited), Pushed::Overflowed);
-    assert_eq!(outbox.enqueue(&key("another"), &Change::Whole, Priority::Normal), Pushed::Overflowed);
+    assert_eq!(outbox.write_awaited("one more"), Pushed::Overflowed);
+    assert_eq!(outbox.write("another"), Pushed::Overflowed);
 }
 
 #[test]
 fn full_queue_has_room_for_awaited_changes() {
     let mut outbox = Outbox::new(1);
-    assert_eq!(outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal), Pushed::Queued);
-    assert_eq!(outbox.enqueue(&key("b"), &Change::Whole, Priority::Awaited), Pushed::Queued);
+    assert_eq!(outbox.write("a"), Pushed::Queued);
+    assert_eq!(outbox.write_awaited("b"), Pushed::Queued);
     assert!(!outbox.overflowed());
-    assert_eq!(outbox.enqueue(&key("c"), &Change::Whole, Priority::Normal), Pushed::Overflowed);
+    assert_eq!(outbox.write("c"), Pushed::Overflowed);
 }
 
 #[test]
@@ -341,8 +333,7 @@ fn announce_sends_a_batch_without_keys() {
 
 #[test]
 fn replaced_link_has_no_effect() {
-    let mut outbox = Outbox::new(10);
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
+    let mut outbox = holding(10, &["a"]);
     let old = outbox.connected(1);
     let first = outbox.next_batch(old, 10).expect("a").0;
     let new = outbox.connected(1);
@@ -359,9 +350,9 @@ fn key_bytes_are_bounded_and_released() {
     let mut outbox = Outbox::new(usize::MAX);
     let long = |n: u8| Bytes::from(vec![n; BYTES_LIMIT / 4]);
     for n in 0..4 {
-        assert_eq!(outbox.enqueue(&long(n), &Change::Whole, Priority::Normal), Pushed::Queued);
+        assert_eq!(outbox.write(long(n)), Pushed::Queued);
     }
-    assert_eq!(outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal), Pushed::Overflowed);
+    assert_eq!(outbox.write("a"), Pushed::Overflowed);
     let link = outbox.connected(1);
     outbox.next_batch(link, 2).expect("two");
     outbox.disconnected(link);
@@ -376,7 +367,7 @@ fn key_bytes_are_bounded_and_released() {
 async fn refused_key_stays_queued_until_retry_is_acknowledged() {
     let (mut outbox, now) = (Outbox::new(2), Instant::now());
     let again = now + Duration::from_secs(5);
-    outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal);
+    outbox.write("a");
     let (batch, _) = drain(&mut outbox);
     for (refused, _) in acknowledged(&mut outbox, 0, batch).expect("in flight") {
         outbox.refuse(refused.clone(), again);
@@ -396,7 +387,7 @@ async fn refused_key_stays_queued_until_retry_is_acknowledged() {
 async fn a_refused_key_that_is_written_again_is_sent_at_once() {
     let mut outbox = Outbox::new(1);
     outbox.refuse(key("a"), Instant::now() + Duration::from_secs(5));
-    assert_eq!(outbox.enqueue(&key("a"), &Change::Whole, Priority::Normal), Pushed::Queued);
+    assert_eq!(outbox.write("a"), Pushed::Queued);
     assert_eq!((outbox.len(), outbox.bytes), (1, 1));
     outbox.refuse(key("b"), Instant::now());
     assert!(outbox.overflowed(), "past the bound refused keys are left to sync, too");

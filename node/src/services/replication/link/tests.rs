@@ -3,8 +3,8 @@ use std::sync::Arc;
 use super::testing::carry;
 use super::*;
 use crate::base::consistency::Consistency;
-use crate::engine::testing::{engine_at, engine_with, engine_within, evict};
-use crate::engine::{Engine, SetOptions};
+use crate::engine::Engine;
+use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evict};
 use crate::replica::outbox::{AckTracker, Priority};
 use crate::services::replication::fragmentation::Reassembler;
 use crate::store::{ExpiryCursor, OwnerView};
@@ -15,34 +15,31 @@ const DELTA_BYTES_MAX: usize = 300;
 
 const KEY: &[u8] = b"a set with a key of some length";
 
-fn members(replica: &Engine) -> Option<usize> {
-    replica.read(KEY, |view| view?.members().map(rumour_crdt::Fields::len))
+/// Returns two nodes that queue their writes for each other.
+fn linked([a, b]: [Arc<Replica>; 2]) -> [Arc<Replica>; 2] {
+    a.fanout.queue(&b.node);
+    b.fanout.queue(&a.node);
+    [a, b]
 }
 
-fn add(replica: &Engine, members: std::ops::Range<u32>) {
-    let added = replica.write(KEY, |key| {
-        let mut set = key.members().expect("it is a set or nothing");
-        for member in members {
-            set.put(format!("member-{member:09}").as_bytes(), (), None);
-        }
-    });
-    added.expect("the node serves");
+/// Lets `remover` receive and delete the key, and `writer` remove the tombstone without its other members.
+fn delete_and_collect(writer: &Replica, remover: &Arc<Replica>) {
+    carry(writer, remover);
+    assert_eq!(remover.engine().delete(KEY), Ok(true));
+    remover.fanout.enqueue_for(&writer.node, &Bytes::from_static(KEY), None);
+    carry(remover, writer);
+    assert_eq!((writer.remove_dead_without_members(), writer.store.tombstones()), (1, 0));
 }
 
 /// Returns a node and a disconnected peer for which it has queued a delta. A third node has deleted the key,
 /// and the tombstone has since been removed.
 fn waiting_in_vain() -> (Arc<Replica>, Arc<Replica>) {
-    let (a, b, absent) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), engine_at(3, 1_000_000));
+    let [a, b, absent] = engines();
     a.fanout.queue(&b.node);
-    let (here, there) = (Engine::offline(a.clone()), Engine::offline(b.clone()));
-    add(&here, 0..2);
+    a.engine().add_members(KEY, 0..2);
     a.fanout.queue(&absent.node);
-    add(&here, 2..3);
-    carry(&a, &b);
-    assert_eq!(there.delete(KEY), Ok(true));
-    b.fanout.enqueue_for(&a.node, &Bytes::from_static(KEY), None);
-    carry(&b, &a);
-    assert_eq!(a.remove_dead_without_members(), 1);
+    a.engine().add_members(KEY, 2..3);
+    delete_and_collect(&a, &b);
     (a, absent)
 }
 
@@ -56,9 +53,9 @@ fn delta_of_deleted_key_is_not_sent() {
 #[test]
 fn stale_delta_is_not_joined_with_recreated_key() {
     let (a, absent) = waiting_in_vain();
-    add(&Engine::offline(a.clone()), 3..4);
+    a.engine().add_members(KEY, 3..4);
     carry(&a, &absent);
-    assert_eq!(members(&Engine::offline(absent)), Some(1));
+    assert_eq!(absent.engine().member_count(KEY), Some(1));
 }
 
 #[test]
@@ -66,41 +63,32 @@ fn stale_delta_does_not_replace_remotely_recreated_key() {
     let (a, absent) = waiting_in_vain();
     let other = engine_at(4, 1_000_000);
     other.fanout.queue(&a.node);
-    add(&Engine::offline(other.clone()), 3..5);
+    other.engine().add_members(KEY, 3..5);
     carry(&other, &a);
     carry(&a, &absent);
-    assert_eq!(members(&Engine::offline(absent)), Some(2));
+    assert_eq!(absent.engine().member_count(KEY), Some(2));
 }
 
 #[test]
 fn stale_delta_is_dropped_when_peer_retains_its_base() {
-    let (a, b, absent) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), engine_at(3, 1_000_000));
-    let [here, there, away] = [&a, &b, &absent].map(|replica| Engine::offline(replica.clone()));
-    for node in [&b, &absent] {
-        a.fanout.queue(&node.node);
-    }
-    add(&here, 0..2);
+    let [a, b, absent] = engines();
+    let (here, away) = (a.engine(), absent.engine());
+    a.fanout.queue(&b.node);
+    let queue = a.fanout.queue(&absent.node);
+    here.add_members(KEY, 0..2);
     assert_eq!(here.delete(KEY), Ok(true));
     carry(&a, &b);
     carry(&a, &absent);
-    {
-        let queue = a.fanout.queue(&absent.node);
-        let mut outbox = queue.outbox.lock();
-        let link = outbox.connected(absent.incarnation);
-        outbox.disconnected(link);
-    }
-    add(&here, 2..3);
-    carry(&a, &b);
-    assert_eq!(there.delete(KEY), Ok(true));
-    b.fanout.enqueue_for(&a.node, &Bytes::from_static(KEY), None);
-    carry(&b, &a);
-    assert_eq!((a.remove_dead_without_members(), a.store.tombstones()), (1, 0));
+    let link = queue.outbox.lock().connected(absent.incarnation);
+    queue.outbox.lock().disconnected(link);
+    here.add_members(KEY, 2..3);
+    delete_and_collect(&a, &b);
     // The disconnected node writes on top of the first tombstone.
     absent.fanout.queue(&a.node);
-    add(&away, 3..5);
+    away.add_members(KEY, 3..5);
     carry(&absent, &a);
     carry(&a, &absent);
-    assert_eq!(members(&away), Some(2));
+    assert_eq!(away.member_count(KEY), Some(2));
 }
 
 /// Makes `peer` the only other owner that `engine` knows.
@@ -111,17 +99,22 @@ fn track(replica: &Replica, peer: &Replica) -> ActorId {
     actor
 }
 
+fn track_with_capacity(replica: &Replica, peer: &Replica) {
+    let (actor, capacity) = (track(replica, peer), peer.capacity());
+    replica.store.peers().confirmations.set_capacity(actor, capacity);
+}
+
 #[test]
 fn delta_of_an_evicted_key_is_not_sent_to_a_peer_whose_limit_is_unknown() {
     let (a, b) = (engine_within(1, 1_000_000, 60_000), engine_within(2, 1_000_000, 60_000));
-    let here = Engine::offline(a.clone());
-    add(&here, 0..2);
+    let here = a.engine();
+    here.add_members(KEY, 0..2);
     track(&a, &b);
     a.fanout.queue(&b.node);
-    add(&here, 2..3);
+    here.add_members(KEY, 2..3);
     evict(&here, KEY);
     carry(&a, &b);
-    assert_eq!(members(&Engine::offline(b)), None);
+    assert_eq!(b.engine().member_count(KEY), None);
 }
 
 #[test]
@@ -133,35 +126,31 @@ fn delta_of_an_evicted_key_still_reaches_a_peer_that_evicts_nothing() {
     let count = |replica: &Engine| {
         replica.write(KEY, |key| key.add(2)).expect("it serves").expect("a number");
     };
-    let put = |replica: &Engine| {
-        replica.set(KEY, "5".into(), SetOptions::default()).expect("it serves");
-    };
-    let members = |replica: &Engine| members(replica).expect("a set") as i64;
+    let put = |replica: &Engine| replica.set_plain(KEY, "5");
+    let members = |replica: &Engine| replica.member_count(KEY).expect("a set") as i64;
     let number = |replica: &Engine| {
         let value = replica.get(KEY).expect("a number");
         std::str::from_utf8(&value).expect("text").parse().expect("a number")
     };
     type Does<'a> = &'a dyn Fn(&Engine);
     type Shows<'a> = &'a dyn Fn(&Engine) -> i64;
-    let begin: Does<'_> = &|replica| add(replica, 0..2);
+    let begin: Does<'_> = &|replica| replica.add_members(KEY, 0..2);
     let cases: [(Does<'_>, Does<'_>, Shows<'_>, i64); 3] = [
-        (begin, &|replica| add(replica, 2..3), &members, 3),
+        (begin, &|replica| replica.add_members(KEY, 2..3), &members, 3),
         (begin, &remove, &members, 1),
         (&put, &count, &number, 7),
     ];
     for (first, then, shown, expected) in cases {
         let (a, b) = (engine_within(1, 1_000_000, 60_000), engine_at(2, 1_000_000));
-        let here = Engine::offline(a.clone());
-        let peer = track(&a, &b);
-        let capacity = b.capacity();
-        a.store.peers().confirmations.set_capacity(peer, capacity);
+        let here = a.engine();
+        track_with_capacity(&a, &b);
         a.fanout.queue(&b.node);
         first(&here);
         carry(&a, &b);
         then(&here);
         evict(&here, KEY);
         carry(&a, &b);
-        assert_eq!(shown(&Engine::offline(b)), expected);
+        assert_eq!(shown(&b.engine()), expected);
     }
 }
 
@@ -169,14 +158,12 @@ fn delta_of_an_evicted_key_still_reaches_a_peer_that_evicts_nothing() {
 /// for `b`.
 fn delta_without_base(b: &Replica) -> (Arc<Replica>, Arc<AckTracker>) {
     let a = engine_within(1, 1_000_000, 60_000);
-    add(&Engine::offline(a.clone()), 0..2);
-    for (node, peer) in [(&*a, b), (b, &*a)] {
-        let (actor, capacity) = (track(node, peer), peer.capacity());
-        node.store.peers().confirmations.set_capacity(actor, capacity);
-    }
+    a.engine().add_members(KEY, 0..2);
+    track_with_capacity(&a, b);
+    track_with_capacity(b, &a);
     let (queue, tracker) = (a.fanout.queue(&b.node), Arc::<AckTracker>::default());
     tracker.add(slot_of(KEY));
-    add(&Engine::offline(a.clone()), 2..3);
+    a.engine().add_members(KEY, 2..3);
     queue.outbox.lock().await_ack(KEY, &tracker);
     (a, tracker)
 }
@@ -187,7 +174,7 @@ fn peer_that_lacks_the_base_of_a_delta_gets_the_whole_key() {
         let (a, tracker) = delta_without_base(&b);
         carry(&a, &b);
         assert!(tracker.is_held_by(b.incarnation));
-        assert_eq!(members(&Engine::offline(b)), Some(3));
+        assert_eq!(b.engine().member_count(KEY), Some(3));
     }
 }
 
@@ -195,17 +182,17 @@ fn peer_that_lacks_the_base_of_a_delta_gets_the_whole_key() {
 fn delta_whose_base_was_evicted_is_neither_shown_nor_acknowledged() {
     let b = engine_at(2, 1_000_000);
     let (a, tracker) = delta_without_base(&b);
-    evict(&Engine::offline(a.clone()), KEY);
+    evict(&a.engine(), KEY);
     carry(&a, &b);
     assert!(!tracker.is_held_by(b.incarnation));
-    assert_eq!(members(&Engine::offline(b)), None);
+    assert_eq!(b.engine().member_count(KEY), None);
 }
 
 #[test]
 fn write_evicted_before_sending_is_not_acknowledged() {
     let (a, b) = (engine_within(1, 1_000_000, 60_000), engine_at(2, 1_000_000));
-    let here = Engine::offline(a.clone());
-    here.set(KEY, "v".into(), SetOptions::default()).expect("it serves");
+    let here = a.engine();
+    here.set_plain(KEY, "v");
     evict(&here, KEY);
     a.fanout.queue(&b.node);
     let [kept, lost] = [b"kept", KEY].map(|key| {
@@ -219,23 +206,21 @@ fn write_evicted_before_sending_is_not_acknowledged() {
 
 #[tokio::test(start_paused = true)]
 async fn pre_encoded_value_sets_batch_clock_until_too_old() {
-    let (a, b) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
-    let (here, there, queue) =
-        (Engine::offline(a.clone()), Engine::offline(b.clone()), a.fanout.queue(&b.node));
-    let put = |value: &'static str| here.set(KEY, value.into(), SetOptions::default()).expect("it serves");
-    put("first");
+    let [a, b] = engines();
+    let (here, there, queue) = (a.engine(), b.engine(), a.fanout.queue(&b.node));
+    here.set_plain(KEY, "first");
     carry(&a, &b);
     let link = queue.outbox.lock().connected(b.incarnation);
     a.clock.settle();
     for (age, is_written) in [(ENCODED_AGE_MAX, true), (ENCODED_AGE_MAX + Duration::from_millis(1), false)] {
-        put("second");
+        here.set_plain(KEY, "second");
         let written = a.export()[0].1.stamp().time;
         tokio::time::advance(age).await;
         let batch = next_batch(&a, &queue, link, BATCHES_IN_FLIGHT).expect("it waits");
         assert_eq!(matches!(batch.items[..], [Item::Encoded(_)]), is_written);
         assert_eq!(batch.clock == written, is_written);
     }
-    put("third");
+    here.set_plain(KEY, "third");
     queue.outbox.lock().disconnected(link);
     carry(&a, &b);
     assert_eq!(there.get(KEY), Some("third".into()));
@@ -243,10 +228,10 @@ async fn pre_encoded_value_sets_batch_clock_until_too_old() {
 
 #[test]
 fn no_op_write_replicates_key_that_replicas_lack() {
-    let (a, b) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
-    add(&Engine::offline(a.clone()), 0..2);
+    let [a, b] = engines();
+    a.engine().add_members(KEY, 0..2);
     a.fanout.queue(&b.node);
-    let here = Engine::offline(a.clone()).at(Consistency::Quorum.into());
+    let here = a.engine().at(Consistency::Quorum.into());
     let keep = || assert_eq!(here.expire_at(KEY, None), Ok(false), "it has no end");
     keep();
     assert!(!here.is_unconfirmed(), "as far as is known all have it");
@@ -254,7 +239,7 @@ fn no_op_write_replicates_key_that_replicas_lack() {
     keep();
     assert!(here.is_unconfirmed());
     carry(&a, &b);
-    assert_eq!(members(&Engine::offline(b.clone())), Some(2));
+    assert_eq!(b.engine().member_count(KEY), Some(2));
     assert_eq!(here.held_by().into_iter().collect::<Vec<_>>(), [b.incarnation]);
 }
 
@@ -262,18 +247,13 @@ fn no_op_write_replicates_key_that_replicas_lack() {
 /// evicted it.
 #[test]
 fn overwritten_value_does_not_return_after_eviction() {
-    let (a, b) = (engine_within(1, 1_000_000, 60_000), engine_within(2, 1_000_100, 60_000));
-    a.fanout.queue(&b.node);
-    b.fanout.queue(&a.node);
-    let (here, there) = (Engine::offline(a.clone()), Engine::offline(b.clone()));
-    let set = |replica: &Engine, value: &'static str| {
-        replica.set(b"k", value.into(), SetOptions::default()).expect("it serves");
-    };
+    let [a, b] = linked([engine_within(1, 1_000_000, 60_000), engine_within(2, 1_000_100, 60_000)]);
+    let (here, there) = (a.engine(), b.engine());
     track(&b, &a);
-    set(&here, "first");
+    here.set_plain(b"k", "first");
     carry(&a, &b);
-    set(&here, "second");
-    set(&there, "third");
+    here.set_plain(b"k", "second");
+    there.set_plain(b"k", "third");
     carry(&b, &a);
     evict(&there, b"k");
     carry(&a, &b);
@@ -283,10 +263,8 @@ fn overwritten_value_does_not_return_after_eviction() {
 /// The field expires on a node that has not yet received the removal of its expiry.
 #[test]
 fn persisted_field_survives_concurrent_expiry() {
-    let (a, b) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
-    a.fanout.queue(&b.node);
-    b.fanout.queue(&a.node);
-    let (here, there) = (Engine::offline(a.clone()), Engine::offline(b.clone()));
+    let [a, b] = linked(engines());
+    let (here, there) = (a.engine(), b.engine());
     let put = here.write(b"h", |key| {
         key.map().expect("it is nothing").put(b"f", Bytes::from_static(b"v"), Some(1_001_000));
     });
@@ -307,41 +285,39 @@ fn persisted_field_survives_concurrent_expiry() {
 
 #[test]
 fn adding_many_members_sends_only_a_delta() {
-    let (a, b) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
-    a.fanout.queue(&b.node);
-    let here = Engine::offline(a.clone());
-    add(&here, 0..MEMBERS);
+    let [a, b] = linked(engines());
+    let here = a.engine();
+    here.add_members(KEY, 0..MEMBERS);
     carry(&a, &b);
-    add(&here, MEMBERS..MEMBERS + 1_000);
+    here.add_members(KEY, MEMBERS..MEMBERS + 1_000);
     let (delta, _) = carry(&a, &b);
     assert!(delta < 50_000, "{delta} bytes for a thousand members");
-    assert_eq!(members(&Engine::offline(b)), Some(MEMBERS as usize + 1_000));
+    assert_eq!(b.engine().member_count(KEY), Some(MEMBERS as usize + 1_000));
 }
 
 #[test]
 fn adding_one_member_sends_only_a_delta() {
-    let (a, b) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000));
-    a.fanout.queue(&b.node);
-    let (here, there) = (Engine::offline(a.clone()), Engine::offline(b.clone()));
-    add(&here, 0..MEMBERS);
+    let [a, b] = linked(engines());
+    let (here, there) = (a.engine(), b.engine());
+    here.add_members(KEY, 0..MEMBERS);
     let (whole, frames) = carry(&a, &b);
     assert_eq!(frames, whole.div_ceil(256 * 1024), "none is longer than it should be");
     assert!(whole > 400_000, "{whole}");
-    add(&there, MEMBERS..MEMBERS + 10);
-    add(&here, MEMBERS + 10..MEMBERS + 11);
+    there.add_members(KEY, MEMBERS..MEMBERS + 10);
+    here.add_members(KEY, MEMBERS + 10..MEMBERS + 11);
     let (delta, _) = carry(&a, &b);
     println!("{MEMBERS} members: {whole} bytes, one more: {delta} bytes");
     assert!(delta < DELTA_BYTES_MAX, "{delta} bytes for one member");
-    assert_eq!(members(&here), Some(MEMBERS as usize + 1));
-    assert_eq!(members(&there), Some(MEMBERS as usize + 11));
+    assert_eq!(here.member_count(KEY), Some(MEMBERS as usize + 1));
+    assert_eq!(there.member_count(KEY), Some(MEMBERS as usize + 11));
 }
 
 #[test]
 fn oversized_entry_is_counted_and_does_not_block_batch() {
     let (a, b) = (engine_with(1, 1_000_000, 100), engine_at(2, 1_000_000));
-    let (here, queue) = (Engine::offline(a.clone()), a.fanout.queue(&b.node));
+    let (here, queue) = (a.engine(), a.fanout.queue(&b.node));
     for (key, bytes) in [("small", 10), ("large", 5_000), ("another", 10)] {
-        here.set(key.as_bytes(), vec![b'v'; bytes].into(), SetOptions::default()).expect("serves");
+        here.set_plain(key, vec![b'v'; bytes]);
     }
     let batch = next_batch(&a, &queue, 0, 1).expect("three keys wait");
     assert_eq!(batch.items.len(), 3);

@@ -39,7 +39,7 @@ fn repair_sends_a_full_node_only_unconfirmed_writes() {
         let (from, to) = if begun_by_large { (&large, &full) } else { (&full, &large) };
         run_scoped(from, to, Scope::List);
         assert_eq!(large.counters.sync_entries_sent.get(), 1, "begun by {}", from.node);
-        assert_eq!(Engine::offline(full).get(b"unconfirmed"), Some("value".into()));
+        assert_eq!(full.engine().get(b"unconfirmed"), Some("value".into()));
     }
 }
 

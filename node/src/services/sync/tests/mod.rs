@@ -13,8 +13,7 @@ use super::*;
 use crate::base::trials::effort;
 use crate::cluster::slot_set::SlotSet;
 use crate::config::HANDED_KEYS_LIMIT;
-use crate::engine::testing::{JUST_SENT, engine_at, engine_with, engine_within};
-use crate::engine::{Engine, SetOptions};
+use crate::engine::testing::{JUST_SENT, engine_at, engine_with, engine_within, engines};
 use crate::services::replication::testing::carry;
 use crate::store::VersionItem;
 
@@ -23,9 +22,7 @@ const WRITTEN_MS: u64 = 1_000_000;
 /// Copies all entries to a node with a later clock, so that none counts as recent.
 fn later(from: &Arc<Replica>, actor: u64) -> Arc<Replica> {
     let to = engine_with(actor, WRITTEN_MS + 60_000, from.fanout.whole_entry_bytes());
-    for (key, entry) in from.export() {
-        to.apply(&key, entry, Delivery::AsHeld).expect("not in the future");
-    }
+    copy_all(from, &to);
     to.follow(from.clock.send_time(), from.store.flushed());
     to
 }
@@ -62,6 +59,10 @@ fn answer(node: &Replica, asker: &Replica, request: SyncRequest) -> Result<SyncR
             Answer::Working(comparing) => answer = comparing.step(node),
         }
     }
+}
+
+fn exchange(clock: Hlc, entries: Vec<(Bytes, Entry)>, want: Vec<Position>) -> SyncRequest {
+    SyncRequest::Exchange { clock, entries, unused: 0, want, gone: vec![] }
 }
 
 /// Runs a session to completion through the wire format. Returns its report and the number of bytes
@@ -104,23 +105,35 @@ fn run_with(
 }
 
 fn set(node: &Arc<Replica>, key: &str, value: &str) {
-    let replica = Engine::offline(node.clone());
-    replica.set(key.as_bytes(), value.to_owned().into(), SetOptions::default()).expect("serves");
+    node.engine().set_plain(key, value);
+}
+
+fn delete(node: &Arc<Replica>, key: &str) {
+    node.engine().delete(key.as_bytes()).expect("serves");
+}
+
+/// Returns whether `node` knows that it has seen `entry`, and would not accept it again after a removal.
+fn has_seen(node: &Replica, entry: &Entry) -> bool {
+    let mut watermarks = node.watermarks.lock();
+    watermarks.collecting(Hlc::MAX);
+    watermarks.is_collected(entry, false)
+}
+
+fn copy_all(from: &Replica, to: &Replica) {
+    for (key, entry) in from.export() {
+        to.apply(&key, entry, Delivery::AsHeld).expect("not in the future");
+    }
 }
 
 #[test]
 fn an_empty_node_is_filled_however_many_keys_one_slot_holds() {
     let a = engine_at(1, WRITTEN_MS);
-    for key in 0..9_000 {
-        set(&a, &format!("{{tag}}{key}"), "value");
-    }
+    (0..9_000).for_each(|key| set(&a, &format!("{{tag}}{key}"), "value"));
     let (full, empty) = (later(&a, 2), engine_at(3, WRITTEN_MS + 60_000));
-    let (report, _) = run(&empty, &full);
-    assert_eq!(report.received, 9_000);
+    assert_eq!(run(&empty, &full).0.received, 9_000);
     assert_eq!(empty.export(), full.export());
     let empty = engine_at(4, WRITTEN_MS + 60_000);
-    let (report, _) = run(&full, &empty);
-    assert_eq!(report.sent, 9_000);
+    assert_eq!(run(&full, &empty).0.sent, 9_000);
     assert_eq!(empty.export(), full.export());
 }
 
@@ -132,8 +145,7 @@ fn large_values_are_spread_over_messages() {
         set(&a, &format!("key{key}"), &value);
     }
     let (full, empty) = (later(&a, 2), engine_at(3, WRITTEN_MS + 60_000));
-    let (report, _) = run(&empty, &full);
-    assert_eq!(report.received, 8);
+    assert_eq!(run(&empty, &full).0.received, 8);
     assert_eq!(empty.store.root_cell(), full.store.root_cell());
 }
 
@@ -142,7 +154,7 @@ fn a_flush_spreads_before_anything_is_compared() {
     let a = engine_at(1, WRITTEN_MS);
     set(&a, "old", "v");
     let b = later(&a, 2);
-    Engine::offline(b.clone()).flush().expect("serves");
+    b.engine().flush().expect("serves");
     set(&b, "new", "v");
     let a = later(&a, 3);
     run(&a, &b);
@@ -152,7 +164,7 @@ fn a_flush_spreads_before_anything_is_compared() {
 
 #[test]
 fn young_entries_are_left_to_replication() {
-    let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
+    let [a, b] = engines();
     set(&a, "k", "v");
     let (report, _) = run(&a, &b);
     assert_eq!((report.found, report.sent, report.left_out), (1, 0, true));
@@ -160,7 +172,7 @@ fn young_entries_are_left_to_replication() {
 
 #[test]
 fn invalid_requests_and_replies_change_nothing() {
-    let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
+    let [a, b] = engines();
     set(&a, "k", "v");
     (0..3_000).for_each(|key| set(&b, &format!("key{key}"), "v"));
     let before = a.export();
@@ -172,13 +184,7 @@ fn invalid_requests_and_replies_change_nothing() {
         compare(b""),
         compare(&[2; 20]),
         SyncRequest::Versions { slots: vec![u16::MAX], from: Position { slot: 0, hash: 0 } },
-        SyncRequest::Exchange {
-            clock: Hlc::ZERO,
-            entries: vec![],
-            unused: 0,
-            want: vec![Position { slot: u16::MAX, hash: 0 }],
-            gone: vec![],
-        },
+        exchange(Hlc::ZERO, vec![], vec![Position { slot: u16::MAX, hash: 0 }]),
     ];
     for request in hostile {
         assert!(answer(&a, &b, request.clone()).is_err(), "{request:?}");
@@ -219,18 +225,16 @@ proptest! {
         tagged in any::<bool>(),
     ) {
         let name = |n: u16| if tagged { format!("{{t}}{n}") } else { format!("k{n}") };
-        let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
+        let [a, b] = engines();
         for key in &common {
             set(&a, &name(*key), "common");
         }
-        for (key, entry) in a.export() {
-            b.apply(&key, entry, Delivery::AsHeld);
-        }
+        copy_all(&a, &b);
         for (node, changes) in [(&a, &only_a), (&b, &only_b)] {
             for (key, keep) in changes {
                 set(node, &name(*key), "changed");
                 if !keep {
-                    Engine::offline(node.clone()).delete(name(*key).as_bytes()).expect("serves");
+                    delete(node, &name(*key));
                 }
             }
         }
@@ -250,7 +254,7 @@ proptest! {
 
 /// Returns two nodes that know each other and both hold the key `k`.
 fn acquainted_pair() -> (Arc<Replica>, Arc<Replica>) {
-    let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
+    let [a, b] = engines();
     introduce(&a, &b);
     set(&a, "k", "v");
     run_to(&a, &b, false);
@@ -259,30 +263,22 @@ fn acquainted_pair() -> (Arc<Replica>, Arc<Replica>) {
 
 #[test]
 fn both_sides_learn_what_the_other_has_seen() {
-    let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
+    let [a, b] = engines();
     set(&a, "of a", "v");
     set(&b, "of b", "v");
     let (of_a, of_b) = (entry(&a, "of a"), entry(&b, "of b"));
     run_to(&a, &b, false);
     for one in [&a, &b] {
-        let mut watermarks = one.watermarks.lock();
-        watermarks.collecting(Hlc::MAX);
-        assert!(
-            watermarks.is_collected(&of_a, false) && watermarks.is_collected(&of_b, false),
-            "{}",
-            one.node
-        );
+        assert!(has_seen(one, &of_a) && has_seen(one, &of_b), "{}", one.node);
     }
 }
 
 #[test]
 fn skipped_recent_entry_does_not_count_as_seen() {
-    let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS));
+    let [a, b] = engines();
     set(&a, "k", "v");
     run_to(&a, &b, true);
-    let written = entry(&a, "k");
-    b.watermarks.lock().collecting(Hlc::MAX);
-    assert!(!b.watermarks.lock().is_collected(&written, false));
+    assert!(!has_seen(&b, &entry(&a, "k")));
 }
 
 #[test]
@@ -292,16 +288,15 @@ fn refused_future_entry_does_not_count_as_seen() {
     let written = entry(&a, "k");
     for (from, to) in [(&a, &b), (&b, &a)] {
         run_to(from, to, false);
-        b.watermarks.lock().collecting(Hlc::MAX);
-        assert!(!b.watermarks.lock().is_collected(&written, false), "begun by {}", from.node);
+        assert!(!has_seen(&b, &written), "begun by {}", from.node);
     }
-    assert!(!Engine::offline(b).exists(b"k"));
+    assert!(!b.engine().exists(b"k"));
 }
 
 /// Returns two nodes that have seen a delete. Only the first has collected the tombstone.
 fn pair_of_which_one_has_collected() -> (Arc<Replica>, Arc<Replica>) {
     let (a, b) = acquainted_pair();
-    Engine::offline(a.clone()).delete(b"k").expect("serves");
+    delete(&a, "k");
     run_to(&a, &b, false);
     a.remove_dead_without_members();
     assert_eq!((a.store.tombstones(), b.store.tombstones()), (0, 1));
@@ -322,14 +317,14 @@ fn collected_tombstone_is_ignored_when_received_again() {
 fn recreated_key_wins_over_an_uncollected_tombstone() {
     for begun_by_the_one_behind in [true, false] {
         let (a, b) = pair_of_which_one_has_collected();
-        add(&a, "k", 0..2);
+        a.engine().add_members("k", 0..2);
         carry(&a, &b);
         for _ in 0..2 {
             let (from, to) = if begun_by_the_one_behind { (&b, &a) } else { (&a, &b) };
             run_to(from, to, false);
         }
         assert_eq!(a.store.root_cell(), b.store.root_cell());
-        assert_eq!((b.store.tombstones(), Engine::offline(b.clone()).exists(b"k")), (0, true));
+        assert_eq!((b.store.tombstones(), b.engine().exists(b"k")), (0, true));
         assert_eq!(b.watermarks.lock().forced(), Hlc::ZERO, "every owner knew of the delete");
     }
 }
@@ -338,11 +333,10 @@ fn recreated_key_wins_over_an_uncollected_tombstone() {
 #[test]
 fn tombstones_are_collected_in_bounded_batches() {
     let node = engine_at(1, WRITTEN_MS);
-    let replica = Engine::offline(node.clone());
     for number in 0..12_000 {
         let key = format!("k{number}");
         set(&node, &key, "v");
-        replica.delete(key.as_bytes()).expect("serves");
+        delete(&node, &key);
     }
     node.collect(Instant::now());
     assert_eq!(node.store.tombstones(), 12_000, "they are dated when they are first looked at");
@@ -360,15 +354,15 @@ fn forced_out_delete_reaches_the_peer_and_spares_other_keys() {
         let (a, b) = acquainted_pair();
         set(&a, "kept", "v");
         run_to(&a, &b, false);
-        Engine::offline(a.clone()).delete(b"k").expect("serves");
+        delete(&a, "k");
         set(&b, "fresh", "v");
         assert_eq!((a.remove_dead_without_members(), a.store.tombstones()), (1, 0));
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);
-        let replica = Engine::offline(b.clone());
+        let replica = b.engine();
         assert!(!replica.exists(b"k") && replica.exists(b"kept") && replica.exists(b"fresh"));
         assert_eq!(b.counters.removed_gone.get(), 1);
-        assert!(Engine::offline(a.clone()).exists(b"fresh"));
+        assert!(a.engine().exists(b"fresh"));
         b.remove_dead_without_members();
         assert_eq!(a.store.root_cell(), b.store.root_cell());
     }
@@ -379,18 +373,18 @@ fn forced_out_delete_removes_an_oversized_entry() {
     for begun_by_the_absent in [true, false] {
         let (a, b) = (small_messages(1), small_messages(2));
         introduce(&a, &b);
-        add(&a, "large", 0..300);
+        a.engine().add_members("large", 0..300);
         // The node that will miss the delete receives the key, and both nodes know that it has.
         run_to(&a, &b, false);
         carry(&a, &b);
         run_to(&a, &b, false);
-        Engine::offline(a.clone()).delete(b"large").expect("serves");
+        delete(&a, "large");
         a.fanout.queue(&b.node).outbox.lock().clear(|_| false);
         assert_eq!(a.remove_dead_without_members(), 1);
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);
         carry(&b, &a);
-        assert!(!Engine::offline(b.clone()).exists(b"large"), "begun by {}", from.node);
+        assert!(!b.engine().exists(b"large"), "begun by {}", from.node);
         b.remove_dead_without_members();
         assert_eq!((b.counters.removed_gone.get(), a.store.root_cell()), (1, b.store.root_cell()));
     }
@@ -400,39 +394,36 @@ fn forced_out_delete_removes_an_oversized_entry() {
 fn removed_members_stay_removed_beside_the_absent_nodes_own() {
     for begun_by_the_absent in [true, false] {
         let (a, b) = acquainted_pair();
-        add(&a, "set", 0..3);
+        a.engine().add_members("set", 0..3);
         run_to(&a, &b, false);
-        Engine::offline(a.clone()).delete(b"set").expect("serves");
+        delete(&a, "set");
         a.remove_dead_without_members();
-        add(&b, "set", 3..5);
+        b.engine().add_members("set", 3..5);
         a.fanout.queue(&b.node).outbox.lock().clear(|_| false);
         let (from, to) = if begun_by_the_absent { (&b, &a) } else { (&a, &b) };
         run_to(from, to, false);
         carry(&a, &b);
-        assert_eq!(
-            [&a, &b].map(|node| entry(node, "set").members().map(rumour_crdt::Fields::len)),
-            [Some(2); 2]
-        );
+        assert_eq!([&a, &b].map(|node| node.engine().member_count("set")), [Some(2); 2]);
     }
 }
 
 #[test]
 fn forced_out_delete_spares_a_rewritten_key() {
     let (a, b) = acquainted_pair();
-    Engine::offline(a.clone()).delete(b"k").expect("serves");
+    delete(&a, "k");
     set(&b, "k", "again");
     assert_eq!(a.remove_dead_without_members(), 1);
     run_to(&b, &a, false);
-    assert_eq!(Engine::offline(a).get(b"k").as_deref(), Some(&b"again"[..]));
+    assert_eq!(a.engine().get(b"k").as_deref(), Some(&b"again"[..]));
 }
 
 #[test]
 fn life_that_began_after_an_expiry_survives_on_a_node_whose_clock_is_behind() {
     for is_held_first in [true, false] {
         let (old, new) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS + 200));
-        add(&old, "set", 0..2);
-        Engine::offline(old.clone()).expire_at(b"set", Some(WRITTEN_MS + 100)).expect("serves");
-        add(&new, "set", 2..3);
+        old.engine().add_members("set", 0..2);
+        old.engine().expire_at(b"set", Some(WRITTEN_MS + 100)).expect("serves");
+        new.engine().add_members("set", 2..3);
         let behind = engine_at(3, WRITTEN_MS + 50);
         for from in if is_held_first { [&old, &new] } else { [&new, &old] } {
             behind.apply(b"set", entry(from, "set"), Delivery::AsHeld).expect("not in the future");
@@ -445,24 +436,21 @@ fn life_that_began_after_an_expiry_survives_on_a_node_whose_clock_is_behind() {
 #[test]
 fn removals_in_a_former_slot_get_new_tombstones_and_spare_the_owners_other_data() {
     let (former, owner) = acquainted_pair();
-    add(&former, "set", 0..3);
+    former.engine().add_members("set", 0..3);
     set(&former, "kept", "v");
     run_to(&former, &owner, false);
-    for key in ["k", "set"] {
-        Engine::offline(former.clone()).delete(key.as_bytes()).expect("serves");
-    }
+    delete(&former, "k");
+    delete(&former, "set");
     assert_eq!(former.remove_dead_without_members(), 2);
     former.fanout.queue(&owner.node).outbox.lock().clear(|_| false);
-    add(&owner, "set", 3..4);
+    owner.engine().add_members("set", 3..4);
     former.store.set_former(&SlotSet::all());
     former.store.hold(&SlotSet::none(), &SlotSet::none());
     former.release(b"kept", None);
-    for (key, entry) in owner.export() {
-        former.apply(&key, entry, Delivery::AsHeld).expect("not in the future");
-    }
+    copy_all(&owner, &former);
     carry(&former, &owner);
     assert_eq!(entry(&owner, "set").members().map(rumour_crdt::Fields::len), Some(1));
-    let owner = Engine::offline(owner);
+    let owner = owner.engine();
     assert!(!owner.exists(b"k") && owner.exists(b"kept"));
 }
 
@@ -470,14 +458,7 @@ fn removals_in_a_former_slot_get_new_tombstones_and_spare_the_owners_other_data(
 fn entries_in_a_stale_message_are_rejected() {
     let (a, b) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS + 26_000));
     set(&a, "k", "v");
-    let exchange = SyncRequest::Exchange {
-        clock: a.clock.send_time(),
-        entries: a.export(),
-        unused: 0,
-        want: vec![],
-        gone: vec![],
-    };
-    assert!(answer(&b, &a, exchange).is_err());
+    assert!(answer(&b, &a, exchange(a.clock.send_time(), a.export(), vec![])).is_err());
     assert!(b.export().is_empty());
     assert_eq!(b.counters.refused_stale.get(), 1);
 }
@@ -488,19 +469,18 @@ fn entry(node: &Replica, key: &str) -> Entry {
 
 #[test]
 fn skipped_entry_does_not_advance_its_writers_watermark() {
-    let (a, b, c) = (engine_at(1, WRITTEN_MS), engine_at(2, WRITTEN_MS), engine_at(3, WRITTEN_MS));
+    let [a, b, c] = engines();
     set(&a, "k", "v");
     let written = entry(&a, "k");
     run_to(&b, &a, false);
     // Node b has seen all writes of a, and leaves the entry that c lacks to replication.
     run_to(&b, &c, true);
-    c.watermarks.lock().collecting(Hlc::MAX);
-    assert!(!c.watermarks.lock().is_collected(&written, false));
+    assert!(!has_seen(&c, &written));
     // Owner tables are exchanged while a tombstone is waiting.
     set(&b, "dead", "v");
-    Engine::offline(b.clone()).delete(b"dead").expect("serves");
+    delete(&b, "dead");
     run_to(&b, &c, false);
-    assert!(c.watermarks.lock().is_collected(&written, false));
+    assert!(has_seen(&c, &written));
 }
 
 /// The maximum size of an entry that fits in a message in these tests.
@@ -508,14 +488,6 @@ const LARGE: usize = 2_000;
 
 fn small_messages(actor: u64) -> Arc<Replica> {
     engine_with(actor, WRITTEN_MS, LARGE)
-}
-
-fn add(node: &Arc<Replica>, key: &str, members: std::ops::Range<u32>) {
-    let added = Engine::offline(node.clone()).write(key.as_bytes(), |key| {
-        let mut set = key.members().expect("it is a set or nothing");
-        members.for_each(|member| set.put(format!("member {member}").as_bytes(), (), None));
-    });
-    added.expect("serves");
 }
 
 /// The key differs in every session, but peers must still be able to finish catching up.
@@ -539,7 +511,7 @@ fn replicated_state_of_a_changing_large_key_counts_as_progress() {
 fn oversized_entry_is_replicated_whichever_side_initiates() {
     for begun_by_holder in [true, false] {
         let a = small_messages(1);
-        add(&a, "large", 0..300);
+        a.engine().add_members("large", 0..300);
         set(&a, "small", "v");
         let (a, b) = (later(&a, 3), engine_with(2, WRITTEN_MS + 60_000, LARGE));
         let (from, to) = if begun_by_holder { (&a, &b) } else { (&b, &a) };
@@ -549,17 +521,14 @@ fn oversized_entry_is_replicated_whichever_side_initiates() {
             assert_eq!((report.handed, report.sent + report.received), (1, u64::from(turn == 0)));
             assert_eq!(a.fanout.queued_for(&b.node), 1);
         }
-        assert!(Engine::offline(b.clone()).exists(b"small") && !Engine::offline(b.clone()).exists(b"large"));
+        assert!(b.engine().exists(b"small") && !b.engine().exists(b"large"));
         let b_again = engine_with(4, WRITTEN_MS + 60_000, LARGE);
         run_to(&b_again, &b, false);
         for node in [&b, &b_again] {
-            let (_, frames) = match node.node == b.node {
-                true => carry(&a, node),
-                false => {
-                    run_to(node, &a, false);
-                    carry(&a, node)
-                }
-            };
+            if node.node != b.node {
+                run_to(node, &a, false);
+            }
+            let (_, frames) = carry(&a, node);
             assert!(frames > 2, "{frames}");
             assert_eq!(a.store.root_cell(), node.store.root_cell());
             assert_eq!(run_to(from, to, true).round_trips, 1);
@@ -571,29 +540,25 @@ fn oversized_entry_is_replicated_whichever_side_initiates() {
 fn handed_entry_counts_as_seen_only_after_the_next_session() {
     for begun_by_holder in [true, false] {
         let (a, b) = (small_messages(1), small_messages(2));
-        add(&a, "large", 0..300);
+        a.engine().add_members("large", 0..300);
         let large = entry(&a, "large");
         let (from, to) = if begun_by_holder { (&a, &b) } else { (&b, &a) };
-        let has_seen = || {
-            b.watermarks.lock().collecting(Hlc::MAX);
-            b.watermarks.lock().is_collected(&large, false)
-        };
         assert_eq!(run_to(from, to, false).handed, 1);
-        assert!(!has_seen(), "begun by {}", from.node);
+        assert!(!has_seen(&b, &large), "begun by {}", from.node);
         carry(&a, &b);
         // The entry was accepted, so the roots are equal.
         assert_eq!(run_to(from, to, false).round_trips, 1);
-        assert!(has_seen());
+        assert!(has_seen(&b, &large));
     }
 }
 
 #[test]
 fn large_entry_changed_on_both_sides_converges() {
     let a = small_messages(1);
-    add(&a, "large", 0..300);
+    a.engine().add_members("large", 0..300);
     let b = later(&a, 2);
-    add(&a, "large", 300..400);
-    add(&b, "large", 400..500);
+    a.engine().add_members("large", 300..400);
+    b.engine().add_members("large", 400..500);
     let (a, b) = (later(&a, 3), later(&b, 4));
     let report = run_to(&a, &b, true);
     assert_eq!((report.handed, report.sent, report.received), (2, 0, 0));
@@ -609,7 +574,7 @@ fn large_entries_converge_despite_queue_overflow() {
     let a = small_messages(1);
     let room = 10 + HANDED_KEYS_LIMIT;
     for key in 0..5 * room {
-        add(&a, &format!("{{tag}}{key}"), 0..if key % 2 == 0 { 100 } else { 3 });
+        a.engine().add_members(&format!("{{tag}}{key}"), 0..if key % 2 == 0 { 100 } else { 3 });
     }
     let (a, b) = (later(&a, 2), engine_with(3, WRITTEN_MS + 60_000, LARGE));
     let mut rounds = 0;

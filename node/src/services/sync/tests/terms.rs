@@ -2,6 +2,8 @@
 //! exchange.
 
 use super::*;
+use crate::cluster::placement::RingEpoch;
+use crate::cluster::placement::testing::LINEAGE;
 use crate::services::sync::messages::Terms;
 
 /// Returns two equal nodes that have exchanged their owner tables.
@@ -37,7 +39,7 @@ fn idle_session_sends_no_owner_tables() {
 #[test]
 fn owner_tables_are_exchanged_while_a_tombstone_waits() {
     let (a, b) = acquainted_and_idle();
-    Engine::offline(a.clone()).delete(b"k").expect("serves");
+    a.engine().delete(b"k").expect("serves");
     run_to(&a, &b, false);
     assert_eq!(tables(&a, &b), [true, true, false]);
     // Only b still has the tombstone. Node a learns that from the reply, and sends its table in the last
@@ -51,7 +53,7 @@ fn owner_tables_are_exchanged_while_a_tombstone_waits() {
 fn missed_flush_is_applied_before_the_comparison() {
     for begun_by_who_missed_it in [true, false] {
         let (a, b) = acquainted_and_idle();
-        Engine::offline(b.clone()).flush().expect("serves");
+        b.engine().flush().expect("serves");
         let (from, to) = if begun_by_who_missed_it { (&a, &b) } else { (&b, &a) };
         let report = run_to(from, to, true);
         assert_eq!(Report { shown: true, round_trips: 2, ..Report::default() }, report);
@@ -68,8 +70,7 @@ fn session_aborts_if_configurations_differ() {
         (session, number)
     };
     let terms = |common| SyncReply::Terms { clock: Hlc::ZERO, flushed: Stamp::ZERO, common };
-    let lineage = crate::cluster::placement::Lineage { founded_ms: 1, founder: 2, alone: true };
-    let by = Some((lineage, crate::cluster::placement::RingEpoch::FIRST));
+    let by = Some((LINEAGE, RingEpoch::FIRST));
     let (mut session, number) = begin();
     let others = terms(Common { by, ..Common::default() });
     assert!(session.reply(&a, number, others, Instant::now()).is_err());

@@ -1,11 +1,11 @@
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Contents, DigestKey, Kind, Minter, Stamp};
+use rumour_crdt::{ActorId, Contents, Kind, Minter, Stamp};
 
 use super::*;
 use crate::cluster::configuration::OwnerProgress;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::store::tests::{get, write};
+use crate::store::tests::{at, get, store_with, write};
 use crate::store::{Applied, Confirmed, Delivery, MemoryLimit, OwnerView, Purged, Sender, SlotContents};
 
 const ME: ActorId = ActorId::new(1);
@@ -13,13 +13,8 @@ const WRITER: ActorId = ActorId::new(2);
 const OTHER: ActorId = ActorId::new(3);
 const KEY: &[u8] = b"k";
 
-fn at(ms: u64) -> Hlc {
-    Hlc::from_parts(ms, 0)
-}
-
 fn store_of(actor: ActorId, policy: EvictionPolicy) -> Store {
-    let limit = MemoryLimit { bytes: Some(1_000_000), policy };
-    let store = Store::new("a".parse().unwrap(), actor, DigestKey::new(&[7; 32]), None, limit);
+    let store = store_with(actor, MemoryLimit { bytes: Some(1_000_000), policy });
     let others = [ME, WRITER, OTHER].into_iter().filter(|other| *other != actor);
     let owners = Vec::from_iter(others.map(|actor| OwnerView { actor, is_connected: true }));
     store.peers().confirmations.track(&owners, at(1));
@@ -210,11 +205,7 @@ fn tombstones_use_small_share_of_full_store() {
         write(&store, &mut minter, format!("live{n}").as_bytes(), Some(&[b'v'; 100]), 1000);
         write(&store, &mut minter, format!("dead{n}").as_bytes(), None, 1000);
     }
-    assert!(
-        store.tombstones() < 600 && store.len() > 2_500,
-        "{} dead, {} live",
-        store.tombstones(),
-        store.len()
-    );
+    let (dead, live) = (store.tombstones(), store.len());
+    assert!(dead < 600 && live > 2_500, "{dead} dead, {live} live");
     assert_eq!(store.stale_cells(), Vec::<u16>::new());
 }

@@ -3,30 +3,11 @@ use rumour_crdt::{ActorId, Minter, Stamp};
 
 use super::*;
 use crate::cluster::slot_set::SlotSet;
-use crate::store::{Applied, Delivery, EvictionPolicy, Layer, MemoryLimit};
+use crate::store::tests::{at, limited, store};
+use crate::store::{Applied, Delivery, EvictionPolicy, Layer};
 
-fn store() -> Store {
-    Store::new(
-        "a".parse().expect("a name"),
-        ActorId::new(1),
-        rumour_crdt::DigestKey::new(&[7; 32]),
-        None,
-        MemoryLimit::default(),
-    )
-}
-
-fn at(ms: u64) -> Hlc {
-    Hlc::from_parts(ms, 0)
-}
-
-fn write(store: &Store, minter: &mut Minter, key: &[u8], value: Option<&'static str>) {
-    store.modify(key, 1, |present, _| {
-        let stamp = minter.mint(1, present.as_ref().map(Entry::newest));
-        *present = Some(match value {
-            Some(value) => Entry::value(Bytes::from_static(value.as_bytes()), None, stamp, present.as_ref()),
-            None => Entry::tombstone(stamp, present.as_ref()),
-        });
-    });
+fn write(store: &Store, minter: &mut Minter, key: &[u8], value: Option<&str>) {
+    crate::store::tests::write(store, minter, key, value.map(str::as_bytes), 1);
 }
 
 /// Removes the records that every member has from before `floor`, at the local time `now`. Returns their number.
@@ -155,10 +136,7 @@ fn removed_tombstone_of_an_ended_writer_is_recognised_until_the_other_owners_hav
 
 #[test]
 fn tombstones_beyond_the_limit_delay_writes_but_do_not_refuse_them() {
-    let limit = MemoryLimit { bytes: Some(400_000), policy: EvictionPolicy::NoEviction };
-    let store =
-        Store::new("a".parse().unwrap(), ActorId::new(1), rumour_crdt::DigestKey::new(&[7; 32]), None, limit);
-    let (mut minter, mut pressures) = (Minter::new(ActorId::new(1)), Vec::new());
+    let ((store, mut minter), mut pressures) = (limited(EvictionPolicy::NoEviction, 400_000), Vec::new());
     for number in 0..3_500 {
         write(&store, &mut minter, format!("job:{number}").as_bytes(), None);
         assert!(store.admits_writes(), "{number}");
