@@ -303,7 +303,7 @@ fn server(
     Ok(config)
 }
 
-fn server_verifier(identity: &Identity) -> Result<AnyMember, IdentityError> {
+pub(crate) fn server_verifier(identity: &Identity) -> Result<AnyMember, IdentityError> {
     verifier(identity).map(AnyMember)
 }
 
@@ -322,7 +322,7 @@ fn unusable(error: impl ToString) -> IdentityError {
 /// A verifier that accepts any cluster member. The chain must lead to a trusted root, but any valid node name
 /// is allowed, because a dialer knows only an address. The name is later checked against the greeting.
 #[derive(Debug)]
-struct AnyMember(Verifier);
+pub(crate) struct AnyMember(Verifier);
 
 impl ServerCertVerifier for AnyMember {
     fn verify_server_cert(

@@ -1,7 +1,8 @@
 //! Checks the laws of `Lattice`, and compares every merge with an oracle, over random causal histories. Set
 //! `PROPTEST_CASES=100000` to run more cases.
 
-use crate::history::{Happened, State, World, steps};
+use crate::causal::Happened;
+use crate::history::{State, World, steps};
 use crate::lattice::{assert_equivalent, assert_laws, joined};
 use proptest::prelude::*;
 use proptest::sample::Index;
@@ -89,18 +90,9 @@ fn histories_are_eventful() {
     let mut happened = Happened::default();
     for _ in 0..1024 {
         let (replicas, steps) = steps().new_tree(&mut runner).unwrap().current();
-        happened += World::run(replicas, &steps).happened;
+        for (what, times) in World::run(replicas, &steps).happened {
+            *happened.entry(what).or_default() += times;
+        }
     }
-    let Happened { conflicts, false_conflicts, revived, absorbed, forgotten, deletes, amnesias } = happened;
-    for (what, times) in [
-        ("conflicts", conflicts),
-        ("false conflicts", false_conflicts),
-        ("values revived by a newer expiry", revived),
-        ("values absorbed by their expiry", absorbed),
-        ("vectors pruned", forgotten),
-        ("deletes", deletes),
-        ("memories lost", amnesias),
-    ] {
-        assert!(times >= 10, "only {times} {what}");
-    }
+    assert!(happened.len() == 7 && happened.values().all(|times| *times >= 10), "{happened:?}");
 }

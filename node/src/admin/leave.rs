@@ -39,16 +39,10 @@ pub struct LeaveProgress {
 
 /// A handle through which the code that runs a node receives an operator's request to leave and reports the
 /// result. Cheap to clone.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct LeaveDesk {
     asked: CancellationToken,
     ended: Arc<watch::Sender<Option<Option<String>>>>,
-}
-
-impl Default for LeaveDesk {
-    fn default() -> Self {
-        Self { asked: CancellationToken::new(), ended: Arc::new(watch::channel(None).0) }
-    }
 }
 
 impl LeaveDesk {

@@ -260,11 +260,8 @@ async fn healthz() -> &'static str {
 /// `?caught-up`, the node must also hold all data of the slots that it currently owns.
 async fn readyz(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Response {
     let is_strict = query.is_some_and(|query| query.split(['&', '=']).any(|word| word == "caught-up"));
-    match if is_strict {
-        engine.check_caught_up().and_then(|()| engine.check_ready())
-    } else {
-        engine.check_ready()
-    } {
+    let caught_up = if is_strict { engine.check_caught_up() } else { Ok(()) };
+    match caught_up.and_then(|()| engine.check_ready()) {
         Ok(()) => "ok\n".into_response(),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
     }

@@ -48,13 +48,8 @@ impl Reloader<'_> {
 
     /// Applies reloaded settings. `namespaces` holds the file's previous namespaces, and is updated.
     fn apply(&self, Merged { args, written }: &Merged, namespaces: &mut Vec<NamespaceSettings>) {
-        let mut problems = Vec::new();
-        problems.extend(
-            self.log
-                .set(args.log.as_deref().unwrap_or(DEFAULT_FILTER))
-                .err()
-                .map(|why| format!("log: {why}")),
-        );
+        let logged = self.log.set(args.log.as_deref().unwrap_or(DEFAULT_FILTER));
+        let mut problems = Vec::from_iter(logged.err().map(|why| format!("log: {why}")));
         self.server.redis_limits.iter().for_each(|limits| limits.set(files::client_limits(args)));
         let cache = self.server.node.cache();
         // Remove old namespaces first, because a new one may reuse a prefix.
@@ -67,12 +62,9 @@ impl Reloader<'_> {
                 prefix = former.prefix(),
                 "the rules for this prefix were removed from the settings"
             );
-            problems.extend(
-                cache
-                    .remove_namespace(former.name())
-                    .err()
-                    .map(|why| format!("namespace {}: {why}", former.name())),
-            );
+            if let Err(why) = cache.remove_namespace(former.name()) {
+                problems.push(format!("namespace {}: {why}", former.name()));
+            }
         }
         // A namespace with a source cannot be changed, so skip it if its settings are unchanged.
         let is_fixed = |namespace: &NamespaceSettings| {
@@ -80,12 +72,9 @@ impl Reloader<'_> {
                 && args.sources.iter().any(|source| source.namespace == namespace.name())
         };
         for namespace in args.namespaces.iter().filter(|namespace| !is_fixed(namespace)) {
-            problems.extend(
-                cache
-                    .set_namespace(namespace.clone())
-                    .err()
-                    .map(|why| format!("namespace {}: {why}", namespace.name())),
-            );
+            if let Err(why) = cache.set_namespace(namespace.clone()) {
+                problems.push(format!("namespace {}: {why}", namespace.name()));
+            }
         }
         namespaces.clone_from(&args.namespaces);
         let mut fixed = self.at_start.written.differences(written);

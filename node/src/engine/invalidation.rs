@@ -225,7 +225,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn replicas_converge_regardless_of_invalidation_order() {
         let [here, there] = [1, 2].map(|actor| engine_at(actor, NOW_MS));
-        let engines = [&here, &there].map(|state| state.engine());
+        let engines = [&here, &there].map(Replica::engine);
         here.fanout.queue(&there.node);
         there.fanout.queue(&here.node);
         put(&engines[0], "k", "old", "t");

@@ -133,19 +133,11 @@ mod tests {
     }
 
     fn message() -> impl Strategy<Value = Message> {
+        let item = (prop::collection::vec(any::<u8>(), 0..64).prop_map(Bytes::from), any::<Option<u64>>());
+        let batch = (any::<u64>(), prop::collection::vec(item, 0..8));
         prop_oneof![
             Just(Message::Empty),
-            (
-                any::<u64>(),
-                prop::collection::vec(
-                    (prop::collection::vec(any::<u8>(), 0..64), any::<Option<u64>>()),
-                    0..8
-                )
-            )
-                .prop_map(|(seq, items)| Message::Batch {
-                    seq,
-                    items: items.into_iter().map(|(b, t)| (Bytes::from(b), t)).collect()
-                }),
+            batch.prop_map(|(seq, items)| Message::Batch { seq, items }),
             prop::collection::btree_map(any::<u64>(), ".{0,12}", 0..8).prop_map(Message::Table),
         ]
     }

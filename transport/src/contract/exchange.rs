@@ -89,7 +89,7 @@ pub async fn a_request_without_reply_times_out(network: &impl Network) {
 
 /// A frame of the maximum size is delivered, and a larger frame is not sent.
 pub async fn frames_up_to_the_limit_pass(network: &impl Network) {
-    let (_a, b, peer) = pair(network, &Setup::default()).await;
+    let (_a, _b, peer) = pair(network, &Setup::default()).await;
     for bytes in [70_000, 1 << 20, MAX_BODY_BYTES] {
         let body: Bytes = (0..bytes).map(|at| (at % 251) as u8).collect();
         let reply = peer.request(ECHO, body.clone(), PATIENCE * 4).await;

@@ -8,15 +8,12 @@ use crate::hello::{Hello, PeerInfo, Reply};
 use crate::identity::Identity;
 use crate::stream::FrameReceiver;
 use crate::tasks::Tasks;
-use crate::tls::{Protocols, SERVER_NAME, Tls, provider};
+use crate::tls::{Protocols, SERVER_NAME, Tls, provider, server_verifier};
 use crate::transport::{Bound, bind};
 use bytes::Bytes;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::udp::Transmit;
 use quinn::{AsyncUdpSocket, ClientConfig, Connection, ConnectionError, Endpoint, EndpointConfig};
-use rustls::DigitallySignedStruct;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::time_provider::DefaultTimeProvider;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,8 +32,8 @@ impl Drop for Stranger {
 }
 
 impl Stranger {
-    /// Opens an endpoint that presents the identity `papers`, if any, trusts every certificate, and requests
-    /// the ALPN `protocol`.
+    /// Opens an endpoint that presents the identity `papers`, if any, trusts the nodes with the default setup, and
+    /// requests the ALPN `protocol`.
     pub(super) async fn open(
         network: &impl Network,
         place: usize,
@@ -46,6 +43,7 @@ impl Stranger {
         let (binding, addr) = network.endpoint(place).await;
         let tasks = Tasks::default();
         let Bound { socket, runtime, tls_time } = bind(&binding, 1 << 16, &tasks).expect("a socket");
+        let verifier = server_verifier(&identity(&Setup::default(), "any")).expect("a verifier");
         let builder = rustls::ClientConfig::builder_with_details(
             provider(),
             tls_time.clone().unwrap_or_else(|| Arc::new(DefaultTimeProvider)),
@@ -53,7 +51,7 @@ impl Stranger {
         .with_protocol_versions(&[&rustls::version::TLS13])
         .expect("TLS 1.3")
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AcceptAnyCert));
+        .with_custom_certificate_verifier(Arc::new(verifier));
         let mut client = match papers {
             None => builder.with_no_client_auth(),
             Some(papers) => builder
@@ -167,45 +165,6 @@ impl Noise {
                 _ => return,
             }
         }
-    }
-}
-
-/// A verifier that accepts every certificate.
-#[derive(Debug)]
-struct AcceptAnyCert;
-
-impl ServerCertVerifier for AcceptAnyCert {
-    fn verify_server_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _message: &[u8],
-        _cert: &CertificateDer<'_>,
-        _dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<rustls::SignatureScheme> {
-        provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

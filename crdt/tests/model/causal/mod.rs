@@ -252,7 +252,7 @@ impl World {
         let id = self.record(Op { epoch: stamp, stamp, what: What::Write { body, at_ms } });
         let (mut ids, known) = over.map_or_else(Default::default, |state| (state.ids, state.known));
         ids.insert(id);
-        self.count("contents replaced", under_contents(&ids, &self.log));
+        self.count("contents replaced", ids.iter().any(|id| self.log[id].change().is_some()));
         self.store(at, State { entry, ids, known });
         self.send_whole(at);
     }
@@ -298,16 +298,10 @@ impl World {
             for element in now.elements.values().filter(|element| element.is_due(wall_ms)) {
                 let end_ms = element.puts.last_key_value().and_then(|(_, put)| put.at_ms);
                 for op in self.rows_of(element, &state.ids).iter() {
-                    let begun = match &self.log[op].what {
-                        What::Contribution { change: Change::Add { birth, .. }, .. } => *birth,
-                        _ => op,
-                    };
-                    let is_put = begun == op
-                        && !matches!(
-                            &self.log[op].what,
-                            What::Contribution { change: Change::Add { .. }, .. }
-                        );
-                    if is_put || Some(self.log[begun].stamp.time.millis()) < end_ms {
+                    if self.log[op]
+                        .birth()
+                        .is_none_or(|birth| Some(self.log[birth].stamp.time.millis()) < end_ms)
+                    {
                         kills.insert(op);
                     }
                 }
@@ -419,10 +413,7 @@ impl World {
         }
         let mut ops = Vec::new();
         let mut record = |world: &mut Self, change| {
-            let what = What::Contribution { kind, change };
-            let id = world.record(Op { epoch, stamp, what });
-            ops.push(id);
-            id
+            ops.push(world.record(Op { epoch, stamp, what: What::Contribution { kind, change } }));
         };
         match action {
             Action::Put { value, .. } if kind == Kind::String => {
@@ -437,9 +428,7 @@ impl World {
                 record(self, Change::Kill(kills));
                 record(self, Change::Put { name: element, value, at_ms: act.at_ms() });
             }
-            Action::Remove { .. } => {
-                record(self, Change::Kill(kills));
-            }
+            Action::Remove { .. } => record(self, Change::Kill(kills)),
             Action::Expire { .. } => {
                 let (_, top) = present.puts.last_key_value().expect("there is a put");
                 record(self, Change::PutExpiry { put: top.op, at_ms: act.at_ms() });
@@ -448,15 +437,8 @@ impl World {
         }
         ops.iter().for_each(|id| state.ids.insert(*id));
         // A counter delta represents all increments in its share.
-        if let Some(What::Contribution { change: Change::Add { birth, .. }, .. }) =
-            ops.first().map(|id| &self.log[*id].what)
-        {
-            let birth = *birth;
-            let in_share = |id: &usize| {
-                matches!(&self.log[*id].what,
-                    What::Contribution { change: Change::Add { birth: other, .. }, .. } if *other == birth)
-            };
-            ops.extend(state.ids.iter().filter(in_share));
+        if let Some(birth) = ops.first().and_then(|id| self.log[*id].birth()) {
+            ops.extend(state.ids.iter().filter(|id| self.log[*id].birth() == Some(birth)));
         }
         self.count("contributions to hidden or nothing", held.is_none());
         self.count("concurrent puts replaced", present.puts.len() > 1);
@@ -470,26 +452,15 @@ impl World {
     /// Returns the operations that removing the element cancels: its puts and whole runs of increments, even
     /// if an earlier removal cancelled part of a run.
     fn rows_of(&self, element: &Element, ids: &Ids) -> Ids {
-        let birth_of = |id: usize| match &self.log[id].what {
-            What::Contribution { change: Change::Add { birth, .. }, .. } => Some(*birth),
-            _ => None,
-        };
-        let births: Vec<_> = element.adds.iter().map(|id| birth_of(*id)).collect();
-        Ids::of(
-            element
-                .ops()
-                .chain(ids.iter().filter(|id| birth_of(*id).is_some() && births.contains(&birth_of(*id)))),
-        )
+        let births: Vec<usize> = element.adds.iter().filter_map(|id| self.log[*id].birth()).collect();
+        let runs = ids.iter().filter(|id| self.log[*id].birth().is_some_and(|birth| births.contains(&birth)));
+        Ids::of(element.ops().chain(runs))
     }
 
     /// Returns the change for an increment. It continues the run of its actor's previous increment if the
     /// actor still remembers that increment and has seen no removal from the run.
     fn increment(&mut self, ids: &Ids, epoch: Stamp, element: u8, by: Amount, origin: Origin) -> Change {
-        let change_of = |id: usize| match &self.log[id].what {
-            What::Contribution { change, .. } => Some(change),
-            _ => None,
-        };
-        let rows = ids.iter().filter_map(|id| match change_of(id)? {
+        let rows = ids.iter().filter_map(|id| match self.log[id].change()? {
             Change::Add { name, birth, .. } if *name == element && self.log[*birth].stamp > epoch => {
                 Some((id, *birth))
             }
@@ -499,10 +470,8 @@ impl World {
         let own = |id: usize| self.log[id].stamp.actor == origin.stamp.actor;
         let last = rows.iter().filter(|(id, _)| own(*id)).max_by_key(|(id, _)| self.log[*id].stamp.seq);
         let killed = |birth: usize| {
-            ids.iter().any(|id| match change_of(id) {
-                Some(Change::Kill(kills)) => kills.iter().any(
-                    |id| matches!(change_of(id), Some(Change::Add { birth: other, .. }) if *other == birth),
-                ),
+            ids.iter().any(|id| match self.log[id].change() {
+                Some(Change::Kill(kills)) => kills.iter().any(|id| self.log[id].birth() == Some(birth)),
                 _ => false,
             })
         };
@@ -579,7 +548,7 @@ impl World {
         let mut met = Vec::new();
         for op in state.known.iter().map(|id| &self.log[id]) {
             met.extend([op.stamp.dot(), op.epoch.dot()]);
-            if let What::Contribution { change: Change::Kill(kills), .. } = &op.what {
+            if let Some(Change::Kill(kills)) = op.change() {
                 met.extend(kills.iter().map(|id| self.log[id].stamp.dot()));
             }
         }
@@ -593,10 +562,7 @@ impl World {
             |id: usize| self.log[id].stamp == own.epoch && matches!(self.log[id].what, What::Write { .. });
         let is_replaced = own.epoch < rival.epoch || own.is_value && own.epoch < epoch;
         let written = side.ids.iter().filter(move |id| is_replaced && is_written(*id));
-        let began = |id: usize| match self.log[id].what {
-            What::Contribution { change: Change::Add { birth, .. }, .. } => self.log[birth].stamp,
-            _ => self.log[id].stamp,
-        };
+        let began = |id: usize| self.log[self.log[id].birth().unwrap_or(id)].stamp;
         let contributed = own.elements.values().flat_map(Element::ops).filter(move |id| began(*id) <= epoch);
         Vec::from_iter(written.chain(contributed).map(|id| self.log[id].stamp.dot())).into_iter()
     }
@@ -678,10 +644,6 @@ impl World {
 /// Knowing of an actor's later write counts as having seen its earlier writes.
 fn covers(met: &[Dot], dot: Dot) -> bool {
     met.iter().any(|other| other.actor == dot.actor && other.seq >= dot.seq)
-}
-
-fn under_contents(ids: &Ids, log: &[Op]) -> bool {
-    ids.iter().any(|id| matches!(log[id].what, What::Contribution { .. }))
 }
 
 fn has_seen(entry: &Entry, dot: Dot) -> bool {

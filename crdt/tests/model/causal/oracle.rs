@@ -97,6 +97,21 @@ pub(crate) enum Change {
 }
 
 impl Op {
+    pub(crate) fn change(&self) -> Option<&Change> {
+        match &self.what {
+            What::Contribution { change, .. } => Some(change),
+            _ => None,
+        }
+    }
+
+    /// Returns the first operation of this increment's run, or `None` if this is no increment.
+    pub(crate) fn birth(&self) -> Option<usize> {
+        match self.change()? {
+            Change::Add { birth, .. } => Some(*birth),
+            _ => None,
+        }
+    }
+
     /// Returns the type that a client wrote, if the operation can outlive its epoch. That is so for contributions,
     /// and for expiries that were not set on a value.
     fn lasting_kind(&self) -> Option<Kind> {
@@ -243,10 +258,7 @@ pub(crate) fn seen<'a>(log: &'a [Op], ids: &Ids) -> Seen {
         _ => op.lasting_kind(),
     };
     let kind = ops().find_map(|(_, op)| kind_of(op));
-    let change_of = |(id, op): (usize, &'a Op)| match &op.what {
-        What::Contribution { change, .. } => Some((id, op.stamp, change)),
-        _ => None,
-    };
+    let change_of = |(id, op): (usize, &'a Op)| Some((id, op.stamp, op.change()?));
     let changes = || ops().filter_map(change_of);
     let mut killed = Ids::default();
     for (id, _, change) in all().filter_map(change_of) {

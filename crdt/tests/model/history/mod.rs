@@ -12,6 +12,8 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 use rumour_crdt::{ActorId, Body, ENTRY_DOTS_LIMIT, Entry, Minter, Stamp, Written};
 
+use crate::causal::Happened;
+
 /// One step of a history. Replicas are numbered modulo their count.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
@@ -141,8 +143,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Merges the entry and the oracle, and checks all guarantees of a single merge.
-    pub(crate) fn merge(&mut self, other: &Self) -> Happened {
+    /// Merges the entry and the oracle, and checks all guarantees of a single merge. Returns which events occurred.
+    pub(crate) fn merge(&mut self, other: &Self) -> [(&'static str, bool); 4] {
         let before = self.clone();
         assert_eq!(self.entry.validate_merge(&other.entry), Ok(()));
         let merged = self.entry.merge(&other.entry);
@@ -162,19 +164,16 @@ impl State {
             assert_eq!((conflict.winning.stamp, conflict.losing.stamp), stamps);
             assert_eq!(conflict.losing.written, written(loser.entry.body()));
         }
-        Happened {
-            conflicts: u32::from(concurrent),
-            false_conflicts: u32::from(merged.conflicts > 0 && !concurrent),
-            revived: u32::from(
-                before.entry.stamp() == self.entry.stamp()
-                    && *before.entry.body() == Body::Expired
-                    && *self.entry.body() != Body::Expired,
-            ),
-            absorbed: u32::from(
-                before.entry.version() == other.entry.version() && before.entry.body() != other.entry.body(),
-            ),
-            ..Happened::default()
-        }
+        let (was, is, theirs) = (&before.entry, &self.entry, &other.entry);
+        let is_revived =
+            was.stamp() == is.stamp() && *was.body() == Body::Expired && *is.body() != Body::Expired;
+        let is_absorbed = was.version() == theirs.version() && was.body() != theirs.body();
+        [
+            ("conflicts", concurrent),
+            ("false conflicts", merged.conflicts > 0 && !concurrent),
+            ("values revived by a newer expiry", is_revived),
+            ("values absorbed by their expiry", is_absorbed),
+        ]
     }
 
     /// Checks all invariants of a single state.
@@ -214,32 +213,6 @@ struct Replica {
     state: Option<State>,
 }
 
-/// Counts of each kind of event, so that a test can check that it exercised them.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Happened {
-    pub(crate) conflicts: u32,
-    pub(crate) false_conflicts: u32,
-    /// Merges in which a newer expiry correctly revived a dropped value.
-    pub(crate) revived: u32,
-    /// Merges of two equal versions of which only one had dropped its value.
-    pub(crate) absorbed: u32,
-    pub(crate) forgotten: u32,
-    pub(crate) deletes: u32,
-    pub(crate) amnesias: u32,
-}
-
-impl std::ops::AddAssign for Happened {
-    fn add_assign(&mut self, other: Self) {
-        self.conflicts += other.conflicts;
-        self.false_conflicts += other.false_conflicts;
-        self.revived += other.revived;
-        self.absorbed += other.absorbed;
-        self.forgotten += other.forgotten;
-        self.deletes += other.deletes;
-        self.amnesias += other.amnesias;
-    }
-}
-
 /// The replicas, and every state that any of them has held.
 pub(crate) struct World {
     replicas: Vec<Replica>,
@@ -275,6 +248,10 @@ impl World {
         Minter::new(ActorId::new(self.next_actor.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
     }
 
+    fn count(&mut self, what: &'static str, occurred: bool) {
+        *self.happened.entry(what).or_default() += u32::from(occurred);
+    }
+
     fn step(&mut self, step: &Step) {
         let count = self.replicas.len();
         match *step {
@@ -282,7 +259,7 @@ impl World {
                 self.write(at % count, Some(Bytes::copy_from_slice(&[value])), ttl_ms);
             }
             Step::Delete { at } => {
-                self.happened.deletes += 1;
+                self.count("deletes", true);
                 self.write(at % count, None, None);
             }
             Step::SetExpiry { at, ttl_ms } => self.set_expiry(at % count, ttl_ms),
@@ -364,20 +341,19 @@ impl World {
     }
 
     fn receive(&mut self, at: usize, incoming: &State) {
-        let mut state = self.replicas[at].state.clone();
-        match &mut state {
-            Some(state) => self.happened += state.merge(incoming),
-            None => state = Some(incoming.clone()),
+        let Some(mut state) = self.replicas[at].state.clone() else {
+            return self.store(at, incoming.clone());
+        };
+        for (what, occurred) in state.merge(incoming) {
+            self.count(what, occurred);
         }
-        if let Some(state) = state {
-            self.store(at, state);
-        }
+        self.store(at, state);
     }
 
     fn restart(&mut self, at: usize, keeps_memory: bool) {
         self.replicas[at].minter = self.new_minter();
         if !keeps_memory {
-            self.happened.amnesias += u32::from(self.replicas[at].state.is_some());
+            self.count("memories lost", self.replicas[at].state.is_some());
             self.replicas[at].state = None;
         }
         // A restarted node serves no requests until it has received its peers' clocks.
@@ -392,7 +368,7 @@ impl World {
         if let Some(before) = &self.replicas[at].state {
             before.check_no_return(&state);
         }
-        self.happened.forgotten += u32::from(state.oracle.clock.dots.len() > ENTRY_DOTS_LIMIT);
+        self.count("vectors pruned", state.oracle.clock.dots.len() > ENTRY_DOTS_LIMIT);
         self.replicas[at].state = Some(state.clone());
         self.states.push(state);
     }

@@ -1,13 +1,11 @@
 //! Metrics for alerting, in base units, and the standard process metrics.
 
-use std::sync::atomic::AtomicU64;
-
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-use super::Text;
+use super::{Measure, Text, labelled};
 use crate::base::process::{self, ProcessorTime};
 use crate::cluster::membership::MemberState;
 use crate::report::status::{Coverage, Status};
@@ -24,11 +22,9 @@ pub(super) fn gauges<'a>(
     help: &str,
     values: impl Iterator<Item = (&'a str, f64)>,
 ) {
-    let (family, mut values) =
-        (Family::<[(&str, Text); 1], Gauge<f64, AtomicU64>>::default(), values.peekable());
+    let mut values = values.peekable();
     if values.peek().is_some() {
-        values.for_each(|(of, value)| _ = family.get_or_create(&[(label, of.into())]).set(value));
-        registry.register(name, help, family);
+        registry.register(name, help, labelled(label, Measure::set, values));
     }
 }
 
@@ -80,7 +76,7 @@ pub(super) fn register(registry: &mut Registry, status: &Status, coverage: Optio
         "Keys that have expired on this node",
         ConstCounter::new(status.expiry.expired),
     );
-    let build = Family::<[(&str, Text); 2], Gauge<f64, AtomicU64>>::default();
+    let build = Family::<[(&str, Text); 2], Measure>::default();
     let labels = [
         ("version", status.version.as_str().into()),
         ("commit", crate::base::version::COMMIT.unwrap_or_default().into()),

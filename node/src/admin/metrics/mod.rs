@@ -14,14 +14,15 @@ use std::fmt::Write as _;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::cluster::membership::MemberState;
 use crate::report::status::{Coverage, EvictionStatus, NamespaceStats, Status};
+use crate::source::SourceStatus;
 
 /// An escaped label value. The library does not escape values, and a single quote character or newline would
 /// make all metrics unparsable.
@@ -48,24 +49,21 @@ const STATES: [MemberState; 5] = [
     MemberState::Leaving,
 ];
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Reason {
-    reason: String,
-}
+type Count = Counter<u64, AtomicU64>;
+type Level = Gauge<u64, AtomicU64>;
+type Measure = Gauge<f64, AtomicU64>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Of {
-    node: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct InNamespace {
-    namespace: Text,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct State {
-    state: String,
+/// Returns a metric with one label. `values` are pairs of the label's value and a number, which `record` stores.
+fn labelled<M: Default, N>(
+    label: &'static str,
+    record: fn(&M, N) -> N,
+    values: impl IntoIterator<Item = (impl AsRef<str>, N)>,
+) -> Family<[(&'static str, Text); 1], M> {
+    let family = Family::<[(&'static str, Text); 1], M>::default();
+    for (of, value) in values {
+        record(&family.get_or_create(&[(label, of.as_ref().into())]), value);
+    }
+    family
 }
 
 /// Converts OpenMetrics text to the older Prometheus format, whose `HELP` and `TYPE` lines name counters with
@@ -97,29 +95,25 @@ fn register_sources(registry: &mut Registry, status: &Status) {
     if status.sources.is_empty() {
         return;
     }
-    let [queued, oldest_ms]: [Family<InNamespace, Gauge<u64, AtomicU64>>; 2] = Default::default();
-    let [written, rejected, refused]: [Family<InNamespace, Counter>; 3] = Default::default();
-    for (name, source) in &status.sources {
-        let of = InNamespace { namespace: name.as_str().into() };
-        queued.get_or_create(&of).set(source.queued);
-        oldest_ms.get_or_create(&of).set(source.oldest_ms);
-        written.get_or_create(&of).inc_by(source.written);
-        rejected.get_or_create(&of).inc_by(source.rejected);
-        refused.get_or_create(&of).inc_by(source.refused);
+    type Read = fn(&SourceStatus) -> u64;
+    let each = |read: Read| status.sources.iter().map(move |(name, source)| (name, read(source)));
+    let gauges: [(&str, &str, Read); 2] = [
+        ("source_queued", "Keys waiting to be written to their source", |it| it.queued),
+        ("source_oldest_ms", "Age of the oldest write queued for a source, in milliseconds", |it| {
+            it.oldest_ms
+        }),
+    ];
+    for (name, help, read) in gauges {
+        registry.register(name, help, labelled("namespace", Level::set, each(read)));
     }
-    registry.register("source_queued", "Keys waiting to be written to their source", queued);
-    registry.register(
-        "source_oldest_ms",
-        "Age of the oldest write queued for a source, in milliseconds",
-        oldest_ms,
-    );
-    registry.register("source_written", "Writes that this node stored in a source", written);
-    registry.register("source_rejected", "Writes that a source rejected permanently", rejected);
-    registry.register(
-        "source_refused",
-        "Writes refused because the queue for their source was full",
-        refused,
-    );
+    let counters: [(&str, &str, Read); 3] = [
+        ("source_written", "Writes that this node stored in a source", |it| it.written),
+        ("source_rejected", "Writes that a source rejected permanently", |it| it.rejected),
+        ("source_refused", "Writes refused because the queue for their source was full", |it| it.refused),
+    ];
+    for (name, help, read) in counters {
+        registry.register(name, help, labelled("namespace", Count::inc_by, each(read)));
+    }
 }
 
 /// Renders a status as metrics. The registry is rebuilt on each call, because the node holds the counters.
@@ -137,11 +131,8 @@ pub(super) fn render(
     status.rate_limits.iter().for_each(|status| rate_limits::register(registry, status));
     status.routing.iter().for_each(|status| routing::register(registry, status));
     operations::register(registry, status);
-    let mut counter = |name: &str, help: &str, value: u64| {
-        let metric: Counter = Counter::default();
-        metric.inc_by(value);
-        registry.register(name, help, metric);
-    };
+    let mut counter =
+        |name: &str, help: &str, value: u64| registry.register(name, help, ConstCounter::new(value));
     let replication = &status.replication;
     counter("replication_sent", "Entries that peers have acknowledged", replication.sent);
     counter("replication_applied", "Entries from peers that were merged", replication.applied);
@@ -229,11 +220,8 @@ pub(super) fn render(
         counter("snapshots_failed", "Snapshots requested by this node that failed", snapshots.failed);
     }
 
-    let mut gauge = |name: &str, help: &str, value: u64| {
-        let metric: Gauge<u64, AtomicU64> = Gauge::default();
-        metric.set(value);
-        registry.register(name, help, metric);
-    };
+    let mut gauge =
+        |name: &str, help: &str, value: u64| registry.register(name, help, ConstGauge::new(value));
     gauge("keys", "Keys with a value", status.keys);
     let slots = &status.slots;
     gauge("slots_owned", "Slots that the node owns", slots.owned);
@@ -287,69 +275,48 @@ pub(super) fn render(
 
     register_sources(registry, status);
 
-    let offsets = Family::<Of, Gauge<f64, AtomicU64>>::default();
-    for member in &status.members {
-        if let Some(off_ms) = member.clock_off_ms {
-            offsets.get_or_create(&Of { node: member.node.to_string() }).set(off_ms as f64 / 1000.0);
-        }
-    }
+    let offsets =
+        status.members.iter().filter_map(|it| Some((it.node.as_str(), it.clock_off_ms? as f64 / 1e3)));
     let help = "Offset of a member's clock from the median of the other members' clocks; positive if ahead";
-    registry.register_with_unit("clock_off", help, Unit::Seconds, offsets);
+    registry.register_with_unit("clock_off", help, Unit::Seconds, labelled("node", Measure::set, offsets));
 
-    let members = Family::<State, Gauge<u64, AtomicU64>>::default();
-    for state in STATES {
-        let count = status.members.iter().filter(|member| member.state == state).count();
-        members.get_or_create(&State { state: state.to_string() }).set(count as u64);
-    }
+    let count = |state| status.members.iter().filter(|member| member.state == state).count() as u64;
+    let members = labelled("state", Level::set, STATES.map(|state| (state.to_string(), count(state))));
     registry.register("members", "Members by state, this node included", members);
 
-    let conflicts = Family::<InNamespace, Counter>::default();
-    for (namespace, count) in &status.conflicts_by_namespace {
-        conflicts.get_or_create(&InNamespace { namespace: namespace.as_str().into() }).inc_by(*count);
-    }
+    let conflicts = labelled("namespace", Count::inc_by, status.conflicts_by_namespace.clone());
     registry.register("conflicts", "Conflicts in which a concurrent write was lost, by namespace", conflicts);
 
     type Read = fn(&NamespaceStats) -> u64;
     let by_namespace: [(&str, &str, Read); 14] = [
-        ("lookups", "Key lookups by clients of this node, by namespace", |stats| stats.lookups),
-        ("lookup_hits", "Lookups that found the key, by namespace", |stats| stats.hits),
-        ("writes", "Key changes made on this node, by namespace", |stats| stats.writes),
-        ("evictions", "Keys evicted on this node, by namespace", |stats| stats.evictions),
-        ("undecodable", "Values that typed caches could not decode, by namespace", |stats| stats.undecodable),
-        ("loads", "Loads that this node ran for callers, by namespace", |stats| stats.loads),
-        ("load_errors", "Loads that failed, by namespace", |stats| stats.load_errors),
-        ("stale_values", "Reads that returned a stale value, by namespace", |stats| stats.stale),
-        ("encoded", "Values that typed caches encoded, by namespace", |stats| stats.encoded),
-        ("encoded_bytes", "Size of the encoded values before compression, by namespace", |stats| {
-            stats.encoded_bytes
+        ("lookups", "Key lookups by clients of this node, by namespace", |it| it.lookups),
+        ("lookup_hits", "Lookups that found the key, by namespace", |it| it.hits),
+        ("writes", "Key changes made on this node, by namespace", |it| it.writes),
+        ("evictions", "Keys evicted on this node, by namespace", |it| it.evictions),
+        ("undecodable", "Values that typed caches could not decode, by namespace", |it| it.undecodable),
+        ("loads", "Loads that this node ran for callers, by namespace", |it| it.loads),
+        ("load_errors", "Loads that failed, by namespace", |it| it.load_errors),
+        ("stale_values", "Reads that returned a stale value, by namespace", |it| it.stale),
+        ("encoded", "Values that typed caches encoded, by namespace", |it| it.encoded),
+        ("encoded_bytes", "Size of the encoded values before compression, by namespace", |it| {
+            it.encoded_bytes
         }),
-        ("encoded_stored_bytes", "Size of the encoded values after compression, by namespace", |stats| {
-            stats.stored_bytes
+        ("encoded_stored_bytes", "Size of the encoded values after compression, by namespace", |it| {
+            it.stored_bytes
         }),
-        ("unencodable", "Values that typed caches could not encode, by namespace", |stats| stats.unencodable),
-        ("migrated", "Values that typed caches read from an older schema, by namespace", |stats| {
-            stats.migrated
-        }),
-        ("too_new", "Values of a newer schema that typed caches skipped, by namespace", |stats| {
-            stats.too_new
-        }),
+        ("unencodable", "Values that typed caches could not encode, by namespace", |it| it.unencodable),
+        ("migrated", "Values that typed caches read from an older schema, by namespace", |it| it.migrated),
+        ("too_new", "Values of a newer schema that typed caches skipped, by namespace", |it| it.too_new),
     ];
     for (name, help, read) in by_namespace {
-        let counts = Family::<InNamespace, Counter>::default();
-        for (namespace, stats) in &status.namespaces {
-            counts.get_or_create(&InNamespace { namespace: namespace.as_str().into() }).inc_by(read(stats));
-        }
-        registry.register(name, help, counts);
+        let counts = status.namespaces.iter().map(|(namespace, stats)| (namespace, read(stats)));
+        registry.register(name, help, labelled("namespace", Count::inc_by, counts));
     }
 
-    let refused = Family::<Reason, Counter>::default();
-    for (reason, count) in &status.refused {
-        refused.get_or_create(&Reason { reason: reason.clone() }).inc_by(*count);
-    }
+    let refused = labelled("reason", Count::inc_by, status.refused.clone());
     registry.register("refused", "Refused connections, requests and messages, by reason", refused);
 
-    let uptime: Gauge<f64, AtomicU64> = Gauge::default();
-    uptime.set(status.uptime_s);
+    let uptime = ConstGauge::new(status.uptime_s);
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
 
     let mut text = String::new();

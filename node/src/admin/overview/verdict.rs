@@ -143,108 +143,66 @@ pub(super) fn judge(
             .to_owned(),
     };
     let failing = latest.filter(|sample| sample.errors_per_s > FAILED_SHARE * sample.ops_per_s);
-    let (health, cause, action) = if slots.ownerless > 0
-        && !gone.is_empty()
-        && status.state != MemberState::Leaving
-    {
-        (
-            Health::Unavailable,
-            format!("{} unreachable, and {} slots have no other owner", are(&gone), slots.ownerless),
-            bring_back,
-        )
-    } else if matches!(not_ready, Some(NotReady::NoMember | NotReady::CatchingUp | NotReady::NoVoter))
-        && gone.is_empty()
-    {
-        (
-            Health::Degraded,
-            format!("{me} is joining"),
-            "Wait: the node is admitted within 30 seconds, and then receives its data.".into(),
-        )
+    let may_fail = slots.copies_min.saturating_sub(1);
+    let verdict = |health, cause: String, action: &str| Verdict {
+        health,
+        may_fail,
+        cause: Some(cause),
+        action: Some(action.to_owned()),
+    };
+    let degraded = |cause, action: &str| verdict(Health::Degraded, cause, action);
+    let is_joining = matches!(not_ready, Some(NotReady::NoMember | NotReady::CatchingUp | NotReady::NoVoter));
+    if slots.ownerless > 0 && !gone.is_empty() && status.state != MemberState::Leaving {
+        let cause = format!("{} unreachable, and {} slots have no other owner", are(&gone), slots.ownerless);
+        verdict(Health::Unavailable, cause, &bring_back)
+    } else if is_joining && gone.is_empty() {
+        let action = "Wait: the node is admitted within 30 seconds, and then receives its data.";
+        degraded(format!("{me} is joining"), action)
     } else if let Some(why) = not_ready {
-        let why = status
-            .snapshots
-            .as_ref()
-            .and_then(|snapshots| snapshots.waiting.clone())
-            .unwrap_or_else(|| why.to_string());
-        (
-            Health::Unavailable,
-            format!("{me} is not ready: {why}"),
-            "Check the cluster's health on another node. If this persists, see `rumour status` and the log \
-             of this node."
-                .into(),
-        )
+        let waiting = status.snapshots.as_ref().and_then(|snapshots| snapshots.waiting.clone());
+        let why = waiting.unwrap_or_else(|| why.to_string());
+        let action = "Check the cluster's health on another node. If this persists, see `rumour status` and \
+                      the log of this node.";
+        verdict(Health::Unavailable, format!("{me} is not ready: {why}"), action)
     } else if status.configuration.is_none() {
-        (
-            Health::Degraded,
-            format!("{me} is alone and has founded no cluster, so it refuses quorum operations"),
-            "Start more nodes, or restart this one without seeds and --bootstrap-expect.".into(),
-        )
+        let cause = format!("{me} is alone and has founded no cluster, so it refuses quorum operations");
+        degraded(cause, "Start more nodes, or restart this one without seeds and --bootstrap-expect.")
     } else if let Some(Warning { cause, action }) = membership {
-        (Health::Degraded, cause.clone(), action.clone())
+        degraded(cause.clone(), action)
     } else if !has_majority {
-        (
-            Health::Degraded,
-            format!("{} unreachable: without a majority, quorums may fail and no slots move", are(&gone)),
-            bring_back,
-        )
+        let effect = "without a majority, quorums may fail and no slots move";
+        degraded(format!("{} unreachable: {effect}", are(&gone)), &bring_back)
     } else if let Some(away) = some(MemberProblem::Away) {
         // With fewer members than replicas, a slot can have all its owners and still lack a copy.
         let has_room = replicas(status).is_some_and(|replicas| replicas <= placed.len());
         let restored = if slots.short == 0 && has_room { ", and no copy is missing" } else { "" };
-        (Health::Degraded, format!("{} unreachable{restored}", are(&away)), bring_back)
+        degraded(format!("{} unreachable{restored}", are(&away)), &bring_back)
     } else if let Some(wrong) = some(MemberProblem::Clock) {
-        (
-            Health::Degraded,
-            format!("{} refusing writes because of a wrong clock", are(&wrong)),
-            "Correct the clock there with NTP. Do not restart the node.".into(),
-        )
+        let cause = format!("{} refusing writes because of a wrong clock", are(&wrong));
+        degraded(cause, "Correct the clock there with NTP. Do not restart the node.")
     } else if let Some(sample) = failing {
-        let cause = format!("{:.0} operations per second are failing", sample.errors_per_s.ceil());
-        (
-            Health::Degraded,
-            cause,
-            "Run `INFO errorstats` on the nodes to see the errors, then check memory, sources or \
-             owners accordingly."
-                .into(),
-        )
+        let action = "Run `INFO errorstats` on the nodes to see the errors, then check memory, sources or \
+                      owners accordingly.";
+        degraded(format!("{:.0} operations per second are failing", sample.errors_per_s.ceil()), action)
     } else if let Some(late) = some(MemberProblem::Lag) {
-        (
-            Health::Degraded,
-            format!("{} over {LAG_S} s behind with replication", are(&late)),
-            "Look for an overloaded peer or a slow network: `rumour status` on a lagging node shows its \
-             queues."
-                .into(),
-        )
+        let action = "Look for an overloaded peer or a slow network: `rumour status` on a lagging node shows \
+                      its queues.";
+        degraded(format!("{} over {LAG_S} s behind with replication", are(&late)), action)
     } else if let Some(away) = some(MemberProblem::Maintenance) {
-        (
-            Health::Degraded,
-            format!("{} away for maintenance", are(&away)),
-            "Nothing, if this is planned. `rumour maintenance off --node NAME` moves its slots to other \
-             nodes."
-                .into(),
-        )
+        let action = "Nothing, if this is planned. `rumour maintenance off --node NAME` moves its slots to \
+                      other nodes.";
+        degraded(format!("{} away for maintenance", are(&away)), action)
     } else if slots.short + slots.ownerless > 0 {
         let health = if slots.ownerless > 0 { Health::Unavailable } else { Health::Degraded };
-        (
-            health,
-            format!("{} slots are being copied to their owners", slots.short + slots.ownerless),
-            "Wait, and do not stop any node until this finishes.".into(),
-        )
+        let cause = format!("{} slots are being copied to their owners", slots.short + slots.ownerless);
+        verdict(health, cause, "Wait, and do not stop any node until this finishes.")
     } else if !status.membership.awaiting_admission.is_empty() {
-        (
-            Health::Degraded,
-            format!("{} waiting to be admitted", are(&Vec::from_iter(&status.membership.awaiting_admission))),
-            "Wait: a new node is admitted after 30 seconds, and then receives its data.".into(),
-        )
+        let waiting = Vec::from_iter(&status.membership.awaiting_admission);
+        let action = "Wait: a new node is admitted after 30 seconds, and then receives its data.";
+        degraded(format!("{} waiting to be admitted", are(&waiting)), action)
     } else {
-        return Verdict {
-            health: Health::Healthy,
-            may_fail: slots.copies_min.saturating_sub(1),
-            cause: None,
-            action: None,
-        };
-    };
-    Verdict { health, may_fail: slots.copies_min.saturating_sub(1), cause: Some(cause), action: Some(action) }
+        Verdict { health: Health::Healthy, may_fail, cause: None, action: None }
+    }
 }
 
 /// Returns the configured number of replicas, or `None` if every member holds every key.

@@ -17,7 +17,7 @@ use rumour::internals::{SystemClock, WallClock};
 use rumour::rdb;
 
 use super::Failure;
-use super::output::{complain, say};
+use super::output::{complain, print_json, say};
 use super::redis_client::{Connection, RedisAccess, host_and_port};
 use super::sourced_keys::SourcedKeys;
 use entry::Entry;
@@ -69,11 +69,7 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
         tally = write(&dump, connection, args.overwrite)?;
     }
     let report = Report { dry_run: args.dry_run, file, tally };
-    if args.json {
-        say!("{}", serde_json::to_string_pretty(&report).map_err(Failure::failed)?)
-    } else {
-        say!("{report}")
-    }
+    if args.json { print_json(&report) } else { say!("{report}") }
 }
 
 fn write(dump: &Dump<'_>, mut connection: Connection, overwrite: bool) -> Result<Tally, Failure> {

@@ -574,7 +574,7 @@ fn large_entries_converge_despite_queue_overflow() {
     let a = small_messages(1);
     let room = 10 + HANDED_KEYS_LIMIT;
     for key in 0..5 * room {
-        a.engine().add_members(&format!("{{tag}}{key}"), 0..if key % 2 == 0 { 100 } else { 3 });
+        a.engine().add_members(format!("{{tag}}{key}"), 0..if key % 2 == 0 { 100 } else { 3 });
     }
     let (a, b) = (later(&a, 2), engine_with(3, WRITTEN_MS + 60_000, LARGE));
     let mut rounds = 0;
