@@ -98,18 +98,20 @@ fn register_sources(registry: &mut Registry, status: &Status) {
     type Read = fn(&SourceStatus) -> u64;
     let each = |read: Read| status.sources.iter().map(move |(name, source)| (name, read(source)));
     let gauges: [(&str, &str, Read); 2] = [
-        ("source_queued", "Keys waiting to be written to their source", |it| it.queued),
-        ("source_oldest_ms", "Age of the oldest write queued for a source, in milliseconds", |it| {
-            it.oldest_ms
+        ("source_queued", "Keys waiting to be written to their source", |source| source.queued),
+        ("source_oldest_ms", "Age of the oldest write queued for a source, in milliseconds", |source| {
+            source.oldest_ms
         }),
     ];
     for (name, help, read) in gauges {
         registry.register(name, help, labelled("namespace", Level::set, each(read)));
     }
     let counters: [(&str, &str, Read); 3] = [
-        ("source_written", "Writes that this node stored in a source", |it| it.written),
-        ("source_rejected", "Writes that a source rejected permanently", |it| it.rejected),
-        ("source_refused", "Writes refused because the queue for their source was full", |it| it.refused),
+        ("source_written", "Writes that this node stored in a source", |source| source.written),
+        ("source_rejected", "Writes that a source rejected permanently", |source| source.rejected),
+        ("source_refused", "Writes refused because the queue for their source was full", |source| {
+            source.refused
+        }),
     ];
     for (name, help, read) in counters {
         registry.register(name, help, labelled("namespace", Count::inc_by, each(read)));
@@ -275,8 +277,10 @@ pub(super) fn render(
 
     register_sources(registry, status);
 
-    let offsets =
-        status.members.iter().filter_map(|it| Some((it.node.as_str(), it.clock_off_ms? as f64 / 1e3)));
+    let offsets = status
+        .members
+        .iter()
+        .filter_map(|member| Some((member.node.as_str(), member.clock_off_ms? as f64 / 1e3)));
     let help = "Offset of a member's clock from the median of the other members' clocks; positive if ahead";
     registry.register_with_unit("clock_off", help, Unit::Seconds, labelled("node", Measure::set, offsets));
 
@@ -289,24 +293,28 @@ pub(super) fn render(
 
     type Read = fn(&NamespaceStats) -> u64;
     let by_namespace: [(&str, &str, Read); 14] = [
-        ("lookups", "Key lookups by clients of this node, by namespace", |it| it.lookups),
-        ("lookup_hits", "Lookups that found the key, by namespace", |it| it.hits),
-        ("writes", "Key changes made on this node, by namespace", |it| it.writes),
-        ("evictions", "Keys evicted on this node, by namespace", |it| it.evictions),
-        ("undecodable", "Values that typed caches could not decode, by namespace", |it| it.undecodable),
-        ("loads", "Loads that this node ran for callers, by namespace", |it| it.loads),
-        ("load_errors", "Loads that failed, by namespace", |it| it.load_errors),
-        ("stale_values", "Reads that returned a stale value, by namespace", |it| it.stale),
-        ("encoded", "Values that typed caches encoded, by namespace", |it| it.encoded),
-        ("encoded_bytes", "Size of the encoded values before compression, by namespace", |it| {
-            it.encoded_bytes
+        ("lookups", "Key lookups by clients of this node, by namespace", |stats| stats.lookups),
+        ("lookup_hits", "Lookups that found the key, by namespace", |stats| stats.hits),
+        ("writes", "Key changes made on this node, by namespace", |stats| stats.writes),
+        ("evictions", "Keys evicted on this node, by namespace", |stats| stats.evictions),
+        ("undecodable", "Values that typed caches could not decode, by namespace", |stats| stats.undecodable),
+        ("loads", "Loads that this node ran for callers, by namespace", |stats| stats.loads),
+        ("load_errors", "Loads that failed, by namespace", |stats| stats.load_errors),
+        ("stale_values", "Reads that returned a stale value, by namespace", |stats| stats.stale),
+        ("encoded", "Values that typed caches encoded, by namespace", |stats| stats.encoded),
+        ("encoded_bytes", "Size of the encoded values before compression, by namespace", |stats| {
+            stats.encoded_bytes
         }),
-        ("encoded_stored_bytes", "Size of the encoded values after compression, by namespace", |it| {
-            it.stored_bytes
+        ("encoded_stored_bytes", "Size of the encoded values after compression, by namespace", |stats| {
+            stats.stored_bytes
         }),
-        ("unencodable", "Values that typed caches could not encode, by namespace", |it| it.unencodable),
-        ("migrated", "Values that typed caches read from an older schema, by namespace", |it| it.migrated),
-        ("too_new", "Values of a newer schema that typed caches skipped, by namespace", |it| it.too_new),
+        ("unencodable", "Values that typed caches could not encode, by namespace", |stats| stats.unencodable),
+        ("migrated", "Values that typed caches read from an older schema, by namespace", |stats| {
+            stats.migrated
+        }),
+        ("too_new", "Values of a newer schema that typed caches skipped, by namespace", |stats| {
+            stats.too_new
+        }),
     ];
     for (name, help, read) in by_namespace {
         let counts = status.namespaces.iter().map(|(namespace, stats)| (namespace, read(stats)));
