@@ -4,7 +4,10 @@ use bytesize::ByteSize;
 use rumour::Status;
 use rumour::admin::{Overview, Verdict};
 use rumour::snapshot::SnapshotInfo;
-use rumour::status::{MemberStatus, RoutingStatus};
+use rumour::source::SourceStatus;
+use rumour::status::{
+    CollectionStatus, MemberStatus, MemoryStatus, ReplicationStatus, RoutingStatus, SlotsStatus, SyncStatus,
+};
 use serde::{Deserialize, Serialize};
 
 use super::Failure;
@@ -80,27 +83,15 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
         }
         None => say!("configuration: this node has not joined a cluster")?,
     }
-    let slots = &status.slots;
+    let SlotsStatus { owned, held, served, moving, strays, fetched, .. } = &status.slots;
+    let moving = if *moving { ", moving" } else { "" };
     say!(
-        "slots: {} owned, {} held, {} served{}; {} strays, {} keys fetched",
-        slots.owned,
-        slots.held,
-        slots.served,
-        if slots.moving { ", moving" } else { "" },
-        slots.strays,
-        slots.fetched
+        "slots: {owned} owned, {held} held, {served} served{moving}; {strays} strays, {fetched} keys fetched"
     )?;
     say!("keys {}, tombstones {}, conflicts {}", status.keys, status.tombstones, status.conflicts)?;
-    let memory = &status.memory;
-    let limit =
-        if memory.max_bytes == 0 { "no limit".to_owned() } else { format!("{} at most", memory.max_bytes) };
-    say!(
-        "memory {} bytes, {limit} ({}), {} evicted, {} stubs",
-        memory.used_bytes,
-        memory.policy,
-        memory.evicted,
-        memory.stubs
-    )?;
+    let MemoryStatus { used_bytes, max_bytes, policy, evicted, stubs, .. } = &status.memory;
+    let limit = if *max_bytes == 0 { "no limit".to_owned() } else { format!("{max_bytes} at most") };
+    say!("memory {used_bytes} bytes, {limit} ({policy}), {evicted} evicted, {stubs} stubs")?;
     if let Some(disk) = &status.disk {
         say!(
             "disk: {} hits, {} misses, {} dropped, {} errors",
@@ -110,53 +101,34 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
             disk.errors
         )?;
     }
-    for (namespace, source) in &status.sources {
-        let error =
-            source.error.as_ref().map(|error| format!("; {}", error.escape_debug())).unwrap_or_default();
+    for (namespace, SourceStatus { queued, oldest_ms, written, rejected, error, .. }) in &status.sources {
+        let error = error.as_ref().map(|error| format!("; {}", error.escape_debug())).unwrap_or_default();
         say!(
-            "source of {namespace}: {} queued, the oldest for {} ms, {} written, {} rejected{error}",
-            source.queued,
-            source.oldest_ms,
-            source.written,
-            source.rejected
+            "source of {namespace}: {queued} queued, the oldest for {oldest_ms} ms, {written} written, {rejected} rejected{error}"
         )?;
     }
-    let (replication, sync) = (&status.replication, &status.sync);
+    let ReplicationStatus { queued, sent, applied, overflowed, refused, lag_ms, .. } = &status.replication;
     say!(
-        "replication: {} queued, {} sent, {} applied, {} overflowed, {} refused, {} ms behind",
-        replication.queued,
-        replication.sent,
-        replication.applied,
-        replication.overflowed,
-        replication.refused,
-        replication.lag_ms
+        "replication: {queued} queued, {sent} sent, {applied} applied, {overflowed} overflowed, {refused} refused, {lag_ms} ms behind"
     )?;
+    let ReplicationStatus { read_repairs, no_quorum, unconfirmed, .. } = &status.replication;
     say!(
-        "quorums: {} reads repaired, {} not reached, {} writes unconfirmed",
-        replication.read_repairs,
-        replication.no_quorum,
-        replication.unconfirmed
+        "quorums: {read_repairs} reads repaired, {no_quorum} not reached, {unconfirmed} writes unconfirmed"
     )?;
     status.routing.iter().try_for_each(print_routing)?;
-    let last = sync.last_s.map_or_else(|| "never".to_owned(), |last| format!("{last:.1} s ago"));
+    let SyncStatus { sessions, failed, entries_received, entries_sent, last_s, .. } = &status.sync;
+    let last = last_s.map_or_else(|| "never".to_owned(), |last| format!("{last:.1} s ago"));
     say!(
-        "sync: {} sessions, {} failed, {} entries received, {} sent, last {last}",
-        sync.sessions,
-        sync.failed,
-        sync.entries_received,
-        sync.entries_sent
+        "sync: {sessions} sessions, {failed} failed, {entries_received} entries received, {entries_sent} sent, last {last}"
     )?;
-    let collection = &status.collection;
+    let CollectionStatus { collected, forced, collected_again, gone, waiting_for, kept, .. } =
+        &status.collection;
     say!(
-        "tombstones: {} collected, {} forced out, {} came again, {} gone by a peer's word",
-        collection.collected,
-        collection.forced,
-        collection.collected_again,
-        collection.gone
+        "tombstones: {collected} collected, {forced} forced out, {collected_again} came again, {gone} gone by a peer's word"
     )?;
-    if status.tombstones > 0 && !collection.waiting_for.is_empty() {
-        let members = Vec::from_iter(collection.waiting_for.iter().map(ToString::to_string)).join(", ");
-        say!("tombstone removal waits for {members}; {} are kept until they return", collection.kept)?;
+    if status.tombstones > 0 && !waiting_for.is_empty() {
+        let members = Vec::from_iter(waiting_for.iter().map(ToString::to_string)).join(", ");
+        say!("tombstone removal waits for {members}; {kept} are kept until they return")?;
     }
     match (&status.clock.fault, status.clock.off_ms) {
         (Some(fault), _) => say!("clock: {fault}")?,
