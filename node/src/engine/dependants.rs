@@ -112,7 +112,6 @@ impl Engine {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::caching::namespace::NamespaceSettings;
     use crate::engine::testing::{engine_at, engine_in};

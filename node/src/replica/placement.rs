@@ -355,7 +355,6 @@ impl Replica {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
     use crate::cluster::configuration::Standing;
     use crate::cluster::placement::Owners;

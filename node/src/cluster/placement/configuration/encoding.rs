@@ -100,7 +100,6 @@ impl Readable {
 
 #[cfg(test)]
 mod tests {
-
     use rumour_transport::codec;
 
     use super::*;
