@@ -14,14 +14,15 @@ use std::fmt::Write as _;
 use std::sync::atomic::AtomicU64;
 
 use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder};
-use prometheus_client::metrics::counter::Counter;
+use prometheus_client::encoding::{EncodeLabelValue, LabelValueEncoder};
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::cluster::membership::MemberState;
 use crate::report::status::{Coverage, EvictionStatus, NamespaceStats, Status};
+use crate::source::SourceStatus;
 
 /// An escaped label value. The library does not escape values, and a single quote character or newline would
 /// make all metrics unparsable.
@@ -48,24 +49,21 @@ const STATES: [MemberState; 5] = [
     MemberState::Leaving,
 ];
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Reason {
-    reason: String,
-}
+type Count = Counter<u64, AtomicU64>;
+type Level = Gauge<u64, AtomicU64>;
+type Measure = Gauge<f64, AtomicU64>;
 
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Of {
-    node: String,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct InNamespace {
-    namespace: Text,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct State {
-    state: String,
+/// Returns a metric with one label. `values` are pairs of the label's value and a number, which `record` stores.
+fn labelled<M: Default, N>(
+    label: &'static str,
+    record: fn(&M, N) -> N,
+    values: impl IntoIterator<Item = (impl AsRef<str>, N)>,
+) -> Family<[(&'static str, Text); 1], M> {
+    let family = Family::<[(&'static str, Text); 1], M>::default();
+    for (of, value) in values {
+        record(&family.get_or_create(&[(label, of.as_ref().into())]), value);
+    }
+    family
 }
 
 /// Converts OpenMetrics text to the older Prometheus format, whose `HELP` and `TYPE` lines name counters with
@@ -97,29 +95,27 @@ fn register_sources(registry: &mut Registry, status: &Status) {
     if status.sources.is_empty() {
         return;
     }
-    let [queued, oldest_ms]: [Family<InNamespace, Gauge<u64, AtomicU64>>; 2] = Default::default();
-    let [written, rejected, refused]: [Family<InNamespace, Counter>; 3] = Default::default();
-    for (name, source) in &status.sources {
-        let of = InNamespace { namespace: name.as_str().into() };
-        queued.get_or_create(&of).set(source.queued);
-        oldest_ms.get_or_create(&of).set(source.oldest_ms);
-        written.get_or_create(&of).inc_by(source.written);
-        rejected.get_or_create(&of).inc_by(source.rejected);
-        refused.get_or_create(&of).inc_by(source.refused);
+    type Read = fn(&SourceStatus) -> u64;
+    let each = |read: Read| status.sources.iter().map(move |(name, source)| (name, read(source)));
+    let gauges: [(&str, &str, Read); 2] = [
+        ("source_queued", "Keys waiting to be written to their source", |source| source.queued),
+        ("source_oldest_ms", "Age of the oldest write queued for a source, in milliseconds", |source| {
+            source.oldest_ms
+        }),
+    ];
+    for (name, help, read) in gauges {
+        registry.register(name, help, labelled("namespace", Level::set, each(read)));
     }
-    registry.register("source_queued", "Keys waiting to be written to their source", queued);
-    registry.register(
-        "source_oldest_ms",
-        "Age of the oldest write queued for a source, in milliseconds",
-        oldest_ms,
-    );
-    registry.register("source_written", "Writes that this node stored in a source", written);
-    registry.register("source_rejected", "Writes that a source rejected permanently", rejected);
-    registry.register(
-        "source_refused",
-        "Writes refused because the queue for their source was full",
-        refused,
-    );
+    let counters: [(&str, &str, Read); 3] = [
+        ("source_written", "Writes that this node stored in a source", |source| source.written),
+        ("source_rejected", "Writes that a source rejected permanently", |source| source.rejected),
+        ("source_refused", "Writes refused because the queue for their source was full", |source| {
+            source.refused
+        }),
+    ];
+    for (name, help, read) in counters {
+        registry.register(name, help, labelled("namespace", Count::inc_by, each(read)));
+    }
 }
 
 /// Renders a status as metrics. The registry is rebuilt on each call, because the node holds the counters.
@@ -137,11 +133,8 @@ pub(super) fn render(
     status.rate_limits.iter().for_each(|status| rate_limits::register(registry, status));
     status.routing.iter().for_each(|status| routing::register(registry, status));
     operations::register(registry, status);
-    let mut counter = |name: &str, help: &str, value: u64| {
-        let metric: Counter = Counter::default();
-        metric.inc_by(value);
-        registry.register(name, help, metric);
-    };
+    let mut counter =
+        |name: &str, help: &str, value: u64| registry.register(name, help, ConstCounter::new(value));
     let replication = &status.replication;
     counter("replication_sent", "Entries that peers have acknowledged", replication.sent);
     counter("replication_applied", "Entries from peers that were merged", replication.applied);
@@ -229,11 +222,8 @@ pub(super) fn render(
         counter("snapshots_failed", "Snapshots requested by this node that failed", snapshots.failed);
     }
 
-    let mut gauge = |name: &str, help: &str, value: u64| {
-        let metric: Gauge<u64, AtomicU64> = Gauge::default();
-        metric.set(value);
-        registry.register(name, help, metric);
-    };
+    let mut gauge =
+        |name: &str, help: &str, value: u64| registry.register(name, help, ConstGauge::new(value));
     gauge("keys", "Keys with a value", status.keys);
     let slots = &status.slots;
     gauge("slots_owned", "Slots that the node owns", slots.owned);
@@ -287,26 +277,18 @@ pub(super) fn render(
 
     register_sources(registry, status);
 
-    let offsets = Family::<Of, Gauge<f64, AtomicU64>>::default();
-    for member in &status.members {
-        if let Some(off_ms) = member.clock_off_ms {
-            offsets.get_or_create(&Of { node: member.node.to_string() }).set(off_ms as f64 / 1000.0);
-        }
-    }
+    let offsets = status
+        .members
+        .iter()
+        .filter_map(|member| Some((member.node.as_str(), member.clock_off_ms? as f64 / 1e3)));
     let help = "Offset of a member's clock from the median of the other members' clocks; positive if ahead";
-    registry.register_with_unit("clock_off", help, Unit::Seconds, offsets);
+    registry.register_with_unit("clock_off", help, Unit::Seconds, labelled("node", Measure::set, offsets));
 
-    let members = Family::<State, Gauge<u64, AtomicU64>>::default();
-    for state in STATES {
-        let count = status.members.iter().filter(|member| member.state == state).count();
-        members.get_or_create(&State { state: state.to_string() }).set(count as u64);
-    }
+    let count = |state| status.members.iter().filter(|member| member.state == state).count() as u64;
+    let members = labelled("state", Level::set, STATES.map(|state| (state.to_string(), count(state))));
     registry.register("members", "Members by state, this node included", members);
 
-    let conflicts = Family::<InNamespace, Counter>::default();
-    for (namespace, count) in &status.conflicts_by_namespace {
-        conflicts.get_or_create(&InNamespace { namespace: namespace.as_str().into() }).inc_by(*count);
-    }
+    let conflicts = labelled("namespace", Count::inc_by, status.conflicts_by_namespace.clone());
     registry.register("conflicts", "Conflicts in which a concurrent write was lost, by namespace", conflicts);
 
     type Read = fn(&NamespaceStats) -> u64;
@@ -335,21 +317,14 @@ pub(super) fn render(
         }),
     ];
     for (name, help, read) in by_namespace {
-        let counts = Family::<InNamespace, Counter>::default();
-        for (namespace, stats) in &status.namespaces {
-            counts.get_or_create(&InNamespace { namespace: namespace.as_str().into() }).inc_by(read(stats));
-        }
-        registry.register(name, help, counts);
+        let counts = status.namespaces.iter().map(|(namespace, stats)| (namespace, read(stats)));
+        registry.register(name, help, labelled("namespace", Count::inc_by, counts));
     }
 
-    let refused = Family::<Reason, Counter>::default();
-    for (reason, count) in &status.refused {
-        refused.get_or_create(&Reason { reason: reason.clone() }).inc_by(*count);
-    }
+    let refused = labelled("reason", Count::inc_by, status.refused.clone());
     registry.register("refused", "Refused connections, requests and messages, by reason", refused);
 
-    let uptime: Gauge<f64, AtomicU64> = Gauge::default();
-    uptime.set(status.uptime_s);
+    let uptime = ConstGauge::new(status.uptime_s);
     registry.register_with_unit("uptime", "Time since the node started", Unit::Seconds, uptime);
 
     let mut text = String::new();
