@@ -7,10 +7,8 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::shared::http::request;
-use crate::slots::wait_settled;
-use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, cluster, cluster_with, local, wait_for, write_keys,
-};
+use crate::slots::{settled_cluster, wait_settled};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, local, wait_for, write_keys};
 
 /// Sends a GET request. Returns the status code and the body.
 pub(crate) fn get(node: &Node, path: &str) -> Result<(u16, String), String> {
@@ -61,8 +59,7 @@ fn a_node_is_healthy_at_once_and_ready_once_it_serves() {
 #[test]
 fn a_ready_node_stays_ready_while_members_join_and_leave() {
     let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 3, |spec| spec.with("--replicas", "2"));
-    wait_settled(&nodes);
+    let nodes = settled_cluster(&dir, 3, |spec| spec.with("--replicas", "2"));
     write_keys(nodes[0].addr(), 0..5_000, "x");
     let ((watching, over), watched) = (channel::<()>(), &nodes);
     std::thread::scope(|threads| {
@@ -89,8 +86,7 @@ fn a_ready_node_stays_ready_while_members_join_and_leave() {
 
 #[test]
 fn metrics_and_members_match_the_status() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 2);
+    let nodes = cluster(&TempDir::new(), 2);
     // Retry, because the clock offsets are measured continuously and may change between the two requests.
     wait_for("both say the same", PATIENCE, || {
         let (code, members) = get(&nodes[0], "/api/v1/members")?;

@@ -3,8 +3,8 @@
 use std::net::UdpSocket;
 
 use crate::support::{
-    Contents, Node, PATIENCE, Reply, Spec, TempDir, cluster, keygen, local, wait_all_hold, wait_for,
-    write_keys, written,
+    Contents, Node, PATIENCE, Reply, Spec, TempDir, cluster, keygen, local, wait_all_hold, wait_all_list,
+    wait_for, write_keys, written,
 };
 
 const ALL_HEALTHY: [&str; 3] = ["a healthy", "b healthy", "c healthy"];
@@ -26,31 +26,24 @@ fn killed_node_rejoins_and_receives_the_missed_writes() {
     let seed = first.spec.peer();
     let mut nodes = vec![first];
     nodes.extend(["b", "c"].map(|name| Spec::keyed(&dir, name).seed(seed).start()));
-    for node in &nodes {
-        node.wait_members(&ALL_HEALTHY, PATIENCE);
-    }
+    wait_all_list(&nodes, &ALL_HEALTHY);
     write_keys(nodes[2].addr(), 0..1_000, "before");
     wait_all_hold(&nodes, &written(0..1_000, "before"));
 
     nodes[2].kill();
     let expected = write_at_both(&nodes[0], &nodes[1]);
-    for node in &nodes[..2] {
-        node.wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
-    }
+    wait_all_list(&nodes[..2], &["a healthy", "b healthy", "c down"]);
     wait_all_hold(&nodes[..2], &expected);
 
     nodes[2] = nodes[2].spec.start();
     wait_for("the Redis door of c is open", PATIENCE, || nodes[2].try_status());
     nodes[2].wait_contents(&expected, PATIENCE);
-    for node in &nodes {
-        node.wait_members(&ALL_HEALTHY, PATIENCE);
-    }
+    wait_all_list(&nodes, &ALL_HEALTHY);
 }
 
 #[test]
 fn quickly_restarted_node_replaces_its_old_incarnation() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 3);
+    let mut nodes = cluster(&TempDir::new(), 3);
     let old = nodes[0].incarnation_of("c");
     write_keys(nodes[2].addr(), 0..10_000, "lost from memory");
     wait_all_hold(&nodes[..2], &written(0..10_000, "lost from memory"));
@@ -62,10 +55,8 @@ fn quickly_restarted_node_replaces_its_old_incarnation() {
     let mut expected = written(0..10_000, "lost from memory");
     expected.extend(written(0..2_000, "while it joins"));
     nodes[2].wait_ready(PATIENCE);
-    for node in &nodes {
-        node.wait_contents(&expected, PATIENCE);
-        node.wait_members(&ALL_HEALTHY, PATIENCE);
-    }
+    wait_all_hold(&nodes, &expected);
+    wait_all_list(&nodes, &ALL_HEALTHY);
     let new = nodes[2].incarnation_of("c");
     assert_ne!(new, old);
     for node in &nodes[..2] {
@@ -76,8 +67,7 @@ fn quickly_restarted_node_replaces_its_old_incarnation() {
 
 #[test]
 fn paused_node_applies_missed_deletes_and_flushes() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     write_keys(nodes[2].addr(), 0..2_000, "before");
     wait_all_hold(&nodes, &written(0..2_000, "before"));
     nodes[2].signal("STOP");
@@ -94,25 +84,20 @@ fn paused_node_applies_missed_deletes_and_flushes() {
     let mut expected = written(1_900..1_950, "while c stood still");
     expected.extend(written(2_000..2_100, "while c stood still"));
     expected.extend(written(5_000..5_010, "awake again"));
-    for node in &nodes {
-        node.wait_contents(&expected, PATIENCE);
-        node.wait_members(&ALL_HEALTHY, PATIENCE);
-    }
+    wait_all_hold(&nodes, &expected);
+    wait_all_list(&nodes, &ALL_HEALTHY);
 }
 
 #[test]
 fn restarted_node_without_seeds_is_found_by_its_peers() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 2);
+    let mut nodes = cluster(&TempDir::new(), 2);
     write_keys(nodes[0].addr(), 0..1_000, "of the seed");
     nodes[1].wait_contents(&written(0..1_000, "of the seed"), PATIENCE);
     nodes[0].kill();
     nodes[0] = nodes[0].spec.start();
     wait_for("the Redis door of a is open", PATIENCE, || nodes[0].try_status());
     nodes[0].wait_contents(&written(0..1_000, "of the seed"), PATIENCE);
-    for node in &nodes {
-        node.wait_members(&["a healthy", "b healthy"], PATIENCE);
-    }
+    wait_all_list(&nodes, &["a healthy", "b healthy"]);
 }
 
 #[test]
@@ -153,8 +138,7 @@ fn node_refuses_commands_while_waiting_for_a_seed() {
 
 #[test]
 fn status_reports_keys_members_and_replication() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 2);
+    let nodes = cluster(&TempDir::new(), 2);
     write_keys(nodes[0].addr(), 0..100, "x");
     nodes[1].wait_contents(&written(0..100, "x"), PATIENCE);
     let status = nodes[0].wait_status(PATIENCE, |status| status["replication"]["sent"] == 100);

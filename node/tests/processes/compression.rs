@@ -4,8 +4,7 @@ use crate::support::{Reply, TempDir, cluster};
 
 #[test]
 fn values_are_stored_compressed_and_read_uncompressed() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 2);
+    let nodes = cluster(&TempDir::new(), 2);
     let (mut writer, mut reader, page) =
         (nodes[0].client(), nodes[1].client(), "<p>hello</p>".repeat(100_000));
     assert_eq!(writer.say("RUMOUR.NAMESPACE SET pages page: compress true"), Reply::ok());

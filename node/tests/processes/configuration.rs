@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, one_line, wait_for};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, one_line, wait_all_list, wait_for};
 
 /// Returns the members, number and generation of the latest configuration that a node knows.
 fn known(node: &Node) -> Result<(Value, u64, u64), String> {
@@ -67,8 +67,7 @@ fn separately_founded_clusters_refuse_each_others_nodes() {
 
 #[test]
 fn two_nodes_restart_in_turn_without_data_loss() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 2);
+    let mut nodes = cluster(&TempDir::new(), 2);
     wait_known(&[&nodes[0], &nodes[1]], &["a", "b"], PATIENCE);
     assert_eq!(nodes[1].client().say("SET kept yes"), Reply::ok());
     let wait_kept = |node: &Node| node.client().wait_reply("GET kept", &Reply::bulk("yes"));
@@ -90,8 +89,7 @@ fn two_nodes_restart_in_turn_without_data_loss() {
 
 #[test]
 fn operator_can_forget_a_dead_node() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 2);
+    let mut nodes = cluster(&TempDir::new(), 2);
     wait_known(&[&nodes[0], &nodes[1]], &["a", "b"], PATIENCE);
     let forget = |node: &Node, name: &str| node.run(&["forget", name]);
     assert!(one_line(&forget(&nodes[0], "b"), 1).contains("b is healthy"));
@@ -118,8 +116,7 @@ fn operator_can_forget_a_dead_node() {
 
 #[test]
 fn wrongly_forgotten_node_stops_and_can_rejoin() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 3);
+    let mut nodes = cluster(&TempDir::new(), 3);
     wait_known(&[&nodes[0], &nodes[1], &nodes[2]], &["a", "b", "c"], PATIENCE);
     nodes[2].signal("STOP");
     nodes[0].wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
@@ -131,7 +128,5 @@ fn wrongly_forgotten_node_stops_and_can_rejoin() {
     assert!(nodes[2].log().contains("was told to forget this node"), "{}", nodes[2].log());
     nodes[2] = nodes[2].spec.start();
     wait_known(&[&nodes[0], &nodes[1], &nodes[2]], &["a", "b", "c"], PATIENCE);
-    for node in &nodes {
-        node.wait_members(&["a healthy", "b healthy", "c healthy"], PATIENCE);
-    }
+    wait_all_list(&nodes, &["a healthy", "b healthy", "c healthy"]);
 }

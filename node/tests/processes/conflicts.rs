@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::slots::wait_settled;
+use crate::slots::settled_cluster;
 use crate::support::{
-    PATIENCE, Process, Reply, Spec, TempDir, cluster, cluster_with, one_line, rumour, run, wait_for,
-    write_keys,
+    PATIENCE, Process, Reply, Spec, TempDir, cluster, one_line, rumour, run, wait_for, write_keys,
 };
 
 /// A running command whose output lines can be read. Killed on drop.
@@ -101,9 +100,7 @@ fn followed_conflict_shows_both_values_and_nodes() {
 /// concurrent.
 #[test]
 fn sequential_overwrite_is_not_a_conflict() {
-    let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));
-    wait_settled(&nodes);
+    let nodes = settled_cluster(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
     let conflicts = || nodes.iter().filter_map(|node| node.status()["conflicts"].as_u64()).sum::<u64>();
     // Retry, because on a busy machine the owners may receive a value too late to rule out a conflict.
     wait_for("overwriting conflicts with nothing", PATIENCE, || {

@@ -4,8 +4,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use crate::shared::http::request;
-use crate::slots::wait_settled;
-use crate::support::{Node, PATIENCE, Reply, TempDir, cluster_with, write_keys};
+use crate::slots::{settled_cluster, wait_settled};
+use crate::support::{Node, PATIENCE, Reply, TempDir, write_keys};
 
 const KEYS: u32 = 5_000;
 
@@ -25,9 +25,7 @@ fn number(node: &Node) -> u64 {
 
 #[test]
 fn leaving_node_hands_over_its_slots_without_key_loss() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 4, |spec| spec.with("--replicas", "1"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&TempDir::new(), 4, |spec| spec.with("--replicas", "1"));
     write_keys(nodes[0].addr(), 0..KEYS, "x");
     let mut leaver = nodes.remove(3);
     let output = leaver.run(&["leave"]);
@@ -47,12 +45,10 @@ fn a_restart_moves_no_slots() {
     let dir = TempDir::new();
     // Delay rebalancing, because reading all keys may take long on a busy machine.
     let mut nodes =
-        cluster_with(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "10m"));
-    wait_settled(&nodes);
+        settled_cluster(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "10m"));
     write_keys(nodes[0].addr(), 0..KEYS, "x");
     let before = number(&nodes[0]);
-    nodes[2].signal("TERM");
-    assert_eq!(nodes[2].wait_end(PATIENCE).code(), Some(0));
+    assert_eq!(nodes[2].terminate(), Some(0));
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(number(&nodes[0]), before, "its place is kept");
     check_keys(&nodes[0]);
@@ -64,9 +60,7 @@ fn a_restart_moves_no_slots() {
 
 #[test]
 fn leave_rejects_browser_requests_and_ends_on_sigterm() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
     for (method, origin, code) in [("POST", "", 405), ("PUT", "\r\nOrigin: http://x", 403)] {
         let headers = format!("Host: localhost{origin}\r\nContent-Length: 0");
         let answer = request(nodes[1].spec.admin(), &format!("{method} /api/v1/leave"), &headers);
@@ -80,8 +74,7 @@ fn leave_rejects_browser_requests_and_ends_on_sigterm() {
     nodes[1].wait_log("handing over");
     std::thread::sleep(Duration::from_secs(1));
     assert!(nodes[1].is_running());
-    nodes[1].signal("TERM");
-    assert_eq!(nodes[1].wait_end(PATIENCE).code(), Some(0), "it had no keys");
+    assert_eq!(nodes[1].terminate(), Some(0), "it had no keys");
     let output = leave.wait_with_output().expect("it ends");
     assert!(output.status.success(), "{output:?}");
     assert!(String::from_utf8_lossy(&output.stderr).contains("slots that no node took over"), "{output:?}");

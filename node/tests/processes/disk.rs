@@ -1,6 +1,6 @@
 //! Tests that keys evicted from memory are served from disk.
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, with_small_files};
+use crate::support::{Node, Reply, Spec, TempDir, with_small_files};
 
 const MEMORY_BYTES: usize = 3_000_000;
 const VALUE_BYTES: usize = 4096;
@@ -55,8 +55,7 @@ fn disk_serves_fifty_times_the_memory_until_restart() {
 
 #[test]
 fn snapshot_includes_keys_on_disk() {
-    let dir = TempDir::new();
-    let mut node = spec(&dir).with("--snapshots", "saved").serve();
+    let mut node = spec(&TempDir::new()).with("--snapshots", "saved").serve();
     write(&node, 3_000);
     assert_eq!(node.client().say("SAVE"), Reply::ok());
     node.kill();
@@ -65,9 +64,7 @@ fn snapshot_includes_keys_on_disk() {
 
 #[test]
 fn full_disk_is_counted_and_the_node_keeps_serving() {
-    let dir = TempDir::new();
-    let node = spec(&dir).start_as(with_small_files);
-    node.wait_ready(PATIENCE);
+    let node = spec(&TempDir::new()).serve_as(with_small_files);
     write(&node, 3_000);
     assert!((1..3_000).contains(&read(&node, 3_000)));
     let disk = &node.status()["disk"];
@@ -76,8 +73,7 @@ fn full_disk_is_counted_and_the_node_keeps_serving() {
 
 #[test]
 fn disk_requires_max_disk_and_max_memory() {
-    let dir = TempDir::new();
-    let spec = Spec::keyed(&dir, "a").with("--disk", "evicted");
+    let spec = Spec::keyed(&TempDir::new(), "a").with("--disk", "evicted");
     assert!(spec.fails(2).contains("--max-disk"));
     assert!(spec.with("--max-disk", "1gb").fails(2).contains("--max-memory"));
 }

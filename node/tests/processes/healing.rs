@@ -47,8 +47,7 @@ fn wait_copies(nodes: &[Node], within: Duration) {
 
 /// Reads every key at this level, and returns the errors. A wrong value fails the test.
 fn read_all(node: &Node, level: &str) -> Vec<String> {
-    let mut client = node.client();
-    assert_eq!(client.say(&format!("RUMOUR.CONSISTENCY READ {level} WRITE {level}")), Reply::ok());
+    let mut client = node.client_with(&format!("RUMOUR.CONSISTENCY READ {level} WRITE {level}"));
     let read = |number| match client.say(&format!("GET key:{number}")) {
         Reply::Error(error) => Some(error),
         value => {
@@ -101,8 +100,7 @@ fn release_only_two_of_seven_die_together() {
 
 #[test]
 fn two_of_three_restart_together() {
-    let dir = TempDir::new();
-    let mut nodes = filled_cluster(&dir, 3);
+    let mut nodes = filled_cluster(&TempDir::new(), 3);
     for signal in ["KILL", "TERM"] {
         nodes[1..].iter().for_each(|node| node.signal(signal));
         for node in &mut nodes[1..] {
@@ -158,8 +156,7 @@ fn one_of_three_is_down_and_another_restarts() {
 #[test]
 #[ignore = "takes a minute"]
 fn release_only_one_of_five_is_down_and_another_restarts() {
-    let dir = TempDir::new();
-    let mut nodes = filled_cluster(&dir, 5);
+    let mut nodes = filled_cluster(&TempDir::new(), 5);
     nodes.pop();
     restart(&mut nodes[1]);
     let restarted = Instant::now();
@@ -171,8 +168,7 @@ fn release_only_one_of_five_is_down_and_another_restarts() {
 #[test]
 #[ignore = "takes a minute and a half"]
 fn release_only_second_node_dies_when_no_copy_is_missing() {
-    let dir = TempDir::new();
-    let mut nodes = filled_cluster(&dir, 7);
+    let mut nodes = filled_cluster(&TempDir::new(), 7);
     nodes.pop();
     wait_for("the page says that no copy is missing", HEALING_LIMIT, || {
         let (_, overview) = get(&nodes[0], "/api/v1/overview")?;
@@ -215,8 +211,7 @@ fn release_only_25_nodes_form_a_cluster_in_four_configurations() {
 
 #[test]
 fn accept_loss_after_must_outlast_leases() {
-    let dir = TempDir::new();
-    let spec = Spec::keyed(&dir, "a");
+    let spec = Spec::keyed(&TempDir::new(), "a");
     assert!(spec.clone().with("--accept-loss-after", "90s").fails(2).contains("at least 2m"));
     assert!(spec.clone().with("--accept-loss-after", "soon").fails(2).contains("or never"));
     spec.with("--accept-loss-after", "Never").serve();

@@ -7,8 +7,7 @@ use crate::support::{PATIENCE, Reply, Spec, TempDir, run_by};
 
 #[test]
 fn clients_beyond_the_hard_file_limit_get_an_error() {
-    let dir = TempDir::new();
-    let spec = Spec::keyed(&dir, "a").with("--redis-max-clients-per-address", "1000");
+    let spec = Spec::keyed(&TempDir::new(), "a").with("--redis-max-clients-per-address", "1000");
     // The node may raise the soft limit up to the hard limit.
     let node = spec.start_as(|command| {
         let rumour = command.get_program().to_owned();

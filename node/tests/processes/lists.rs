@@ -33,8 +33,7 @@ fn wait_jobs(node: &Node, key: &str, numbers: Range<usize>) {
 
 #[test]
 fn list_survives_a_snapshot_and_a_restart() {
-    let dir = TempDir::new();
-    let mut node = Spec::keyed(&dir, "a").with("--snapshots", "saved").serve();
+    let mut node = Spec::keyed(&TempDir::new(), "a").with("--snapshots", "saved").serve();
     push_jobs(&node, "queue", 0..5_000);
     let mut client = node.client();
     assert_eq!(client.say("LPOP queue 10"), jobs(0..10));
@@ -47,8 +46,7 @@ fn list_survives_a_snapshot_and_a_restart() {
 
 #[test]
 fn evicted_lists_return_from_disk() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a")
+    let node = Spec::keyed(&TempDir::new(), "a")
         .with("--max-memory", "2mb")
         .with("--disk", "evicted")
         .with("--max-disk", "100mb")
@@ -65,8 +63,7 @@ fn evicted_lists_return_from_disk() {
 
 #[test]
 fn lists_are_evicted_whole() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").with("--max-memory", "2mb").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").with("--max-memory", "2mb").serve();
     let keys = || (0..100).map(|number| format!("queue{number}"));
     keys().for_each(|key| push_jobs(&node, &key, 0..400));
     let mut client = node.client();
@@ -76,8 +73,7 @@ fn lists_are_evicted_whole() {
 
 #[test]
 fn every_job_is_popped_once_in_a_cluster() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
     nodes
         .iter()
@@ -99,8 +95,7 @@ fn every_job_is_popped_once_in_a_cluster() {
 
 #[test]
 fn scan_finds_the_lists_of_other_nodes_by_type() {
-    let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));
+    let nodes = cluster_with(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
     nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
     let mut client = nodes[0].client();
     for number in 0..20 {

@@ -33,8 +33,7 @@ fn rolling_restart_keeps_a_lock_and_reset_discards_it() {
     assert_eq!(say(&nodes[0], "SET lock:a me NX PX 600000"), Reply::ok());
     let fence = say(&nodes[1], "RUMOUR.FENCE lock:a me");
     for at in 0..nodes.len() {
-        nodes[at].signal("TERM");
-        nodes[at].wait_end(PATIENCE);
+        nodes[at].terminate();
         nodes[at] = nodes[at].spec.clone().seed(nodes[(at + 1) % 3].spec.peer()).start();
         wait_for("the node is ready", PATIENCE, || command(&nodes[at], &["health", "--ready"]));
         assert_eq!(say(&nodes[at], "RUMOUR.FENCE lock:a me"), fence);
@@ -62,8 +61,7 @@ fn keys_are_refused_while_members_disagree_about_their_prefix() {
         });
         assert_eq!(node.client().say("SET other v"), Reply::ok());
     }
-    plain.signal("TERM");
-    plain.wait_end(PATIENCE);
+    plain.terminate();
     let agreeing = plain.spec.clone().with("--config", &config).serve();
     agreeing.client().wait_reply("SET lock:a v", &Reply::ok());
 }

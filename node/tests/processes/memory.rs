@@ -140,8 +140,7 @@ fn pipelined_updates_succeed_while_a_node_starts_evicting() {
 /// The values that survive are spread over all pages, so none is free until they are moved.
 #[test]
 fn memory_between_surviving_values_is_returned() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").serve();
     let (mut client, empty_kib) = (node.client(), node.resident_kib());
     let mut send_all = |request: &dyn Fn(usize) -> String| {
         for batch in 0..160 {

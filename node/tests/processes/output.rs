@@ -26,23 +26,19 @@ fn nodes_with_a_full_log_device_survive_a_peer_failure() {
         assert!(node.is_running() && node.refused("log_lines") > 0);
         assert_eq!(node.client().say("SET k v"), Reply::ok());
     }
-    a.signal("TERM");
-    assert_eq!(a.wait_end(PATIENCE).code(), Some(0));
+    assert_eq!(a.terminate(), Some(0));
 }
 
 #[test]
 fn node_with_an_unread_log_still_serves_and_stops() {
-    let dir = TempDir::new();
-    let spec = Spec::keyed(&dir, "a");
-    let mut node = spec.start_as(|command| _ = command.stderr(Stdio::piped()).env("RUMOUR_LOG", "debug"));
-    node.wait_ready(PATIENCE);
+    let spec = Spec::keyed(&TempDir::new(), "a");
+    let mut node = spec.serve_as(|command| _ = command.stderr(Stdio::piped()).env("RUMOUR_LOG", "debug"));
     let mut client = node.client();
     // Each failed login logs a line, and a pipe buffers only a few hundred lines.
     (0..3_000).for_each(|_| drop(client.say("AUTH nobody x")));
     assert_eq!(client.say("SET k v"), Reply::ok());
     assert!(node.refused("log_lines") > 0);
-    node.signal("TERM");
-    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
+    assert_eq!(node.terminate(), Some(0));
 }
 
 #[test]

@@ -8,8 +8,7 @@ use crate::support::{
 
 #[test]
 fn fifty_thousand_pipelined_keys_reach_all_nodes() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     std::thread::scope(|threads| {
         for (turn, node) in (0_u32..).zip(&nodes) {
             let numbers = turn * 16_000..turn * 16_000 + 18_000;
@@ -21,8 +20,7 @@ fn fifty_thousand_pipelined_keys_reach_all_nodes() {
 
 #[test]
 fn concurrent_writes_to_the_same_keys_converge() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     std::thread::scope(|threads| {
         for node in &nodes {
             threads.spawn(|| write_keys(node.addr(), 0..5_000, &node.spec.name));
@@ -46,8 +44,7 @@ fn concurrent_writes_to_the_same_keys_converge() {
 
 #[test]
 fn a_delete_and_an_expiry_are_seen_elsewhere() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     let mut doors: Vec<_> = nodes.iter().map(crate::support::Node::client).collect();
     assert_eq!(doors[0].say("SET k v EX 600"), Reply::ok());
     for door in [1, 2] {
@@ -71,8 +68,7 @@ fn a_delete_and_an_expiry_are_seen_elsewhere() {
 
 #[test]
 fn flush_empties_all_nodes_and_spares_later_writes() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 3);
+    let mut nodes = cluster(&TempDir::new(), 3);
     write_keys(nodes[0].addr(), 0..2_000, "before");
     wait_all_hold(&nodes, &written(0..2_000, "before"));
     nodes[2].kill();
@@ -88,14 +84,12 @@ fn flush_empties_all_nodes_and_spares_later_writes() {
 
 #[test]
 fn largest_value_reaches_running_and_restarted_nodes() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 2);
+    let mut nodes = cluster(&TempDir::new(), 2);
     let value: Vec<u8> = (0_u32..2 * 1024 * 1024).flat_map(u32::to_le_bytes).collect();
     assert_eq!(nodes[0].client().call(&[b"SET", b"large", &value]), Reply::ok());
     let expected = Contents::from([(b"large".to_vec(), value)]);
     nodes[1].wait_contents(&expected, PATIENCE);
-    nodes[1].kill();
-    nodes[1] = nodes[1].spec.serve();
+    nodes[1].restart();
     nodes[1].wait_contents(&expected, PATIENCE);
     assert_eq!(nodes[0].client().say("DEL large"), Reply::Number(1));
     nodes[1].wait_contents(&Contents::new(), PATIENCE);
@@ -104,8 +98,7 @@ fn largest_value_reaches_running_and_restarted_nodes() {
 #[test]
 fn concurrent_increments_on_several_nodes_add_up() {
     const INCREMENTS: i64 = 500;
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     std::thread::scope(|threads| {
         for node in &nodes {
             threads.spawn(|| {
@@ -127,8 +120,7 @@ fn concurrent_increments_on_several_nodes_add_up() {
 
 #[test]
 fn transaction_aborts_if_another_node_changes_a_watched_key() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 2);
+    let nodes = cluster(&TempDir::new(), 2);
     let (mut here, mut there) = (nodes[0].client(), nodes[1].client());
     let mut other = nodes[0].client();
     for (elsewhere, expected) in

@@ -131,8 +131,7 @@ fn users_file_reload_disconnects_only_affected_clients() {
     assert!(spec.clone().with("--redis-password-file", "users.acl").fails(2).contains("either"));
     let node = spec.serve();
     let log_in = |who: &str| {
-        let mut client = node.client();
-        assert_eq!(client.say(&format!("AUTH {who}")), Reply::ok());
+        let mut client = node.client_with(&format!("AUTH {who}"));
         client
     };
     let (mut app, mut operator) = (log_in("app sesame"), log_in("operator master"));
@@ -239,8 +238,7 @@ fn connect_from(last: u8, node: &Node) -> TcpStream {
 
 #[test]
 fn ten_thousand_connections_of_one_address_leave_room_for_others() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").with("--redis-max-clients", "200").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").with("--redis-max-clients", "200").serve();
     let held: Vec<TcpStream> = (0..180).map(|_| connect_from(2, &node)).collect();
     for _ in held.len()..10_000 {
         let mut said = String::new();
@@ -253,8 +251,7 @@ fn ten_thousand_connections_of_one_address_leave_room_for_others() {
 
 #[test]
 fn rate_limit_delays_only_the_offending_address() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").with("--redis-rate-per-address", "1").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").with("--redis-rate-per-address", "1").serve();
     let mut greedy = Client::over(connect_from(2, &node));
     greedy.send(&b"INCR n\r\n".repeat(400));
     assert_eq!(greedy.reply(), Reply::Number(1));
@@ -277,8 +274,7 @@ fn unauthenticated_client_does_not_consume_the_global_rate() {
 
 #[test]
 fn killing_a_stalled_client_drops_its_pending_requests() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").serve();
     let (mut stuck, mut operator) = (node.client(), node.client());
     assert_eq!(stuck.call(&[b"SET", b"long", &vec![0; 4_000_000]]), Reply::ok());
     stuck.send(format!("{}SET late 1\r\n", "GET long\r\n".repeat(20)).as_bytes());

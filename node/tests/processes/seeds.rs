@@ -62,6 +62,5 @@ fn a_node_stops_in_time_although_no_name_server_answers() {
     let names = Names::new(&dir);
     let mut node = names.start(&Spec::keyed(&dir, "a").with("--seed", "peers.test:7400"));
     wait_for("its admin door is open", PATIENCE, || node.try_status());
-    node.signal("TERM");
-    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
+    assert_eq!(node.terminate(), Some(0));
 }

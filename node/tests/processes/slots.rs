@@ -5,7 +5,9 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::support::{Node, PATIENCE, Reply, TempDir, cluster_with, is_caught_up, printed_by, wait_for};
+use crate::support::{
+    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, is_caught_up, printed_by, wait_for,
+};
 
 /// Waits until all nodes are members, have caught up on the slots that they own, and have no slots moving.
 #[track_caller]
@@ -15,6 +17,14 @@ pub(crate) fn wait_settled(nodes: &[Node]) {
             is_caught_up(status, nodes.len()) && status["slots"]["moving"] == false
         });
     }
+}
+
+/// Starts a cluster like [`cluster_with`], and waits until it has settled.
+#[track_caller]
+pub(crate) fn settled_cluster(dir: &TempDir, count: usize, settings: impl Fn(Spec) -> Spec) -> Vec<Node> {
+    let nodes = cluster_with(dir, count, settings);
+    wait_settled(&nodes);
+    nodes
 }
 
 /// Waits until the owners have acknowledged all writes through `node`, which keeps a copy until then.
@@ -66,9 +76,7 @@ fn owned(node: &Node, replicas: usize) -> (BTreeMap<String, u64>, u64) {
 #[test]
 #[ignore = "needs redis-cli, redis-benchmark and redis-py"]
 fn cluster_clients_find_owners_and_plain_clients_use_any_node() {
-    let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 5, |spec| spec.with("--replicas", "3"));
-    wait_settled(&nodes);
+    let nodes = settled_cluster(&TempDir::new(), 5, |spec| spec.with("--replicas", "3"));
     let told: Vec<_> = nodes.iter().map(|node| owned(node, 3)).collect();
     assert!(told.iter().all(|(owned, slots)| *slots == 16_384 && *owned == told[0].0), "{told:?}");
     assert_eq!(told[0].0.values().sum::<u64>(), 3 * 16_384);
@@ -126,11 +134,10 @@ fn placement_settings_are_applied_and_visible_to_all() {
         "rumour.toml",
         "replicas = 2\nweight = 3\nzone = 'from-the-file'\nredis_advertise = 'cache.example:7000'\n",
     );
-    let nodes = cluster_with(&dir, 2, |spec| match spec.name.as_str() {
+    let nodes = settled_cluster(&dir, 2, |spec| match spec.name.as_str() {
         "a" => spec,
         _ => spec.with("--weight", "1").with("--zone", "rack-2").with("--replicas", "3"),
     });
-    wait_settled(&nodes);
     let members = wait_addresses(&nodes[1]);
     let of = |at: usize| ["zone", "weight", "slots", "redis"].map(|name| members[at][name].clone());
     assert_eq!(of(0), ["from-the-file".into(), 3.into(), 16_384.into(), Value::from("cache.example:7000")]);
@@ -167,12 +174,10 @@ fn walk(node: &Node) -> (BTreeSet<Vec<u8>>, u64) {
 
 #[test]
 fn scan_returns_all_keys_unless_limited_to_the_node() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 5, |spec| match spec.name.as_str() {
+    let mut nodes = settled_cluster(&TempDir::new(), 5, |spec| match spec.name.as_str() {
         "e" => spec.with("--replicas", "2").with("--redis-keys", "node"),
         _ => spec.with("--replicas", "2"),
     });
-    wait_settled(&nodes);
     let mut client = nodes[0].client();
     for number in 0..500 {
         assert_eq!(client.say(&format!("SET key:{number} v")), Reply::ok());
@@ -204,9 +209,7 @@ fn scan_returns_all_keys_unless_limited_to_the_node() {
 
 #[test]
 fn reads_through_any_node_are_answered_in_order_and_counted_once() {
-    let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 3, |spec| spec.with("--replicas", "2"));
-    wait_settled(&nodes);
+    let nodes = settled_cluster(&TempDir::new(), 3, |spec| spec.with("--replicas", "2"));
     let (mut client, long) = (nodes[0].client(), "x".repeat(70_000));
     let (mut pipeline, mut expected) = (String::new(), Vec::new());
     for key in 0..30 {
@@ -238,9 +241,7 @@ fn reads_through_any_node_are_answered_in_order_and_counted_once() {
 
 #[test]
 fn key_without_a_reachable_owner_fails_instead_of_missing() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
     let mut client = nodes[0].client();
     let keys: Vec<String> = (0..40).map(|number| format!("key:{number}")).collect();
     keys.iter().for_each(|key| assert_eq!(client.say(&format!("SET {key} v")), Reply::ok()));

@@ -77,8 +77,7 @@ fn wait_expired(node: &Node) {
 
 #[test]
 fn nothing_expires_during_a_script() {
-    let dir = TempDir::new();
-    let node = cluster(&dir, 1).remove(0);
+    let node = cluster(&TempDir::new(), 1).remove(0);
     check_script(&mut node.client());
     wait_expired(&node);
     assert_eq!(node.client().say("INCR {a}count"), Reply::Number(1));
@@ -86,16 +85,14 @@ fn nothing_expires_during_a_script() {
 
 #[test]
 fn nothing_expires_during_a_transaction() {
-    let dir = TempDir::new();
-    let node = cluster(&dir, 1).remove(0);
+    let node = cluster(&TempDir::new(), 1).remove(0);
     check_transaction(&mut node.client());
     wait_expired(&node);
 }
 
 #[test]
 fn peers_expire_nothing_during_a_routed_script_or_transaction() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     wait_settled(&nodes);
     let (mut client, mut reader) = (nodes[1].client(), nodes[2].client());
     assert_eq!(client.say("RUMOUR.ROUTE ALL"), Reply::ok());

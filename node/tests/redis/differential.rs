@@ -327,57 +327,12 @@ fn random_commands_get_the_replies_of_redis() {
 /// future. Numbers are small and fractions are exact in binary, because Redis calculates with higher
 /// precision and would print more digits for other values.
 fn anything() -> impl Strategy<Value = Vec<String>> {
-    let names = vec![
-        "SET",
-        "GET",
-        "INCR",
-        "DECR",
-        "INCRBY",
-        "DECRBY",
-        "INCRBYFLOAT",
-        "APPEND",
-        "STRLEN",
-        "GETRANGE",
-        "SETRANGE",
-        "GETEX",
-        "GETSET",
-        "GETDEL",
-        "SETNX",
-        "MSETNX",
-        "EXPIREAT",
-        "PEXPIREAT",
-        "EXPIRETIME",
-        "PEXPIRETIME",
-        "RENAME",
-        "RENAMENX",
-        "COPY",
-        "TOUCH",
-        "DEL",
-        "MSET",
-        "MGET",
-        "HSET",
-        "HGET",
-        "HMSET",
-        "HMGET",
-        "HGETALL",
-        "HDEL",
-        "HEXISTS",
-        "HLEN",
-        "HKEYS",
-        "HVALS",
-        "HINCRBY",
-        "HINCRBYFLOAT",
-        "HSETNX",
-        "HSTRLEN",
-        "TYPE",
-        "EXISTS",
-        "PERSIST",
-        "MULTI",
-        "EXEC",
-        "DISCARD",
-        "WATCH",
-        "UNWATCH",
-    ];
+    const NAMES: &str =
+        "SET GET INCR DECR INCRBY DECRBY INCRBYFLOAT APPEND STRLEN GETRANGE SETRANGE GETEX GETSET
+        GETDEL SETNX MSETNX EXPIREAT PEXPIREAT EXPIRETIME PEXPIRETIME RENAME RENAMENX COPY TOUCH
+        DEL MSET MGET HSET HGET HMSET HMGET HGETALL HDEL HEXISTS HLEN HKEYS HVALS HINCRBY
+        HINCRBYFLOAT HSETNX HSTRLEN TYPE EXISTS PERSIST MULTI EXEC DISCARD WATCH UNWATCH";
+    let names = Vec::from_iter(NAMES.split_ascii_whitespace());
     let word = prop_oneof![
         6 => prop::sample::select(vec!["a", "b", "c", "d"]),
         6 => prop::sample::select(vec!["0", "1", "2", "-1", "-3", "7", "12", "0.5", "-1.25", "3.75"]),

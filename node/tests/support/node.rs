@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::process::{Process, TempDir, finish, free_ports, local, one_line, resident_bytes, send_signal};
+use super::reply::Reply;
 use super::resp::Client;
 use super::{PATIENCE, eventually, wait_for};
 
@@ -56,7 +57,7 @@ pub(crate) fn is_caught_up(status: &Value, members: usize) -> bool {
 pub(crate) struct Spec {
     pub(crate) name: String,
     pub(crate) binary: PathBuf,
-    dir: PathBuf,
+    pub(crate) dir: TempDir,
     first_port: u16,
     args: Vec<String>,
 }
@@ -68,7 +69,7 @@ impl Spec {
         let spec = Self {
             name: name.to_owned(),
             binary: binary(),
-            dir: dir.path().to_owned(),
+            dir: dir.clone(),
             first_port,
             args: vec!["run".into()],
         };
@@ -125,7 +126,7 @@ impl Spec {
 
     /// Starts the node after `surround` has customised the command.
     pub(crate) fn start_as(&self, surround: impl FnOnce(&mut Command)) -> Node {
-        let log = self.dir.join(format!("{}-{}.log", self.name, self.first_port));
+        let log = self.dir.path().join(format!("{}-{}.log", self.name, self.first_port));
         let log_file = File::options().create(true).append(true).open(&log).expect("a log file");
         let mut command = self.command();
         surround(command.stdout(Stdio::null()).stderr(log_file));
@@ -134,7 +135,12 @@ impl Spec {
 
     /// Starts the node and waits until it serves.
     pub(crate) fn serve(&self) -> Node {
-        let node = self.start();
+        self.serve_as(|_| ())
+    }
+
+    /// Starts the node like [`Self::start_as`], and waits until it serves.
+    pub(crate) fn serve_as(&self, surround: impl FnOnce(&mut Command)) -> Node {
+        let node = self.start_as(surround);
         node.wait_ready(PATIENCE);
         node
     }
@@ -154,14 +160,15 @@ impl Spec {
 
     pub(crate) fn command(&self) -> Command {
         let args: Vec<&str> = self.args.iter().map(String::as_str).collect();
-        isolated(&self.binary, &self.dir, &args)
+        isolated(&self.binary, self.dir.path(), &args)
     }
 }
 
 /// A running node. It is killed on drop, and its log is printed if the test has failed.
 pub(crate) struct Node {
-    pub(crate) spec: Spec,
+    // The process must end before the spec's directory is removed.
     pub(crate) process: Process,
+    pub(crate) spec: Spec,
     log: PathBuf,
 }
 
@@ -174,7 +181,7 @@ impl Node {
     /// Returns a `rumour` command that addresses this node's admin port.
     pub(crate) fn admin_command(&self, args: &[&str]) -> Command {
         let url = format!("http://{}", local(self.spec.admin()));
-        isolated(&self.spec.binary, &self.spec.dir, &[args, &["--admin", &url]].concat())
+        isolated(&self.spec.binary, self.spec.dir.path(), &[args, &["--admin", &url]].concat())
     }
 
     /// Runs a command against this node's admin port.
@@ -274,6 +281,14 @@ impl Node {
         Client::connect(self.addr())
     }
 
+    /// Returns a client that has sent `setting`.
+    #[track_caller]
+    pub(crate) fn client_with(&self, setting: &str) -> Client {
+        let mut client = self.client();
+        assert_eq!(client.say(setting), Reply::ok());
+        client
+    }
+
     pub(crate) fn resident_kib(&self) -> u64 {
         resident_bytes(self.process.id()) / 1024
     }
@@ -319,6 +334,19 @@ impl Node {
     pub(crate) fn wait_end(&mut self, within: Duration) -> ExitStatus {
         self.process.wait_end(within)
     }
+
+    /// Sends SIGTERM, waits until the process has exited, and returns its exit code.
+    #[track_caller]
+    pub(crate) fn terminate(&mut self) -> Option<i32> {
+        self.signal("TERM");
+        self.wait_end(PATIENCE).code()
+    }
+
+    /// Kills the process, starts the next incarnation and waits until it serves.
+    pub(crate) fn restart(&mut self) {
+        self.kill();
+        *self = self.spec.serve();
+    }
 }
 
 impl Drop for Node {
@@ -326,6 +354,14 @@ impl Drop for Node {
         if std::thread::panicking() {
             eprintln!("{}", self.log_tail());
         }
+    }
+}
+
+/// Waits until each of the nodes lists exactly these members, as `name state`.
+#[track_caller]
+pub(crate) fn wait_all_list(nodes: &[Node], expected: &[&str]) {
+    for node in nodes {
+        node.wait_members(expected, PATIENCE);
     }
 }
 

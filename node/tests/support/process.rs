@@ -5,6 +5,7 @@ use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -64,8 +65,9 @@ pub(crate) fn bytes_in_proc(file: &str, name: &str) -> u64 {
     line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") * 1024
 }
 
-/// A directory that is removed when the test ends, unless the test failed.
-pub(crate) struct TempDir(PathBuf);
+/// A directory that is removed with its last clone, unless the test failed.
+#[derive(Clone)]
+pub(crate) struct TempDir(Arc<PathBuf>);
 
 impl TempDir {
     pub(crate) fn new() -> Self {
@@ -74,7 +76,7 @@ impl TempDir {
         let path =
             option_env!("CARGO_TARGET_TMPDIR").map_or_else(std::env::temp_dir, PathBuf::from).join(name);
         std::fs::create_dir_all(&path).expect("a directory for the test");
-        Self(path)
+        Self(Arc::new(path))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -91,8 +93,8 @@ impl TempDir {
 
 impl Drop for TempDir {
     fn drop(&mut self) {
-        if !std::thread::panicking() {
-            let _ = std::fs::remove_dir_all(&self.0);
+        if Arc::strong_count(&self.0) == 1 && !std::thread::panicking() {
+            let _ = std::fs::remove_dir_all(self.path());
         }
     }
 }

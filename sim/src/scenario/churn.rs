@@ -51,10 +51,9 @@ pub(super) const ASYMMETRIC: Scenario = Scenario {
     evidence: &[
         QUORUM_WRITE,
         QUORUM_READ,
-        Evidence {
-            what: "an operation without a quorum",
-            met: |report| report.figures.quorum.refused + report.figures.quorum.unconfirmed > 0,
-        },
+        Evidence::new("an operation without a quorum", |report| {
+            report.figures.quorum.refused + report.figures.quorum.unconfirmed > 0
+        }),
     ],
     script: |world, nodes| -> Script { Box::pin(asymmetric(world, nodes)) },
 };

@@ -24,14 +24,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_min: 3,
     evidence: &[
         REFUSED_FOR_CLOCK,
-        Evidence {
-            what: "a wrong clock reported by a peer",
-            met: |report| report.figures.clock_faults_named > 0,
-        },
-        Evidence {
-            what: "an acknowledged write during a partition",
-            met: |report| report.figures.acked_writes_during_cut > 0,
-        },
+        Evidence::new("a wrong clock reported by a peer", |report| report.figures.clock_faults_named > 0),
+        Evidence::new("an acknowledged write during a partition", |report| {
+            report.figures.acked_writes_during_cut > 0
+        }),
         LOST_ENTRY,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },

@@ -23,15 +23,13 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_min: 2,
     evidence: &[
         COLLECTED_TOMBSTONE,
-        Evidence {
-            what: "a partition that outlasts tombstone collection",
-            met: |report| report.figures.cut_s_max > ACCEPT_LOSS_AFTER.as_secs_f64(),
-        },
+        Evidence::new("a partition that outlasts tombstone collection", |report| {
+            report.figures.cut_s_max > ACCEPT_LOSS_AFTER.as_secs_f64()
+        }),
         WRITES_ON_BOTH_SIDES,
-        Evidence {
-            what: "an entry rejected by the collection fence",
-            met: |report| report.figures.collected_again > 0,
-        },
+        Evidence::new("an entry rejected by the collection fence", |report| {
+            report.figures.collected_again > 0
+        }),
         FORCED_TOMBSTONE,
         LOST_ENTRY,
     ],

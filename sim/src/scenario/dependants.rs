@@ -25,11 +25,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 3,
     evidence: &[
-        Evidence {
-            what: "a value invalidated with its parent",
-            met: |report| report.figures.invalidated > 0,
-        },
-        Evidence { what: "a derived value", met: |report| report.figures.loads > 0 },
+        Evidence::new("a value invalidated with its parent", |report| report.figures.invalidated > 0),
+        Evidence::new("a derived value", |report| report.figures.loads > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

@@ -25,7 +25,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "most keys are on disk at all their owners, during partitions, restarts and disk faults",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: &[Evidence { what: "a read from disk", met: |report| report.figures.recalled > 0 }],
+    evidence: &[Evidence::new("a read from disk", |report| report.figures.recalled > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -24,11 +24,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 2,
     evidence: &[
-        Evidence {
-            what: "six configurations of one cluster",
-            met: |report| report.figures.configurations >= 6,
-        },
-        Evidence { what: "a cluster that survivors recovered", met: |report| report.figures.recoveries > 0 },
+        Evidence::new("six configurations of one cluster", |report| report.figures.configurations >= 6),
+        Evidence::new("a cluster that survivors recovered", |report| report.figures.recoveries > 0),
         WRITE,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },

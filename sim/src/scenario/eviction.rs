@@ -21,11 +21,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_min: 2,
     evidence: &[
         EVICTION,
-        Evidence {
-            what: "a key that one node returns and another has evicted",
-            met: |report| report.figures.evicted_elsewhere > 0,
-        },
-        Evidence { what: "an evicted key fetched from a peer", met: |report| report.figures.recalled > 0 },
+        Evidence::new("a key that one node returns and another has evicted", |report| {
+            report.figures.evicted_elsewhere > 0
+        }),
+        Evidence::new("an evicted key fetched from a peer", |report| report.figures.recalled > 0),
         CUT_DATAGRAM,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },

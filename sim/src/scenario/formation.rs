@@ -16,7 +16,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "nodes that start within two seconds form their cluster in at most four configurations",
     nodes_default: 9,
     nodes_min: 2,
-    evidence: &[Evidence { what: "a datagram", met: |report| report.traffic.delivered > 0 }],
+    evidence: &[Evidence::new("a datagram", |report| report.traffic.delivered > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -24,8 +24,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[
-        Evidence { what: "a value that was invalidated", met: |report| report.figures.invalidated > 0 },
-        Evidence { what: "a read of a tagged value", met: |report| report.figures.reads > 0 },
+        Evidence::new("a value that was invalidated", |report| report.figures.invalidated > 0),
+        Evidence::new("a read of a tagged value", |report| report.figures.reads > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

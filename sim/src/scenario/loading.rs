@@ -26,9 +26,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[
-        Evidence { what: "a load", met: |report| report.figures.loads > 0 },
-        Evidence { what: "a load that was overtaken", met: |report| report.figures.loads_overtaken > 0 },
-        Evidence { what: "a stale value that was served", met: |report| report.figures.stale_values > 0 },
+        Evidence::new("a load", |report| report.figures.loads > 0),
+        Evidence::new("a load that was overtaken", |report| report.figures.loads_overtaken > 0),
+        Evidence::new("a stale value that was served", |report| report.figures.stale_values > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

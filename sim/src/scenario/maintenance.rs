@@ -18,7 +18,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               ends",
     nodes_default: 5,
     nodes_min: 5,
-    evidence: &[Evidence { what: "a membership check", met: |report| report.figures.reads > 0 }],
+    evidence: &[Evidence::new("a membership check", |report| report.figures.reads > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

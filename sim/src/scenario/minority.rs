@@ -25,22 +25,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 5,
     evidence: &[
-        Evidence {
-            what: "a quorum refused on the smaller side",
-            met: |report| report.figures.sides.refused_on_smaller > 0,
-        },
-        Evidence {
-            what: "a quorum refused at a node that started on the smaller side",
-            met: |report| report.figures.sides.refused_at_newcomers > 0,
-        },
-        Evidence {
-            what: "a write at One on the smaller side",
-            met: |report| report.figures.sides.one_on_smaller > 0,
-        },
-        Evidence {
-            what: "a quorum on the larger side",
-            met: |report| report.figures.sides.quorums_on_larger > 0,
-        },
+        Evidence::new("a quorum refused on the smaller side", |report| {
+            report.figures.sides.refused_on_smaller > 0
+        }),
+        Evidence::new("a quorum refused at a node that started on the smaller side", |report| {
+            report.figures.sides.refused_at_newcomers > 0
+        }),
+        Evidence::new("a write at One on the smaller side", |report| report.figures.sides.one_on_smaller > 0),
+        Evidence::new("a quorum on the larger side", |report| report.figures.sides.quorums_on_larger > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

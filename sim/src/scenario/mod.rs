@@ -96,6 +96,12 @@ pub struct Evidence {
     pub met: fn(&Report) -> bool,
 }
 
+impl Evidence {
+    const fn new(what: &'static str, met: fn(&Report) -> bool) -> Self {
+        Self { what, met }
+    }
+}
+
 /// The measurements of a scenario.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Serialize)]
 #[non_exhaustive]

@@ -20,7 +20,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               partitions",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[Evidence { what: "a read from a near copy", met: |report| report.figures.reads > 0 }],
+    evidence: &[Evidence::new("a read from a near copy", |report| report.figures.reads > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

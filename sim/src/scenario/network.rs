@@ -30,8 +30,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     evidence: &[
         LOST_DATAGRAM,
         CUT_DATAGRAM,
-        Evidence { what: "a duplicate", met: |report| report.traffic.duplicated > 0 },
-        Evidence { what: "a corrupted datagram", met: |report| report.traffic.corrupted > 0 },
+        Evidence::new("a duplicate", |report| report.traffic.duplicated > 0),
+        Evidence::new("a corrupted datagram", |report| report.traffic.corrupted > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

@@ -26,7 +26,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               every change",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[Evidence { what: "a copy that was kept", met: |report| report.figures.reads > 0 }],
+    evidence: &[Evidence::new("a copy that was kept", |report| report.figures.reads > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -107,12 +107,10 @@ pub(super) const EXPIRY: Scenario = Scenario {
     },
 };
 
-const HANDED_ENTRY: Evidence = Evidence {
-    what: "an entry that sync left to replication",
-    met: |report| report.figures.entries_handed > 0,
-};
+const HANDED_ENTRY: Evidence =
+    Evidence::new("an entry that sync left to replication", |report| report.figures.entries_handed > 0);
 const EXPIRED_KEY: Evidence =
-    Evidence { what: "an expiry that took effect", met: |report| report.figures.expired > 0 };
+    Evidence::new("an expiry that took effect", |report| report.figures.expired > 0);
 
 type Adjust = fn(&mut WorkloadSettings, &mut SmallRng);
 

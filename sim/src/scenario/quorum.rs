@@ -29,10 +29,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     evidence: &[
         QUORUM_WRITE,
         QUORUM_READ,
-        Evidence {
-            what: "a write that was not confirmed",
-            met: |report| report.figures.quorum.unconfirmed > 0,
-        },
+        Evidence::new("a write that was not confirmed", |report| report.figures.quorum.unconfirmed > 0),
         NO_QUORUM,
         LOST_ENTRY,
     ],
@@ -48,10 +45,7 @@ pub(super) const SKEWED: Scenario = Scenario {
     evidence: &[
         QUORUM_WRITE,
         QUORUM_READ,
-        Evidence {
-            what: "a write retried with a later timestamp",
-            met: |report| report.figures.overtaken > 0,
-        },
+        Evidence::new("a write retried with a later timestamp", |report| report.figures.overtaken > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(skewed(world, nodes)) },
 };

@@ -24,7 +24,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_min: 4,
     evidence: &[
         QUORUM_WRITE,
-        Evidence { what: "a new node that was admitted", met: |report| report.figures.admissions > 0 },
+        Evidence::new("a new node that was admitted", |report| report.figures.admissions > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

@@ -16,10 +16,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 2,
     evidence: &[
-        Evidence {
-            what: "a timestamp too far in the future",
-            met: |report| report.figures.refused_future > 0,
-        },
+        Evidence::new("a timestamp too far in the future", |report| report.figures.refused_future > 0),
         REFUSED_FOR_CLOCK,
         CONFLICT,
     ],

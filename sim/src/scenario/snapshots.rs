@@ -26,7 +26,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "all nodes stop and restart from a snapshot taken during writes, partitions and disk faults",
     nodes_default: 4,
     nodes_min: 3,
-    evidence: &[Evidence { what: "a start from a snapshot", met: |report| report.figures.reads > 0 }],
+    evidence: &[Evidence::new("a start from a snapshot", |report| report.figures.reads > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -28,10 +28,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               the source receives every write, and the cache agrees with it",
     nodes_default: 4,
     nodes_min: 3,
-    evidence: &[Evidence {
-        what: "a write that reached the source",
-        met: |report| report.figures.acked_writes > 0,
-    }],
+    evidence: &[Evidence::new("a write that reached the source", |report| report.figures.acked_writes > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -21,7 +21,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               the rest create no spans",
     nodes_default: 4,
     nodes_min: 3,
-    evidence: &[Evidence { what: "a traced operation", met: |report| report.figures.reads > 0 }],
+    evidence: &[Evidence::new("a traced operation", |report| report.figures.reads > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{QUORUM, REMOVAL_LIMIT, Step, check, client_with, figure, settled_cluster, wait_no_tombstones};
-use crate::slots::wait_settled;
+use super::{QUORUM, REMOVAL_LIMIT, Step, check, figure, wait_no_tombstones};
+use crate::slots::{settled_cluster, wait_settled};
 use crate::support::{Client, Node, PATIENCE, Reply, TempDir, wait_for};
 
 /// The number of keys with each prefix.
@@ -81,15 +81,14 @@ fn check_answered_reads(client: &mut Client) {
 }
 
 fn nothing_returns_with_an_absent_node(policy: &str, moves_slots: bool) {
-    let dir = TempDir::new();
-    let nodes = settled_cluster(&dir, 5, |spec| {
+    let nodes = settled_cluster(&TempDir::new(), 5, |spec| {
         spec.with("--max-memory", "4mb")
             .with("--eviction", policy)
             .with("--rebalance-after", if moves_slots { "2s" } else { "1h" })
     });
     let (absent, present) = nodes.split_last().unwrap();
-    check(&mut client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL"), writes_before());
-    let mut clients = [absent, &nodes[1]].map(|node| client_with(node, QUORUM));
+    check(&mut nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL"), writes_before());
+    let mut clients = [absent, &nodes[1]].map(|node| node.client_with(QUORUM));
 
     absent.signal("STOP");
     for node in present {
@@ -110,7 +109,7 @@ fn nothing_returns_with_an_absent_node(policy: &str, moves_slots: bool) {
         let copies = Vec::from_iter(nodes.iter().map(|node| figure(node, "/keys")));
         if copies.iter().sum::<u64>() == 3 * 2 * KEYS { Ok(()) } else { Err(format!("{copies:?}")) }
     });
-    check_answered_reads(&mut client_with(absent, "RUMOUR.CONSISTENCY READ ALL WRITE ALL"));
+    check_answered_reads(&mut absent.client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL"));
 }
 
 #[test]
@@ -135,13 +134,12 @@ fn release_only_nothing_returns_with_a_node_under_volatile_ttl() {
 #[test]
 #[ignore = "takes a minute"]
 fn release_only_deletes_of_an_isolated_node_survive_two_moves_of_its_slots() {
-    let dir = TempDir::new();
-    let mut nodes = settled_cluster(&dir, 6, |spec| {
+    let mut nodes = settled_cluster(&TempDir::new(), 6, |spec| {
         spec.with("--max-memory", "4mb").with("--eviction", "noeviction").with("--rebalance-after", "2s")
     });
     let writes =
         [("SET key:# old", Reply::ok()), ("SET brief:# x", Reply::ok()), ("DEL brief:#", Reply::Number(1))];
-    check(&mut client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL"), for_each_key(&writes));
+    check(&mut nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL"), for_each_key(&writes));
     // By then the writes count as merged, so their tombstones will not be kept for the absent writer.
     wait_no_tombstones(&nodes, REMOVAL_LIMIT);
 
@@ -162,7 +160,7 @@ fn release_only_deletes_of_an_isolated_node_survive_two_moves_of_its_slots() {
     wait_settled(&nodes[..4]);
     nodes[4].signal("CONT");
     wait_settled(&nodes);
-    let mut client = client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL");
+    let mut client = nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL");
     wait_for("exactly the deleted keys are gone", RETURN_LIMIT, || {
         let values = client.say_all(&Vec::from_iter(keys.iter().map(|key| format!("GET {key}"))));
         let expected = |is_deleted: bool| if is_deleted { Reply::Nil } else { Reply::bulk("old") };

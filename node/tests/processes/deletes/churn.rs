@@ -1,6 +1,7 @@
 //! Jobs are added and deleted on nodes that never evict. Their tombstones must not fill the memory.
 
-use super::{Step, check, figure, settled_cluster};
+use super::{Step, check, figure};
+use crate::slots::settled_cluster;
 use crate::support::{Node, Reply, TempDir};
 
 const LIVE_PERCENT: u64 = 46;
@@ -17,8 +18,7 @@ fn delete(job: usize) -> Step {
 }
 
 fn churn(count: usize) {
-    let dir = TempDir::new();
-    let nodes = settled_cluster(&dir, count, |spec| {
+    let nodes = settled_cluster(&TempDir::new(), count, |spec| {
         spec.with("--max-memory", "6mb").with("--eviction", "noeviction")
     });
     let mut clients = Vec::from_iter(nodes.iter().map(Node::client));

@@ -3,7 +3,8 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use super::{QUORUM, REMOVAL_LIMIT, check, client_with, settled_cluster, tombstones, wait_no_tombstones};
+use super::{QUORUM, REMOVAL_LIMIT, check, tombstones, wait_no_tombstones};
+use crate::slots::settled_cluster;
 use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, local, wait_for};
 
 /// The shortest time that a node accepts.
@@ -31,13 +32,13 @@ fn delete_keys(nodes: &[Node]) {
     let steps = (0..100).flat_map(|key| {
         [(format!("SET key:{key} x"), Reply::ok()), (format!("DEL key:{key}"), Reply::Number(1))]
     });
-    check(&mut client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL"), steps);
+    check(&mut nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL"), steps);
     assert!(tombstones(nodes).iter().any(|count| *count > 0));
 }
 
 /// Invalidates many patterns through all nodes. One may have to wait until earlier ones have retired.
 fn invalidate_patterns(nodes: &[Node]) {
-    let mut clients = Vec::from_iter(nodes.iter().map(|node| client_with(node, QUORUM)));
+    let mut clients = Vec::from_iter(nodes.iter().map(|node| node.client_with(QUORUM)));
     for number in 0..INVALIDATIONS {
         let client = &mut clients[number % nodes.len()];
         assert_eq!(client.say(&format!("MSET page:a:{number} x kept:{number} x")), Reply::ok());
@@ -68,11 +69,11 @@ fn release_only_replaced_member_blocks_neither_invalidations_nor_removal() {
 #[test]
 #[ignore = "takes half a minute"]
 fn release_only_missing_seed_blocks_neither_removal_nor_invalidations() {
-    let dir = TempDir::new();
     let silent = UdpSocket::bind(local(0)).unwrap();
     let port = silent.local_addr().unwrap().port();
     // A node founds a cluster by itself only if it has no seeds.
-    let nodes = settled_cluster(&dir, 3, |spec| if spec.name == "a" { spec } else { spec.seed(port) });
+    let nodes =
+        settled_cluster(&TempDir::new(), 3, |spec| if spec.name == "a" { spec } else { spec.seed(port) });
     delete_keys(&nodes);
     wait_no_tombstones(&nodes, REMOVAL_LIMIT);
     invalidate_patterns(&nodes);

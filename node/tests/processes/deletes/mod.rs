@@ -10,8 +10,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::admin::get;
-use crate::slots::wait_settled;
-use crate::support::{Client, Node, Reply, Spec, TempDir, cluster_with, wait_for};
+use crate::support::{Client, Node, Reply, wait_for};
 
 const QUORUM: &str = "RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM";
 
@@ -20,20 +19,6 @@ const REMOVAL_LIMIT: Duration = Duration::from_secs(120);
 
 /// A command and the reply that one server would give.
 type Step = (String, Reply);
-
-fn settled_cluster(dir: &TempDir, count: usize, settings: impl Fn(Spec) -> Spec) -> Vec<Node> {
-    let nodes = cluster_with(dir, count, settings);
-    wait_settled(&nodes);
-    nodes
-}
-
-/// Returns a client that has sent `setting`.
-#[track_caller]
-fn client_with(node: &Node, setting: &str) -> Client {
-    let mut client = node.client();
-    assert_eq!(client.say(setting), Reply::ok());
-    client
-}
 
 /// Sends the steps in one pipeline, and checks every reply.
 #[track_caller]

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::{
-    QUORUM, REMOVAL_LIMIT, Step, check, client_with, settled_cluster, tombstones, wait_no_tombstones,
-};
-use crate::support::{Client, PATIENCE, Reply, TempDir, Type};
+use super::{QUORUM, REMOVAL_LIMIT, Step, check, tombstones, wait_no_tombstones};
+use crate::slots::settled_cluster;
+use crate::support::{Client, Reply, TempDir, Type};
 
 const KEYS_PER_TYPE: usize = 100;
 /// The time between the ends of two groups of keys, so that their tombstones go in several rounds.
@@ -128,9 +127,8 @@ impl Clients {
 }
 
 fn reuse_while_tombstones_go(setting: &str) {
-    let dir = TempDir::new();
-    let nodes = settled_cluster(&dir, 3, |spec| spec);
-    let clients = nodes.iter().map(|node| client_with(node, setting)).collect();
+    let nodes = settled_cluster(&TempDir::new(), 3, |spec| spec);
+    let clients = nodes.iter().map(|node| node.client_with(setting)).collect();
     let mut clients = Clients { clients, model: Model::default() };
     (0..KEYS_PER_TYPE).for_each(|group| clients.create(group));
     for group in 0..KEYS_PER_TYPE {
@@ -175,11 +173,10 @@ fn reused_keys_lose_no_routed_write() {
 
 #[test]
 fn pushes_to_reused_lists_survive_a_graceful_stop_of_their_primary() {
-    let dir = TempDir::new();
     // With more nodes than copies, every node is the primary of some lists.
-    let mut nodes = settled_cluster(&dir, 4, |spec| spec);
+    let mut nodes = settled_cluster(&TempDir::new(), 4, |spec| spec);
     let (lists, mut model) = (Vec::from_iter((0..100).map(|list| format!("queue:{list}"))), Model::default());
-    let mut client = client_with(&nodes[0], "RUMOUR.CONSISTENCY READ ALL WRITE ALL");
+    let mut client = nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL");
     check(&mut client, lists.iter().map(|key| model.add(key, Type::List, "old")));
     check(&mut client, lists.iter().enumerate().map(|(group, key)| model.end(key, group)));
 
@@ -199,9 +196,8 @@ fn pushes_to_reused_lists_survive_a_graceful_stop_of_their_primary() {
         check(&mut client, lists.iter().map(|key| model.add(key, Type::List, job)));
     }
     let mut stopped = nodes.remove(first);
-    stopped.signal("TERM");
-    assert!(stopped.wait_end(PATIENCE).success());
+    assert_eq!(stopped.terminate(), Some(0));
     for node in &nodes {
-        check(&mut client_with(node, QUORUM), model.read_all());
+        check(&mut node.client_with(QUORUM), model.read_all());
     }
 }

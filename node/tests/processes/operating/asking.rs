@@ -8,10 +8,9 @@ use serde_json::Value;
 use super::{output, wait_overview};
 use crate::authority::Authority;
 use crate::shared::http::request;
-use crate::slots::wait_settled;
+use crate::slots::settled_cluster;
 use crate::support::{
-    Node, PATIENCE, Spec, TempDir, cluster_with, eventually, finish, free_ports, local, one_line, rumour,
-    wait_for,
+    Node, PATIENCE, Spec, TempDir, eventually, finish, free_ports, local, one_line, rumour, wait_for,
 };
 
 fn run_with(dir: &TempDir, words: &str, variables: &[(&str, &str)]) -> Output {
@@ -141,8 +140,7 @@ fn wait_agreement(dir: &TempDir, node: &Node, health: &str, cause: &str) -> Stri
 #[test]
 fn status_and_top_agree_while_a_member_is_down() {
     let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--rebalance-after", "1h"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&dir, 3, |spec| spec.with("--rebalance-after", "1h"));
     wait_agreement(&dir, &nodes[0], "healthy", "");
     nodes[2].kill();
     let status = wait_agreement(&dir, &nodes[0], "degraded", "c is unreachable");

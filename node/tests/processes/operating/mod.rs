@@ -7,9 +7,9 @@ mod otlp;
 use serde_json::Value;
 
 use crate::admin::get;
-use crate::slots::wait_settled;
+use crate::slots::settled_cluster;
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, one_line, run, wait_for, write_keys,
+    Node, PATIENCE, Reply, Spec, TempDir, keygen, local, one_line, run, wait_for, write_keys,
 };
 
 pub(crate) fn output(dir: &TempDir, words: &str) -> String {
@@ -35,8 +35,7 @@ pub(crate) fn metric(node: &Node, series: &str) -> f64 {
 fn overview_reports_health_and_its_cause() {
     let dir = TempDir::new();
     let mut nodes =
-        cluster_with(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "1h"));
-    wait_settled(&nodes);
+        settled_cluster(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "1h"));
     let seen = wait_overview(&nodes[0], "all have answered", |seen| {
         seen["verdict"]["health"] == "healthy" && (0..3).all(|at| seen["members"][at]["figures"].is_object())
     });
@@ -68,8 +67,7 @@ fn overview_reports_health_and_its_cause() {
         (&"c".into(), &seen["slots"]["short"])
     );
 
-    let mut client = nodes[0].client();
-    assert_eq!(client.say("RUMOUR.CONSISTENCY READ ALL"), Reply::ok());
+    let mut client = nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL");
     let failed = (0..20).filter(|key| matches!(client.say(&format!("GET {key}")), Reply::Error(_))).count();
     assert!(failed > 0);
     assert_eq!(
@@ -99,9 +97,7 @@ fn overview_reports_health_and_its_cause() {
 
 #[test]
 fn overview_warns_of_fewer_members_than_replicas() {
-    let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 2, |spec| spec.with("--max-memory", "100mb"));
-    wait_settled(&nodes);
+    let nodes = settled_cluster(&TempDir::new(), 2, |spec| spec.with("--max-memory", "100mb"));
     assert_eq!(wait_overview(&nodes[0], "it answers", |_| true)["warnings"], serde_json::json!([]));
     assert!(nodes[1].run(&["leave"]).status.success());
     wait_overview(&nodes[0], "it warns", |seen| {
@@ -111,8 +107,7 @@ fn overview_warns_of_fewer_members_than_replicas() {
 
 #[test]
 fn missing_memory_limit_is_reported_in_log_and_status() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").serve();
     for text in [node.log(), node.status()["warnings"].to_string()] {
         assert!(text.contains("no memory limit") && text.contains("Set --max-memory"), "{text}");
     }
@@ -139,9 +134,7 @@ fn the_version_info_and_the_build_metric_name_the_commit() {
 
 #[test]
 fn copies_are_missing_while_a_dead_member_has_no_replacement() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--rebalance-after", "1s"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&TempDir::new(), 3, |spec| spec.with("--rebalance-after", "1s"));
     nodes[2].kill();
     let seen = wait_overview(&nodes[0], "the others have its slots", |seen| {
         seen["warnings"].to_string().contains("has shrunk") && seen["slots"]["complete"] == 16384
@@ -151,9 +144,7 @@ fn copies_are_missing_while_a_dead_member_has_no_replacement() {
 
 #[test]
 fn no_copy_is_missing_after_a_dead_member_is_replaced() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 4, |spec| spec.with("--rebalance-after", "1s"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&TempDir::new(), 4, |spec| spec.with("--rebalance-after", "1s"));
     nodes[3].kill();
     wait_overview(&nodes[0], "three are enough", |seen| {
         seen["verdict"]["cause"] == "d is unreachable, and no copy is missing"

@@ -11,10 +11,8 @@ use serde_json::Value;
 use super::collector::{Answer, Collector, Export};
 use super::output;
 use crate::authority::Authority;
-use crate::slots::wait_settled;
-use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, free_ports, keygen, local, wait_for, write_keys,
-};
+use crate::slots::settled_cluster;
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, free_ports, keygen, local, wait_for, write_keys};
 
 fn serve(dir: &TempDir, flags: &[(&str, &str)], variables: &[(&str, &str)]) -> Node {
     let key = dir.path().join("cluster.key");
@@ -22,8 +20,7 @@ fn serve(dir: &TempDir, flags: &[(&str, &str)], variables: &[(&str, &str)]) -> N
         keygen(dir, "cluster.key");
     }
     let spec = flags.iter().fold(Spec::new(dir, "a", &key), |spec, (flag, value)| spec.with(flag, value));
-    let node = spec.start_as(|command| _ = command.envs(variables.iter().copied()));
-    node.wait_ready(PATIENCE);
+    let node = spec.serve_as(|command| _ = command.envs(variables.iter().copied()));
     node
 }
 
@@ -51,10 +48,8 @@ fn shut_down(node: &mut Node) {
 fn a_command_is_traced_through_its_owners_to_a_collector() {
     let (dir, collector) = (TempDir::new(), Collector::start());
     let nodes =
-        cluster_with(&dir, 2, |spec| spec.with("--otlp", &collector.url()).with("--trace-share", "1"));
-    wait_settled(&nodes);
-    let mut client = nodes[0].client();
-    assert_eq!(client.say("RUMOUR.CONSISTENCY WRITE ALL"), Reply::ok());
+        settled_cluster(&dir, 2, |spec| spec.with("--otlp", &collector.url()).with("--trace-share", "1"));
+    let mut client = nodes[0].client_with("RUMOUR.CONSISTENCY WRITE ALL");
     assert_eq!(client.say("SET secret v"), Reply::ok());
     let mut exports = Vec::new();
     wait_for("the trace is complete", PATIENCE, || {

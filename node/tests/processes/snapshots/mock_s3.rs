@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::support::{Node, PATIENCE, Spec, local};
+use crate::support::{Node, Spec, local};
 
 /// Keys per page of a listing. Small, so that every listing has several pages.
 const PAGE_KEYS: usize = 4;
@@ -99,8 +99,7 @@ impl MockS3 {
     }
 
     pub(super) fn serve_node(&self, spec: &Spec) -> Node {
-        let node = spec.start_as(|command| self.configure(command));
-        node.wait_ready(PATIENCE);
+        let node = spec.serve_as(|command| self.configure(command));
         node
     }
 

@@ -92,8 +92,8 @@ fn count_at(port: u16) {
 #[test]
 fn latest_snapshot_is_restored_after_all_nodes_are_killed() {
     let effort: u32 = std::env::var("RUMOUR_TEST_EFFORT").map_or(1, |effort| effort.parse().unwrap());
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--snapshots", "saved").with("--replicas", "2"));
+    let mut nodes =
+        cluster_with(&TempDir::new(), 3, |spec| spec.with("--snapshots", "saved").with("--replicas", "2"));
     let number = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap().parse::<i64>().unwrap();
     for round in 0..2 * effort {
         let (at, tag) = (|step: u32| (round + step) as usize % 3, format!("round {round}"));
@@ -274,8 +274,7 @@ fn cluster_keeps_snapshots_that_it_did_not_load() {
     node.client().say("SET key kept");
     for _ in 0..2 {
         save(&node);
-        node.kill();
-        node = node.spec.serve();
+        node.restart();
     }
     node.kill();
     assert_eq!(folders(&dir).len(), 1, "one that loaded them goes on with them");
@@ -307,8 +306,7 @@ fn cluster_that_outgrows_its_snapshot_takes_another() {
 #[ignore = "needs setpriv when run as root"]
 fn unwritable_folder_fails_only_the_snapshot() {
     let dir = TempDir::new();
-    let mut node = alone(&dir).start_as(with_small_files);
-    node.wait_ready(PATIENCE);
+    let mut node = alone(&dir).serve_as(with_small_files);
     let permit =
         |mode| fs::set_permissions(dir.path().join("saved"), fs::Permissions::from_mode(mode)).unwrap();
     let mut client = node.client();

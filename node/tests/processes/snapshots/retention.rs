@@ -37,8 +37,7 @@ fn snapshots_are_kept_until_they_reach_the_given_age() {
     let node = spec.clone().with("--snapshot-keep-for", "24h").serve();
     (0..3).for_each(|_| save(&node));
     drop(node);
-    let node = spec.start_as(|command| _ = command.env("RUMOUR_SNAPSHOT_KEEP_FOR", "24h"));
-    node.wait_ready(PATIENCE);
+    let node = spec.serve_as(|command| _ = command.env("RUMOUR_SNAPSHOT_KEEP_FOR", "24h"));
     save(&node);
     assert_eq!(numbers(&dir), [1, 2, 3, 4]);
     drop(node);

@@ -16,8 +16,7 @@ fn the_password_may_come_from_a_variable_or_a_file() {
     set_permissions(file, Permissions::from_mode(0o600)).unwrap();
     let spec = alone(&dir);
     for variables in [[("PGUSER", "rumour"), ("PGPASSWORD", PASSWORD)], [("PGUSER", "app"), ("HOME", ".")]] {
-        let node = spec.start_as(|command| _ = command.envs(variables));
-        node.wait_ready(PATIENCE);
+        let node = spec.serve_as(|command| _ = command.envs(variables));
         assert_eq!(node.client().say("GET user:1"), Reply::bulk("ada"));
     }
 }

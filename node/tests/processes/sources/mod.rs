@@ -164,15 +164,13 @@ fn unflushed_writes_at_stop_are_reported_and_snapshotted() {
     let mut node = alone(&dir).with("--snapshots", "saved").serve();
     assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
     database.stop();
-    node.signal("TERM");
-    assert_eq!(node.wait_end(PATIENCE).code(), Some(1));
+    assert_eq!(node.terminate(), Some(1));
     assert!(node.log().contains("1 keys not yet written to their sources"));
     database.resume();
     database.sql("CREATE SEQUENCE tries");
     refuse_when(&database, "nextval('tries') < 3");
     node = node.spec.serve();
-    node.signal("TERM");
-    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
+    assert_eq!(node.terminate(), Some(0));
     assert_eq!(names(&database), "ada bob eve");
 
     for (right, wrong, said) in

@@ -8,7 +8,9 @@ use std::process::{Command, Stdio};
 
 pub(crate) use keys::{Contents, Type, wait_all_hold, write_keys, written};
 
-pub(crate) use crate::shared::node::{Node, Spec, cluster, cluster_with, is_caught_up, keygen, rumour, run};
+pub(crate) use crate::shared::node::{
+    Node, Spec, cluster, cluster_with, is_caught_up, keygen, rumour, run, wait_all_list,
+};
 pub(crate) use crate::shared::process::{
     Process, TempDir, finish, free_ports, local, one_line, printed_by, send_signal,
 };

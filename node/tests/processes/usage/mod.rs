@@ -31,8 +31,7 @@ fn a_node_without_a_key_says_how_to_make_one() {
 
 #[test]
 fn a_port_in_use_is_named() {
-    let dir = TempDir::new();
-    let spec = Spec::keyed(&dir, "a");
+    let spec = Spec::keyed(&TempDir::new(), "a");
     let udp = UdpSocket::bind(local(spec.peer())).expect("a free port");
     assert_contains(&one_line(&spec.run(), FAILED), &["UDP", &local(spec.peer()).to_string()]);
     drop(udp);

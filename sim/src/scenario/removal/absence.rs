@@ -30,8 +30,8 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_min: 6,
     evidence: &[
         FORCED,
-        Evidence { what: "slots that moved twice", met: |report| report.figures.configurations > 3 },
-        Evidence { what: "an eviction", met: |report| report.figures.evicted > 0 },
+        Evidence::new("slots that moved twice", |report| report.figures.configurations > 3),
+        Evidence::new("an eviction", |report| report.figures.evicted > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };

@@ -22,12 +22,10 @@ pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
 
-const FORCED: Evidence = Evidence {
-    what: "a tombstone removed without a member",
-    met: |report| report.figures.removed.forced > 0,
-};
+const FORCED: Evidence =
+    Evidence::new("a tombstone removed without a member", |report| report.figures.removed.forced > 0);
 const COLLECTED: Evidence =
-    Evidence { what: "a collected tombstone", met: |report| report.figures.removed.collected > 0 };
+    Evidence::new("a collected tombstone", |report| report.figures.removed.collected > 0);
 
 /// Sends one command, whose words are separated by spaces.
 async fn call(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> Result<Reply, Failed> {
