@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use sqlx::{Connection, SqliteConnection};
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, one_line, run};
+use crate::support::{Node, Reply, Spec, TempDir, one_line, run_line};
 
 /// The write modes. Each is also the name of a namespace and of its table.
 const MODES: [&str; 3] = ["through", "behind", "never"];
@@ -40,17 +40,11 @@ fn node_with_sources(dir: &TempDir) -> Node {
 /// Asserts that no table has changed. Stops the node first, which flushes its write-behind queue.
 #[track_caller]
 fn assert_tables_unchanged(dir: &TempDir, mut node: Node) {
-    node.client().send(b"SHUTDOWN\r\n");
-    node.wait_end(PATIENCE);
+    node.shut_down();
     for mode in MODES {
         let rows = query(dir, format!("SELECT key || ifnull(hex(value), '') FROM {mode} ORDER BY key"));
         assert_eq!(rows, ["161", "262", "363", "464"], "{mode}");
     }
-}
-
-fn run_at(dir: &TempDir, node: &Node, command: &str, flags: &str) -> std::process::Output {
-    let line = format!("{command} --redis {} {flags}", node.addr());
-    run(dir.path(), &line.split_whitespace().collect::<Vec<_>>())
 }
 
 /// Returns an RDB file with a string, a hash, a set and a sorted set under each prefix, in databases 0 and 1.
@@ -82,7 +76,8 @@ fn import_skips_and_names_keys_that_have_a_source() {
         for overwrite in ["--overwrite", ""] {
             client.say("FLUSHALL");
             assert_eq!(client.say("GET through:2"), Reply::bulk("b"));
-            let output = run_at(&dir, &node, "import dump.rdb", &format!("--json {overwrite} {user}"));
+            let output =
+                run_line(&dir, &format!("import dump.rdb --redis {} --json {overwrite} {user}", node.addr()));
             assert!(output.status.success(), "{output:?}");
             assert_eq!(client.say("MGET through:1 behind:1"), Reply::Many(vec![Reply::bulk("a"); 2]));
             let report: Value = serde_json::from_slice(&output.stdout).expect("JSON");
@@ -100,14 +95,8 @@ fn import_skips_and_names_keys_that_have_a_source() {
 fn bench_refuses_keys_that_have_a_source() {
     let dir = TempDir::new();
     let node = node_with_sources(&dir);
-    let bench = |prefix: &str, user: &str| {
-        run_at(
-            &dir,
-            &node,
-            "bench",
-            &format!("--keys 5 --time 20ms --connections 1 --prefix {prefix} {user}"),
-        )
-    };
+    let words = format!("bench --redis {} --keys 5 --time 20ms --connections 1", node.addr());
+    let bench = |prefix: &str, user: &str| run_line(&dir, &format!("{words} --prefix {prefix} {user}"));
     for (user, modes) in [("", &MODES[..]), (RESTRICTED, &MODES[..2])] {
         for mode in modes {
             let line = one_line(&bench(&format!("{mode}:"), user), 1);

@@ -9,23 +9,20 @@ use std::process::{Command, Output, Stdio};
 
 use crate::authority::Authority;
 use crate::support::{
-    Node, PATIENCE, Process, Reply, Spec, TempDir, finish, one_line, rumour, run, wait_for,
+    Node, PATIENCE, Process, Reply, Spec, TempDir, finish, one_line, rumour, run_line, wait_for,
 };
 
-fn spec(dir: &TempDir) -> Spec {
-    Spec::keyed(dir, "a")
-}
-
-fn command(dir: &TempDir, node: &Node, words: &str) -> Command {
-    let mut command = rumour(dir.path(), &["cli", "--redis", &format!("localhost:{}", node.spec.redis())]);
+fn command(node: &Node, words: &str) -> Command {
+    let mut command =
+        rumour(node.spec.dir.path(), &["cli", "--redis", &format!("localhost:{}", node.spec.redis())]);
     command.args(words.split_whitespace());
     command
 }
 
-fn cli(dir: &TempDir, node: &Node, words: &str, input: &[u8]) -> Output {
-    let path = dir.path().join("input");
+fn cli(node: &Node, words: &str, input: &[u8]) -> Output {
+    let path = node.spec.dir.path().join("input");
     std::fs::write(&path, input).expect("the directory takes files");
-    let mut command = command(dir, node, words);
+    let mut command = command(node, words);
     command.stdin(File::open(path).expect("it was written"));
     finish(command, words)
 }
@@ -39,16 +36,16 @@ fn assert_prints(output: &Output, code: i32, expected: &str) {
 #[test]
 fn arguments_are_sent_unchanged_and_error_replies_exit_with_1() {
     let dir = TempDir::new();
-    let mut node = spec(&dir).serve();
-    let cli = |words| cli(&dir, &node, words, b"from\n\0input");
+    let mut node = Spec::keyed(&dir, "a").serve();
+    let cli = |words| cli(&node, words, b"from\n\0input");
     assert_prints(&cli("ZADD z -1 --json -inf -- 2 -h"), 0, "3\n");
     assert_prints(&cli("ZRANGE z 0 -1"), 0, "--\n--json\n-h\n");
-    let by_port = run(dir.path(), &["cli", "-p", &node.spec.redis().to_string(), "GET", "missing"]);
+    let by_port = run_line(&node.spec.dir, &format!("cli -p {} GET missing", node.spec.redis()));
     assert_prints(&by_port, 0, "\n");
     assert_prints(&cli("-n 2 -x SET k"), 0, "OK\n");
     assert_prints(&cli("--database 2 GET k"), 0, "from\n\0input\n");
 
-    let mut binary = command(&dir, &node, "SET k");
+    let mut binary = command(&node, "SET k");
     binary.arg(OsStr::from_bytes(b"\xff\x1b[2J\xc3\xa9"));
     assert_prints(&finish(binary, "SET"), 0, "OK\n");
     assert_eq!(cli("GET k").stdout, b"\xff\x1b[2J\xc3\xa9\n");
@@ -69,9 +66,8 @@ fn arguments_are_sent_unchanged_and_error_replies_exit_with_1() {
 
 #[test]
 fn standard_input_is_read_as_one_command_per_line() {
-    let dir = TempDir::new();
-    let node = spec(&dir).serve();
-    let json = |input: &[u8]| cli(&dir, &node, "--json", input);
+    let node = Spec::keyed(&TempDir::new(), "a").serve();
+    let json = |input: &[u8]| cli(&node, "--json", input);
     let windows = b"\xef\xbb\xbfSET k \"a b\\n\"\r\n\r\n  \r\nGET k\r\nSELECT 1\r\nGET k";
     assert_prints(&json(windows), 0, "\"OK\"\n\"a b\\n\"\n\"OK\"\nnull\n");
     assert_prints(&json(b"PING\nquit\nPING\n"), 0, "\"PONG\"\n");
@@ -81,9 +77,9 @@ fn standard_input_is_read_as_one_command_per_line() {
     assert!(one_line(&unclosed, 1).contains("line 2"));
     assert_prints(&unclosed, 1, "\"PONG\"\n\"PONG\"\n");
     assert_prints(&json(b"MULTI\nSET half 1\nSET b \"\nEXEC\n"), 1, "\"OK\"\n\"QUEUED\"\n");
-    assert_eq!(node.client().say("GET half"), Reply::Nil);
+    assert_eq!(node.say("GET half"), Reply::Nil);
 
-    let in_exec = cli(&dir, &node, "", b"MULTI\nINCR k\nEXEC\nPING\n");
+    let in_exec = cli(&node, "", b"MULTI\nINCR k\nEXEC\nPING\n");
     assert_prints(&in_exec, 1, "OK\nQUEUED\nERR value is not an integer or out of range\nPONG\n");
     assert!(one_line(&in_exec, 1).contains("line 3"));
 
@@ -96,10 +92,9 @@ fn standard_input_is_read_as_one_command_per_line() {
 
 #[test]
 fn monitor_and_subscribe_print_until_the_pipe_or_the_connection_closes() {
-    let dir = TempDir::new();
-    let mut node = spec(&dir).serve();
+    let mut node = Spec::keyed(&TempDir::new(), "a").serve();
     let start = |words| {
-        let mut child = command(&dir, &node, words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+        let mut child = command(&node, words).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
         let lines = child.as_mut().ok().and_then(|child| child.stdout.take()).expect("it starts");
         (child.expect("it starts"), BufReader::new(lines).lines().map_while(Result::ok))
     };
@@ -130,13 +125,13 @@ fn cli_supports_tls_client_certificates_and_users() {
     authority.issue(&dir, "app");
     dir.write("users.acl", "user app on >sesame ~* +@all\n");
     dir.write("password", "sesame\n");
-    let node = spec(&dir)
+    let node = Spec::keyed(&dir, "a")
         .with("--redis-cert-file", "localhost.ours.pem")
         .with("--redis-cert-key-file", "localhost.ours.key")
         .with("--redis-ca-file", "ours.pem")
         .with("--redis-users-file", "users.acl")
         .serve();
-    let whoami = |flags: &[&str]| cli(&dir, &node, &format!("{} ACL WHOAMI", flags.join(" ")), b"");
+    let whoami = |flags: &[&str]| cli(&node, &format!("{} ACL WHOAMI", flags.join(" ")), b"");
     let tls = "--redis-ca-file ours.pem";
     let certificate = "--client-cert-file app.ours.pem --client-key-file app.ours.key";
     let user = "--redis-user app --redis-password-file password";
@@ -183,7 +178,7 @@ impl<'a> Terminal<'a> {
 fn prompt_completes_hides_passwords_and_restores_state_on_reconnect() {
     let dir = TempDir::new();
     dir.write("users.acl", "user default on nopass ~* +@all\nuser app on >sesame ~* +@all\n");
-    let node = spec(&dir).with("--redis-users-file", "users.acl").serve();
+    let node = Spec::keyed(&dir, "a").with("--redis-users-file", "users.acl").serve();
     let disconnect = || {
         let mut operator = node.client();
         assert_eq!(operator.say("CLIENT KILL USER app"), Reply::Number(1));

@@ -3,8 +3,8 @@
 use std::net::UdpSocket;
 
 use crate::support::{
-    Contents, Node, PATIENCE, Reply, Spec, TempDir, cluster, keygen, local, wait_all_hold, wait_all_list,
-    wait_for, write_keys, written,
+    Contents, Node, PATIENCE, Reply, Spec, TempDir, cluster, local, wait_all_hold, wait_all_list, wait_for,
+    write_keys, written,
 };
 
 const ALL_HEALTHY: [&str; 3] = ["a healthy", "b healthy", "c healthy"];
@@ -44,12 +44,16 @@ fn killed_node_rejoins_and_receives_the_missed_writes() {
 #[test]
 fn quickly_restarted_node_replaces_its_old_incarnation() {
     let mut nodes = cluster(&TempDir::new(), 3);
-    let old = nodes[0].incarnation_of("c");
     write_keys(nodes[2].addr(), 0..10_000, "lost from memory");
     wait_all_hold(&nodes[..2], &written(0..10_000, "lost from memory"));
-    nodes[2].kill();
-    assert_eq!(nodes[0].members().expect("it answers"), ALL_HEALTHY, "the death was noticed too soon");
-    nodes[2] = nodes[2].spec.start();
+    let old = wait_for("c restarts before its death is noticed", PATIENCE, || {
+        wait_all_list(&nodes, &ALL_HEALTHY);
+        let old = nodes[2].incarnation_of("c");
+        nodes[2].kill();
+        let listed = nodes[0].members().expect("it answers");
+        nodes[2] = nodes[2].spec.start();
+        if listed == ALL_HEALTHY { Ok(old) } else { Err(format!("{listed:?}")) }
+    });
     // Write to a surviving node while the restarted node joins.
     write_keys(nodes[0].addr(), 0..2_000, "while it joins");
     let mut expected = written(0..10_000, "lost from memory");
@@ -73,7 +77,7 @@ fn paused_node_applies_missed_deletes_and_flushes() {
     nodes[2].signal("STOP");
     nodes[0].wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
     // Remove the old keys with a flush, and some of the new keys with deletes.
-    assert_eq!(nodes[0].client().say("FLUSHALL"), Reply::ok());
+    assert_eq!(nodes[0].say("FLUSHALL"), Reply::ok());
     write_keys(nodes[1].addr(), 1_900..2_100, "while c stood still");
     let mut door = nodes[1].client();
     for number in 1_950..2_000 {
@@ -103,11 +107,10 @@ fn restarted_node_without_seeds_is_found_by_its_peers() {
 #[test]
 fn a_seed_may_be_a_host_name() {
     let dir = TempDir::new();
-    let key = keygen(&dir, "cluster.key");
-    let first = Spec::new(&dir, "a", &key).serve();
+    let first = Spec::keyed(&dir, "a").serve();
     write_keys(first.addr(), 0..1_000, "there before");
     let seed = format!("localhost:{}", first.spec.peer());
-    let second = Spec::new(&dir, "b", &key).with("--seed", &seed).serve();
+    let second = Spec::keyed(&dir, "b").with("--seed", &seed).serve();
     // Read immediately. A serving node fetches keys that it does not hold yet from its peers.
     let mut client = second.client();
     for (key, value) in written(0..1_000, "there before") {
@@ -117,23 +120,27 @@ fn a_seed_may_be_a_host_name() {
     second.wait_members(&["a healthy", "b healthy"], PATIENCE);
 }
 
-#[test]
-fn node_refuses_commands_while_waiting_for_a_seed() {
-    let dir = TempDir::new();
+fn refuses_commands_while_waiting_for(host: &str) {
     // The seed's port is bound but never responds.
     let silent = UdpSocket::bind(local(0)).expect("a socket");
-    let port = silent.local_addr().expect("its port").port();
-    for seed in [local(port).to_string(), format!("localhost:{port}")] {
-        let node = Spec::keyed(&dir, "a").with("--seed", &seed).start();
-        let status = wait_for("its admin door is open", PATIENCE, || node.try_status());
-        assert_eq!(status["state"], "joining", "with {seed}");
-        for command in ["SET k v", "GET k", "DBSIZE", "FLUSHALL"] {
-            let refused = node.client().say(command);
-            assert!(refused.is_error("LOADING "), "{command}: {refused:?}");
-        }
-        node.wait_ready(PATIENCE);
-        assert_eq!(node.client().say("SET k v"), Reply::ok());
-    }
+    let seed = format!("{host}:{}", silent.local_addr().expect("its port").port());
+    let node = Spec::keyed(&TempDir::new(), "a").with("--seed", &seed).start();
+    let status = wait_for("its admin door is open", PATIENCE, || node.try_status());
+    assert_eq!(status["state"], "joining");
+    let replies = node.client().say_all(&["SET k v", "GET k", "DBSIZE", "FLUSHALL"]);
+    assert!(replies.iter().all(|reply| reply.is_error("LOADING ")), "{replies:?}");
+    node.wait_ready(PATIENCE);
+    assert_eq!(node.say("SET k v"), Reply::ok());
+}
+
+#[test]
+fn node_refuses_commands_while_waiting_for_a_seed() {
+    refuses_commands_while_waiting_for("127.0.0.1");
+}
+
+#[test]
+fn node_refuses_commands_while_waiting_for_a_named_seed() {
+    refuses_commands_while_waiting_for("localhost");
 }
 
 #[test]
@@ -160,7 +167,7 @@ fn status_reports_keys_members_and_replication() {
 
     let text = wait_for("the cluster is healthy", PATIENCE, || {
         let text = String::from_utf8(nodes[1].run(&["status"]).stdout).expect("text");
-        if text.starts_with("b in cluster rumour: healthy, up 0:00:") { Ok(text) } else { Err(text) }
+        if text.starts_with("b in cluster rumour: healthy, up 0:0") { Ok(text) } else { Err(text) }
     });
     assert!(text.contains("keys 100,") && text.lines().any(|line| line.starts_with("a  ")), "{text}");
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::slots::settled_cluster;
 use crate::support::{
-    PATIENCE, Process, Reply, Spec, TempDir, cluster, one_line, rumour, run, wait_for, write_keys,
+    Node, PATIENCE, Process, Reply, Spec, TempDir, cluster, one_line, rumour, run_line, wait_for, write_keys,
 };
 
 /// A running command whose output lines can be read. Killed on drop.
@@ -19,8 +19,8 @@ struct Watch {
 }
 
 impl Watch {
-    fn start(dir: &TempDir, args: &[&str]) -> Self {
-        let mut command = Process::spawn(rumour(dir.path(), args).stdout(Stdio::piped()));
+    fn start(node: &Node, args: &[&str]) -> Self {
+        let mut command = Process::spawn(node.admin_command(args).stdout(Stdio::piped()));
         let lines = BufReader::new(command.0.stdout.take().expect("its output is piped")).lines();
         let (tell, told) = channel();
         std::thread::spawn(move || {
@@ -35,9 +35,7 @@ impl Watch {
 
 #[test]
 fn events_are_recorded_and_streamed_live() {
-    let dir = TempDir::new();
-    let mut nodes = cluster(&dir, 2);
-    let admin = format!("http://127.0.0.1:{}", nodes[0].spec.admin());
+    let mut nodes = cluster(&TempDir::new(), 2);
     let recent = |wanted: &str| {
         wait_for("it is remembered", PATIENCE, || {
             let events = nodes[0].ask("events")?;
@@ -48,7 +46,7 @@ fn events_are_recorded_and_streamed_live() {
     recent("serving");
     assert_eq!(recent("member_joined")["node"], "b");
     assert_eq!(recent("configured")["number"], 1);
-    let watch = Watch::start(&dir, &["events", "--follow", "--admin", &admin]);
+    let watch = Watch::start(&nodes[0], &["events", "--follow"]);
     // Any output proves that the command is connected.
     nodes[1].kill();
     let line = wait_for("the death is told", PATIENCE, || {
@@ -60,10 +58,8 @@ fn events_are_recorded_and_streamed_live() {
 
 #[test]
 fn followed_conflict_shows_both_values_and_nodes() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 2);
-    let admin = format!("http://127.0.0.1:{}", nodes[0].spec.admin());
-    let watch = Watch::start(&dir, &["conflicts", "--follow", "--json", "--admin", &admin]);
+    let nodes = cluster(&TempDir::new(), 2);
+    let watch = Watch::start(&nodes[0], &["conflicts", "--follow", "--json"]);
     let line = wait_for("a conflict", PATIENCE, || {
         std::thread::scope(|threads| {
             for node in &nodes {
@@ -119,10 +115,8 @@ fn sequential_overwrite_is_not_a_conflict() {
 #[test]
 fn unreachable_node_is_reported_with_exit_code_1() {
     let dir = TempDir::new();
-    for arguments in [&["conflicts"][..], &["conflicts", "--follow"]] {
-        let mut command = arguments.to_vec();
-        command.extend(["--admin", "http://127.0.0.1:9"]);
-        let line = one_line(&run(dir.path(), &command), 1);
+    for command in ["conflicts", "conflicts --follow"] {
+        let line = one_line(&run_line(&dir, &format!("{command} --admin http://127.0.0.1:9")), 1);
         assert!(line.contains("http://127.0.0.1:9/"), "{line}");
     }
 }
@@ -134,7 +128,7 @@ fn config_file_namespaces_are_loaded_and_validated() {
         .write("rumour.toml", "[[namespaces]]\nname = 'sessions'\nprefix = 'session:'\nexpiry = 'longest'\n");
     let spec = Spec::keyed(&dir, "a").with("--config", &config.display().to_string());
     let node = spec.serve();
-    assert_eq!(node.client().say("SET session:1 v"), Reply::ok());
+    assert_eq!(node.say("SET session:1 v"), Reply::ok());
     drop(node);
     let config = dir.write("wrong.toml", "[[namespaces]]\nname = 'a'\nprefix = 'x'\nexpiry = 'longets'\n");
     let spec = Spec::keyed(&dir, "b").with("--config", &config.display().to_string());

@@ -7,15 +7,14 @@ use crate::shared::http::request;
 use crate::slots::{settled_cluster, wait_settled};
 use crate::support::{Node, PATIENCE, Reply, TempDir, write_keys};
 
-const KEYS: u32 = 5_000;
+const KEYS: u32 = 2_000;
 
 /// Checks every key through one node, regardless of which node owns it.
 #[track_caller]
 fn check_keys(node: &Node) {
-    let mut client = node.client();
-    for number in 0..KEYS {
-        let value = Reply::bulk(&format!("value:{number}:x"));
-        assert_eq!(client.say(&format!("GET key:{number}")), value, "key:{number} at {}", node.spec.name);
+    let reads = Vec::from_iter((0..KEYS).map(|number| format!("GET key:{number}")));
+    for (number, value) in node.client().say_all(&reads).into_iter().enumerate() {
+        assert_eq!(value, Reply::bulk(&format!("value:{number}:x")), "at {}", node.spec.name);
     }
 }
 

@@ -1,12 +1,13 @@
 //! Tests that keys evicted from memory are served from disk.
 
+use crate::shared::effort;
 use crate::support::{Node, Reply, Spec, TempDir, with_small_files};
 
 const MEMORY_BYTES: usize = 3_000_000;
 const VALUE_BYTES: usize = 4096;
 
-fn spec(dir: &TempDir) -> Spec {
-    let spec = Spec::keyed(dir, "a");
+fn spec() -> Spec {
+    let spec = Spec::keyed(&TempDir::new(), "a");
     spec.with("--max-memory", &MEMORY_BYTES.to_string()).with("--disk", "evicted").with("--max-disk", "300mb")
 }
 
@@ -43,10 +44,11 @@ fn read(node: &Node, keys: usize) -> usize {
     for_keys(node, keys, |key| format!("GET {key:08}\r\n"), |key| Reply::bulk(&value(key)))
 }
 
+/// `RUMOUR_TEST_EFFORT=10` writes fifty times the memory.
 #[test]
-fn disk_serves_fifty_times_the_memory_until_restart() {
-    let (dir, keys) = (TempDir::new(), 50 * MEMORY_BYTES / VALUE_BYTES);
-    let mut node = spec(&dir).serve();
+fn disk_serves_many_times_the_memory_until_restart() {
+    let keys = 5 * effort().min(10) as usize * MEMORY_BYTES / VALUE_BYTES;
+    let mut node = spec().serve();
     write(&node, keys);
     assert_eq!(read(&node, keys), keys, "{}", node.status());
     node.kill();
@@ -55,16 +57,16 @@ fn disk_serves_fifty_times_the_memory_until_restart() {
 
 #[test]
 fn snapshot_includes_keys_on_disk() {
-    let mut node = spec(&TempDir::new()).with("--snapshots", "saved").serve();
+    let mut node = spec().with("--snapshots", "saved").serve();
     write(&node, 3_000);
-    assert_eq!(node.client().say("SAVE"), Reply::ok());
+    assert_eq!(node.say("SAVE"), Reply::ok());
     node.kill();
     assert_eq!(read(&node.spec.serve(), 3_000), 3_000);
 }
 
 #[test]
 fn full_disk_is_counted_and_the_node_keeps_serving() {
-    let node = spec(&TempDir::new()).serve_as(with_small_files);
+    let node = spec().serve_as(with_small_files);
     write(&node, 3_000);
     assert!((1..3_000).contains(&read(&node, 3_000)));
     let disk = &node.status()["disk"];

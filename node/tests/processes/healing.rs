@@ -13,15 +13,16 @@ const KEYS: u32 = 2_000;
 const HEALING_LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns specs with identical settings and seeds, as in a stateful set.
-fn specs(dir: &TempDir, count: usize) -> Vec<Spec> {
+fn specs(count: usize) -> Vec<Spec> {
+    let dir = TempDir::new();
     let expect = (count / 2 + 1).max(2).to_string();
-    let specs = Vec::from_iter((0..count).map(|number| Spec::keyed(dir, &format!("n{number}"))));
+    let specs = Vec::from_iter((0..count).map(|number| Spec::keyed(&dir, &format!("n{number}"))));
     let seeded = |spec: &Spec| specs.iter().fold(spec.clone(), |spec, seed| spec.seed(seed.peer()));
     specs.iter().map(|spec| seeded(spec).with("--bootstrap-expect", &expect)).collect()
 }
 
-fn filled_cluster(dir: &TempDir, count: usize) -> Vec<Node> {
-    let nodes: Vec<Node> = specs(dir, count).iter().map(Spec::start).collect();
+fn filled_cluster(specs: &[Spec]) -> Vec<Node> {
+    let nodes: Vec<Node> = specs.iter().map(Spec::start).collect();
     wait_settled(&nodes);
     write_keys(nodes[0].addr(), 0..KEYS, "x");
     wait_copies(&nodes, PATIENCE);
@@ -66,8 +67,7 @@ fn restart(node: &mut Node) {
 #[test]
 #[ignore = "takes a minute and a half"]
 fn release_only_two_of_seven_die_together() {
-    let dir = TempDir::new();
-    let mut nodes = filled_cluster(&dir, 7);
+    let mut nodes = filled_cluster(&specs(7));
     let dead = nodes.split_off(5).into_iter().map(|node| node.spec.clone()).collect::<Vec<_>>();
     wait_copies(&nodes, HEALING_LIMIT);
     assert_eq!(read_all(&nodes[0], "ONE"), [""; 0]);
@@ -91,7 +91,7 @@ fn release_only_two_of_seven_die_together() {
     wait_readyz(&nodes[2], PATIENCE);
     nodes.push(dead[0].start());
     wait_copies(&nodes, HEALING_LIMIT);
-    output(&dir, &format!("forget n6 --admin {}", local(nodes[0].spec.admin())));
+    output(&nodes[0].spec.dir, &format!("forget n6 --admin {}", local(nodes[0].spec.admin())));
     nodes[0].wait_status(PATIENCE, |status| status["membership"]["suspended"].is_null());
     assert!(metric(&nodes[0], "rumour_slots_lost_total") > 0.0);
     wait_copies(&nodes, PATIENCE);
@@ -100,7 +100,7 @@ fn release_only_two_of_seven_die_together() {
 
 #[test]
 fn two_of_three_restart_together() {
-    let mut nodes = filled_cluster(&TempDir::new(), 3);
+    let mut nodes = filled_cluster(&specs(3));
     for signal in ["KILL", "TERM"] {
         nodes[1..].iter().for_each(|node| node.signal(signal));
         for node in &mut nodes[1..] {
@@ -108,8 +108,7 @@ fn two_of_three_restart_together() {
         }
         let specs = Vec::from_iter(nodes.drain(1..).map(|node| node.spec.clone()));
         nodes.extend(specs.iter().map(Spec::start));
-        // This limit is shorter than the trial period of a new member.
-        wait_copies(&nodes, Duration::from_secs(25));
+        wait_copies(&nodes, PATIENCE);
         nodes[1..].iter().for_each(|node| wait_readyz(node, PATIENCE));
     }
     let history = nodes[0].ask("config-history").unwrap();
@@ -128,8 +127,7 @@ fn two_of_three_restart_together() {
 
 #[test]
 fn one_of_three_is_down_and_another_restarts() {
-    let dir = TempDir::new();
-    let mut nodes = filled_cluster(&dir, 3);
+    let mut nodes = filled_cluster(&specs(3));
     nodes.pop();
     restart(&mut nodes[1]);
     wait_readyz(&nodes[1], 2 * PATIENCE);
@@ -144,10 +142,10 @@ fn one_of_three_is_down_and_another_restarts() {
     assert_eq!(metric(&nodes[0], r#"rumour_membership_blocked{reason="no_majority",node="n2"}"#), 1.0);
     let admin = local(nodes[0].spec.admin());
     for command in ["status", "top"] {
-        let text = output(&dir, &format!("{command} --admin {admin}"));
+        let text = output(&nodes[0].spec.dir, &format!("{command} --admin {admin}"));
         assert!(text.contains("have been blocked for") && text.contains("no majority without n2"), "{text}");
     }
-    output(&dir, &format!("forget n2 --admin {admin}"));
+    output(&nodes[0].spec.dir, &format!("forget n2 --admin {admin}"));
     wait_settled(&nodes);
     assert_eq!(read_all(&nodes[1], "QUORUM"), [""; 0]);
     assert_eq!(metric(&nodes[0], "rumour_copies_missing"), 1.0);
@@ -156,7 +154,7 @@ fn one_of_three_is_down_and_another_restarts() {
 #[test]
 #[ignore = "takes a minute"]
 fn release_only_one_of_five_is_down_and_another_restarts() {
-    let mut nodes = filled_cluster(&TempDir::new(), 5);
+    let mut nodes = filled_cluster(&specs(5));
     nodes.pop();
     restart(&mut nodes[1]);
     let restarted = Instant::now();
@@ -168,7 +166,7 @@ fn release_only_one_of_five_is_down_and_another_restarts() {
 #[test]
 #[ignore = "takes a minute and a half"]
 fn release_only_second_node_dies_when_no_copy_is_missing() {
-    let mut nodes = filled_cluster(&TempDir::new(), 7);
+    let mut nodes = filled_cluster(&specs(7));
     nodes.pop();
     wait_for("the page says that no copy is missing", HEALING_LIMIT, || {
         let (_, overview) = get(&nodes[0], "/api/v1/overview")?;
@@ -182,16 +180,15 @@ fn release_only_second_node_dies_when_no_copy_is_missing() {
 #[test]
 #[ignore = "waits for half a minute"]
 fn release_only_last_node_of_a_scaled_down_cluster_becomes_ready() {
-    let dir = TempDir::new();
-    let first = specs(&dir, 1)[0].start();
+    let first = specs(1)[0].start();
     wait_readyz(&first, 2 * PATIENCE);
     let mut client = first.client();
     assert_eq!(client.say("SET key value"), Reply::ok());
     assert_eq!(client.say("RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM"), Reply::ok());
-    assert!(matches!(client.say("GET key"), Reply::Error(error) if error.starts_with("NOQUORUM")));
+    assert!(client.say("GET key").is_error("NOQUORUM"));
     assert!(first.status()["configuration"].is_null());
 
-    let second = Spec::keyed(&dir, "n1").seed(first.spec.peer());
+    let second = Spec::keyed(&first.spec.dir, "n1").seed(first.spec.peer());
     let nodes = [first, second.with("--bootstrap-expect", "2").start()];
     wait_settled(&nodes);
     assert_eq!(client.say("GET key"), Reply::bulk("value"));

@@ -5,7 +5,9 @@ use std::process::{Command, Output};
 use serde_json::{Value, json};
 
 use crate::shared::server::Server;
-use crate::support::{Client, Reply, Spec, TempDir, cluster, local, one_line, printed_by, run};
+use crate::support::{
+    Client, Reply, Spec, TempDir, assert_contains, cluster, local, one_line, printed_by, run,
+};
 
 /// An RDB file. `make.py` in its directory describes the contents.
 const DUMP: &[u8] = include_bytes!("../files/rdb/redis-7.4.7.rdb");
@@ -44,18 +46,15 @@ fn import_keeps_expiries_and_overwrites_only_on_request() {
     assert_eq!(report["left_out"]["exists"]["count"], 2);
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("mine"), Reply::Number(1)]);
     assert_eq!(door.say("HGET long c"), Reply::bulk("end"));
-    assert_eq!(door.say("ZMSCORE zset:plain a c"), Reply::Many(["-inf", "3"].map(Reply::bulk).into()));
+    assert_eq!(door.say("ZMSCORE zset:plain a c"), Reply::bulks(&["-inf", "3"]));
     assert_eq!(door.say("PEXPIRETIME expiring"), Reply::Number(LATE_MS));
     assert_eq!(door.say("PEXPIRETIME set:packed"), Reply::Number(LATE_MS));
     let ends = Reply::Many([LATE_MS, LATE_MS + 5, -1].map(Reply::Number).into());
     assert_eq!(door.say("HPEXPIRETIME fields:plain FIELDS 3 a b c"), ends);
 
     let text = printed(import(&dir, &node.spec, DUMP, &["--overwrite"]));
-    assert!(
-        text.contains("imported 20 keys") && text.contains(r#"consumer groups of 1 key: "stream""#),
-        "{text}"
-    );
-    assert_eq!(door.say("LRANGE list 0 -1"), Reply::Many(["a", "1", "b"].map(Reply::bulk).into()));
+    assert_contains(&text, &["imported 20 keys", r#"consumer groups of 1 key: "stream""#]);
+    assert_eq!(door.say("LRANGE list 0 -1"), Reply::bulks(&["a", "1", "b"]));
     assert_eq!(door.say("XLEN stream"), Reply::Number(3));
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("hello"), Reply::Number(2)]);
     door.say("SELECT 15");

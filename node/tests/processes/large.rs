@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster, eventually, wait_for};
+use crate::support::{Node, Reply, Spec, TempDir, cluster, eventually, wait_value};
 
 const FIELDS: u8 = 6;
 const FIELD_BYTES: usize = 5 * 1024 * 1024;
@@ -50,10 +50,12 @@ fn oversized_entry_reaches_live_joining_and_restarted_nodes() {
     let fields = late.client().call(&[b"HLEN", b"live"]);
     assert_eq!(fields, Reply::Number(i64::from(FIELDS)));
     wait_filled(&late, "live");
-    wait_for("it came in parts, but for the last piece", PATIENCE, || match parts_received(&late) + 1 {
-        parts if parts >= u64::from(FIELDS) * FIELD_BYTES as u64 / (256 * 1024) => Ok(()),
-        parts => Err(format!("{parts}")),
-    });
+    let pieces = u64::from(FIELDS) * FIELD_BYTES as u64 / (256 * 1024);
+    wait_value(
+        "all pieces but the last came as parts",
+        || parts_received(&late),
+        |parts| parts + 1 >= pieces,
+    );
     let handed: u64 = nodes.iter().filter_map(|node| node.status()["sync"]["entries_handed"].as_u64()).sum();
     assert!(handed > 0, "sync brought it itself");
 

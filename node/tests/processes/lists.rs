@@ -38,8 +38,7 @@ fn list_survives_a_snapshot_and_a_restart() {
     let mut client = node.client();
     assert_eq!(client.say("LPOP queue 10"), jobs(0..10));
     assert_eq!(client.say("SAVE"), Reply::ok());
-    node.kill();
-    let node = node.spec.serve();
+    node.restart();
     push_jobs(&node, "queue", 5_000..5_010);
     wait_jobs(&node, "queue", 10..5_010);
 }
@@ -75,10 +74,9 @@ fn lists_are_evicted_whole() {
 fn every_job_is_popped_once_in_a_cluster() {
     let nodes = cluster(&TempDir::new(), 3);
     nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
-    nodes
-        .iter()
-        .zip([0..200, 200..400, 400..600])
-        .for_each(|(node, numbers)| push_jobs(node, "queue", numbers));
+    for (node, numbers) in nodes.iter().zip([0..200, 200..400, 400..600]) {
+        push_jobs(node, "queue", numbers);
+    }
     let drain = |port| {
         let mut client = Client::connect(local(port));
         let moved = std::iter::repeat_with(|| client.say("LMOVE queue done LEFT RIGHT"));
@@ -102,16 +100,7 @@ fn scan_finds_the_lists_of_other_nodes_by_type() {
         push_jobs(&nodes[0], &format!("queue{number}"), 0..1);
         client.say(&format!("SADD set{number} member"));
     }
-    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
-    loop {
-        let Reply::Many(page) = client.say(&format!("SCAN {cursor} TYPE list")) else { panic!("no page") };
-        let [next, Reply::Many(keys)] = &page[..] else { panic!("{page:?}") };
-        found.extend(keys.iter().cloned().map(Reply::bytes));
-        cursor = String::from_utf8(next.clone().bytes()).unwrap();
-        if cursor == "0" {
-            break;
-        }
-    }
+    let (found, _) = client.scan("TYPE list");
     assert!(found.len() == 20 && found.iter().all(|key| key.starts_with(b"queue")), "{found:?}");
 }
 

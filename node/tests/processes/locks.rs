@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster_with, wait_for};
+use crate::support::{
+    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster_with, wait_for, wait_value,
+};
 
 pub(crate) fn settings(dir: &TempDir, prefix: &str) -> PathBuf {
     let namespace =
@@ -18,10 +20,7 @@ fn command(node: &Node, words: &[&str]) -> Result<String, String> {
 
 /// Sends a command until the group has a leader.
 pub(crate) fn say(node: &Node, words: &str) -> Reply {
-    wait_for(words, PATIENCE, || match node.client().say(words) {
-        Reply::Error(error) if error.starts_with("NOQUORUM") => Err(error),
-        reply => Ok(reply),
-    })
+    wait_value(words, || node.say(words), |reply| !reply.is_error("NOQUORUM"))
 }
 
 #[test]
@@ -39,10 +38,7 @@ fn rolling_restart_keeps_a_lock_and_reset_discards_it() {
         assert_eq!(say(&nodes[at], "RUMOUR.FENCE lock:a me"), fence);
     }
     let shown = wait_for("the group is listed", PATIENCE, || command(&nodes[0], &["locks"]));
-    assert!(
-        shown.contains("(leader)") && shown.contains("after 0 incomplete") && shown.contains("keys 1"),
-        "{shown}"
-    );
+    assert_contains(&shown, &["(leader)", "after 0 incomplete", "keys 1"]);
     wait_for("the group is reset", PATIENCE, || command(&nodes[0], &["locks", "reset"]));
     assert_eq!(say(&nodes[0], "GET lock:a"), Reply::Nil);
 }
@@ -55,11 +51,11 @@ fn keys_are_refused_while_members_disagree_about_their_prefix() {
     let mut plain = Spec::keyed(&dir, "plain").seed(first.spec.peer()).serve();
     plain.wait_member(PATIENCE);
     for node in [&first, &plain] {
-        wait_for("the key is refused", PATIENCE, || match node.client().say("GET lock:a") {
+        wait_for("the key is refused", PATIENCE, || match node.say("GET lock:a") {
             Reply::Error(error) if error.contains("disagree about the strong prefix \"lock:\"") => Ok(()),
             other => Err(format!("{other:?}")),
         });
-        assert_eq!(node.client().say("SET other v"), Reply::ok());
+        assert_eq!(node.say("SET other v"), Reply::ok());
     }
     plain.terminate();
     let agreeing = plain.spec.clone().with("--config", &config).serve();

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use crate::slots::wait_settled;
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, wait_for};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, wait_for, wait_value};
 
 /// Starts a node that evicts and a node that holds everything.
-fn small_and_large(dir: &TempDir) -> [Node; 2] {
-    let large = Spec::keyed(dir, "large").serve();
-    let small = Spec::keyed(dir, "small").seed(large.spec.peer());
+fn small_and_large() -> [Node; 2] {
+    let large = Spec::keyed(&TempDir::new(), "large").serve();
+    let small = Spec::keyed(&large.spec.dir, "small").seed(large.spec.peer());
     let small = small.with("--max-memory", "300kb").with("--eviction", "allkeys-lru").serve();
     // Until the node has caught up, it forwards writes, and reads a key that it lacks from its peer.
     let nodes = [small, large];
@@ -39,8 +39,7 @@ fn evict(node: &Node) {
 
 #[test]
 fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
-    let dir = TempDir::new();
-    let [small, large] = small_and_large(&dir);
+    let [small, large] = small_and_large();
     let (mut here, mut there) = (small.client(), large.client());
     let written = [
         "SET greeting hello",
@@ -81,8 +80,7 @@ fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
 
 #[test]
 fn evicted_counter_restarts_without_its_holder_and_merges_later() {
-    let dir = TempDir::new();
-    let [small, large] = small_and_large(&dir);
+    let [small, large] = small_and_large();
     let mut here = small.client();
     assert_eq!(here.say("INCRBY number 40"), Reply::Number(40));
     assert_eq!(here.say("WAIT 1 0"), Reply::Number(1));
@@ -103,9 +101,8 @@ fn evicted_counter_restarts_without_its_holder_and_merges_later() {
 
 #[test]
 fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
-    let dir = TempDir::new();
-    let [small, large] = small_and_large(&dir);
-    (0..10).for_each(|field| _ = small.client().say(&format!("HSET hash field{field} value")));
+    let [small, large] = small_and_large();
+    (0..10).for_each(|field| _ = small.say(&format!("HSET hash field{field} value")));
     large.client().wait_reply("HLEN hash", &Reply::Number(10));
     evict(&small);
     let mut there = large.client();
@@ -115,7 +112,7 @@ fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
     );
     // The first miss starts a recall in the background.
     wait_for("the hash is back", PATIENCE, || {
-        let fields = text(&small.client().say("HLEN hash"));
+        let fields = text(&small.say("HLEN hash"));
         assert!(fields == "0" || fields == "11", "{fields} fields");
         if fields == "11" { Ok(()) } else { Err(fields) }
     });
@@ -125,8 +122,7 @@ fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
 /// checked.
 #[test]
 fn pipelined_updates_succeed_while_a_node_starts_evicting() {
-    let dir = TempDir::new();
-    let [small, _large] = small_and_large(&dir);
+    let [small, _large] = small_and_large();
     let mut client = small.client();
     for batch in 0..200 {
         // Neighbours share a slot.
@@ -153,9 +149,7 @@ fn memory_between_surviving_values_is_returned() {
     let value = "x".repeat(1500);
     send_all(&|key| set(key, &value));
     send_all(&|key| set(key, if key % 4 == 0 { &value } else { "" }));
-    wait_for("the process has shrunk from 120 MB of values to 30 MB", PATIENCE, || {
-        let kib = node.resident_kib() - empty_kib;
-        if kib < 70_000 { Ok(()) } else { Err(format!("{kib} KiB")) }
-    });
-    assert_eq!(node.client().say("GET 000400"), Reply::bulk(&value));
+    // The values have shrunk from 120 MB to 30 MB.
+    wait_value("the process has shrunk", || node.resident_kib() - empty_kib, |kib| *kib < 70_000);
+    assert_eq!(node.say("GET 000400"), Reply::bulk(&value));
 }

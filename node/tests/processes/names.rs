@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use crate::support::{Node, PATIENCE, Spec, TempDir, cluster, local, write_keys, written};
+use crate::support::{PATIENCE, Spec, TempDir, cluster, local, write_keys, written};
 
 /// Starts a second node named `b`, and checks that it is refused and that the running `b` is unaffected.
-fn is_refused(dir: &TempDir, nodes: &mut [Node], seed: usize) {
+fn is_refused(seed: usize) {
+    let mut nodes = cluster(&TempDir::new(), 2);
     let incarnation = nodes[0].incarnation_of("b");
-    let line = Spec::keyed(dir, "b").seed(nodes[seed].spec.peer()).fails(1);
+    let line = Spec::keyed(&nodes[1].spec.dir, "b").seed(nodes[seed].spec.peer()).fails(1);
     let holder = local(nodes[1].spec.peer()).to_string();
     assert!(line.contains("the name b is taken by a running node at ") && line.contains(&holder), "{line}");
     // Sleep longer than the running node waits before it checks whether the duplicate has gone.
     std::thread::sleep(Duration::from_secs(4));
     assert!(nodes[1].is_running());
-    for node in nodes.iter() {
+    for node in &nodes {
         assert_eq!(node.members().expect("it answers"), ["a healthy", "b healthy"]);
         assert_eq!(node.incarnation_of("b"), incarnation);
     }
@@ -24,14 +25,12 @@ fn is_refused(dir: &TempDir, nodes: &mut [Node], seed: usize) {
 
 #[test]
 fn duplicate_name_is_refused_by_its_holder() {
-    let dir = TempDir::new();
-    is_refused(&dir, &mut cluster(&dir, 2), 1);
+    is_refused(1);
 }
 
 #[test]
 fn duplicate_name_is_refused_by_a_peer_that_probes_the_holder() {
-    let dir = TempDir::new();
-    is_refused(&dir, &mut cluster(&dir, 2), 0);
+    is_refused(0);
 }
 
 /// Two separate clusters each have a node `a`. A new node with seeds in both clusters connects them.

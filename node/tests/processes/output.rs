@@ -24,7 +24,7 @@ fn nodes_with_a_full_log_device_survive_a_peer_failure() {
     for node in [&mut *a, b] {
         node.wait_members(&["a healthy", "b healthy", "c down"], PATIENCE);
         assert!(node.is_running() && node.refused("log_lines") > 0);
-        assert_eq!(node.client().say("SET k v"), Reply::ok());
+        assert_eq!(node.say("SET k v"), Reply::ok());
     }
     assert_eq!(a.terminate(), Some(0));
 }

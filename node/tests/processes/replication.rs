@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::{
-    Contents, PATIENCE, Reply, TempDir, cluster, wait_all_hold, wait_for, write_keys, written,
+    Contents, Node, PATIENCE, Reply, TempDir, cluster, wait_all_hold, wait_for, write_keys, written,
 };
 
 #[test]
@@ -27,10 +27,7 @@ fn concurrent_writes_to_the_same_keys_converge() {
         }
     });
     wait_for("all hold the same", PATIENCE, || {
-        let mut held = Vec::new();
-        for node in &nodes {
-            held.push(node.contents()?);
-        }
+        let held = nodes.iter().map(Node::contents).collect::<Result<Vec<_>, _>>()?;
         let differing =
             |one: &Contents| one.iter().filter(|(key, value)| held[0].get(*key) != Some(value)).count();
         match held.iter().map(differing).sum() {
@@ -45,7 +42,7 @@ fn concurrent_writes_to_the_same_keys_converge() {
 #[test]
 fn a_delete_and_an_expiry_are_seen_elsewhere() {
     let nodes = cluster(&TempDir::new(), 3);
-    let mut doors: Vec<_> = nodes.iter().map(crate::support::Node::client).collect();
+    let mut doors: Vec<_> = nodes.iter().map(Node::client).collect();
     assert_eq!(doors[0].say("SET k v EX 600"), Reply::ok());
     for door in [1, 2] {
         doors[door].wait_reply("GET k", &Reply::bulk("v"));
@@ -72,13 +69,13 @@ fn flush_empties_all_nodes_and_spares_later_writes() {
     write_keys(nodes[0].addr(), 0..2_000, "before");
     wait_all_hold(&nodes, &written(0..2_000, "before"));
     nodes[2].kill();
-    assert_eq!(nodes[1].client().say("FLUSHALL"), Reply::ok());
+    assert_eq!(nodes[1].say("FLUSHALL"), Reply::ok());
     write_keys(nodes[1].addr(), 1_900..2_100, "after");
     let expected = written(1_900..2_100, "after");
     wait_all_hold(&nodes[..2], &expected);
     nodes[2] = nodes[2].spec.serve();
     wait_all_hold(&nodes, &expected);
-    assert_eq!(nodes[2].client().say("FLUSHALL"), Reply::ok());
+    assert_eq!(nodes[2].say("FLUSHALL"), Reply::ok());
     wait_all_hold(&nodes, &Contents::new());
 }
 
@@ -91,7 +88,7 @@ fn largest_value_reaches_running_and_restarted_nodes() {
     nodes[1].wait_contents(&expected, PATIENCE);
     nodes[1].restart();
     nodes[1].wait_contents(&expected, PATIENCE);
-    assert_eq!(nodes[0].client().say("DEL large"), Reply::Number(1));
+    assert_eq!(nodes[0].say("DEL large"), Reply::Number(1));
     nodes[1].wait_contents(&Contents::new(), PATIENCE);
 }
 

@@ -8,18 +8,12 @@ use std::time::Duration;
 use crate::authority::Authority;
 use crate::shared::http::request;
 use crate::support::{
-    Client, Node, PATIENCE, Reply, Spec, TempDir, cluster, eventually, finish, local, one_line, run, wait_for,
+    Client, Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster, eventually, finish, local,
+    one_line, run, run_line, wait_value,
 };
 
 const USERS: &str = "# The application.\r\nuser app on >sesame ~app:* +@all -@admin -flushall\r\nuser operator on >master ~* &* +@all\r\n";
 const DENIED_KEY: &str = "No permissions to access a key";
-
-fn error(reply: Reply) -> String {
-    match reply {
-        Reply::Error(text) => text,
-        other => panic!("no error: {other:?}"),
-    }
-}
 
 fn program(dir: &TempDir, name: &str, args: &str) -> String {
     let mut command = Command::new(name);
@@ -80,8 +74,7 @@ fn tls_clients_authenticate_and_get_redis_acl_errors() {
     let bench = format!(
         "bench --redis localhost:{port} --redis-ca-file ours.pem --redis-user app --redis-password-file password --keys 10 --time 100ms"
     );
-    let bench =
-        |prefix: &str| run(dir.path(), &format!("{bench} --prefix {prefix}").split(' ').collect::<Vec<_>>());
+    let bench = |prefix: &str| run_line(&dir, &format!("{bench} --prefix {prefix}"));
     assert!(bench("app:").status.success());
     assert!(one_line(&bench("other:"), 1).contains(DENIED_KEY));
     assert!(!node.log().contains("sesame") && !node.status().to_string().contains("sesame"));
@@ -116,10 +109,8 @@ fn bad_client_certificates_are_refused_and_sighup_reloads_tls() {
 
     ours.issue_until(&dir, "localhost", 2021);
     node.signal("HUP");
-    wait_for("it warns of the new certificate", PATIENCE, || match node.status()["warnings"].to_string() {
-        warnings if warnings.contains("the certificate of the redis port has expired") => Ok(()),
-        warnings => Err(warnings),
-    });
+    let expired = "the certificate of the redis port has expired";
+    wait_value("it warns", || node.status()["warnings"].to_string(), |warnings| warnings.contains(expired));
     assert!(ping("--cert good.ours.pem --key good.ours.key ").contains("certificate verify failed"));
 }
 
@@ -130,15 +121,12 @@ fn users_file_reload_disconnects_only_affected_clients() {
     let spec = Spec::keyed(&dir, "a").with("--redis-users-file", "users.acl");
     assert!(spec.clone().with("--redis-password-file", "users.acl").fails(2).contains("either"));
     let node = spec.serve();
-    let log_in = |who: &str| {
-        let mut client = node.client_with(&format!("AUTH {who}"));
-        client
-    };
+    let log_in = |who: &str| node.client_with(&format!("AUTH {who}"));
     let (mut app, mut operator) = (log_in("app sesame"), log_in("operator master"));
-    assert!(error(node.client().say("AUTH default any")).starts_with("WRONGPASS"));
+    assert!(node.say("AUTH default any").error().starts_with("WRONGPASS"));
 
     dir.write("users.acl", &USERS.replace(">sesame", "sesame"));
-    let refusal = error(operator.say("ACL LOAD"));
+    let refusal = operator.say("ACL LOAD").error();
     assert!(refusal.contains("line 2") && !refusal.contains("sesame"), "{refusal}");
     dir.write("users.acl", &USERS.replace(">sesame", ">sesame >second"));
     assert_eq!(operator.say("ACL LOAD"), Reply::ok());
@@ -158,9 +146,9 @@ fn users_file_reload_disconnects_only_affected_clients() {
     node.signal("HUP");
     node.wait_log("settings were reloaded");
     std::thread::sleep(Duration::from_millis(200));
-    assert!(error(node.client().say("AUTH reader third")).starts_with("WRONGPASS"));
+    assert!(node.say("AUTH reader third").error().starts_with("WRONGPASS"));
     for wrong in ["ACL SETUSER app -rumor.invalidate", "CONFIG SET maxclients 100000000000"] {
-        error(operator.say(wrong));
+        operator.say(wrong).error();
     }
 }
 
@@ -196,15 +184,11 @@ fn admin_port_checks_tokens_origins_and_hosts() {
     }
     let (_, text) = request(metrics, "GET /metrics", "Host: any.example").unwrap();
     for (reason, count) in [("tokens", 4), ("origins", 2), ("hosts", 1)] {
-        assert!(
-            text.contains(&format!("rumour_refused_total{{reason=\"admin_{reason}\"}} {count}\n")),
-            "{text}"
-        );
+        assert_contains(&text, &[&format!("rumour_refused_total{{reason=\"admin_{reason}\"}} {count}\n")]);
     }
     assert_eq!(request(metrics, "GET /api/v1/status", "Host: localhost").unwrap().0, 404);
-    let url = format!("http://{}", local(node.spec.admin()));
-    assert!(one_line(&run(dir.path(), &["status", "--admin", &url]), 1).contains("--token-file"));
-    assert!(run(dir.path(), &["status", "--admin", &url, "--token-file", "read"]).status.success());
+    assert!(one_line(&node.run(&["status"]), 1).contains("--token-file"));
+    assert!(node.run(&["status", "--token-file", "read"]).status.success());
 }
 
 #[test]
@@ -220,12 +204,10 @@ fn admin_port_supports_https_with_client_certificates() {
             "health --ready --admin https://localhost:{} --admin-ca-file ours.pem{more}",
             node.spec.admin()
         );
-        run(dir.path(), &words.split(' ').collect::<Vec<_>>())
+        run_line(&dir, &words)
     };
-    wait_for("it is ready", PATIENCE, || {
-        let output = health(" --client-cert-file localhost.ours.pem --client-key-file localhost.ours.key");
-        output.status.success().then_some(()).ok_or(format!("{output:?}"))
-    });
+    let shown = " --client-cert-file localhost.ours.pem --client-key-file localhost.ours.key";
+    wait_value("it is ready", || health(shown), |output| output.status.success());
     one_line(&health(""), 1);
 }
 
@@ -245,7 +227,7 @@ fn ten_thousand_connections_of_one_address_leave_room_for_others() {
         connect_from(2, &node).read_to_string(&mut said).unwrap();
         assert_eq!(said, "-ERR max number of clients reached\r\n");
     }
-    assert_eq!(node.client().say("SET k v"), Reply::ok());
+    assert_eq!(node.say("SET k v"), Reply::ok());
     assert_eq!(node.refused("redis_rejected_connections"), 9_820);
 }
 
@@ -257,7 +239,7 @@ fn rate_limit_delays_only_the_offending_address() {
     assert_eq!(greedy.reply(), Reply::Number(1));
     greedy.send(b"SET late 1\r\n");
     node.wait_refused("redis_slowed", 1);
-    assert_eq!(node.client().say("GET late"), Reply::Nil);
+    assert_eq!(node.say("GET late"), Reply::Nil);
 }
 
 #[test]
@@ -268,7 +250,7 @@ fn unauthenticated_client_does_not_consume_the_global_rate() {
     let node = spec.with("--redis-rate", "5").serve();
     let (mut stranger, mut known) = (node.client(), node.client());
     stranger.send(&b"PING\r\n".repeat(600));
-    error(stranger.reply());
+    stranger.reply().error();
     assert_eq!((known.say("AUTH sesame"), known.say("GET k")), (Reply::ok(), Reply::Nil));
 }
 
@@ -280,7 +262,7 @@ fn killing_a_stalled_client_drops_its_pending_requests() {
     stuck.send(format!("{}SET late 1\r\n", "GET long\r\n".repeat(20)).as_bytes());
     let mut clients = || String::from_utf8(operator.say("CLIENT LIST").bytes()).unwrap();
     eventually("it is stuck", || clients().contains("cmd=get"));
-    assert_eq!(node.client().say("CLIENT KILL ID 1"), Reply::Number(1));
+    assert_eq!(node.say("CLIENT KILL ID 1"), Reply::Number(1));
     eventually("it is gone", || !clients().contains("cmd=get"));
     assert_eq!(operator.say("GET late"), Reply::Nil);
 }
@@ -289,9 +271,9 @@ fn killing_a_stalled_client_drops_its_pending_requests() {
 fn the_cluster_key_is_changed_while_the_cluster_runs() {
     let dir = TempDir::new();
     let nodes = cluster(&dir, 3);
-    assert_eq!(nodes[0].client().say("SET k v"), Reply::ok());
+    assert_eq!(nodes[0].say("SET k v"), Reply::ok());
     let old = std::fs::read_to_string(dir.path().join("cluster.key")).unwrap();
-    let new = String::from_utf8(run(dir.path(), &["keygen", "--after", "cluster.key"]).stdout).unwrap();
+    let new = String::from_utf8(run_line(&dir, "keygen --after cluster.key").stdout).unwrap();
     for (step, keys) in [format!("{old}{new}"), format!("{new}{old}"), new].iter().enumerate() {
         dir.write("cluster.key", keys);
         for node in &nodes {

@@ -91,10 +91,11 @@ fn cluster_clients_find_owners_and_plain_clients_use_any_node() {
     let port = |node: &Node| node.spec.redis().to_string();
     printed_by(Command::new("python3").args([script, &port(&nodes[2])]));
     wait_replicated(&nodes);
-    for node in &nodes {
+    let reads = Vec::from_iter((0..1_000).map(|number| format!("GET key:{number}")));
+    // Single commands are slow, so only the node whose fetches are counted below gets them.
+    for (node, pipeline) in nodes.iter().zip([1, 250, 250, 250, 250]) {
         let mut client = node.client();
-        for number in 0..1_000 {
-            let value = client.say(&format!("GET key:{number}"));
+        for (number, value) in reads.chunks(pipeline).flat_map(|reads| client.say_all(reads)).enumerate() {
             assert_eq!(value, Reply::bulk(&number.to_string()), "{}", node.spec.name);
         }
     }
@@ -155,21 +156,8 @@ fn placement_settings_are_applied_and_visible_to_all() {
 
 /// Runs a full `SCAN` through one node. Returns the keys and the largest cursor.
 fn walk(node: &Node) -> (BTreeSet<Vec<u8>>, u64) {
-    let (mut client, mut keys, mut cursor, mut greatest) = (node.client(), BTreeSet::new(), 0, 0);
-    loop {
-        let Reply::Many(page) = client.say(&format!("SCAN {cursor} MATCH key:* COUNT 50")) else {
-            panic!("a page")
-        };
-        let [Reply::Bulk(next), Reply::Many(found)] = &page[..] else {
-            panic!("a cursor and keys: {page:?}")
-        };
-        keys.extend(found.iter().cloned().map(Reply::bytes));
-        cursor = String::from_utf8_lossy(next).parse().expect("a number");
-        greatest = greatest.max(cursor);
-        if cursor == 0 {
-            return (keys, greatest);
-        }
-    }
+    let (keys, greatest) = node.client().scan("MATCH key:* COUNT 50");
+    (BTreeSet::from_iter(keys), greatest)
 }
 
 #[test]

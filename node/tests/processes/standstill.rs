@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use crate::shared::StopGuard;
 use crate::slots::wait_settled;
 use crate::support::{Client, Node, PATIENCE, Reply, TempDir, cluster, wait_for};
 
@@ -80,7 +81,7 @@ fn nothing_expires_during_a_script() {
     let node = cluster(&TempDir::new(), 1).remove(0);
     check_script(&mut node.client());
     wait_expired(&node);
-    assert_eq!(node.client().say("INCR {a}count"), Reply::Number(1));
+    assert_eq!(node.say("INCR {a}count"), Reply::Number(1));
 }
 
 #[test]
@@ -94,9 +95,8 @@ fn nothing_expires_during_a_transaction() {
 fn peers_expire_nothing_during_a_routed_script_or_transaction() {
     let nodes = cluster(&TempDir::new(), 3);
     wait_settled(&nodes);
-    let (mut client, mut reader) = (nodes[1].client(), nodes[2].client());
-    assert_eq!(client.say("RUMOUR.ROUTE ALL"), Reply::ok());
-    assert_eq!(reader.say("RUMOUR.CONSISTENCY READ ALL WRITE ONE"), Reply::ok());
+    let mut client = nodes[1].client_with("RUMOUR.ROUTE ALL");
+    let mut reader = nodes[2].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ONE");
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         // The reader's node drops what has expired, and its read repair sends the result to the primary.
@@ -107,13 +107,9 @@ fn peers_expire_nothing_during_a_routed_script_or_transaction() {
                 }
             }
         });
-        let checks = scope.spawn(|| {
-            check_script(&mut client);
-            check_transaction(&mut client);
-        });
-        let result = checks.join();
-        is_done.store(true, Relaxed);
-        result.unwrap();
+        let _stop = StopGuard(&is_done);
+        check_script(&mut client);
+        check_transaction(&mut client);
     });
     nodes.iter().for_each(wait_expired);
 }

@@ -1,7 +1,5 @@
 //! Tests that a stopping node notifies its peers and hands over its pending writes.
 
-use std::time::Duration;
-
 use crate::support::{
     Contents, PATIENCE, Reply, Spec, TempDir, cluster, free_ports, wait_all_list, wait_for, write_keys,
     written,
@@ -36,7 +34,7 @@ fn pending_writes_reach_a_slow_peer_before_the_node_stops() {
         expected.insert(key, value.clone());
     }
     nodes[1].signal("TERM");
-    std::thread::sleep(Duration::from_secs(1));
+    nodes[1].wait_log("a second signal stops at once");
     nodes[0].signal("CONT");
     assert_eq!(nodes[1].wait_end(PATIENCE).code(), Some(0));
     nodes[0].wait_contents(&expected, PATIENCE);

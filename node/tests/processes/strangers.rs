@@ -4,7 +4,9 @@ use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
-use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, keygen, local, wait_for};
+use serde_json::Value;
+
+use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, keygen, local, wait_value};
 
 /// Maximum memory growth of a node under junk traffic: about half the size of ten thousand datagrams.
 const GROWTH_LIMIT_KIB: u64 = 4 * 1024;
@@ -12,16 +14,16 @@ const GROWTH_LIMIT_KIB: u64 = 4 * 1024;
 const HANDSHAKES_LIMIT_KIB: u64 = 16 * 1024;
 
 /// Starts a node that holds one key.
-fn victim(dir: &TempDir) -> Node {
-    let node = Spec::keyed(dir, "victim").serve();
-    assert_eq!(node.client().say("SET secret treasure"), Reply::ok());
+fn victim() -> Node {
+    let node = Spec::keyed(&TempDir::new(), "victim").serve();
+    assert_eq!(node.say("SET secret treasure"), Reply::ok());
     node
 }
 
 fn assert_unharmed(node: &mut Node, resident_before_kib: u64, growth_limit_kib: u64) {
     assert!(node.is_running());
     assert_eq!(node.members().expect("it answers"), ["victim healthy"]);
-    assert_eq!(node.client().say("GET secret"), Reply::bulk("treasure"));
+    assert_eq!(node.say("GET secret"), Reply::bulk("treasure"));
     let grown = node.resident_kib().saturating_sub(resident_before_kib);
     assert!(grown < growth_limit_kib, "grew by {grown} KiB");
 }
@@ -51,35 +53,27 @@ fn is_turned_away(stranger: &Spec, node: &mut Node, reason: &str, told: &str) {
     let resident = node.resident_kib();
     let stranger = stranger.clone().seed(node.spec.peer()).serve();
     node.wait_refused(reason, 1);
-    let seeds = wait_for("the stranger says what is wrong", PATIENCE, || {
-        let seed = stranger.status()["seeds"][0].clone();
-        if seed["error"].as_str().is_some_and(|error| error.contains(told)) {
-            Ok(seed)
-        } else {
-            Err(seed.to_string())
-        }
-    });
-    assert_eq!(seeds["reached"], false);
+    let says_why = |seed: &Value| seed["error"].as_str().is_some_and(|error| error.contains(told));
+    let seed =
+        wait_value("the stranger says what is wrong", || stranger.status()["seeds"][0].take(), says_why);
+    assert_eq!(seed["reached"], false);
     assert_eq!(stranger.members().expect("it answers"), ["stranger healthy"]);
-    assert_eq!(stranger.client().say("GET secret"), Reply::Nil);
+    assert_eq!(stranger.say("GET secret"), Reply::Nil);
     assert_unharmed(node, resident, GROWTH_LIMIT_KIB);
 }
 
 #[test]
 fn a_node_with_another_key_neither_joins_nor_reads() {
-    let dir = TempDir::new();
-    let mut node = victim(&dir);
-    let key = keygen(&dir, "other.key");
-    let stranger = Spec::new(&dir, "stranger", &key);
+    let mut node = victim();
+    let key = keygen(&node.spec.dir, "other.key");
+    let stranger = Spec::new(&node.spec.dir, "stranger", &key);
     is_turned_away(&stranger, &mut node, "unknown_certificate", "check the cluster key");
 }
 
 #[test]
 fn a_node_of_another_cluster_name_neither_joins_nor_reads() {
-    let dir = TempDir::new();
-    let mut node = victim(&dir);
-    let key = dir.path().join("cluster.key");
-    let stranger = Spec::new(&dir, "stranger", &key).with("--cluster", "elsewhere");
+    let mut node = victim();
+    let stranger = Spec::keyed(&node.spec.dir, "stranger").with("--cluster", "elsewhere");
     is_turned_away(&stranger, &mut node, "wrong_cluster", "another cluster name");
 }
 
@@ -101,8 +95,7 @@ fn pester(node: &Node, datagrams: impl Iterator<Item = Vec<u8>>) -> u64 {
 fn first_datagrams(dir: &TempDir, count: usize) -> Vec<Vec<u8>> {
     let seeds: Vec<UdpSocket> = (0..count).map(|_| UdpSocket::bind(local(0)).expect("a socket")).collect();
     let port = |seed: &UdpSocket| seed.local_addr().expect("its port").port();
-    let key = dir.path().join("cluster.key");
-    let newcomer = seeds.iter().fold(Spec::new(dir, "newcomer", &key), |spec, seed| spec.seed(port(seed)));
+    let newcomer = seeds.iter().fold(Spec::keyed(dir, "newcomer"), |spec, seed| spec.seed(port(seed)));
     let _newcomer = newcomer.start();
     let first = |seed: &UdpSocket| {
         seed.set_read_timeout(Some(PATIENCE)).expect("a socket");
@@ -121,30 +114,23 @@ fn refused_datagrams(node: &Node) -> u64 {
 
 #[test]
 fn random_datagrams_are_counted_and_leak_no_memory() {
-    let dir = TempDir::new();
-    let mut node = victim(&dir);
+    let mut node = victim();
     let resident = node.resident_kib();
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
-    let sent = pester(
-        &node,
-        (0..10_000).map(|_| {
-            let length = random.below(1_500);
-            random.bytes(length)
-        }),
-    );
-    // The kernel may have dropped some.
-    wait_for("the datagrams are counted", PATIENCE, || match refused_datagrams(&node) {
-        counted if counted >= sent * 9 / 10 => Ok(()),
-        counted => Err(format!("{counted} of {sent}")),
+    let datagrams = (0..10_000).map(|_| {
+        let length = random.below(1_500);
+        random.bytes(length)
     });
+    let sent = pester(&node, datagrams);
+    // The kernel may have dropped some.
+    wait_value("the datagrams are counted", || refused_datagrams(&node), |counted| *counted >= sent * 9 / 10);
     assert_unharmed(&mut node, resident, GROWTH_LIMIT_KIB);
 }
 
 #[test]
 fn truncated_handshakes_are_counted_and_leak_no_memory() {
-    let dir = TempDir::new();
-    let mut node = victim(&dir);
-    let initials = first_datagrams(&dir, 40);
+    let mut node = victim();
+    let initials = first_datagrams(&node.spec.dir, 40);
     let initial = &initials[0];
     let length = initial.len();
 
@@ -153,17 +139,15 @@ fn truncated_handshakes_are_counted_and_leak_no_memory() {
     let short = pester(&node, (0..3_000).map(|turn| initial[..turn * 1_199 / 3_000].to_vec()));
     node.wait_refused("malformed_datagrams", short * 9 / 10);
     // Send full-length but corrupt datagrams: one byte changed, or noise after a valid header.
-    pester(
-        &node,
-        (0..3_000).map(|turn| {
-            let mut datagram = initial.clone();
-            let from = if turn % 2 == 0 { random.below(length) } else { 30 };
-            let to = if turn % 2 == 0 { from + 1 } else { length };
-            let noise = random.bytes(to - from);
-            datagram.splice(from..to, noise);
-            datagram
-        }),
-    );
+    let corrupt = (0..3_000).map(|turn| {
+        let mut datagram = initial.clone();
+        let from = if turn % 2 == 0 { random.below(length) } else { 30 };
+        let to = if turn % 2 == 0 { from + 1 } else { length };
+        let noise = random.bytes(to - from);
+        datagram.splice(from..to, noise);
+        datagram
+    });
+    pester(&node, corrupt);
     // Send valid first datagrams and never continue the handshakes. Under load, the node first requires
     // address validation, and those attempts are not counted.
     let before = node.refused("handshake_timeout");
@@ -173,9 +157,8 @@ fn truncated_handshakes_are_counted_and_leak_no_memory() {
     node.wait_refused("handshake_timeout", before + 20);
     assert_unharmed(&mut node, resident, HANDSHAKES_LIMIT_KIB);
     // A legitimate member can still join.
-    let key = dir.path().join("cluster.key");
-    let friend = Spec::new(&dir, "friend", &key).seed(node.spec.peer()).serve();
-    assert_eq!(friend.client().say("GET secret"), Reply::bulk("treasure"));
+    let friend = Spec::keyed(&node.spec.dir, "friend").seed(node.spec.peer()).serve();
+    assert_eq!(friend.say("GET secret"), Reply::bulk("treasure"));
 }
 
 /// Sends bytes on a new connection and waits until the node closes it.
@@ -192,8 +175,7 @@ fn throw(port: u16, bytes: &[u8]) {
 
 #[test]
 fn garbage_on_tcp_ports_is_counted_and_leaks_no_memory() {
-    let dir = TempDir::new();
-    let mut node = victim(&dir);
+    let mut node = victim();
     let mut bystander: Client = node.client();
     let (redis, admin) = (node.spec.redis(), node.spec.admin());
     let resident = node.resident_kib();

@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::shared::embedded::{member, new_key};
-use crate::shared::wait_for;
-use crate::support::{Client, Door, PATIENCE, Reply};
+use crate::support::{Client, Door, bulk, wait_value};
 use rumour::Node;
 use rumour::internals::{Environment, SystemClock, WallClock};
 
@@ -21,10 +20,7 @@ impl WallClock for Ahead {
 /// Repeats a write until the reply starts with `begins`.
 #[track_caller]
 fn wait_for_reply(client: &mut Client, begins: &str) {
-    wait_for(begins, PATIENCE, || match client.say("SET k v") {
-        Reply::Line(line) if line.starts_with(begins) => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    wait_value(begins, || client.say("SET k v").line(), |line| line.starts_with(begins));
 }
 
 #[test]
@@ -45,8 +41,8 @@ fn writes_are_refused_while_the_clock_is_wrong_and_reads_are_not() {
     wait_for_reply(&mut client, "+OK");
     ahead_ms.store(5_000, Ordering::Relaxed);
     wait_for_reply(&mut client, "-CLOCKSKEW ");
-    assert_eq!(client.say("GET k"), Reply::Text('$', "v".to_owned()));
-    let Reply::Line(refused) = client.say("SADD set member") else { panic!("no line") };
+    assert_eq!(client.say("GET k"), bulk("v"));
+    let refused = client.say("SADD set member").line();
     assert!(refused.starts_with("-CLOCKSKEW ") && refused.contains("ahead"), "{refused}");
     assert!(door.node.status().refused["clock_fault_writes"] > 0);
     ahead_ms.store(0, Ordering::Relaxed);

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 use rumour::ClusterKey;
 use rumour::placement::Replicas;
 
-use crate::support::{Client, Door, Reply, eventually, line};
+use crate::support::{Client, Door, eventually, line};
 
 const ONE: Replicas = Replicas::Count(NonZeroU16::MIN);
 
@@ -13,21 +13,6 @@ fn in_database(door: &Door, database: u8) -> Client {
     let mut client = door.client();
     assert_eq!(client.say(&format!("SELECT {database}")), line("+OK"));
     client
-}
-
-/// Returns all keys of a full `SCAN`, sorted, and the number of calls that it took.
-fn scan(client: &mut Client) -> (Vec<String>, usize) {
-    let (mut cursor, mut keys, mut calls) = ("0".to_owned(), Vec::new(), 0);
-    loop {
-        let page = client.say(&format!("SCAN {cursor}"));
-        keys.extend(page.items()[1].items().iter().map(|key| key.text().to_owned()));
-        cursor = page.items()[0].text().to_owned();
-        calls += 1;
-        if cursor == "0" {
-            keys.sort_unstable();
-            return (keys, calls);
-        }
-    }
 }
 
 #[test]
@@ -51,7 +36,7 @@ fn databases_are_shared_across_nodes_and_isolated() {
     for name in &names {
         assert_eq!(there.call(&["GET", name]).text(), "three", "{name}");
     }
-    let (found, calls) = scan(&mut there);
+    let (found, calls) = there.scan("");
     assert!(found == names && calls < 20, "{calls} calls: {found:?}");
     there.send(b"SET k00 piped\r\nGET k00\r\nSELECT 4\r\nGET k00\r\nSELECT 3\r\nGET k00\r\n");
     let replies = [(); 6].map(|()| there.reply());
@@ -72,33 +57,27 @@ fn databases_are_shared_across_nodes_and_isolated() {
 fn invalidations_are_scoped_to_the_selected_database() {
     let door = Door::open();
     let (mut first, mut second) = (in_database(&door, 0), in_database(&door, 2));
+    let exists = |client: &mut Client| client.say("EXISTS page:1").number();
     for what in ["TAG t", "PREFIX page:", "PATTERN *:1"] {
         for client in [&mut first, &mut second] {
             assert_eq!(client.say("RUMOUR.SET page:1 v TAGS 1 t"), line("+OK"));
         }
         assert_eq!(first.say(&format!("RUMOUR.INVALIDATE {what}")), line("+OK"));
-        assert_eq!(
-            (first.say("EXISTS page:1").number(), second.say("EXISTS page:1").number()),
-            (Some(0), Some(1))
-        );
+        assert_eq!([&mut first, &mut second].map(exists), [Some(0), Some(1)]);
         first.say("RUMOUR.SET page:1 v TAGS 1 t");
         assert_eq!(second.say(&format!("RUMOUR.INVALIDATE {what}")), line("+OK"));
-        assert_eq!(
-            (first.say("EXISTS page:1").number(), second.say("EXISTS page:1").number()),
-            (Some(1), Some(0))
-        );
+        assert_eq!([&mut first, &mut second].map(exists), [Some(1), Some(0)]);
     }
 }
 
 #[test]
 fn keys_of_other_databases_are_inaccessible() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (door, mut client) = Door::with_client();
     in_database(&door, 1).say("SET k v");
     for request in
         [vec![&b"GET"[..], b"\xffdb\xff\x01k"], vec![b"MSET", b"a", b"1", b"\xffdb\xff\x01k", b"2"]]
     {
-        let Reply::Line(refused) = client.call(&request) else { panic!("no error") };
+        let refused = client.call(&request).line();
         assert!(refused.contains("SELECT one of those"), "{refused}");
     }
     assert_eq!(client.call(&[&b"SET"[..], b"a", b"\xffdb\xff\x01k"]), line("+OK"), "a value may be anything");
@@ -106,11 +85,9 @@ fn keys_of_other_databases_are_inaccessible() {
     for request in
         [vec![&b"COPY"[..], b"k", b"\xffdb\xff\x02k", b"DB", b"0"], vec![b"MOVE", b"\xffdb\xff\x02k", b"0"]]
     {
-        assert!(
-            matches!(other.call(&request), Reply::Line(refused) if refused.contains("SELECT one of those"))
-        );
+        assert!(other.call(&request).line().contains("SELECT one of those"));
     }
-    assert!(matches!(client.say("SWAPDB 0 1"), Reply::Line(refused) if refused.contains("MOVE the keys")));
+    assert!(client.say("SWAPDB 0 1").line().contains("MOVE the keys"));
     let info = in_database(&door, 1).say("INFO keyspace").text().to_owned();
     assert!(info.contains("db0:keys=1,expires=0") && info.contains("db1:keys=1,expires=0"), "{info}");
     let listed = in_database(&door, 1).say("CLIENT INFO").text().to_owned();

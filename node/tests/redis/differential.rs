@@ -1,7 +1,10 @@
 //! Sends the same requests to rumour and a real Redis, and compares the replies.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::shared::effort;
+use crate::support::beside::sorted;
 use crate::support::{Client, Door, Reply, Server, encode, exchange};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
@@ -30,13 +33,15 @@ fn words(line: &str) -> Vec<&str> {
 fn difference(ours: &mut Client, real: &mut Client, request: &[&str]) -> Option<String> {
     let (our, their) = (ours.call(request), real.call(request));
     let name = request.first().map(|name| name.to_uppercase()).unwrap_or_default();
-    let slack = match name.as_str() {
-        "TTL" => SLACK_S,
-        "PTTL" => SLACK_S * 1000,
-        _ => 0,
+    let (least, slack) = match name.as_str() {
+        "TTL" => (1, SLACK_S),
+        "PTTL" => (1, SLACK_S * 1000),
+        // Idle times count the ticks of a clock of seconds, which may fall between two requests.
+        "OBJECT" if request.get(1) == Some(&"IDLETIME") => (0, 1),
+        _ => (1, 0),
     };
     if let (Some(ours), Some(theirs)) = (our.number(), their.number())
-        && ours > 0
+        && ours >= least
         && (ours - theirs).abs() <= slack
     {
         return None;
@@ -104,9 +109,9 @@ fn ttl_is_rounded_to_the_nearest_second() {
     let (door, redis) = (Door::open(), Server::redis(&[]));
     for mut client in [door.client(), redis.client()] {
         for (milliseconds, seconds) in [("100950", 101), ("101450", 101)] {
-            client.call(&["SET", "k", "v", "PX", milliseconds]);
-            // This holds as long as the reply arrives within 450 ms.
-            assert_eq!(client.say("TTL k").number(), Some(seconds));
+            // The transaction keeps a delay of this client from passing between the two commands.
+            let replies = client.say_all(&["MULTI", &format!("SET k v PX {milliseconds}"), "TTL k", "EXEC"]);
+            assert_eq!(replies[3].items()[1].number(), Some(seconds));
         }
     }
 }
@@ -155,37 +160,34 @@ fn hello_matches_redis_except_for_version_and_id() {
 fn raw_bytes_are_answered_as_redis_does() {
     let (door, redis) = (Door::open(), Server::redis(&[]));
     let long = "x".repeat(300);
+    let (sixty, fifty) = (&long[..60], &long[..50]);
+    let unknown = format!("bogus {long} b\r\n{long} a b\r\nclient {long}\r\nbogus {sixty} {fifty} c d\r\n");
     let sessions = [
-        "PING\r\n".to_owned(),
-        "PING\n".into(),
-        "\r\n\r\n  \r\nPING\r\n".into(),
-        "ping 'a\\'b'\r\necho \"a\\x41\\r\\n\\t\\\"\"\r\necho 'x\r\n".into(),
-        "set a\"b\"c d\r\n".into(),
-        "set k \"unbalanced\r\n".into(),
-        "*0\r\n*-5\r\nPING\r\n".into(),
-        "*1\r\n$4\r\nPINGxx*1\r\n$4\r\nPING\r\n".into(),
-        "*1\r\n+PING\r\n".into(),
-        "*1\r\n$-1\r\n".into(),
-        "*1\r\n$a\r\n".into(),
-        "*1\r\n$01\r\na\r\n".into(),
-        "*1\r\n$99999999999\r\n".into(),
-        "*a\r\n".into(),
-        "* 1\r\n".into(),
-        "*+1\r\n".into(),
-        "*2147483648\r\n".into(),
-        "*2\r\n$3\r\nGET\r\n:1\r\n".into(),
-        "*3\r\n$3\r\nSET\r\n".into(),
-        "QUIT\r\nPING\r\n".into(),
-        "POST / HTTP/1.1\r\nHost: x\r\n\r\nPING\r\n".into(),
-        format!(
-            "bogus {long} b\r\n{long} a b\r\nclient {long}\r\nbogus {} {} c d\r\n",
-            &long[..60],
-            &long[..50]
-        ),
-        "bogus \"a\\r\\nb\" \"c\\x00d\"\r\n\"bo\\ngus\" a\r\nclient \"a\\nb\"\r\nexpire k 1 \"a\\nb\"\r\n"
-            .into(),
-        "SET pipelined 1\r\nGET pipelined\r\nDEL pipelined\r\nGET pipelined\r\n".into(),
-        "RESET\r\nHELLO 3 BOGUS\r\nPING\r\n".into(),
+        "PING\r\n",
+        "PING\n",
+        "\r\n\r\n  \r\nPING\r\n",
+        "ping 'a\\'b'\r\necho \"a\\x41\\r\\n\\t\\\"\"\r\necho 'x\r\n",
+        "set a\"b\"c d\r\n",
+        "set k \"unbalanced\r\n",
+        "*0\r\n*-5\r\nPING\r\n",
+        "*1\r\n$4\r\nPINGxx*1\r\n$4\r\nPING\r\n",
+        "*1\r\n+PING\r\n",
+        "*1\r\n$-1\r\n",
+        "*1\r\n$a\r\n",
+        "*1\r\n$01\r\na\r\n",
+        "*1\r\n$99999999999\r\n",
+        "*a\r\n",
+        "* 1\r\n",
+        "*+1\r\n",
+        "*2147483648\r\n",
+        "*2\r\n$3\r\nGET\r\n:1\r\n",
+        "*3\r\n$3\r\nSET\r\n",
+        "QUIT\r\nPING\r\n",
+        "POST / HTTP/1.1\r\nHost: x\r\n\r\nPING\r\n",
+        &unknown,
+        "bogus \"a\\r\\nb\" \"c\\x00d\"\r\n\"bo\\ngus\" a\r\nclient \"a\\nb\"\r\nexpire k 1 \"a\\nb\"\r\n",
+        "SET pipelined 1\r\nGET pipelined\r\nDEL pipelined\r\nGET pipelined\r\n",
+        "RESET\r\nHELLO 3 BOGUS\r\nPING\r\n",
     ];
     for session in sessions {
         let [ours, theirs] = [door.addr, redis.addr].map(|addr| exchange(addr, session.as_bytes()));
@@ -194,19 +196,8 @@ fn raw_bytes_are_answered_as_redis_does() {
 }
 
 /// Commands that were added after Redis 7.0, or that come from a module.
-const NEWER: [&str; 11] = [
-    "cl.throttle",
-    "delex",
-    "hexpire",
-    "hexpireat",
-    "hexpiretime",
-    "hpersist",
-    "hpexpire",
-    "hpexpireat",
-    "hpexpiretime",
-    "hpttl",
-    "httl",
-];
+const NEWER: &str = "cl.throttle delex hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat \
+    hpexpiretime hpttl httl";
 
 /// Commands that gained an optional argument after Redis 7.0, which turns their arity into a minimum.
 const LONGER: [&str; 2] = ["zrank", "zrevrank"];
@@ -228,7 +219,7 @@ fn commands_describe_themselves_as_in_redis() {
         let theirs = &theirs.items()[0];
         if matches!(theirs, Reply::Line(_)) {
             // The command is specific to rumour or newer than Redis 7.0.
-            assert!(name.starts_with("rumour.") || NEWER.contains(&name), "{name}");
+            assert!(name.starts_with("rumour.") || NEWER.split(' ').any(|newer| newer == name), "{name}");
             continue;
         }
         let (our, mut their) = (described(command), described(theirs));
@@ -346,11 +337,7 @@ fn anything() -> impl Strategy<Value = Vec<String>> {
 /// Returns `reply` with every array sorted, because the order of hash fields is unspecified.
 fn unordered(reply: &Reply) -> Reply {
     match reply {
-        Reply::Many(kind, items) => {
-            let mut items: Vec<_> = items.iter().map(unordered).collect();
-            items.sort_by_key(|item| format!("{item:?}"));
-            Reply::Many(*kind, items)
-        }
+        Reply::Many(kind, items) => sorted(Reply::Many(*kind, items.iter().map(unordered).collect())),
         other => other.clone(),
     }
 }
@@ -369,27 +356,6 @@ fn random_arguments_get_the_replies_of_redis() {
             _ => our == their,
         };
         assert!(same, "{request:?}: ours {our:?}, theirs {their:?}");
-    }
-}
-
-fn sorted(keys: &Reply) -> Vec<String> {
-    let mut keys: Vec<_> = keys.items().iter().map(|key| key.text().to_owned()).collect();
-    keys.sort();
-    keys
-}
-
-/// Returns the distinct keys of a full `SCAN`, sorted.
-fn scan(client: &mut Client, options: &[&str]) -> Vec<String> {
-    let (mut cursor, mut keys) = ("0".to_owned(), Vec::new());
-    loop {
-        let reply = client.call(&[&["SCAN", &cursor], options].concat());
-        keys.extend(sorted(&reply.items()[1]));
-        cursor = reply.items()[0].text().to_owned();
-        if cursor == "0" {
-            keys.sort();
-            keys.dedup();
-            return keys;
-        }
     }
 }
 
@@ -412,17 +378,16 @@ fn patterns_find_the_same_keys() {
         }
     }
     let (mut runner, strategy) = (runner(), r"[ab*?\[\]^\\-]{1,7}");
-    for _ in 0..1_500 {
+    for _ in 0..500 * effort() {
         let pattern = strategy.new_tree(&mut runner).unwrap().current();
-        let [our, their] = [&mut ours, &mut real].map(|client| sorted(&client.call(&["KEYS", &pattern])));
+        let [our, their] = [&mut ours, &mut real].map(|client| sorted(client.call(&["KEYS", &pattern])));
         assert_eq!(our, their, "{pattern}");
     }
-    for options in
-        [&["COUNT", "3"][..], &["MATCH", "a*"], &["MATCH", "[^a]?", "COUNT", "100"], &["TYPE", "string"]]
-    {
-        assert_eq!(scan(&mut ours, options), scan(&mut real, options), "{options:?}");
+    let scan = |client: &mut Client, options| BTreeSet::from_iter(client.scan(options).0);
+    for options in ["COUNT 3", "MATCH a*", "MATCH [^a]? COUNT 100", "TYPE string"] {
+        assert_eq!(scan(&mut ours, options), scan(&mut real, options), "{options}");
     }
-    assert_eq!(scan(&mut ours, &[]).len(), keys.len());
+    assert_eq!(scan(&mut ours, "").len(), keys.len());
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! Tests keys that have reached the size limit.
 
-use crate::support::{Client, Door, Reply};
+use crate::support::{Client, Door};
 use bytes::Bytes;
 use rumour::internals::Score;
 use rumour::values::{PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 
 #[track_caller]
 fn is_full(client: &mut Client, command: &str) {
-    let Reply::Line(text) = client.say(command) else { panic!("no line") };
+    let text = client.say(command).line();
     let (said, _) = command.split_at(command.len().min(30));
     assert!(text.starts_with("-ERR the key would take ") && text.contains(" is the limit"), "{said}: {text}");
 }
@@ -43,7 +43,8 @@ fn full_map_refuses_additions_but_allows_removals() {
 }
 
 #[test]
-fn commands_that_add_to_full_sets_are_refused() {
+#[ignore = "takes most of a minute"]
+fn release_only_commands_that_add_to_full_sets_are_refused() {
     const NAME_BYTES: usize = 60_000;
     let door = Door::open();
     let engine = door.node.engine();

@@ -36,8 +36,7 @@ fn random_searches_get_the_replies_of_redis() {
 
 #[test]
 fn positions_have_seventeen_decimals_in_both_protocols() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("GEOADD g 0 0 origin");
     assert_eq!(client.say("GEOPOS g origin").items()[0].items()[0].text(), "0.00000268220901489");
     client.say("HELLO 3");
@@ -47,8 +46,7 @@ fn positions_have_seventeen_decimals_in_both_protocols() {
 
 #[test]
 fn scores_that_are_not_geohashes_cause_no_failure() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("ZADD z inf a -inf b -5 c 1e30 d 0.5 e");
     for request in ["GEOPOS z a b c d e", "GEOHASH z a b c d e"] {
         assert_eq!(client.say(request).items().len(), 5);

@@ -3,20 +3,19 @@
 
 use std::time::Duration;
 
-use crate::support::{Client, Door, Reply, line};
+use crate::support::{Door, Reply, line};
 
-fn numbers(client: &mut Client, request: &str) -> Vec<i64> {
-    let reply = client.say(request);
-    let Reply::Many('*', items) = &reply else { panic!("{request}: {reply:?}") };
+#[track_caller]
+fn numbers(reply: &Reply) -> Vec<i64> {
+    let Reply::Many('*', items) = reply else { panic!("{reply:?}") };
     items.iter().map(|item| item.number().unwrap()).collect()
 }
 
 #[test]
 fn field_expiry_commands_return_one_code_per_field() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("HSET h a 1 b 2 c 3");
-    for (request, codes) in [
+    let cases = [
         ("HEXPIRE h 100 FIELDS 2 a missing", &[1, -2][..]),
         ("HEXPIRE missing 100 FIELDS 2 a b", &[-2, -2]),
         ("HTTL h FIELDS 3 a b missing", &[100, -1, -2]),
@@ -38,8 +37,12 @@ fn field_expiry_commands_return_one_code_per_field() {
         ("HEXPIRE h 0 FIELDS 1 a", &[2]),
         ("HEXPIREAT h 1 GT FIELDS 1 b", &[0]),
         ("HEXPIREAT h 1 FIELDS 3 a b c", &[-2, 2, 2]),
-    ] {
-        let answer = numbers(&mut client, request);
+    ];
+    // Time stands still in a transaction, so the remaining times are exact.
+    client.say_all(&[&["MULTI"][..], &cases.map(|(request, _)| request)].concat());
+    let replies = client.say("EXEC");
+    for (at, (request, codes)) in cases.into_iter().enumerate() {
+        let answer = numbers(&replies.items()[at]);
         let told = |(told, wanted): (&i64, &i64)| *wanted == -3 || told == wanted;
         assert!(answer.len() == codes.len() && answer.iter().zip(codes).all(told), "{request}: {answer:?}");
     }
@@ -48,10 +51,11 @@ fn field_expiry_commands_return_one_code_per_field() {
 
 #[test]
 fn field_expiry_errors_match_redis() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("HSET h a 1");
     client.say("SET s v");
+    let no_fields = "ERR Mandatory argument FIELDS is missing or not at the right position";
+    let wrong_type = "WRONGTYPE Operation against a key holding the wrong kind of value";
     for (request, error) in [
         ("HEXPIRE h 100 FIELDS 1", "ERR wrong number of arguments for 'hexpire' command"),
         ("HTTL h FIELDS 1", "ERR wrong number of arguments for 'httl' command"),
@@ -59,30 +63,26 @@ fn field_expiry_errors_match_redis() {
         ("HEXPIRE h -1 FIELDS 1 a", "ERR invalid expire time, must be >= 0"),
         ("HEXPIRE h 9223372036854775807 FIELDS 1 a", "ERR invalid expire time in 'hexpire' command"),
         ("HPEXPIREAT h 70368744177664 FIELDS 1 a", "ERR invalid expire time in 'hpexpireat' command"),
-        ("HEXPIRE h 1 BOGUS 1 a", "ERR Mandatory argument FIELDS is missing or not at the right position"),
-        (
-            "HEXPIRE h 1 NX GT FIELDS 1 a",
-            "ERR Mandatory argument FIELDS is missing or not at the right position",
-        ),
-        ("HTTL h BOGUS 1 a", "ERR Mandatory argument FIELDS is missing or not at the right position"),
+        ("HEXPIRE h 1 BOGUS 1 a", no_fields),
+        ("HEXPIRE h 1 NX GT FIELDS 1 a", no_fields),
+        ("HTTL h BOGUS 1 a", no_fields),
         ("HEXPIRE h 1 FIELDS 0 a", "ERR Parameter `numFields` should be greater than 0"),
         ("HTTL h FIELDS 0 a", "ERR Number of fields must be a positive integer"),
         ("HPERSIST h FIELDS x a", "ERR Number of fields must be a positive integer"),
         ("HEXPIRE h 1 FIELDS 2 a", "ERR The `numfields` parameter must match the number of arguments"),
         ("HTTL h FIELDS 1 a b", "ERR The `numfields` parameter must match the number of arguments"),
-        ("HEXPIRE s 1 FIELDS 1 a", "WRONGTYPE Operation against a key holding the wrong kind of value"),
-        ("HPERSIST s FIELDS 1 a", "WRONGTYPE Operation against a key holding the wrong kind of value"),
-        ("HPTTL s FIELDS 1 a", "WRONGTYPE Operation against a key holding the wrong kind of value"),
+        ("HEXPIRE s 1 FIELDS 1 a", wrong_type),
+        ("HPERSIST s FIELDS 1 a", wrong_type),
+        ("HPTTL s FIELDS 1 a", wrong_type),
     ] {
         assert_eq!(client.say(request), Reply::Line(format!("-{error}")), "{request}");
     }
-    assert_eq!(numbers(&mut client, "HTTL h FIELDS 1 a"), [-1], "nothing of it took effect");
+    assert_eq!(numbers(&client.say("HTTL h FIELDS 1 a")), [-1], "nothing of it took effect");
 }
 
 #[test]
 fn expired_field_is_absent_from_every_reply() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("HSET h a 1 b 2");
     client.say("HINCRBY h counted 5");
     // Time stands still in a transaction, so the field cannot expire before the increment.
@@ -103,7 +103,7 @@ fn expired_field_is_absent_from_every_reply() {
     client.say("HSET h a 1");
     client.say("HPEXPIRE h 100000 FIELDS 1 a");
     client.say("HSET h a 2");
-    assert_eq!(numbers(&mut client, "HTTL h FIELDS 1 a"), [-1], "a put begins anew");
+    assert_eq!(numbers(&client.say("HTTL h FIELDS 1 a")), [-1], "a put begins anew");
     client.say("HPEXPIRE h 30 FIELDS 1 a");
     std::thread::sleep(Duration::from_millis(60));
     assert_eq!(client.say("EXISTS h").number(), Some(0));
@@ -112,12 +112,11 @@ fn expired_field_is_absent_from_every_reply() {
 
 #[test]
 fn hash_is_removed_in_background_when_all_fields_expire() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("HSET h a 1");
     client.say("HSET stays a 1 b 2");
-    assert_eq!(numbers(&mut client, "HPEXPIRE h 40 FIELDS 1 a"), [1]);
-    assert_eq!(numbers(&mut client, "HPEXPIRE stays 40 FIELDS 1 a"), [1]);
+    assert_eq!(numbers(&client.say("HPEXPIRE h 40 FIELDS 1 a")), [1]);
+    assert_eq!(numbers(&client.say("HPEXPIRE stays 40 FIELDS 1 a")), [1]);
     client.wait_reply("DBSIZE", &line(":1"));
     assert_eq!(client.say("HLEN stays").number(), Some(1));
 }

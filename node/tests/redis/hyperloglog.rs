@@ -79,8 +79,7 @@ fn addition_that_changes_no_register_writes_nothing() {
 
 #[test]
 fn small_hyperloglogs_take_little_memory() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     for (added, bytes_limit) in [(3, 200), (100, 1_500), (1_000, 4_000), (100_000, 32_000)] {
         client.call(&pfadd("h", 0..added));
         let bytes = client.say("MEMORY USAGE h").number().unwrap();

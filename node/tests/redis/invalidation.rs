@@ -2,12 +2,11 @@
 
 use rumour::NamespaceSettings;
 
-use crate::support::{Door, Reply, line};
+use crate::support::{Door, Reply, assert_line, line};
 
 #[test]
 fn invalidation_removes_only_matching_keys() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     for command in [
         "RUMOUR.SET page:1 one TAGS 2 user:1 user:2",
         "RUMOUR.SET page:2 two PX 60000 TAGS 1 user:2",
@@ -28,24 +27,20 @@ fn invalidation_removes_only_matching_keys() {
 
 #[test]
 fn invalid_arguments_are_refused_and_change_nothing() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let tags: Vec<String> = (0..17).map(|tag| tag.to_string()).collect();
+    let too_many = format!("RUMOUR.SET k w TAGS 17 {}", tags.join(" "));
     assert_eq!(client.say("RUMOUR.SET k v TAGS 1 t"), line("+OK"));
     for (command, expected) in [
-        (
-            format!("RUMOUR.SET k w TAGS 17 {}", tags.join(" ")),
-            "-ERR a value has 17 tags, and the limit is 16",
-        ),
-        ("RUMOUR.SET k w TAGS 2 t".to_owned(), "-ERR syntax error"),
-        ("RUMOUR.SET k w TAGS -1".to_owned(), "-ERR syntax error"),
-        ("RUMOUR.SET k w TAGS many".to_owned(), "-ERR value is not an integer"),
-        ("RUMOUR.SET k w TAGS 1 t more".to_owned(), "-ERR syntax error"),
-        ("RUMOUR.INVALIDATE PATTERN *".to_owned(), "-ERR a pattern must have"),
-        ("RUMOUR.INVALIDATE KEY k".to_owned(), "-ERR syntax error"),
+        (too_many.as_str(), "-ERR a value has 17 tags, and the limit is 16"),
+        ("RUMOUR.SET k w TAGS 2 t", "-ERR syntax error"),
+        ("RUMOUR.SET k w TAGS -1", "-ERR syntax error"),
+        ("RUMOUR.SET k w TAGS many", "-ERR value is not an integer"),
+        ("RUMOUR.SET k w TAGS 1 t more", "-ERR syntax error"),
+        ("RUMOUR.INVALIDATE PATTERN *", "-ERR a pattern must have"),
+        ("RUMOUR.INVALIDATE KEY k", "-ERR syntax error"),
     ] {
-        let reply = client.say(&command);
-        assert!(matches!(&reply, Reply::Line(error) if error.starts_with(expected)), "{command}: {reply:?}");
+        assert_line(&mut client, command, expected);
     }
     assert_eq!(client.say("GET k").text(), "v");
 }
@@ -70,16 +65,14 @@ fn dependent_value_is_invalidated_in_each_database() {
         client.say("HSET user:2 name bob");
         assert_eq!(client.say("GET page"), line("$-1"));
         assert!(client.say("RUMOUR.TAGS page").items().is_empty());
-        let refused = client.say("RUMOUR.SET page one DEPENDS 1 other:1");
-        let Reply::Line(error) = refused else { panic!("{refused:?}") };
+        let error = client.say("RUMOUR.SET page one DEPENDS 1 other:1").line();
         assert!(error.starts_with("-ERR values cannot depend on keys of the namespace"), "{error}");
     }
 }
 
 #[test]
 fn partial_updates_and_copies_keep_tags() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     for change in ["APPEND k more", "SETRANGE k 1 x", "COPY k other", "RENAMENX k other"] {
         assert_eq!(client.say("RUMOUR.SET k value STALE 100 TAGS 1 t"), line("+OK"));
         assert!(client.say(change).number().is_some());

@@ -20,46 +20,7 @@ fn commands_on_large_keys_match_redis() {
     both.ask(&numbered("SADD t", MANY / 2..MANY * 2));
     both.ask(&numbered("ZADD z", (0..MANY).flat_map(|member| [member % 100, member])));
     both.ask(&numbered("HSET h", 0..2 * MANY));
-    both.script(
-        "
-        SMEMBERS s
-        SINTER s t
-        SINTERCARD 2 s t
-        SUNIONSTORE u s t
-        SCARD u
-        SDIFFSTORE s s t
-        SMEMBERS s
-        ZUNIONSTORE zu 2 z t WEIGHTS 2 1
-        ZRANGE zu 0 -1 WITHSCORES
-        ZRANGESTORE zr z 10 -10
-        ZRANGE zr 0 -1 REV
-        COPY zr zu
-        COPY zr zu REPLACE
-        ZCARD zu
-        EXPIREAT zr 4000000000
-        COPY zr zc
-        EXPIRETIME zc
-        RENAMENX zr zu
-        RENAME zr zu
-        EXISTS zr
-        ZCARD zu
-        EXPIRETIME zu
-        RENAME zu zu
-        RENAMENX zu zn
-        RENAME h g
-        HLEN g
-        HGET g 10
-        RENAME h g
-        MULTI
-        RENAME g h
-        SUNIONSTORE u t s
-        EXEC
-        HLEN h
-        SCARD u
-        SUNIONSTORE u g missing
-        EXISTS u
-        ",
-    );
+    both.script(include_str!("support/large_keys.txt"));
 }
 
 #[test]

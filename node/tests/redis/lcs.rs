@@ -9,25 +9,7 @@ use crate::support::{Door, assert_line};
 #[test]
 #[ignore = "needs redis-server"]
 fn options_and_errors_get_the_replies_of_redis() {
-    Beside::open().replay(
-        "MSET a gossiping b glossaries
-         SADD set x
-         INCRBY n 1234
-         SET m 2143
-         LCS a b
-         LCS n m IDX
-         LCS a b len
-         LCS a b IDX WITHMATCHLEN MINMATCHLEN 2
-         LCS a b IDX MINMATCHLEN -1
-         LCS a b WITHMATCHLEN MINMATCHLEN 9
-         LCS a none
-         LCS none b IDX
-         LCS a set BOGUS
-         LCS a b IDX LEN
-         LCS a b MINMATCHLEN
-         LCS a b MINMATCHLEN x
-         LCS a b BOGUS",
-    );
+    Beside::open().replay(include_str!("support/lcs.txt"));
 }
 
 #[test]
@@ -45,8 +27,7 @@ fn ties_are_broken_as_in_redis() {
 
 #[test]
 fn product_of_the_lengths_is_limited() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.call(&["MSET", "a", &"ab".repeat(4_096), "b", &"ba".repeat(8_192)]);
     assert_eq!(client.say("LCS a b LEN").number(), Some(8_192));
     client.say("APPEND a x");

@@ -6,7 +6,7 @@ use rumour::values::{Kind, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 use rumour::{CacheError, EvictionPolicy};
 
 use crate::support::beside::Beside;
-use crate::support::{Door, Reply, assert_line, line};
+use crate::support::{Door, Reply, assert_line, is_error, line};
 
 #[test]
 #[ignore = "needs redis-server"]
@@ -137,12 +137,7 @@ fn full_list_refuses_additions_and_loses_nothing() {
         &["LINSERT", "full", "BEFORE", "small", &value],
         &["LMOVE", "source", "full", "LEFT", "LEFT"],
     ] {
-        let reply = client.call(request);
-        assert!(
-            matches!(reply, Reply::Line(line) if line.starts_with("-ERR the key would take")),
-            "{}",
-            request[0]
-        );
+        assert!(is_error(&client.call(request), "ERR the key would take"), "{}", request[0]);
     }
     // The reply would exceed its limit.
     assert_line(&mut client, "LPOP full 20", "-ERR");

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use rumour::NamespaceSettings;
 
-use crate::support::{Client, Door, Reply, assert_line, line, printed_by};
+use crate::support::{Client, Door, PATIENCE, Reply, assert_line, line, printed_by};
 
-fn open() -> Door {
-    let loading = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(3));
+fn open(load_within: Duration) -> Door {
+    let loading = NamespaceSettings::new("users", "user:").load_within(load_within);
     Door::open_on(|node| node.namespace(loading), |_| {})
 }
 
@@ -30,25 +30,25 @@ fn loads(client: &mut Client, key: &str) -> String {
 
 #[test]
 fn one_client_loads_and_waiters_receive_its_value() {
-    let door = open();
+    let door = open(PATIENCE);
     let (mut first, mut second) = (door.client(), door.client());
     let token = loads(&mut first, "user:1");
     let waiting = thread::spawn(move || fetch(&mut second, "user:1"));
     thread::sleep(Duration::from_millis(100));
-    assert_eq!(first.say(&format!("RUMOUR.SET user:1 ada PX 60000 TOKEN {token}")), line("+OK"));
+    assert_eq!(first.say(&format!("RUMOUR.SET user:1 ada PX 600000 TOKEN {token}")), line("+OK"));
     let fresh = (Some("ada".to_owned()), "fresh".to_owned(), None);
     assert_eq!(waiting.join().unwrap(), fresh);
     assert_eq!(fetch(&mut first, "user:1"), fresh);
     assert_eq!(first.say("GET user:1").text(), "ada");
     let ttl = first.say("PTTL user:1").number().unwrap();
-    assert!((50_000..=60_000).contains(&ttl), "{ttl}");
+    assert!((500_000..=600_000).contains(&ttl), "{ttl}");
     assert_line(&mut first, &format!("RUMOUR.SET user:1 bob TOKEN {token}"), "-ERR no such token");
 }
 
 #[test]
 #[ignore = "needs python3 with redis-py"]
 fn the_example_for_redis_py_loads_once() {
-    let door = open();
+    let door = open(PATIENCE);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/load_once.py");
     let text = printed_by(Command::new("python3").args([script, &door.addr.port().to_string()]));
     assert_eq!(text, "20 readers got ada from 1 load\n");
@@ -56,7 +56,7 @@ fn the_example_for_redis_py_loads_once() {
 
 #[test]
 fn abandoned_load_is_reassigned_and_delete_cancels_load() {
-    let door = open();
+    let door = open(PATIENCE);
     let (mut first, mut second) = (door.client(), door.client());
     let token = loads(&mut first, "user:1");
     assert_eq!(first.say(&format!("RUMOUR.RELEASE user:2 TOKEN {token}")).number(), Some(0));
@@ -71,10 +71,6 @@ fn abandoned_load_is_reassigned_and_delete_cancels_load() {
     let token = loads(&mut second, "user:3");
     assert_eq!(second.say(&format!("RUMOUR.RELEASE user:3 TOKEN {token} NOTHING 60000")), line("+OK"));
     assert_eq!(fetch(&mut second, "user:3"), (None, "fresh".to_owned(), None));
-    let token = loads(&mut second, "user:4");
-    thread::sleep(Duration::from_millis(3_300));
-    assert_line(&mut second, &format!("RUMOUR.SET user:4 late TOKEN {token}"), "-ERR no such token");
-    loads(&mut second, "user:4");
     assert_eq!(second.say("RUMOUR.SET user:1 new EX 60"), line("+OK"));
     assert_eq!(fetch(&mut second, "user:1").0.as_deref(), Some("new"));
     second.say("HSET user:5 f v");
@@ -90,8 +86,18 @@ fn abandoned_load_is_reassigned_and_delete_cancels_load() {
 }
 
 #[test]
+fn late_load_is_refused_and_reassigned() {
+    let door = open(Duration::from_secs(1));
+    let mut client = door.client();
+    let token = loads(&mut client, "user:4");
+    thread::sleep(Duration::from_millis(3_300));
+    assert_line(&mut client, &format!("RUMOUR.SET user:4 late TOKEN {token}"), "-ERR no such token");
+    loads(&mut client, "user:4");
+}
+
+#[test]
 fn stale_values_are_served_and_values_refresh_early() {
-    let users = NamespaceSettings::new("users", "user:").load_within(Duration::from_secs(3));
+    let users = NamespaceSettings::new("users", "user:").load_within(PATIENCE);
     let users = users.stale_for(Duration::from_secs(60)).refresh_from(0.002);
     let door = Door::open_on(|node| node.namespace(users), |_| {});
     let (mut first, mut second) = (door.client(), door.client());

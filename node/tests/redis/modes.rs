@@ -12,7 +12,7 @@ fn mode(info: &Reply) -> Vec<String> {
 
 /// Returns the next line of a monitor, without the time and the client's address.
 fn monitored(monitor: &mut Client) -> String {
-    let Reply::Line(line) = monitor.reply() else { panic!("not a line") };
+    let line = monitor.reply().line();
     let (database, rest) = line.split_once(" [").unwrap().1.split_once(' ').unwrap();
     format!("{database} {}", rest.split_once("] ").unwrap().1)
 }

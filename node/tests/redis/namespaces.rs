@@ -2,17 +2,9 @@
 
 use crate::support::{Client, Door, Reply, eventually, line};
 
-fn error(client: &mut Client, command: &str) -> String {
-    match client.say(command) {
-        Reply::Line(text) if text.starts_with("-ERR ") => text,
-        other => panic!("{command}: {other:?}"),
-    }
-}
-
 #[test]
 fn new_rules_apply_to_later_writes_on_open_connections() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("SET user:1 ada");
     assert_eq!(client.say("RUMOUR.NAMESPACE SET users user: ttl 5m Load_Within 3s"), line("+OK"));
     client.say("SET user:2 bob");
@@ -36,8 +28,7 @@ fn new_rules_apply_to_later_writes_on_open_connections() {
 
 #[test]
 fn invalid_rules_are_refused_and_change_nothing() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("RUMOUR.NAMESPACE SET users user: ttl 5m");
     for (command, expected) in [
         ("RUMOUR.NAMESPACE SET users user: ttl", "syntax error"),
@@ -47,7 +38,8 @@ fn invalid_rules_are_refused_and_change_nothing() {
         ("RUMOUR.NAMESPACE SET users user: stale_for 1h", "set load_within as well"),
         ("RUMOUR.NAMESPACE DROP users", "unknown subcommand"),
     ] {
-        assert!(error(&mut client, command).contains(expected), "{}", error(&mut client, command));
+        let error = client.say(command).line();
+        assert!(error.starts_with("-ERR ") && error.contains(expected), "{command}: {error}");
     }
     assert_eq!(client.say("RUMOUR.NAMESPACE LIST").items().len(), 1);
     client.say("SET user:1 ada");
@@ -56,8 +48,7 @@ fn invalid_rules_are_refused_and_change_nothing() {
 
 #[test]
 fn namespace_memory_limit_evicts_only_its_own_keys() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let value = "v".repeat(1000);
     for number in 0..1000 {
         client.say(&format!("SET feed:{number} {value}"));

@@ -13,6 +13,7 @@ use rumour::snapshot::SnapshotSettings;
 use rumour::status::RoutingStatus;
 use rumour::{NamespaceSettings, NodeBuilder, Route};
 
+use crate::shared::StopGuard;
 use crate::support::cluster::Nodes;
 use crate::support::{Client, Door, Reply, encode, eventually, is_error, line};
 
@@ -36,6 +37,14 @@ fn is_forwarded(door: &Door, client: &mut Client, request: &str) -> bool {
     let reply = client.say(request);
     assert!(!is_error(&reply, ""), "{request}: {reply:?}");
     routing_of(door).forwarded > before
+}
+
+/// Starts nodes that route everything. Returns them, and a client whose `SET k v` has been forwarded.
+fn forwarding_client() -> (Nodes, Client) {
+    let nodes = routed(Route::All);
+    let mut client = nodes[1].client();
+    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut client, "SET k v"));
+    (nodes, client)
 }
 
 /// Runs `work` on one thread per connection, with two connections to each node.
@@ -81,13 +90,6 @@ fn check_optimistic_increments(nodes: &Nodes) {
     for door in nodes.iter() {
         assert_eq!(door.client().say("GET n").text(), commits.iter().sum::<u32>().to_string());
     }
-}
-
-/// Sends all requests in one write, and returns their replies.
-fn pipelined(client: &mut Client, requests: &[impl AsRef<str>]) -> Vec<Reply> {
-    let lines = Vec::from_iter(requests.iter().map(|request| format!("{}\r\n", request.as_ref())));
-    client.send(lines.concat().as_bytes());
-    requests.iter().map(|_| client.reply()).collect()
 }
 
 #[test]
@@ -144,10 +146,10 @@ fn requests_through_a_secondary_are_answered_as_by_a_single_node() {
         for is_pipelined in [false, true] {
             let [ours, expected] = [&nodes[2], &single].map(|door| {
                 let mut client = door.client();
-                pipelined(&mut client, &["FLUSHALL", &format!("HELLO {protocol}")]);
+                client.say_all(&["FLUSHALL", &format!("HELLO {protocol}")]);
                 client.say(&format!("RUMOUR.ROUTE {route}"));
                 match is_pipelined {
-                    true => pipelined(&mut client, &requests),
+                    true => client.say_all(&requests),
                     false => requests.iter().map(|request| client.say(request)).collect(),
                 }
             });
@@ -164,7 +166,7 @@ fn requests_through_a_secondary_are_answered_as_by_a_single_node() {
 fn long_pipelines_keep_their_order() {
     let nodes = routed(Route::All);
     let request = |n: usize| if n % 1_500 == 7 { format!("ECHO {n}") } else { "INCR n".to_owned() };
-    let replies = pipelined(&mut nodes[1].client(), &Vec::from_iter((0..4_000).map(request)));
+    let replies = nodes[1].client().say_all(&Vec::from_iter((0..4_000).map(request)));
     let counts = Vec::from_iter(replies.iter().filter_map(Reply::number));
     assert_eq!(counts, Vec::from_iter(1..=3_997));
     assert_eq!(replies[3_007].text(), "3007");
@@ -176,11 +178,11 @@ fn receiving_node_checks_the_permissions_of_its_users() {
     let (mut operator, mut client) = (nodes[1].client(), nodes[1].client());
     operator.say("ACL SETUSER app on >p ~app:* +@all -del");
     client.say("AUTH app p");
-    let replies = pipelined(&mut client, &["INCR app:n", "INCR other", "DEL app:n", "INCR app:n"]);
+    let replies = client.say_all(&["INCR app:n", "INCR other", "DEL app:n", "INCR app:n"]);
     assert!(is_error(&replies[1], "NOPERM") && is_error(&replies[2], "NOPERM"), "{replies:?}");
     assert_eq!(replies[3], line(":2"));
     assert_eq!(operator.say("EXISTS other"), line(":0"));
-    pipelined(&mut client, &["MULTI", "INCR app:n", "GET app:n"]);
+    client.say_all(&["MULTI", "INCR app:n", "GET app:n"]);
     operator.say("ACL SETUSER app -incr");
     let replies = client.say("EXEC");
     assert!(is_error(&replies.items()[0], "NOPERM"), "the permission ended before EXEC: {replies:?}");
@@ -205,7 +207,7 @@ fn primary_applies_the_consistency_level_of_the_connection() {
     let mut nodes = routed(Route::All);
     let mut client = nodes[1].client();
     client.say("RUMOUR.CONSISTENCY READ QUORUM WRITE ALL");
-    let replies = pipelined(&mut client, &["SET n 1", "INCR n", "SET n 5 NX", "MULTI", "INCR n", "EXEC"]);
+    let replies = client.say_all(&["SET n 1", "INCR n", "SET n 5 NX", "MULTI", "INCR n", "EXEC"]);
     assert_eq!(replies[..3], [line("+OK"), line(":2"), line(NIL)]);
     assert_eq!(replies[5].items(), [line(":3")]);
     assert_eq!(client.say("WAIT 2 10000"), line(":2"));
@@ -218,37 +220,28 @@ fn primary_applies_the_consistency_level_of_the_connection() {
 
 #[test]
 fn tracking_client_does_not_keep_a_forwarded_read() {
-    let nodes = routed(Route::All);
-    let mut reader = nodes[1].client();
-    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut reader, "SET k v"));
-    pipelined(&mut reader, &["HELLO 3", "CLIENT TRACKING ON"]);
+    let (nodes, mut reader) = forwarding_client();
+    reader.say_all(&["HELLO 3", "CLIENT TRACKING ON"]);
     assert_eq!(reader.say("GET k").text(), "v");
-    let Reply::Many('>', push) = reader.reply() else { panic!("no push") };
-    assert_eq!(push[1].items()[0].text(), "k");
+    assert!(matches!(reader.reply(), Reply::Many('>', push) if push[1].items()[0].text() == "k"));
     reader.say("RUMOUR.ROUTE LOCAL");
     reader.say("GET k");
     nodes[2].client().say("SET k w");
-    let Reply::Many('>', push) = reader.reply() else { panic!("no push") };
-    assert_eq!(push[1].items()[0].text(), "k");
+    assert!(matches!(reader.reply(), Reply::Many('>', push) if push[1].items()[0].text() == "k"));
 }
 
 #[test]
 fn tracking_client_does_not_keep_the_result_of_a_forwarded_script() {
-    let nodes = routed(Route::All);
-    let mut reader = nodes[1].client();
-    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut reader, "SET k v"));
-    pipelined(&mut reader, &["HELLO 3", "CLIENT TRACKING ON"]);
+    let (_nodes, mut reader) = forwarding_client();
+    reader.say_all(&["HELLO 3", "CLIENT TRACKING ON"]);
     assert_eq!(reader.call(&["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "k"]).text(), "v");
-    let Reply::Many('>', push) = reader.reply() else { panic!("no push") };
-    assert_eq!(push[1].items()[0].text(), "k");
+    assert!(matches!(reader.reply(), Reply::Many('>', push) if push[1].items()[0].text() == "k"));
 }
 
 #[test]
 fn slow_log_shows_a_forwarded_command_where_its_client_is() {
-    let nodes = routed(Route::All);
-    let mut client = nodes[1].client();
-    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut client, "SET k v"));
-    pipelined(&mut client, &["CONFIG SET slowlog-log-slower-than 0", "SLOWLOG RESET"]);
+    let (_nodes, mut client) = forwarding_client();
+    client.say_all(&["CONFIG SET slowlog-log-slower-than 0", "SLOWLOG RESET"]);
     client.say("GET k");
     let entries = client.say("SLOWLOG GET 1");
     assert_eq!(entries.items()[0].items()[3].texts(), ["GET", "k"]);
@@ -258,11 +251,11 @@ fn slow_log_shows_a_forwarded_command_where_its_client_is() {
 fn pipelined_pops_at_all_nodes_take_every_job_once_and_in_order() {
     let nodes = routed(Route::Local);
     let pushes = Vec::from_iter((0..600).map(|job| format!("LPUSH queue {job}")));
-    let lengths = pipelined(&mut nodes[1].client(), &pushes);
+    let lengths = nodes[1].client().say_all(&pushes);
     assert!(lengths.iter().map(Reply::number).eq((1..=600).map(Some)), "{lengths:?}");
     let taken = at_every_node(&nodes, |mut client, together| {
         together.wait();
-        let replies = (0..8).flat_map(|_| pipelined(&mut client, &["RPOP queue"; 16]));
+        let replies = (0..8).flat_map(|_| client.say_all(&["RPOP queue"; 16]));
         Vec::from_iter(replies.filter(|it| *it != line(NIL)).map(|job| job.text().parse::<u32>().unwrap()))
     });
     assert!(taken.iter().all(|jobs| jobs.is_sorted()), "{taken:?}");
@@ -304,8 +297,8 @@ fn slots_have_their_own_primaries_if_nodes_own_different_keys() {
     let mut client = nodes[1].client();
     for count in 1..=3 {
         let of_keys = |command: &str| Vec::from_iter((0..30).map(|key| format!("{command} k{key}")));
-        assert_eq!(pipelined(&mut client, &of_keys("INCR")), vec![line(&format!(":{count}")); 30]);
-        assert!(pipelined(&mut client, &of_keys("GET")).iter().all(|it| it.text() == count.to_string()));
+        assert_eq!(client.say_all(&of_keys("INCR")), vec![line(&format!(":{count}")); 30]);
+        assert!(client.say_all(&of_keys("GET")).iter().all(|it| it.text() == count.to_string()));
     }
     assert_eq!(nodes.iter().map(|door| routing_of(door).slots).sum::<u64>(), 16_384);
     let spanning = || nodes.iter().map(|door| routing_of(door).spanning).sum::<u64>();
@@ -335,7 +328,7 @@ fn status_warns_when_the_cluster_outgrows_one_primary() {
 fn full_nodes_decide_races() {
     let nodes = Nodes::start(3, |node| node.route(Route::Decisions).max_memory(2 << 20));
     let value = "x".repeat(1_000);
-    pipelined(&mut nodes[1].client(), &Vec::from_iter((0..4_000).map(|key| format!("SET {key} {value}"))));
+    nodes[1].client().say_all(&Vec::from_iter((0..4_000).map(|key| format!("SET {key} {value}"))));
     eventually("all nodes are full, and have all writes", || {
         nodes
             .iter()
@@ -366,7 +359,7 @@ fn check_restart(mut nodes: Nodes) {
     };
     let mut counts = thread::scope(|scope| {
         let threads = clients.map(|client| scope.spawn(|| increment(client)));
-        let _ends_clients = SetOnDrop(&is_done);
+        let _ends_clients = StopGuard(&is_done);
         eventually("commands are forwarded", || routing_of(&nodes[1]).forwarded > 20);
         nodes.stop(0);
         eventually("the second node is the primary", || routing_of(&nodes[0]).slots > 0);
@@ -382,18 +375,8 @@ fn check_restart(mut nodes: Nodes) {
 
 #[test]
 fn wait_counts_the_members_that_hold_a_forwarded_write() {
-    let nodes = routed(Route::All);
-    let mut client = nodes[1].client();
-    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut client, "SET k v"));
-    assert_eq!(pipelined(&mut client, &["WAIT 2 0", "WAIT 3 50"]), [line(":2"), line(":2")]);
-}
-
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, SeqCst);
-    }
+    let (_nodes, mut client) = forwarding_client();
+    assert_eq!(client.say_all(&["WAIT 2 0", "WAIT 3 50"]), [line(":2"), line(":2")]);
 }
 
 #[test]
@@ -409,7 +392,7 @@ fn next_candidate_takes_over_from_a_crashed_primary() {
 #[test]
 fn single_node_executes_commands_without_an_election() {
     let door = Door::open_on(|node| node.route(Route::All), |_| {});
-    assert_eq!(pipelined(&mut door.client(), &["SET k 1 NX", "INCR k"]), [line("+OK"), line(":2")]);
+    assert_eq!(door.client().say_all(&["SET k 1 NX", "INCR k"]), [line("+OK"), line(":2")]);
     assert_eq!(door.node.status().routing, None);
 }
 

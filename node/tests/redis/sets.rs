@@ -82,8 +82,7 @@ fn add(client: &mut Client, key: &str, members: &[String]) {
 
 #[test]
 fn srandmember_and_spop_pick_existing_members_at_random() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let members = many(300);
     add(&mut client, "k", &members);
     for (count, told) in [("10", 10), ("299", 299), ("300", 300), ("301", 300), ("-10", 10), ("-1000", 1000)]
@@ -115,8 +114,7 @@ fn srandmember_and_spop_pick_existing_members_at_random() {
 /// Random picks with repetition are refused if the reply would be too long, and do not stall the server.
 #[test]
 fn a_reply_that_is_too_long_is_refused() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     add(&mut client, "k", &many(3));
     client.say("HSET h a 1 b 2");
     client.say("ZADD z 1 a 2 b");
@@ -186,12 +184,11 @@ fn what_changes_nothing_is_not_written() {
 
 #[test]
 fn member_length_is_limited_like_key_length() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let (longest, too_long) = ("x".repeat(64 * 1024), "y".repeat(64 * 1024 + 1));
     assert_eq!(client.call(&["SADD", "k", &longest]).number(), Some(1));
     for request in [&["SADD", "k", "a", &too_long][..], &["ZADD", "z", "1", "a", "2", &too_long]] {
-        let Reply::Line(refused) = client.call(request) else { panic!("no error") };
+        let refused = client.call(request).line();
         assert!(refused.starts_with("-ERR the name of the element"), "{refused}");
     }
     assert_eq!(client.say("SCARD k").number(), Some(1));

@@ -31,8 +31,7 @@ fn large_collection_is_sorted_and_stored_as_in_redis() {
 
 #[test]
 fn patterns_need_permission_to_read_all_keys() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("RPUSH a 1");
     client.say("SET secret1 x");
     client.say("ACL SETUSER some on nopass ~a* %R~read +@all (~* +get)");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::support::beside::Beside;
-use crate::support::{Door, Reply, eventually};
+use crate::support::{Door, Reply, eventually, line};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
@@ -15,6 +15,16 @@ fn scripted_commands_get_the_replies_of_redis() {
     Beside::open().script_in_both_protocols(SCRIPT);
 }
 
+const LIMITS: &[&str] = &[
+    "LIMIT 0 1",
+    "LIMIT 1 2",
+    "LIMIT 0 -1",
+    "LIMIT 2 -1",
+    "LIMIT -1 2",
+    "LIMIT 1 0",
+    "LIMIT 1",
+    "LIMIT x 1",
+];
 const WORDS: &[(&str, &[&str])] = &[
     ("key", &["a", "a", "a", "a", "b", "b", "b", "c", "d", "string", "set", "missing"]),
     ("target", &["a", "b", "c", "d", "d", "string"]),
@@ -30,19 +40,7 @@ const WORDS: &[(&str, &[&str])] = &[
     ("low", &["-", "-", "[x", "(x", "[", "(", "[33", "+", "x", "(xx"]),
     ("high", &["+", "+", "[x", "(x", "[xy", "(z", "[z", "-", "x"]),
     ("rank", &["0", "1", "2", "-1", "-2", "-3", "5", "-9", "9", "x"]),
-    (
-        "limit",
-        &[
-            "LIMIT 0 1",
-            "LIMIT 1 2",
-            "LIMIT 0 -1",
-            "LIMIT 2 -1",
-            "LIMIT -1 2",
-            "LIMIT 1 0",
-            "LIMIT 1",
-            "LIMIT x 1",
-        ],
-    ),
+    ("limit", LIMITS),
     ("scores", &["WITHSCORES", "withscores"]),
     ("option", &["WITHSCORES", "LIMIT 0 2", "LIMIT 1 -1", "REV", "rev", "BYSCORE", "BYLEX", "BOGUS"]),
     ("many", &["100", "20", "0", "-1x", "9"]),
@@ -134,16 +132,11 @@ fn random_commands_get_the_replies_of_redis() {
 fn large_sorted_sets_get_the_replies_of_redis() {
     let mut both = Beside::open();
     let mut rng = SmallRng::seed_from_u64(2);
+    let scores = ("score", &["1", "2.5", "-3", "0.1", "1e20", "3.3e-7"][..]);
     for protocol in ["2", "3"] {
         both.restart(protocol);
         for member in 0..700 {
-            let member = format!("m{member}");
-            both.fuzz(
-                1,
-                &[&format!("ZADD big score {member}")],
-                &[("score", &["1", "2.5", "-3", "0.1", "1e20", "3.3e-7"])],
-                &mut rng,
-            );
+            both.fuzz(1, &[&format!("ZADD big score m{member}")], &[scores], &mut rng);
         }
         both.fuzz(
             1_500,
@@ -168,7 +161,7 @@ fn large_sorted_sets_get_the_replies_of_redis() {
                 ("to", &["2.5", "(2.5", "+inf", "1e20", "0"]),
                 ("limit", &["LIMIT 0 10", "LIMIT 100 20", "LIMIT 650 -1"]),
                 ("scores", &["WITHSCORES"]),
-                ("score", &["1", "2.5", "-3", "0.1", "1e20", "3.3e-7"]),
+                scores,
                 ("few", &["0", "1", "2"]),
             ],
             &mut rng,
@@ -179,11 +172,9 @@ fn large_sorted_sets_get_the_replies_of_redis() {
 /// Checks the replies of Redis 7.2 and later directly, because the installed Redis may be older.
 #[test]
 fn ranks_come_with_scores_when_asked_for() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("ZADD k 1 a 2.5 b inf c");
     client.say("SET string text");
-    let line = |text: &str| Reply::Line(text.into());
     let (rank, flat) = (|rank: &str| line(&format!(":{rank}")), |score: &str| Reply::Text('$', score.into()));
     for protocol in [2, 3] {
         client.say(&format!("HELLO {protocol}"));
@@ -266,8 +257,7 @@ fn large_removals_match_redis() {
 
 #[test]
 fn zrandmember_returns_random_members_with_their_scores() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     for member in 0..200 {
         client.say(&format!("ZADD k {member} {member}"));
     }

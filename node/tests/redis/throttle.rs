@@ -16,8 +16,7 @@ fn throttle(client: &mut Client, arguments: &str) -> [i64; 5] {
 
 #[test]
 fn burst_is_admitted_and_then_limited() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     assert_eq!(throttle(&mut client, "k 4 1 3600 0"), [0, 5, 5, -1, 0]);
     assert_eq!(throttle(&mut client, "k 4 1 3600 6"), [1, 5, 5, -1, 0], "more than the limit never fits");
     assert_eq!(client.say("EXISTS k").number(), Some(0));
@@ -36,16 +35,14 @@ fn burst_is_admitted_and_then_limited() {
 
 #[test]
 fn times_are_rounded_up_and_the_key_expires_at_the_reset() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     assert_eq!(client.say("CL.THROTTLE k 0 20 1").items()[4].number(), Some(1));
     eventually("the key expires", || client.say("EXISTS k").number() == Some(0));
 }
 
 #[test]
 fn invalid_requests_change_nothing() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("SADD set a");
     client.say("SET text a");
     for (arguments, error) in [

@@ -72,22 +72,17 @@ fn any_change_to_a_watched_key_aborts_exec() {
     client.say("SET k v");
     assert!(executes(&mut client, "k", || {}));
     // Writes through the embedded API bypass the Redis port, as writes from peers do.
-    assert!(!executes(&mut client, "k", || assert!(
-        door.runtime.block_on(async { cache.set("k", "v").await.unwrap() })
-    )));
-    assert!(!executes(&mut client, "k", || assert!(
-        door.runtime.block_on(async { cache.delete("k").await.unwrap() })
-    )));
+    let set = |key: &str| assert!(door.runtime.block_on(async { cache.set(key, "v").await }).unwrap());
+    let delete = |key: &str| assert!(door.runtime.block_on(async { cache.delete(key).await }).unwrap());
+    assert!(!executes(&mut client, "k", || set("k")));
+    assert!(!executes(&mut client, "k", || delete("k")));
     assert!(!executes(&mut client, "absent", || {
-        door.runtime.block_on(async {
-            cache.set("absent", "v").await.unwrap() && cache.delete("absent").await.unwrap()
-        });
+        set("absent");
+        delete("absent");
     }));
-    let second = Duration::from_secs(60);
     client.say("SET k v");
-    assert!(!executes(&mut client, "k", || assert!(
-        door.runtime.block_on(async { cache.expire("k", second).await.unwrap() })
-    )));
+    let expire = async { cache.expire("k", Duration::from_secs(60)).await };
+    assert!(!executes(&mut client, "k", || assert!(door.runtime.block_on(expire).unwrap())));
     // The keys must outlive the WATCH that follows, also on a busy machine.
     let outlive = || std::thread::sleep(Duration::from_millis(2_050));
     client.say("SET k v PX 2000");
@@ -104,8 +99,7 @@ fn any_change_to_a_watched_key_aborts_exec() {
 
 #[test]
 fn disconnect_or_reset_discards_the_transaction() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (door, mut client) = Door::with_client();
     client.say("MULTI");
     assert_eq!(client.say("SET k v"), line("+QUEUED"));
     drop(client);
@@ -123,8 +117,7 @@ fn disconnect_or_reset_discards_the_transaction() {
 
 #[test]
 fn oversized_transaction_is_refused_entirely() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.say("MULTI");
     let value = "v".repeat(6 * 1024 * 1024);
     for (key, reply) in
@@ -140,8 +133,7 @@ fn oversized_transaction_is_refused_entirely() {
 
 #[test]
 fn oversized_reply_fails_only_its_own_command() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     client.call(&["SET", "k", &"v".repeat(8 * 1024 * 1024)]);
     client.say("MULTI");
     client.say("INCR n");

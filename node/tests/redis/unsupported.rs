@@ -1,21 +1,13 @@
 //! Tests the errors for Redis commands that are not supported.
 
-use crate::support::{Client, Door, Reply, Server};
-
-fn error(client: &mut Client, request: &str) -> String {
-    match client.say(request) {
-        Reply::Line(line) => line,
-        other => panic!("{request}: {other:?}"),
-    }
-}
+use crate::support::{Door, Reply, Server};
 
 /// Asserts that each command, or subcommand written as `container|name`, is in the table or has a reason.
 fn assert_explained<'a>(names: impl Iterator<Item = &'a str>) {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let is_unexplained = |name: &&str| {
         let is_missing = matches!(client.call(&["COMMAND", "INFO", name]).items(), [Reply::Line(_)]);
-        is_missing && !error(&mut client, &name.replace('|', " ")).contains(" (not supported: ")
+        is_missing && !client.say(&name.replace('|', " ")).line().contains(" (not supported: ")
     };
     let unexplained: Vec<_> = names.filter(is_unexplained).collect();
     assert!(unexplained.is_empty(), "{}", unexplained.join(" "));
@@ -35,26 +27,24 @@ fn every_command_of_a_real_redis_is_implemented_or_has_a_reason() {
 
 #[test]
 fn reason_follows_the_error_of_redis() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     assert_eq!(
-        error(&mut client, "Json.Get k"),
+        client.say("Json.Get k").line(),
         "-ERR unknown command 'Json.Get', with args beginning with: 'k' (not supported: there is no JSON module; \
          store documents as strings or hashes)"
     );
     assert_eq!(
-        error(&mut client, "client REPLY off"),
+        client.say("client REPLY off").line(),
         "-ERR unknown subcommand 'REPLY'. Try CLIENT HELP. (not supported: every request gets a reply; use \
          pipelining instead)"
     );
-    assert_eq!(error(&mut client, "JSON"), "-ERR unknown command 'JSON', with args beginning with: ");
+    assert_eq!(client.say("JSON").line(), "-ERR unknown command 'JSON', with args beginning with: ");
 }
 
 #[test]
 #[cfg(feature = "scripts")]
 fn script_gets_the_reason_too() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let mut error_of = |words: &str| {
         let script = "return redis.pcall(unpack(ARGV)).err";
         let request = Vec::from_iter(["EVAL", script, "0"].into_iter().chain(words.split(' ')));

@@ -12,10 +12,17 @@ pub(crate) mod reply;
 pub(crate) mod resp;
 pub(crate) mod server;
 
+use std::fmt::Debug;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 /// The default time limit for any wait. It only ends a test that hangs, so a busy machine must not reach it.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Returns the factor by which `RUMOUR_TEST_EFFORT` lengthens a test.
+pub(crate) fn effort() -> u32 {
+    std::env::var("RUMOUR_TEST_EFFORT").map_or(1, |effort| effort.parse().expect("the effort is a number"))
+}
 
 /// Polls `ask` until it succeeds. Panics with the last error after `within`.
 #[track_caller]
@@ -36,8 +43,34 @@ pub(crate) fn wait_for<T>(what: &str, within: Duration, mut ask: impl FnMut() ->
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(10);
 const POLL_PAUSE_MAX: Duration = Duration::from_millis(50);
 
+/// Polls `ask` until its answer satisfies `holds`, and returns that answer. Panics after [`PATIENCE`].
+#[track_caller]
+pub(crate) fn wait_value<T: Debug>(what: &str, mut ask: impl FnMut() -> T, holds: impl Fn(&T) -> bool) -> T {
+    wait_for(what, PATIENCE, || match ask() {
+        answer if holds(&answer) => Ok(answer),
+        answer => Err(format!("{answer:?}")),
+    })
+}
+
+/// Asserts that `text` contains each of the parts.
+#[track_caller]
+pub(crate) fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{part:?} is not in {text:?}");
+    }
+}
+
 /// Polls until `holds` returns true. Panics after [`PATIENCE`].
 #[track_caller]
 pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     wait_for(what, PATIENCE, || if holds() { Ok(()) } else { Err("false".to_owned()) });
+}
+
+/// Sets the flag that stops the threads of a test when it ends, even after a failed assertion.
+pub(crate) struct StopGuard<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for StopGuard<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
 }

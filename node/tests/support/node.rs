@@ -39,6 +39,11 @@ pub(crate) fn run(dir: &Path, args: &[&str]) -> Output {
     finish(rumour(dir, args), &args.join(" "))
 }
 
+/// Like [`run`], with the arguments separated by spaces.
+pub(crate) fn run_line(dir: &TempDir, words: &str) -> Output {
+    run(dir.path(), &Vec::from_iter(words.split_whitespace()))
+}
+
 /// Creates a cluster key file in the directory with `rumour keygen` and returns its path.
 pub(crate) fn keygen(dir: &TempDir, name: &str) -> PathBuf {
     let output = run(dir.path(), &["keygen", "--out", name]);
@@ -281,6 +286,12 @@ impl Node {
         Client::connect(self.addr())
     }
 
+    /// Sends one command on a new connection.
+    #[track_caller]
+    pub(crate) fn say(&self, words: &str) -> Reply {
+        self.client().say(words)
+    }
+
     /// Returns a client that has sent `setting`.
     #[track_caller]
     pub(crate) fn client_with(&self, setting: &str) -> Client {
@@ -340,6 +351,13 @@ impl Node {
     pub(crate) fn terminate(&mut self) -> Option<i32> {
         self.signal("TERM");
         self.wait_end(PATIENCE).code()
+    }
+
+    /// Sends `SHUTDOWN`, and asserts that the process exits with code 0.
+    #[track_caller]
+    pub(crate) fn shut_down(&mut self) {
+        self.client().send(b"SHUTDOWN\r\n");
+        assert_eq!(self.wait_end(PATIENCE).code(), Some(0));
     }
 
     /// Kills the process, starts the next incarnation and waits until it serves.

@@ -50,6 +50,16 @@ impl Reply {
         Self::Bulk(text.as_bytes().to_vec())
     }
 
+    pub(crate) fn bulks(texts: &[&str]) -> Self {
+        Self::Many(texts.iter().copied().map(Self::bulk).collect())
+    }
+
+    #[track_caller]
+    pub(crate) fn error(self) -> String {
+        let Self::Error(text) = self else { panic!("no error: {self:?}") };
+        text
+    }
+
     /// Returns whether this is an error that starts with `start`.
     pub(crate) fn is_error(&self, start: &str) -> bool {
         matches!(self, Self::Error(text) if text.starts_with(start))
@@ -104,6 +114,13 @@ impl RawReply {
             Self::Line(line) => line.strip_prefix(':')?.parse().ok(),
             _ => None,
         }
+    }
+
+    /// Returns a single-line reply, whose first byte is its type.
+    #[track_caller]
+    pub(crate) fn line(self) -> String {
+        let Self::Line(line) = self else { panic!("no line: {self:?}") };
+        line
     }
 
     #[track_caller]

@@ -86,6 +86,22 @@ impl<R: FromResp + PartialEq + Debug> Connection<R> {
 }
 
 impl Client {
+    /// Runs a full `SCAN` with these options. Returns the keys and the largest cursor.
+    #[track_caller]
+    pub(crate) fn scan(&mut self, options: &str) -> (Vec<Vec<u8>>, u64) {
+        let (mut keys, mut cursor, mut greatest) = (Vec::new(), 0, 0);
+        loop {
+            let page = self.say(&format!("SCAN {cursor} {options}")).items();
+            let [next, found] = <[Reply; 2]>::try_from(page).expect("a cursor and keys");
+            keys.extend(found.items().into_iter().map(Reply::bytes));
+            cursor = String::from_utf8_lossy(&next.bytes()).parse().expect("a number");
+            greatest = greatest.max(cursor);
+            if cursor == 0 {
+                return (keys, greatest);
+            }
+        }
+    }
+
     #[track_caller]
     pub(crate) fn call(&mut self, args: &[&[u8]]) -> Reply {
         self.try_call(args).expect("the server replies")
@@ -93,6 +109,21 @@ impl Client {
 }
 
 impl RawClient {
+    /// Runs a full `SCAN` with these options. Returns the keys, sorted, and the number of calls that it took.
+    #[track_caller]
+    pub(crate) fn scan(&mut self, options: &str) -> (Vec<String>, usize) {
+        let (mut cursor, mut keys, mut calls) = ("0".to_owned(), Vec::new(), 0);
+        loop {
+            let page = self.say(&format!("SCAN {cursor} {options}"));
+            keys.extend(page.items()[1].texts().into_iter().map(str::to_owned));
+            (cursor, calls) = (page.items()[0].text().to_owned(), calls + 1);
+            if cursor == "0" {
+                keys.sort_unstable();
+                return (keys, calls);
+            }
+        }
+    }
+
     #[track_caller]
     pub(crate) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> RawReply {
         self.try_call(args).expect("the server replies")

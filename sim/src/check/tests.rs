@@ -54,14 +54,10 @@ fn ledger() -> (Ledger, Entry) {
 #[test]
 fn ledger_accepts_only_values_that_clients_issued() {
     let (mut ledger, one) = ledger();
-    assert_breaks(
-        ledger.mint(KEY, None, &value("two", None, stamp(6, 1, 2))),
-        "a value was written by a client",
-    );
-    assert_breaks(
-        ledger.mint(b"other", None, &value("one", None, stamp(6, 1, 2))),
-        "a value was written by a client",
-    );
+    let checked = ledger.mint(KEY, None, &value("two", None, stamp(6, 1, 2)));
+    assert_breaks(checked, "a value was written by a client");
+    let checked = ledger.mint(b"other", None, &value("one", None, stamp(6, 1, 2)));
+    assert_breaks(checked, "a value was written by a client");
     assert_breaks(ledger.mint(KEY, None, &expired(one)), "a value was written by a client");
     assert_eq!(Ledger::new(Writers::Anyone).mint(KEY, None, &value("any", None, stamp(6, 1, 2))), Ok(()));
 }
@@ -70,14 +66,10 @@ fn ledger_accepts_only_values_that_clients_issued() {
 fn the_ledger_demands_rising_stamps_and_unique_dots() {
     let (mut ledger, one) = ledger();
     let below = Entry::tombstone(stamp(4, 2, 1), None);
-    assert_breaks(
-        ledger.mint(KEY, Some(&one), &below),
-        "a write has a later timestamp than the state it replaces",
-    );
-    assert_breaks(
-        ledger.mint(KEY, None, &Entry::tombstone(stamp(7, 1, 1), None)),
-        "a dot identifies one write",
-    );
+    let checked = ledger.mint(KEY, Some(&one), &below);
+    assert_breaks(checked, "a write has a later timestamp than the state it replaces");
+    let checked = ledger.mint(KEY, None, &Entry::tombstone(stamp(7, 1, 1), None));
+    assert_breaks(checked, "a dot identifies one write");
 }
 
 #[test]
@@ -97,10 +89,8 @@ fn ledger_recognises_only_recorded_entries() {
     assert_eq!(ledger.recognise(KEY, &one), Ok(()));
     assert_eq!(ledger.recognise(KEY, &expired(one.clone())), Ok(()));
     assert_breaks(ledger.recognise(b"other", &one), "every entry was written by a client");
-    assert_breaks(
-        ledger.recognise(KEY, &value("one", None, stamp(5, 1, 9))),
-        "every entry was written by a client",
-    );
+    let checked = ledger.recognise(KEY, &value("one", None, stamp(5, 1, 9)));
+    assert_breaks(checked, "every entry was written by a client");
     for changed in [
         value("two", Some(2_000), one.stamp()),
         value("one", Some(3_000), one.stamp()),
@@ -247,10 +237,8 @@ fn a_replica_refuses_entries_that_contradict_each_other() {
     let (one, two) = (value("one", None, stamp(5, 1, 1)), value("two", None, stamp(5, 1, 1)));
     let mut replica = Replica::new();
     assert_eq!(replica.merge(KEY, None, &one, &one, NOW_MS), Ok(()));
-    assert_breaks(
-        replica.merge(KEY, Some(&one), &two, &one, NOW_MS),
-        "merged entries are consistent with each other",
-    );
+    let checked = replica.merge(KEY, Some(&one), &two, &one, NOW_MS);
+    assert_breaks(checked, "merged entries are consistent with each other");
 }
 
 #[test]
@@ -270,10 +258,8 @@ fn removed_entries_must_be_dead_and_reported() {
 
     let mut replica = Replica::new();
     assert_eq!(replica.mint(KEY, None, &one, NOW_MS), Ok(()));
-    assert_breaks(
-        replica.remove(KEY, &deleted, Removal::Collected),
-        "every change is reported to the observer",
-    );
+    let checked = replica.remove(KEY, &deleted, Removal::Collected);
+    assert_breaks(checked, "every change is reported to the observer");
 }
 
 const KEPT: &str = "an acknowledged write is kept";
@@ -305,10 +291,8 @@ fn a_delete_beats_only_the_puts_that_started_before_it() {
     let mut history = history(&[&deleted]);
     assert_eq!(history.mint(at("other"), None, &earlier), Ok(()));
     assert_eq!(outcome(&history, None, false), Ok(()));
-    assert_breaks(
-        outcome(&history, Some(&earlier), false),
-        "a write replaces everything that started before it",
-    );
+    let checked = outcome(&history, Some(&earlier), false);
+    assert_breaks(checked, "a write replaces everything that started before it");
     assert_eq!(history.merge(at("writer"), Some(&deleted), &earlier, &deleted), Ok(()));
     assert_eq!(history.mint(at("other"), None, &later), Ok(()));
     assert_breaks(outcome(&history, None, false), KEPT);
@@ -350,10 +334,8 @@ fn deleted_data_returns_only_if_every_witness_crashed() {
 fn only_removed_data_may_be_taken_for_removed() {
     let one = value("one", None, stamp(5, 1, 1));
     let mut history = history(&[&one]);
-    assert_breaks(
-        history.fence(at("other"), &one, &one.invalidated()),
-        "only removed data is taken for removed",
-    );
+    let checked = history.fence(at("other"), &one, &one.invalidated());
+    assert_breaks(checked, "only removed data is taken for removed");
     assert_eq!(history.mint(at("writer"), Some(&one), &Entry::tombstone(stamp(6, 1, 2), Some(&one))), Ok(()));
     assert_eq!(history.fence(at("other"), &one, &one.invalidated()), Ok(()));
 }
@@ -362,9 +344,7 @@ fn only_removed_data_may_be_taken_for_removed() {
 fn a_merge_holds_only_what_clients_wrote_and_the_node_received() {
     let one = set(None, b"a", stamp(5, 1, 1));
     let two = set(Some(&one), b"b", stamp(6, 1, 2));
-    assert_breaks(
-        history(&[&one]).merge(at("other"), None, &two, &two),
-        "every element was written by a client",
-    );
+    let checked = history(&[&one]).merge(at("other"), None, &two, &two);
+    assert_breaks(checked, "every element was written by a client");
     assert_breaks(history(&[&one, &two]).merge(at("other"), None, &one, &two), "a merge adds nothing");
 }

@@ -20,7 +20,7 @@ impl Cluster {
                 .or_insert_with(|| known.clone());
             if *other != known {
                 let detail = format!("{name} knows {known:?}, another node {other:?}");
-                self.world().violation("each epoch has one configuration", detail);
+                self.violation("each epoch has one configuration", detail);
             }
         });
     }
@@ -77,7 +77,7 @@ impl Cluster {
                 });
                 detail += &format!(" {name} knows {known:?};");
             });
-            self.world().violation("the members are exactly the running nodes", detail);
+            self.violation("the members are exactly the running nodes", detail);
         }
     }
 }

@@ -37,7 +37,7 @@ impl Cluster {
             && let Some(unlike) = self.unlike()
         {
             let detail = format!("not within {} s: {unlike}", within.as_secs());
-            self.world().violation("replicas are equal after healing", detail);
+            self.violation("replicas are equal after healing", detail);
         }
         took
     }
@@ -56,7 +56,7 @@ impl Cluster {
         if after != before {
             let (sent, evicted, listed) = (after.0 - before.0, after.1 - before.1, after.2 - before.2);
             let detail = format!("{sent} entries were sent, {evicted} evicted and {listed} slots listed");
-            self.world().violation("an idle cluster exchanges only digests", detail);
+            self.violation("an idle cluster exchanges only digests", detail);
         }
     }
 

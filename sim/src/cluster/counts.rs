@@ -10,7 +10,17 @@ use crate::check::Removals;
 impl Cluster {
     /// Returns the memory status of the running nodes, in node order.
     pub fn memory(&self) -> Vec<MemoryStatus> {
-        self.running().into_iter().filter_map(|node| Some(self.engine(node)?.memory())).collect()
+        self.engines().map(|engine| engine.memory()).collect()
+    }
+
+    /// Returns the number of keys that running nodes evicted.
+    pub(crate) fn evicted(&self) -> u64 {
+        self.engines().map(|engine| engine.memory().evicted).sum()
+    }
+
+    /// Returns the number of the latest configuration.
+    pub(crate) fn configurations(&self) -> u64 {
+        self.latest_epoch().map_or(0, |latest| latest.number)
     }
 
     /// Returns the number of entries that running nodes sent through sync.
@@ -57,17 +67,12 @@ impl Cluster {
     /// Returns the number of concurrent writes that lost a conflict, as counted by all incarnations,
     /// including stopped ones.
     pub fn conflicts(&self) -> u64 {
-        let members = self.shared.members.lock();
-        let present = members.iter().filter_map(|member| member.running.as_ref());
-        present.map(|running| running.node.status().conflicts).sum::<u64>()
-            + *self.shared.past_conflicts.lock()
+        self.sum(|status| status.conflicts) + *self.shared.past_conflicts.lock()
     }
 
     /// Returns the number of entries and clock values that running nodes refused as too far in the future.
     pub fn refused_future(&self) -> u64 {
-        let members = self.shared.members.lock();
-        let running = members.iter().filter_map(|member| member.running.as_ref());
-        running.filter_map(|running| running.node.status().refused.get("future_stamps").copied()).sum()
+        self.sum(|status| status.refused.get("future_stamps").copied().unwrap_or(0))
     }
 
     /// Returns the number of dead records removed by all incarnations, including stopped ones.
@@ -77,8 +82,6 @@ impl Cluster {
 
     /// Returns the number of entries that running nodes rejected because they had already collected them.
     pub fn collected_again(&self) -> u64 {
-        let members = self.shared.members.lock();
-        let running = members.iter().filter_map(|member| member.running.as_ref());
-        running.map(|running| running.node.status().collection.collected_again).sum()
+        self.sum(|status| status.collection.collected_again)
     }
 }

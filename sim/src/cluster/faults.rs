@@ -32,6 +32,11 @@ impl Cluster {
         *self.shared.sides.lock() = Some((0..self.len()).map(side).collect());
     }
 
+    /// Partitions a node from all others, in both directions.
+    pub(crate) fn isolate(&self, node: usize) {
+        self.cut(Cut::BothWays, &[node], &Vec::from_iter((0..self.len()).filter(|other| *other != node)));
+    }
+
     /// Removes all partitions. Other network faults remain.
     pub fn join_sides(&self) {
         self.world().network().join_partitions();

@@ -81,8 +81,7 @@ impl Cluster {
             let reads = (0..32).map(|key| cache.get(format!("fenced-{key}")));
             if futures_util::future::join_all(reads).await.iter().any(Result::is_ok) {
                 let detail = format!("{} completed a quorum read", cache.engine().node());
-                self.world()
-                    .violation("unreachable owners stop serving quorums before a loss is accepted", detail);
+                self.violation("unreachable owners stop serving quorums before a loss is accepted", detail);
             }
         }
     }
@@ -90,7 +89,7 @@ impl Cluster {
     /// Checks that no node has reported a loss. Call it only if no node has lost its memory, and no timeout can have passed.
     pub(crate) fn check_nothing_lost(&self) {
         if self.ledger().lock().is_any_slot_lost() {
-            self.world().violation("partitions alone lose nothing", "a loss was reported".to_owned());
+            self.violation("partitions alone lose nothing", "a loss was reported".to_owned());
         }
     }
 
@@ -98,7 +97,7 @@ impl Cluster {
         if self.wait_until(bound, || amiss().is_none()).await.is_none()
             && let Some(amiss) = amiss()
         {
-            self.world().violation(rule, format!("not within {} s: {amiss}", bound.as_secs()));
+            self.violation(rule, format!("not within {} s: {amiss}", bound.as_secs()));
         }
     }
 

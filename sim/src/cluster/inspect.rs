@@ -47,8 +47,7 @@ impl Cluster {
     pub fn inspect(&self) {
         for node in self.running() {
             if let Some(reason) = self.stopped_by_itself(node) {
-                self.world()
-                    .violation("a node stops only on request", format!("{}: {reason}", node_name(node)));
+                self.violation("a node stops only on request", format!("{}: {reason}", node_name(node)));
             }
         }
         self.with_running(|name, running| {
@@ -56,7 +55,7 @@ impl Cluster {
             if !stale.is_empty() {
                 let detail =
                     format!("{name}: the cells of slots {stale:?} are not the sums of their entries");
-                self.world().violation("incremental digest = rebuilt digest", detail);
+                self.violation("incremental digest = rebuilt digest", detail);
             }
             let status = running.node.status();
             let memory = &status.memory;
@@ -72,13 +71,13 @@ impl Cluster {
             if !is_over || awaits_link {
                 over.remove(name);
             } else if over.entry(name.to_owned()).or_insert_with(Instant::now).elapsed() > USE_BOUND {
-                self.world().violation("memory stays within its limit", format!("{name}: {memory:?}"));
+                self.violation("memory stays within its limit", format!("{name}: {memory:?}"));
             }
             drop(over);
             let limit = (self.tuning().outbox_keys_limit + HANDED_KEYS_LIMIT) * self.len();
             let queued = status.replication.queued;
             if queued > limit as u64 {
-                self.world().violation(
+                self.violation(
                     "queues are bounded",
                     format!("{name}: {queued} keys queued, {limit} allowed"),
                 );
@@ -96,7 +95,7 @@ impl Cluster {
                         "{} and {}: equal digests {digests}, equal versions {versions}",
                         one.name, other.name
                     );
-                    self.world().violation("equal root <=> equal versions", detail);
+                    self.violation("equal root <=> equal versions", detail);
                 }
             }
         }
@@ -124,7 +123,7 @@ impl Cluster {
                         entries.len(),
                         told.len()
                     );
-                    self.world().violation("every change is reported to the observer", detail);
+                    self.violation("every change is reported to the observer", detail);
                 }
             });
         });
@@ -177,7 +176,7 @@ impl Cluster {
         if !missing.is_empty() {
             let shown = &missing[..missing.len().min(DIFFERENCES_SHOWN)];
             let detail = format!("{} lacks {} keys, such as {shown:?}", watch.label(), missing.len());
-            self.world().violation("a serving node has all its keys", detail);
+            self.violation("a serving node has all its keys", detail);
         }
     }
 
@@ -190,7 +189,7 @@ impl Cluster {
             held.iter_mut().zip(digests).for_each(|(held, digest)| *held |= digest.is_some());
         });
         if let Some(slot) = held.iter().position(|held| !held) {
-            self.world().violation("every slot has an owner", format!("slot {slot} has none"));
+            self.violation("every slot has an owner", format!("slot {slot} has none"));
         }
     }
 
@@ -227,7 +226,7 @@ impl Cluster {
                     detail += &format!(" {} is {entry:?};", show(&key));
                 }
             });
-            self.world().violation("dead entries are collected", detail);
+            self.violation("dead entries are collected", detail);
         }
     }
 
@@ -242,8 +241,7 @@ impl Cluster {
                 status.tombstones.saturating_sub(status.collection.kept)
             };
             if self.wait_until(CROWDING_BOUND, || dead() <= limit).await.is_none() {
-                self.world()
-                    .violation("tombstones are bounded", format!("{name}: {} kept, {limit} allowed", dead()));
+                self.violation("tombstones are bounded", format!("{name}: {} kept, {limit} allowed", dead()));
             }
         }
     }
@@ -258,7 +256,7 @@ impl Cluster {
         let alive = Handle::current().metrics().num_alive_tasks();
         if alive > 1 {
             let detail = format!("{} tasks are alive a minute after all nodes were killed", alive - 1);
-            self.world().violation("no task outlives its node", detail);
+            self.violation("no task outlives its node", detail);
         }
     }
 

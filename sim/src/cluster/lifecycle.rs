@@ -134,12 +134,17 @@ impl Cluster {
         }
     }
 
+    /// Records a failed start as a violation. Returns whether the node has started.
+    pub(crate) fn check_start(&self, node: usize, started: Result<(), NodeError>) -> bool {
+        started
+            .map_err(|error| self.violation("a node starts", format!("{}: {error}", node_name(node))))
+            .is_ok()
+    }
+
     /// Starts all nodes at once and waits until they serve. A node that fails to do so is a violation.
     pub async fn start_all(&self) {
         for node in 0..self.len() {
-            if let Err(error) = self.start(node).await {
-                self.world().violation("a node starts", format!("{}: {error}", node_name(node)));
-            }
+            self.check_start(node, self.start(node).await);
         }
         for node in 0..self.len() {
             self.wait_until_serving(node).await;
@@ -162,7 +167,7 @@ impl Cluster {
             return !is_gone() && is_serving();
         }
         let state = self.stopped_by_itself(node).unwrap_or_else(|| "it is still joining".to_owned());
-        self.world().violation("a started node begins to serve", format!("{}: {state}", node_name(node)));
+        self.violation("a started node begins to serve", format!("{}: {state}", node_name(node)));
         false
     }
 

@@ -170,6 +170,11 @@ impl Cluster {
         &self.shared.world
     }
 
+    /// Records that a rule was broken.
+    pub(crate) fn violation(&self, rule: &'static str, detail: String) {
+        self.world().violation(rule, detail);
+    }
+
     /// Returns the tuning of all nodes.
     pub fn tuning(&self) -> &Tuning {
         &self.shared.tuning

@@ -72,7 +72,7 @@ impl Cluster {
                     && checked.insert((key, entry.version()))
                     && let Err(broken) = ledger.check_at_rest(key, entry, &running)
                 {
-                    self.world().violation(broken.rule, format!("{name}: {}", broken.detail));
+                    self.violation(broken.rule, format!("{name}: {}", broken.detail));
                 }
             }
         }

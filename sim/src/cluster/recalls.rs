@@ -37,7 +37,7 @@ impl Cluster {
                 let missing: Vec<String> = missing.map(|key| show(key)).collect();
                 if !missing.is_empty() {
                     let detail = format!("{} does not show {}", node_name(node), missing.join(", "));
-                    self.world().violation("a write recalls what another owner holds", detail);
+                    self.violation("a write recalls what another owner holds", detail);
                 }
             }
         }

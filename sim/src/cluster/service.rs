@@ -20,8 +20,7 @@ impl Cluster {
             self.ledger().lock().issue(&key, &value);
             let written = self.engine(node).map(|engine| engine.set(&key, value, SetOptions::default()));
             if !matches!(written, Some(Ok(_))) {
-                self.world()
-                    .violation("a healthy node accepts writes", format!("{}: {written:?}", node_name(node)));
+                self.violation("a healthy node accepts writes", format!("{}: {written:?}", node_name(node)));
             }
         }
         self.check_everywhere(&running, within, true, key).await;
@@ -54,7 +53,7 @@ impl Cluster {
             }
             if !missing.is_empty() {
                 let detail = format!("{} lacks the writes made at {missing:?}", node_name(at));
-                self.world().violation("replication reaches every node", detail);
+                self.violation("replication reaches every node", detail);
             }
         }
     }
@@ -76,7 +75,7 @@ impl Cluster {
                     node_name(node),
                     node_name(neighbour)
                 );
-                self.world().violation("healthy nodes reach quorums", detail);
+                self.violation("healthy nodes reach quorums", detail);
             }
         }
     }

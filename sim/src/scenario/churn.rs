@@ -37,17 +37,14 @@ pub(super) const REPLACE: Scenario = Scenario {
 pub(super) const FLAPPING: Scenario = Scenario {
     name: "flapping",
     summary: "fewer than half of the nodes crash, leave or are isolated every few seconds",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
     script: |world, nodes| -> Script { Box::pin(flapping(world, nodes)) },
+    ..ROLLING
 };
 
 pub(super) const ASYMMETRIC: Scenario = Scenario {
     name: "asymmetric",
     summary: "one-way partitions, and nodes that reach both sides of a partition",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[
         QUORUM_WRITE,
         QUORUM_READ,
@@ -56,6 +53,7 @@ pub(super) const ASYMMETRIC: Scenario = Scenario {
         }),
     ],
     script: |world, nodes| -> Script { Box::pin(asymmetric(world, nodes)) },
+    ..ROLLING
 };
 
 /// Maximum time until other nodes consider a crashed member down.
@@ -137,7 +135,7 @@ async fn forget(cluster: &Cluster, victim: usize, members: &[usize]) {
         }
         pass(cluster, Duration::from_secs(1)).await;
     }
-    cluster.world().violation("a member is forgotten", format!("{}: {refused:?}", node_name(victim)));
+    cluster.violation("a member is forgotten", format!("{}: {refused:?}", node_name(victim)));
 }
 
 async fn flapping(world: World, nodes: usize) -> Figures {
@@ -159,8 +157,7 @@ async fn flapping(world: World, nodes: usize) -> Figures {
             match rng.random_range(0..4) {
                 0 => drop(cluster.leave(node).await),
                 1 => {
-                    let others: Vec<usize> = all.iter().copied().filter(|other| *other != node).collect();
-                    cluster.cut(Cut::BothWays, &[node], &others);
+                    cluster.isolate(node);
                     pass(cluster, Duration::from_millis(rng.random_range(500..6_000))).await;
                     cluster.join_sides();
                 }

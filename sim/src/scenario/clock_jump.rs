@@ -113,9 +113,7 @@ impl<'a> Round<'a> {
             let node = wrong[0];
             cluster.crash(node);
             sleep(Duration::from_millis(rng.random_range(50..2_000))).await;
-            if let Err(error) = cluster.start_hearing(node).await {
-                cluster.world().violation("a node starts", format!("{}: {error}", node_name(node)));
-            }
+            cluster.check_start(node, cluster.start_hearing(node).await);
         }
         Self { cluster, wrong, cut, since, surely_wrong_since: vec![None; nodes], named: 0 }
     }
@@ -219,7 +217,7 @@ impl<'a> Round<'a> {
     fn violation(&self, rule: &'static str, node: usize, detail: &str) {
         let after_s = self.since.elapsed().as_secs_f64();
         let detail = format!("{}, {after_s:.1} s after: {detail}", node_name(node));
-        self.cluster.world().violation(rule, detail);
+        self.cluster.violation(rule, detail);
     }
 }
 

@@ -107,9 +107,7 @@ pub(super) fn draw_settings(
 
 /// Starts a node. A failure is a violation.
 pub(super) async fn start(cluster: &Cluster, node: usize) {
-    if let Err(error) = cluster.start(node).await {
-        cluster.world().violation("a node starts", format!("{}: {error}", node_name(node)));
-    }
+    cluster.check_start(node, cluster.start(node).await);
 }
 
 /// Starts these nodes in order.
@@ -117,6 +115,12 @@ pub(super) async fn start_each(cluster: &Cluster, nodes: &[usize]) {
     for node in nodes {
         start(cluster, *node).await;
     }
+}
+
+/// Starts all nodes, and waits until they have settled.
+pub(super) async fn start_settled(cluster: &Cluster) {
+    cluster.start_all().await;
+    all_settled(cluster, &cluster.running()).await;
 }
 
 /// Waits until each of these nodes is running, is a member and has caught up, so that it counts towards
@@ -153,7 +157,7 @@ async fn await_members(cluster: &Cluster, nodes: &[usize], test: impl Fn(&Engine
                 None => format!("{} is not running", node_name(*node)),
             };
             let stand = nodes.iter().map(stand).collect::<Vec<_>>().join(", ");
-            cluster.world().violation(
+            cluster.violation(
                 "all members count towards quorums",
                 format!("not within {READY_BOUND:?}: {stand}"),
             );
@@ -193,7 +197,7 @@ pub(super) async fn eventually<F: Future<Output = Option<String>>>(
     let until = Instant::now() + bound;
     while let Some(detail) = amiss().await {
         if Instant::now() >= until {
-            cluster.world().violation(rule, detail);
+            cluster.violation(rule, detail);
             return;
         }
         sleep(Duration::from_millis(500)).await;
@@ -248,8 +252,7 @@ fn is_dispensable(cluster: &Cluster, running: &[usize]) -> bool {
 async fn restart(cluster: Cluster, node: usize, away: Duration, reaches_others: bool) {
     sleep(away).await;
     let held = cluster.held_by_all();
-    if let Err(error) = cluster.start(node).await {
-        cluster.world().violation("a node starts", format!("{}: {error}", node_name(node)));
+    if !cluster.check_start(node, cluster.start(node).await) {
         return;
     }
     if cluster.wait_until_serving(node).await && reaches_others {
@@ -363,6 +366,6 @@ pub(super) async fn end(cluster: &Cluster, healed: Healed) -> Figures {
 /// Reports a violation of `rule` unless it `holds`.
 pub(super) fn require(cluster: &Cluster, holds: bool, rule: &str, detail: impl FnOnce() -> String) {
     if !holds {
-        cluster.world().violation(rule, detail());
+        cluster.violation(rule, detail());
     }
 }

@@ -7,7 +7,7 @@ use rand::Rng;
 use rumour::{Cache, CacheError, Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_settled, require};
+use super::common::{require, start_settled};
 use super::evidence::WRITE;
 use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Writers};
@@ -36,11 +36,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     let three = NonZeroU16::MIN.saturating_add(2);
     let cluster = Cluster::new(world.with_replicas(three), nodes, Tuning::default(), Writers::Anyone);
     (0..nodes).for_each(|node| cluster.limit_memory(node, LIMIT));
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     sleep(cluster.tuning().sync_interval).await;
     if let Err(error) = steps(&cluster).await {
-        cluster.world().violation("a healthy cluster serves its clients", error.to_string());
+        cluster.violation("a healthy cluster serves its clients", error.to_string());
     }
     cluster.heal();
     cluster.end().await;

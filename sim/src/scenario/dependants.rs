@@ -158,7 +158,7 @@ impl Client {
         {
             let detail =
                 format!("{} at {}: {shown:?}, changed at {}", made(which), node_name(other), node_name(node));
-            self.cluster.world().violation("changing a key invalidates the values derived from it", detail);
+            self.cluster.violation("changing a key invalidates the values derived from it", detail);
         }
     }
 
@@ -204,7 +204,7 @@ impl Client {
         let after = cache()?.get(link(3)).await.ok()?;
         if before.is_none() || after.is_some() {
             let rule = "a value lasts exactly as long as its indirect dependencies";
-            self.cluster.world().violation(rule, format!("{before:?}, then {after:?}"));
+            self.cluster.violation(rule, format!("{before:?}, then {after:?}"));
         }
         Some(())
     }

@@ -13,7 +13,7 @@ use rumour::internals::Access;
 use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
-use super::common::{all_settled, eventually, skew_clocks, start};
+use super::common::{all_settled, eventually, skew_clocks, start, start_settled};
 use super::history::{History, name};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
@@ -58,8 +58,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         if rng.random() || trial == "hot" { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::AllKeysLru };
     (0..nodes).for_each(|node| cluster.limit_memory(node, MemoryLimit { bytes: Some(MEMORY_BYTES), policy }));
     skew_clocks(&cluster, &mut rng);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     let history = History::new(&cluster, nodes, KEYS, VALUE_BYTES);
     count_at(&cluster, 1).await;
     history.change_some(3 * KEYS, 10, &mut rng).await;

@@ -118,7 +118,7 @@ pub(super) async fn finish(
     cluster.check_idle(sync_interval * 4).await;
     check_at_rest().await;
     cluster.check_outcome();
-    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    let evicted = cluster.evicted();
     cluster.check_recalls().await;
     let figures = Figures {
         acked_writes: tally.acked_writes,

@@ -36,7 +36,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     all_settled(&cluster, &cluster.running()).await;
     let formed_after_s = began.elapsed().as_secs_f64();
     cluster.inspect();
-    let configurations = cluster.latest_epoch().map_or(0, |epoch| epoch.number);
+    let configurations = cluster.configurations();
     world.parameter("configurations", configurations);
     if configurations > CONFIGURATIONS_MAX {
         world.violation(

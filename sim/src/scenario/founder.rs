@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use super::common::{all_count, pass, start_each};
 use super::evidence::{RELEASED_SLOT, WRITE};
 use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Writers, node_name};
+use crate::cluster::{Cluster, Writers};
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -44,9 +44,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     cluster.crash(FOUNDER);
     pass(&cluster, Duration::from_millis(rng.random_range(0..40_000))).await;
-    if let Err(error) = cluster.start_alone(FOUNDER).await {
-        world.violation("a node starts", format!("{}: {error}", node_name(FOUNDER)));
-    }
+    cluster.check_start(FOUNDER, cluster.start_alone(FOUNDER).await);
     cluster.wait_until_serving(FOUNDER).await;
     let (mut acked_writes, mut reads, until) = (0, 0, Instant::now() + LASTING);
     while let Some(cache) = cluster.cache(FOUNDER).filter(|_| Instant::now() < until) {

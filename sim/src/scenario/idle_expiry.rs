@@ -7,7 +7,7 @@ use rand::Rng;
 use rumour::NamespaceSettings;
 use tokio::time::sleep;
 
-use super::common::{all_settled, draw_cluster, require, skew_clocks};
+use super::common::{draw_cluster, require, skew_clocks, start_settled};
 use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, node_name};
 use crate::runner::World;
@@ -33,8 +33,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         node.namespace(NamespaceSettings::new("idle", "idle:").expire_after_idle(IDLE))
     });
     skew_clocks(&cluster, &mut rng);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     if let Some(cache) = cluster.cache(0) {
         // A failed write fails the reads below.
         let _ = cache.set_many([("idle:text", "1"), ("idle:unread", "1")]).await;

@@ -78,7 +78,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     // nearly all data.
     for (lost, forgetful) in holders[1..].iter().take((nodes - 1) / 2).enumerate() {
         if lost > 0 {
-            cut_off(&cluster, holder, nodes);
+            cluster.isolate(holder);
         }
         let before = latest(&cluster);
         cluster.crash(*forgetful);
@@ -125,13 +125,13 @@ async fn evicted_script(world: World, nodes: usize) -> Figures {
         check_delta(&cluster, holders).await;
     }
     cluster.join_sides();
-    cut_off(&cluster, holders[0], nodes);
+    cluster.isolate(holders[0]);
     sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
     check(&cluster, &written, &mut quorum).await;
     cluster.join_sides();
     sleep(Duration::from_millis(rng.random_range(0..5_000))).await;
     check(&cluster, &written, &mut quorum).await;
-    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    let evicted = cluster.evicted();
     cluster.end().await;
     Figures { quorum, evicted, ..Figures::default() }
 }
@@ -154,14 +154,9 @@ async fn check_delta(cluster: &Cluster, holders: &[usize]) {
             && !members.iter().any(|member| member == FIRST)
         {
             let detail = format!("{SET} at {}: {members:?}", cache.engine().node());
-            cluster.world().violation("a key refetched after eviction is complete", detail);
+            cluster.violation("a key refetched after eviction is complete", detail);
         }
     }
-}
-
-fn cut_off(cluster: &Cluster, holder: usize, nodes: usize) {
-    let others: Vec<usize> = (0..nodes).filter(|node| *node != holder).collect();
-    cluster.cut(Cut::BothWays, &[holder], &others);
 }
 
 /// Returns the epoch of the latest configuration on any running node.
@@ -220,7 +215,7 @@ async fn check(cluster: &Cluster, written: &Written, tally: &mut QuorumTally) {
                         node_name(node),
                         shown.as_ref().map_or(0, Bytes::len)
                     );
-                    cluster.world().violation("quorum reads see acknowledged quorum writes", detail);
+                    cluster.violation("quorum reads see acknowledged quorum writes", detail);
                 }
                 Err(_) => tally.refused += 1,
             }

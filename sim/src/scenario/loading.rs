@@ -157,7 +157,7 @@ impl Client {
                 && version(&value) < least
             {
                 let detail = format!("{} at {}: {value:?}, not version {least}", name(key), node_name(node));
-                self.cluster.world().violation("a read after a delete returns no older value", detail);
+                self.cluster.violation("a read after a delete returns no older value", detail);
             }
         }
     }
@@ -202,7 +202,7 @@ impl Client {
         let got = timeout(ANSWER_BOUND, cache.get_with(name(key), load)).await;
         if got.is_err() {
             let detail = format!("{} at {}: not within {ANSWER_BOUND:?}", name(key), cache.engine().node());
-            self.cluster.world().violation("every load request is answered", detail);
+            self.cluster.violation("every load request is answered", detail);
         }
         got.ok()?.ok()?
     }
@@ -225,7 +225,7 @@ impl Client {
         let other = others.find(|(_, since)| was_calm(*since) && !is_changed(*since));
         if let Some((_, since)) = other {
             let detail = format!("{}: another load has run for {:?}", name(key), since.elapsed());
-            self.cluster.world().violation("only one load of a key runs at a time", detail);
+            self.cluster.violation("only one load of a key runs at a time", detail);
         }
         source.under_way.insert(number, (key, Instant::now()));
         number
@@ -236,9 +236,7 @@ impl Client {
         self.source.lock().lost = true;
         self.cluster.crash(node);
         sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
-        if let Err(error) = self.cluster.start(node).await {
-            self.cluster.world().violation("a node starts", format!("{}: {error}", node_name(node)));
-        }
+        self.cluster.check_start(node, self.cluster.start(node).await);
         self.cluster.wait_until_serving(node).await;
     }
 
@@ -269,7 +267,7 @@ impl Client {
                     let got = timeout(ANSWER_BOUND, client.get_lasting(&cache, key)).await;
                     if !matches!(got, Ok(Ok(Some(_)))) {
                         let detail = format!("{} at {}: {got:?}", name(key), cache.engine().node());
-                        client.cluster.world().violation("every load request is answered", detail);
+                        client.cluster.violation("every load request is answered", detail);
                     }
                 });
             }

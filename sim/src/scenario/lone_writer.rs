@@ -38,10 +38,8 @@ pub(super) const LOST: Scenario = Scenario {
     name: "lost-writer",
     summary: "a node crashes after its writes reached one peer, and that peer is stopped: the peer forwards \
               them",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: &[WRITE],
     script: |world, nodes| -> Script { Box::pin(lost(world, nodes)) },
+    ..EARLY
 };
 
 const WRITER: usize = 0;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use rand::Rng;
 use rumour::Tuning;
 
-use super::common::{all_count, all_settled, draw_cluster_tuned, eventually, pass, start};
+use super::common::{all_count, draw_cluster_tuned, eventually, pass, start, start_settled};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, node_name};
 use crate::runner::World;
@@ -34,8 +34,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let replicas = NonZeroU16::new(if rng.random() { 3 } else { nodes as u16 });
     let cluster =
         draw_cluster_tuned(&replicas.into_iter().fold(world.clone(), World::with_replicas), nodes, &tuning);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     let away = rng.random_range(0..nodes);
     maintain(&cluster, rng.random_range(0..nodes), away, WINDOW).await;
     match rng.random() {
@@ -79,7 +78,7 @@ async fn script(world: World, nodes: usize) -> Figures {
 async fn maintain(cluster: &Cluster, asked: usize, member: usize, time: Duration) {
     let (Some(engine), Ok(name)) = (cluster.engine(asked), node_name(member).parse()) else { return };
     if let Err(error) = engine.maintain(name, time).await {
-        cluster.world().violation("a healthy cluster accepts a maintenance request", error.to_string());
+        cluster.violation("a healthy cluster accepts a maintenance request", error.to_string());
     }
 }
 

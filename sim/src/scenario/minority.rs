@@ -99,9 +99,9 @@ async fn try_both(
                 Err(_) => {}
                 // For some keys, most owners may be on this side.
                 Ok(()) if cluster.owners() < cluster.len() => {}
-                Ok(()) => cluster
-                    .world()
-                    .violation("no quorum on the smaller side", format!("{} had one", node_name(node))),
+                Ok(()) => {
+                    cluster.violation("no quorum on the smaller side", format!("{} had one", node_name(node)))
+                }
             }
         }
         let one = smaller.choose(rng).and_then(|node| cluster.cache(*node));
@@ -123,7 +123,7 @@ async fn try_both(
             }
             if Instant::now() >= deadline {
                 let detail = format!("{}: none within {QUORUM_BOUND:?}", node_name(*node));
-                cluster.world().violation("the larger side has quorums", detail);
+                cluster.violation("the larger side has quorums", detail);
                 break;
             }
             sleep(Duration::from_millis(200)).await;

@@ -87,7 +87,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let figures = match others {
         Some((workload, settings)) => heal_and_check(&cluster, workload, settings, Duration::ZERO).await,
         None => {
-            let configurations = cluster.latest_epoch().map_or(0, |latest| latest.number);
+            let configurations = cluster.configurations();
             cluster.end().await;
             Figures { configurations, ..Figures::default() }
         }

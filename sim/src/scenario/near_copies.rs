@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::common::{all_settled, draw_links, eventually, skew_clocks, start};
+use super::common::{draw_links, eventually, skew_clocks, start, start_settled};
 use super::history::History;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
@@ -34,8 +34,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         Cluster::new(world.clone().with_replicas(OWNERS), nodes, rumour::Tuning::default(), Writers::Anyone);
     cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
     skew_clocks(&cluster, &mut rng);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     let history = History::new(&cluster, 2, KEYS, 0);
     let Some(cache) = cluster.cache(0) else { return Figures::default() };
     let read_all = || join_all(history.keys().map(|key| History::read(&cache, key)));

@@ -55,7 +55,7 @@ async fn script(world: World, nodes: usize) -> Figures {
             world.violation("dead entries do not return", format!("{}: {shown:?}", cache.engine().node()));
         }
     }
-    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    let evicted = cluster.evicted();
     cluster.end().await;
     Figures { evicted, ..Figures::default() }
 }

@@ -8,7 +8,7 @@ use rand::Rng;
 use rumour::placement::{Table, slot_of};
 use rumour::{Consistency, Tuning};
 
-use super::common::{all_settled, eventually, issue, pass, skew_clocks, start};
+use super::common::{eventually, issue, pass, skew_clocks, start, start_settled};
 use super::evidence::WRITE;
 use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers, node_name};
@@ -28,19 +28,15 @@ pub(super) const DEAD_NEWCOMERS: Scenario = Scenario {
     name: "dead-newcomers",
     summary: "three new nodes crash as soon as they are admitted: the slots that only they own move back \
               with their keys",
-    nodes_default: 7,
-    nodes_min: 7,
-    evidence: &[WRITE],
     script: |world, _| play(world, 7, dead_newcomers),
+    ..TWO_DOWN
 };
 
 pub(super) const EXCUSED_ELSEWHERE: Scenario = Scenario {
     name: "excused-elsewhere",
     summary: "a node is missing because of other slots when its co-owner restarts: the write that only it holds is not missed",
-    nodes_default: 7,
-    nodes_min: 7,
-    evidence: &[WRITE],
     script: |world, _| play(world, 7, excused_elsewhere),
+    ..TWO_DOWN
 };
 
 pub(super) const FENCED: Scenario = Scenario {
@@ -56,10 +52,8 @@ pub(super) const FENCED: Scenario = Scenario {
 pub(super) const DRAINED: Scenario = Scenario {
     name: "drained",
     summary: "missing owners return over slow links: the suspension lasts until their writes are with a quorum",
-    nodes_default: 5,
-    nodes_min: 5,
-    evidence: &[WRITE],
     script: |world, _| play(world, 5, drained),
+    ..FENCED
 };
 
 pub(super) const DOWN_AND_RESTARTED: Scenario = Scenario {
@@ -84,8 +78,7 @@ fn play(world: World, nodes: usize, steps: impl AsyncFnOnce(&Cluster) -> Written
         let tuning = Tuning { rebalance_after: REBALANCE_AFTER, ..Tuning::default() };
         let cluster = Cluster::new(world.clone(), nodes, tuning, Writers::Anyone);
         skew_clocks(&cluster, &mut world.rng("clocks"));
-        cluster.start_all().await;
-        all_settled(&cluster, &cluster.running()).await;
+        start_settled(&cluster).await;
         cluster.check_healing().await;
         pass(&cluster, Duration::from_secs(1)).await;
         let written = steps(&cluster).await;
@@ -121,7 +114,7 @@ async fn write_owned(
         match cache.set(key.clone(), value.clone()).await {
             Ok(_) => written.push((key, value)),
             Err(error) => {
-                cluster.world().violation("a majority of owners accepts quorum writes", error.to_string());
+                cluster.violation("a majority of owners accepts quorum writes", error.to_string());
             }
         }
     }
@@ -137,7 +130,7 @@ async fn check_reads(cluster: &Cluster, reader: usize, written: &Written) {
             && cluster.ledger().lock().slot_lost(key.as_bytes()).is_none()
     });
     if let Some(((key, _), _)) = missed {
-        cluster.world().violation(NO_MISS, format!("{key} at {}", node_name(reader)));
+        cluster.violation(NO_MISS, format!("{key} at {}", node_name(reader)));
     }
 }
 
@@ -205,7 +198,7 @@ async fn check_survivors(cluster: &Cluster, written: &Written) {
     let Some(cache) = cluster.cache(0) else { return };
     for (key, value) in written {
         if cache.get(key.clone()).await.as_ref().map(Option::as_ref) != Ok(Some(value)) {
-            cluster.world().violation("a key with one copy left survives", key.clone());
+            cluster.violation("a key with one copy left survives", key.clone());
         }
     }
 }
@@ -236,7 +229,7 @@ async fn fenced(cluster: &Cluster) -> Written {
     let Some(cache) = cluster.cache(0).map(|cache| cache.with(Consistency::Quorum)) else { return old };
     for (key, _) in &old {
         if let Err(error) = cache.set(key.clone(), issue(cluster, key, format!("{key} anew"))).await {
-            cluster.world().violation("quorums succeed again in every slot", error.to_string());
+            cluster.violation("quorums succeed again in every slot", error.to_string());
         }
     }
     cluster.check_fenced(&[3, 4]).await;

@@ -55,7 +55,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         sleep(PACE).await;
     }
     let reads = keys.join_all().await.into_iter().flatten().count() as u64;
-    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    let evicted = cluster.evicted();
     cluster.end().await;
     Figures { reads, evicted, ..Figures::default() }
 }
@@ -71,9 +71,7 @@ async fn overtake(cluster: Cluster, key: String, apart: Duration) -> Option<()> 
     let shown = cluster.cache(SMALL)?.get(&key).await.ok()?;
     if shown.as_ref().is_some_and(|shown| *shown != later) {
         let detail = format!("{key} at {}: {shown:?}", node_name(SMALL));
-        cluster
-            .world()
-            .violation("no owner returns a value older than one that all owners acknowledged", detail);
+        cluster.violation("no owner returns a value older than one that all owners acknowledged", detail);
     }
     Some(())
 }

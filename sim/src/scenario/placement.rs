@@ -73,9 +73,7 @@ async fn placement(world: World, nodes: usize) -> Figures {
             }
         }
     }
-    for node in (0..nodes).filter(|node| !running.contains(node)) {
-        start(&cluster, node).await;
-    }
+    start_each(&cluster, &Vec::from_iter((0..nodes).filter(|node| !running.contains(node)))).await;
     // Newcomers become members after a while, and slots move to them.
     all_count(&cluster, &(0..nodes).collect::<Vec<_>>()).await;
     let healed = heal(&cluster, workload, settings, Duration::ZERO).await;
@@ -100,9 +98,7 @@ async fn rebalance(world: World, nodes: usize) -> Figures {
             replace_one(&cluster, &mut rng, &mut running).await;
         }
     }
-    for node in (0..nodes).filter(|node| !running.contains(node)) {
-        start(&cluster, node).await;
-    }
+    start_each(&cluster, &Vec::from_iter((0..nodes).filter(|node| !running.contains(node)))).await;
     all_count(&cluster, &(0..nodes).collect::<Vec<_>>()).await;
     let quorum = clients.stop().await;
     Figures { quorum, ..heal_and_check(&cluster, workload, settings, Duration::ZERO).await }
@@ -118,7 +114,7 @@ async fn replace_one(cluster: &Cluster, rng: &mut SmallRng, running: &mut Vec<us
         // All other nodes are up, so the handover must succeed regardless of their load.
         if let Err(error) = cluster.leave(node).await {
             let detail = format!("{}: {error}", node_name(node));
-            cluster.world().violation("a leaving node hands over all its data", detail);
+            cluster.violation("a leaving node hands over all its data", detail);
         }
         all_count(cluster, running).await;
     }

@@ -35,10 +35,9 @@ pub(super) const PARTITION: Scenario = Scenario {
 pub(super) const CRASH: Scenario = Scenario {
     name: "crash",
     summary: "nodes crash, lose their data and restart under the same name",
-    nodes_default: 5,
-    nodes_min: 2,
     evidence: &[LOST_ENTRY, WRITE],
     script: |world, nodes| Box::pin(Preset { has_crashes: true, ..NO_FAULTS }.run(world, nodes)),
+    ..PARTITION
 };
 
 /// Contributions that reached a survivor must remain, nothing may count twice, and a new incarnation's share
@@ -87,8 +86,6 @@ pub(super) const LARGE: Scenario = Scenario {
 pub(super) const EXPIRY: Scenario = Scenario {
     name: "expiry",
     summary: "keys of all types expire on nodes with skewed clocks, during partitions",
-    nodes_default: 5,
-    nodes_min: 2,
     evidence: &[WRITE, CONTRIBUTION, EXPIRED_KEY],
     script: |world, nodes| {
         let preset = Preset {
@@ -105,6 +102,7 @@ pub(super) const EXPIRY: Scenario = Scenario {
         };
         Box::pin(preset.run(world, nodes))
     },
+    ..PARTITION
 };
 
 const HANDED_ENTRY: Evidence =

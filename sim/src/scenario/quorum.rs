@@ -40,23 +40,21 @@ pub(super) const SKEWED: Scenario = Scenario {
     name: "skewed-quorum",
     summary: "quorum writes go through one coordinator after another, with skewed clocks: the later write \
               wins",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[
         QUORUM_WRITE,
         QUORUM_READ,
         Evidence::new("a write retried with a later timestamp", |report| report.figures.overtaken > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(skewed(world, nodes)) },
+    ..SCENARIO
 };
 
 pub(super) const AMNESIA: Scenario = Scenario {
     name: "amnesia-quorum",
     summary: "owners restart empty between a quorum write and its reads",
-    nodes_default: 5,
-    nodes_min: 3,
     evidence: &[QUORUM_WRITE, QUORUM_READ, LOST_ENTRY],
     script: |world, nodes| -> Script { Box::pin(amnesia(world, nodes)) },
+    ..SCENARIO
 };
 
 /// Maximum time until a node reaches a quorum again.
@@ -183,14 +181,12 @@ async fn reads(cluster: &Cluster, node: usize, key: &str, value: &Bytes) -> bool
         {
             if shown.as_ref() != Some(value) {
                 let detail = format!("{key} at {}: {shown:?}", node_name(node));
-                cluster.world().violation("quorum reads see acknowledged quorum writes", detail);
+                cluster.violation("quorum reads see acknowledged quorum writes", detail);
             }
             return true;
         }
         sleep(Duration::from_millis(200)).await;
     }
-    cluster
-        .world()
-        .violation("a quorum is reached again", format!("{}: not within {READ_BOUND:?}", node_name(node)));
+    cluster.violation("a quorum is reached again", format!("{}: not within {READ_BOUND:?}", node_name(node)));
     false
 }

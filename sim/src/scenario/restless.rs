@@ -57,7 +57,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let admissions = if all_count(&cluster, &newcomers).await { newcomers.len() as u64 } else { 0 };
     writer.abort();
     cluster.inspect();
-    let configurations = cluster.latest_epoch().map_or(0, |latest| latest.number);
+    let configurations = cluster.configurations();
     let quorum = *tally.lock();
     cluster.end().await;
     Figures { quorum, configurations, admissions, ..Figures::default() }
@@ -75,7 +75,7 @@ async fn write(cluster: Cluster, sound: Vec<usize>, tally: Arc<Mutex<QuorumTally
         let outcome = cache.with(Consistency::Quorum).set(key, value).await;
         if !tally.lock().ended(&outcome) {
             let detail = format!("at {}: {outcome:?}", node_name(node));
-            cluster.world().violation("new nodes do not break the quorums of existing members", detail);
+            cluster.violation("new nodes do not break the quorums of existing members", detail);
         }
     }
 }

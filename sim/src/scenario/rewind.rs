@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::common::{draw_cluster, draw_workload, heal_and_check, pass};
 use super::evidence::{LOST_ENTRY, WRITE};
 use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, node_name};
+use crate::cluster::Cluster;
 use crate::net::LinkFaults;
 use crate::runner::World;
 
@@ -55,8 +55,7 @@ async fn rewind(cluster: &Cluster, node: usize) {
     cluster.crash(node);
     sleep(LAST_WORDS).await;
     cluster.jump_clock(node, -2 * ERROR_MS);
-    if let Err(error) = cluster.start_hearing(node).await {
-        cluster.world().violation("a node starts", format!("{}: {error}", node_name(node)));
+    if !cluster.check_start(node, cluster.start_hearing(node).await) {
         return;
     }
     cluster.wait_until_serving(node).await;

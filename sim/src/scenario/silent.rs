@@ -103,7 +103,7 @@ async fn write_all(cluster: &Cluster) -> bool {
     for (key, value) in (0..KEYS).map(entry) {
         cluster.ledger().lock().issue(key.as_bytes(), &value);
         if let Err(error) = cache.set(key, value).await {
-            cluster.world().violation("healthy owners accept a write", error.to_string());
+            cluster.violation("healthy owners accept a write", error.to_string());
             return false;
         }
     }
@@ -127,12 +127,12 @@ async fn read(cluster: Cluster, mut rng: SmallRng, reads: Arc<Mutex<u64>>, silen
         }
         if shown.as_ref().ok() != Some(&Some(value)) {
             let detail = format!("{key} at {}: {shown:?}", node_name(node));
-            cluster.world().violation("a key is readable while one owner is healthy", detail);
+            cluster.violation("a key is readable while one owner is healthy", detail);
         }
         if began.elapsed() > READ_BOUND {
             let detail =
                 format!("{key} at {}: {:?}, {away:?} is unresponsive", node_name(node), began.elapsed());
-            cluster.world().violation("other owners answer promptly for an unresponsive owner", detail);
+            cluster.violation("other owners answer promptly for an unresponsive owner", detail);
         }
         *reads.lock() += 1;
     }

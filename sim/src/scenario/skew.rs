@@ -7,7 +7,6 @@ use rand::Rng;
 use super::common::{CLOCK_MS_MAX, draw_cluster, draw_links, draw_workload, heal_and_check, pass};
 use super::evidence::{CONFLICT, REFUSED_FOR_CLOCK};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::Cut;
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -42,8 +41,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let loner = (wild && rng.random_ratio(1, 2)).then(|| rng.random_range(0..nodes));
     world.parameter("loner", loner);
     if let Some(loner) = loner {
-        let others: Vec<usize> = (0..nodes).filter(|node| *node != loner).collect();
-        cluster.cut(Cut::BothWays, &[loner], &others);
+        cluster.isolate(loner);
         cluster.jump_clock(loner, rng.random_range(-WILD_MS_MAX + CLOCK_MS_MAX..=WILD_MS_MAX - CLOCK_MS_MAX));
     }
     cluster.start_all().await;

@@ -13,7 +13,7 @@ use rumour::CacheError;
 use rumour::snapshot::SnapshotSettings;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::common::{all_count, all_settled, draw_cluster, eventually, skew_clocks, start};
+use super::common::{all_count, draw_cluster, eventually, skew_clocks, start, start_settled};
 use super::history::History;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, PARENT_PREFIX};
@@ -60,8 +60,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         builder.snapshots(settings.keep(KEPT))
     });
     skew_clocks(&cluster, &mut rng);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     let history = History::new(&cluster, nodes, KEYS, 0);
     history.change_some(2 * KEYS, 5, &mut rng).await;
     let mut run = Run { cluster, disks, history, confirmed: Vec::new(), rng };
@@ -192,9 +191,9 @@ impl Run {
             let kept: Vec<u64> = disk.files().into_keys().filter_map(number_of).collect();
             let detail = format!("{requested:?} was requested, and {kept:?} are kept");
             if requested.is_some_and(|number| !kept.contains(&number)) {
-                self.cluster.world().violation("shutdown snapshots do not displace requested ones", detail);
+                self.cluster.violation("shutdown snapshots do not displace requested ones", detail);
             } else if kept.len() > 2 * KEPT.get() {
-                self.cluster.world().violation("the number of shutdown snapshots is bounded", detail);
+                self.cluster.violation("the number of shutdown snapshots is bounded", detail);
             }
         }
     }
@@ -263,7 +262,7 @@ impl Run {
         let started = cluster.start_alone(0).await;
         sleep(Duration::from_secs(18)).await;
         if cluster.engine(0).is_none_or(|engine| engine.is_serving()) {
-            cluster.world().violation("a lone node loads no snapshot", format!("{started:?}"));
+            cluster.violation("a lone node loads no snapshot", format!("{started:?}"));
         }
         cluster.join_sides();
         all_count(cluster, &cluster.running()).await;
@@ -292,7 +291,7 @@ impl Run {
         }
         let has_started = self.supervise().await;
         if self.disks.iter().map(SimDisk::files).ne(files) {
-            cluster.world().violation("a start changes no snapshot", "the files differ");
+            cluster.violation("a start changes no snapshot", "the files differ");
         }
         if !has_started {
             return 0;
@@ -347,7 +346,7 @@ impl Run {
                                 reason.or(waiting),
                                 engine.map(|engine| engine.check_ready())
                             );
-                            cluster.world().violation("nodes start from a complete snapshot", detail);
+                            cluster.violation("nodes start from a complete snapshot", detail);
                         }
                         return false;
                     }
@@ -363,7 +362,6 @@ impl Run {
         let written = cache.set("early", "").await;
         if !matches!(written, Err(CacheError::BehindSnapshot { .. })) {
             self.cluster
-                .world()
                 .violation("new timestamps are later than the loaded snapshot", format!("{written:?}"));
         }
         (0..self.cluster.len()).for_each(|node| self.cluster.jump_clock(node, CLOCKS_BACK_MS));
@@ -374,7 +372,7 @@ impl Run {
         all_count(&self.cluster, &self.cluster.running()).await;
         for node in self.cluster.running() {
             if let Some(detail) = self.history.older_than(node, since).await {
-                return self.cluster.world().violation(rule, detail);
+                return self.cluster.violation(rule, detail);
             }
         }
     }

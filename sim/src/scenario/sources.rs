@@ -17,7 +17,7 @@ use rumour::source::{BackingStore, BatchResult, Delete, Source, SourceError, Wri
 use rumour::{Consistency, EvictionPolicy, MemoryLimit, NamespaceSettings};
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_settled, draw_cluster, eventually, skew_clocks, start};
+use super::common::{draw_cluster, eventually, skew_clocks, start, start_settled};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
 use crate::runner::World;
@@ -98,8 +98,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let limit = MemoryLimit { bytes: Some(200_000), policy: EvictionPolicy::AllKeysLru };
     (0..nodes).for_each(|node| cluster.limit_memory(node, limit));
     skew_clocks(&cluster, &mut rng);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
 
     let books = RefCell::default();
     // Crash trials use quorums, because a write that only one node has may be lost with it.

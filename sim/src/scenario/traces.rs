@@ -11,7 +11,7 @@ use rumour::Consistency;
 use rumour::traces::{Span, SpanKind, SpanSink, TraceParent};
 use tokio::time::sleep;
 
-use super::common::{all_settled, draw_cluster, issue};
+use super::common::{draw_cluster, issue, start_settled};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::runner::World;
 
@@ -41,8 +41,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world.clone().with_replicas(NonZeroU16::MIN.saturating_add(2)), nodes);
     let sink = Arc::clone(&collector);
     cluster.add_stores(move |_, builder| builder.traces(sink.clone(), 0.0));
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     let mut traced = Vec::new();
     for trace in 1..=OPERATIONS {
         let parent = format!("00-{trace:032x}-{:016x}-0{}", 1, rng.random_range(0..2)).parse::<TraceParent>();

@@ -10,7 +10,7 @@ use rumour::Tuning;
 use rumour::values::VALUE_BYTES_LIMIT;
 use tokio::time::{Instant, sleep};
 
-use super::common::{all_count, pass, start};
+use super::common::{all_count, pass, start, start_each};
 use super::evidence::{COLLECTED_TOMBSTONE, RECEIVED_PART};
 use super::late::delete_once_there;
 use super::{Figures, Scenario, Script};
@@ -45,9 +45,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     shuffled.shuffle(&mut rng);
     let (newcomer, founders) = (shuffled[0], &shuffled[1..]);
     let [writer, sender, deleter] = [founders[0], founders[1], founders[2]];
-    for node in founders {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, founders).await;
     all_count(&cluster, founders).await;
     let mut acked_writes = 0;
     for field in 0..FIELDS {

@@ -70,7 +70,7 @@ async fn write_tombstones(cluster: Cluster, key_bytes: usize) {
         cluster.ledger().lock().issue(key.as_bytes(), &value);
         if matches!(cache.set(key.clone(), value).await, Err(CacheError::OutOfMemory)) {
             let detail = format!("{}: {:?}", cache.engine().node(), cache.engine().memory());
-            return cluster.world().violation("tombstones leave room for live data", detail);
+            return cluster.violation("tombstones leave room for live data", detail);
         }
         // Few deletes are refused, and their keys fit into the memory.
         let _ = cache.delete(key).await;

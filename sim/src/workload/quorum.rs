@@ -149,7 +149,7 @@ impl QuorumClients {
             |key: usize| self.cluster.ledger().lock().slot_lost(name(REGISTER, key).as_bytes()).is_none();
         for (key, writes) in state.registers.iter().filter(|(key, _)| is_intact(**key)) {
             if let Err(detail) = check_order(writes, state.shown.get(key).map_or(&[], Vec::as_slice)) {
-                self.cluster.world().violation(
+                self.cluster.violation(
                     "quorum reads return values in one order",
                     format!("{}: {detail}", name(REGISTER, *key)),
                 );
@@ -233,7 +233,7 @@ impl Client {
     fn missed(&self, what: &str, key: usize, session: &Session, detail: &str) {
         let node = session.node();
         let detail = format!("{} at {node}: {detail}", name(what, key));
-        self.cluster.world().violation("quorum reads see acknowledged quorum writes", detail);
+        self.cluster.violation("quorum reads see acknowledged quorum writes", detail);
     }
 
     async fn set(&mut self, session: &mut Session, key: usize) {

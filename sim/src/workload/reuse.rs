@@ -140,7 +140,7 @@ impl Reuser {
                 }
                 Err(Stop::Unknown) => self.key.push('+'),
                 Err(Stop::Broken(Broken { rule, detail })) => {
-                    return self.cluster.world().violation(rule, detail);
+                    return self.cluster.violation(rule, detail);
                 }
             }
         }

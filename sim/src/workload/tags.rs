@@ -144,9 +144,7 @@ impl TagClients {
             }
             Err(Failed::Unconfirmed(_) | Failed::Unavailable(_)) => {}
             Err(Failed::Other(error)) => {
-                self.cluster
-                    .world()
-                    .violation("a healthy node accepts invalidations", format!("{by}: {error}"));
+                self.cluster.violation("a healthy node accepts invalidations", format!("{by}: {error}"));
             }
         }
     }

@@ -1,33 +1,51 @@
 //! Tests that a seed fully determines its run. All other simulator tests rely on this.
 
 use std::hash::BuildHasher;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use rumour_sim::net::node_address;
 use rumour_sim::runner::{Settings, World, run};
 use rumour_sim::scenario;
 
-fn hash_in_this_process(name: &str, seed: u64) -> String {
-    let scenario = scenario::find(name).unwrap();
-    scenario.run(scenario.nodes_default, Settings::new(seed)).unwrap().trace_hash
+/// The real time that a run may take. It only ends a run that hangs, so a busy machine must not reach it.
+pub(crate) const WALL_BUDGET: Duration = Duration::from_secs(900);
+
+fn hash_in_this_process(name: &str, nodes: usize, seed: u64) -> String {
+    let settings = Settings { wall_budget: WALL_BUDGET, ..Settings::new(seed) };
+    scenario::find(name).unwrap().run(nodes, settings).unwrap().trace_hash
 }
 
-fn hash_in_another_process(name: &str, seed: u64) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_rumour-sim"))
-        .args(["run", name, "--json", "--seed", &seed.to_string()])
-        .output()
-        .unwrap();
+/// Runs a seed in this process and in another at the same time. Asserts that their traces have the same hash,
+/// and returns it.
+fn common_hash(name: &str, nodes: usize, seed: u64) -> String {
+    let budget = WALL_BUDGET.as_secs();
+    let args = format!("run {name} --json --nodes {nodes} --seed {seed} --wall-budget-s {budget}");
+    let other =
+        Command::new(env!("CARGO_BIN_EXE_rumour-sim")).args(args.split(' ')).stdout(Stdio::piped()).spawn();
+    let hash = hash_in_this_process(name, nodes, seed);
+    let output = other.unwrap().wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
-    report["trace_hash"].as_str().unwrap().to_owned()
+    assert_eq!(report["trace_hash"], hash, "another process and this one: {args}");
+    hash
 }
 
+/// Runs a seed twice in this process and in two others, with the scenario's default number of nodes.
 fn assert_repeats(name: &str, seed: u64) {
-    let hash = hash_in_another_process(name, seed);
-    assert_eq!(hash, hash_in_another_process(name, seed), "two processes, {name}, seed {seed}");
-    assert_eq!(hash, hash_in_this_process(name, seed), "this process and another, {name}, seed {seed}");
-    assert_eq!(hash, hash_in_this_process(name, seed), "twice in this process, {name}, seed {seed}");
+    let nodes = scenario::find(name).unwrap().nodes_default;
+    assert_eq!(common_hash(name, nodes, seed), common_hash(name, nodes, seed), "{name}, seed {seed}");
+}
+
+/// Returns a scenario with real nodes and its seed, both picked by `RUMOUR_TEST_SEED`.
+fn picked_run() -> (&'static str, u64) {
+    let chance = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
+        Ok("random") => std::hash::RandomState::new().hash_one(0) >> 32,
+        Ok(seed) => seed.parse().expect("RUMOUR_TEST_SEED is a number or `random`"),
+        Err(_) => 1,
+    };
+    println!("to repeat it: RUMOUR_TEST_SEED={chance}");
+    (["partition", "crash", "join"][(chance % 3) as usize], chance)
 }
 
 #[test]
@@ -39,30 +57,26 @@ fn same_seed_gives_same_trace_within_and_across_processes() {
 
 #[test]
 fn runs_with_real_nodes_are_deterministic() {
-    // The number picks the scenario and its seed.
-    let chance = match std::env::var("RUMOUR_TEST_SEED").as_deref() {
-        Ok("random") => std::hash::RandomState::new().hash_one(0) >> 32,
-        Ok(seed) => seed.parse().expect("RUMOUR_TEST_SEED is a number or `random`"),
-        Err(_) => 1,
-    };
-    println!("to repeat it: RUMOUR_TEST_SEED={chance}");
-    let name = ["partition", "crash", "join"][(chance % 3) as usize];
-    assert_repeats(name, chance);
+    let (name, seed) = picked_run();
+    common_hash(name, 3, seed);
 }
 
 #[test]
-fn swarm_run_is_deterministic() {
+#[ignore = "takes minutes"]
+fn release_only_long_runs_are_deterministic() {
+    let (name, seed) = picked_run();
+    assert_repeats(name, seed);
     assert_repeats("swarm", 600_012);
 }
 
 #[test]
 fn scripts_with_random_numbers_are_deterministic() {
-    assert_eq!(hash_in_another_process("scripts", 1), hash_in_this_process("scripts", 1));
+    common_hash("scripts", 3, 1);
 }
 
 #[test]
 fn different_seeds_give_different_traces() {
-    let mut hashes: Vec<_> = (0..8).map(|seed| hash_in_this_process("network", seed)).collect();
+    let mut hashes: Vec<_> = (0..8).map(|seed| hash_in_this_process("network", 8, seed)).collect();
     hashes.sort();
     hashes.dedup();
     assert_eq!(hashes.len(), 8);

@@ -10,6 +10,8 @@ use rumour_sim::ownership::Ownership;
 use rumour_sim::runner::{Settings, run};
 use tokio::time::sleep;
 
+use crate::output_of;
+
 const NODES: usize = 4;
 /// Far more keys than fit into memory.
 const KEYS: usize = 10_000;
@@ -50,7 +52,5 @@ fn absent_key_starts_afresh_on_non_owners_too() {
         cluster.end().await;
         added
     });
-    let outcome = outcome.unwrap();
-    assert_eq!(outcome.violations, []);
-    assert_eq!(outcome.output.unwrap(), vec![Ok(Ok(1)); NODES * 20]);
+    assert_eq!(output_of(outcome), vec![Ok(Ok(1)); NODES * 20]);
 }

@@ -16,3 +16,13 @@ mod scenarios;
 mod service_tests;
 mod sweep;
 mod sync;
+
+use rumour_sim::runner::{Outcome, RunError};
+
+/// Asserts that a run has finished without a violation, and returns its output.
+#[track_caller]
+fn output_of<T>(outcome: Result<Outcome<T>, RunError>) -> T {
+    let outcome = outcome.unwrap();
+    assert_eq!(outcome.violations, []);
+    outcome.output.unwrap()
+}

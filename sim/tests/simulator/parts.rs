@@ -9,6 +9,8 @@ use rumour_sim::cluster::{Cluster, Cut};
 use rumour_sim::net::LinkFaults;
 use tokio::time::{sleep, timeout};
 
+use crate::output_of;
+
 /// The key of a set. The leading `+` marks it as a collection for the checkers.
 const KEY: &[u8] = b"+set-large";
 const MEMBERS: usize = 1_000;
@@ -77,9 +79,7 @@ fn interrupted_transfer_restarts_from_the_first_part() {
         arrives(&cluster, 1).await;
         parts(&cluster, 1) - before
     });
-    let outcome = outcome.unwrap();
-    assert_eq!(outcome.violations, []);
-    assert!(outcome.output.unwrap() >= PARTS_MIN, "from the first part on");
+    assert!(output_of(outcome) >= PARTS_MIN, "from the first part on");
 }
 
 #[test]
@@ -97,9 +97,7 @@ fn joining_node_has_large_entry_despite_crash_midway() {
         cluster.wait_until_serving(1).await;
         members(&cluster, 1)
     });
-    let outcome = outcome.unwrap();
-    assert_eq!(outcome.violations, []);
-    assert_eq!(outcome.output, Some(MEMBERS));
+    assert_eq!(output_of(outcome), MEMBERS);
 }
 
 #[test]
@@ -118,9 +116,7 @@ fn joining_node_waits_for_entries_passed_to_replication() {
         }
         (members(&cluster, 1), cluster.entries_handed())
     });
-    let outcome = outcome.unwrap();
-    assert_eq!(outcome.violations, []);
-    let (members, handed) = outcome.output.unwrap();
+    let (members, handed) = output_of(outcome);
     assert_eq!(members, MEMBERS);
     assert!(handed > 0, "it came otherwise");
 }

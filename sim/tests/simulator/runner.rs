@@ -13,7 +13,7 @@ fn rules<T>(outcome: &Outcome<T>) -> Vec<&str> {
 fn virtual_time_costs_no_real_time() {
     let outcome = run(Settings::new(1), |_| sleep(Duration::from_secs(86_400))).unwrap();
     assert_eq!(outcome.virtual_time, Duration::from_secs(86_400));
-    assert!(outcome.wall_time < Duration::from_secs(10));
+    assert!(outcome.wall_time < outcome.virtual_time / 100);
 }
 
 #[test]

@@ -8,10 +8,15 @@ use rumour_sim::runner::World;
 use rumour_sim::scenario::{Evidence, Figures, Scenario, Script};
 use rumour_sim::sweep::{SweepReport, SweepSettings, sweep};
 
-fn swept(script: fn(World, usize) -> Script, evidence: &'static [Evidence]) -> SweepReport {
+use crate::determinism::WALL_BUDGET;
+
+fn swept(
+    script: fn(World, usize) -> Script,
+    evidence: &'static [Evidence],
+    wall_budget: Duration,
+) -> SweepReport {
     let scenario =
         Scenario { name: "made-up", summary: "", nodes_default: 1, nodes_min: 1, evidence, script };
-    let wall_budget = Duration::from_secs(5);
     let mut told = Vec::new();
     let report = sweep(
         &SweepSettings {
@@ -57,12 +62,12 @@ fn one_hung_seed(world: World, _: usize) -> Script {
 
 #[test]
 fn a_sweep_without_findings_passes() {
-    assert!(swept(quiet, &[]).passed());
+    assert!(swept(quiet, &[], WALL_BUDGET).passed());
 }
 
 #[test]
 fn failures_report_their_seed_and_replay_command() {
-    let report = swept(one_bad_seed, &[]);
+    let report = swept(one_bad_seed, &[], WALL_BUDGET);
     let seeds: Vec<_> = report.failures.iter().map(|failure| failure.seed).collect();
     assert_eq!((seeds, report.runs), (vec![12, 14], 6));
     assert!(report.failures[0].replay.starts_with("replay made-up --seed 12 --nodes 1 --expect-hash "));
@@ -72,7 +77,7 @@ fn failures_report_their_seed_and_replay_command() {
 
 #[test]
 fn a_hung_run_fails_its_seed_only() {
-    let report = swept(one_hung_seed, &[]);
+    let report = swept(one_hung_seed, &[], Duration::from_secs(5));
     let seeds: Vec<_> = report.failures.iter().map(|failure| failure.seed).collect();
     assert_eq!((seeds, report.runs), (vec![11], 5));
 }
@@ -81,7 +86,7 @@ fn a_hung_run_fails_its_seed_only() {
 fn sweep_without_required_evidence_fails() {
     const NEVER: &[Evidence] =
         &[Evidence { what: "rain", met: |_| false }, Evidence { what: "air", met: |_| true }];
-    let report = swept(quiet, NEVER);
+    let report = swept(quiet, NEVER, WALL_BUDGET);
     assert_eq!(report.never_met, ["rain"]);
     assert!(!report.passed());
 }

@@ -6,6 +6,8 @@ use rumour::Tuning;
 use rumour_sim::Simulation;
 use tokio::time::{Instant, sleep};
 
+use crate::output_of;
+
 #[test]
 fn dead_member_with_full_outbox_does_not_starve_sync() {
     let tuning = Tuning { outbox_keys_limit: 5, ..Tuning::default() };
@@ -24,10 +26,8 @@ fn dead_member_with_full_outbox_does_not_starve_sync() {
         cluster.wait_until_serving(0).await;
         held
     });
-    let outcome = outcome.unwrap();
-    assert_eq!(outcome.violations, []);
     // There is one session every ten seconds, plus or minus the jitter.
-    let sessions = outcome.output.unwrap();
+    let sessions = output_of(outcome);
     assert!((4..=20).contains(&sessions), "{sessions} sessions in a minute");
 }
 
@@ -46,9 +46,7 @@ fn fill_respects_the_sync_rate_limit() {
             cluster.wait_until_serving(1).await;
             began.elapsed()
         });
-        let outcome = outcome.unwrap();
-        assert_eq!(outcome.violations, []);
-        outcome.output.unwrap()
+        output_of(outcome)
     };
     let (free, bounded) = (took(Tuning::default().sync_rate), took(500_000));
     assert!(

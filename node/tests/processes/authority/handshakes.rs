@@ -13,7 +13,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use super::{Authority, P256, P521, openssl_certificate, openssl_version_1, self_signed, signed_by};
-use crate::support::{Node, PATIENCE, Spec, TempDir, eventually, finish, local, one_line, run, wait_for};
+use crate::support::{
+    Node, PATIENCE, Spec, TempDir, eventually, finish, local, one_line, run, run_line, wait_value,
+};
 
 /// Returns the spec of a node whose Redis port presents `NAME.pem` and requires a client certificate from the
 /// CA file.
@@ -107,7 +109,7 @@ fn one_self_signed_certificate_works_for_server_and_client() {
             "bench --redis {host}:{} --redis-ca-file {ca} --client-cert-file localhost.pem --client-key-file localhost.key --keys 10 --time 50ms",
             node.spec.redis()
         );
-        run(dir.path(), &words.split(' ').collect::<Vec<_>>())
+        run_line(&dir, &words)
     };
     let output = bench("localhost", "localhost.pem");
     assert!(output.status.success(), "{output:?}");
@@ -126,10 +128,7 @@ fn self_signed_admin_certificate_needs_a_subject_alt_name() {
         .start();
     let url = format!("https://localhost:{}", node.spec.admin());
     let health = || run(dir.path(), &["health", "--admin", &url, "--admin-ca-file", "localhost.pem"]);
-    wait_for("it is trusted", PATIENCE, || match health() {
-        output if output.status.success() => Ok(()),
-        output => Err(format!("{output:?}")),
-    });
+    wait_value("it is trusted", health, |output| output.status.success());
     self_signed(&dir, "localhost", |params| params.subject_alt_names.clear());
     node.wait_log("some clients will refuse the new certificate");
     assert!(one_line(&health(), 1).contains("its common name is ignored"));

@@ -121,7 +121,7 @@ fn cluster_admits_only_certificates_of_its_authority() {
         let before = first.refused("unknown_certificate");
         let stranger = stranger.seed(first.spec.peer()).serve();
         first.wait_refused("unknown_certificate", before + 1);
-        assert_eq!(stranger.client().say("DBSIZE"), Reply::Number(0));
+        assert_eq!(stranger.say("DBSIZE"), Reply::Number(0));
         assert_eq!(first.members().expect("it answers"), both);
     }
 }

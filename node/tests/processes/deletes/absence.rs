@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{QUORUM, REMOVAL_LIMIT, Step, check, figure, wait_no_tombstones};
 use crate::slots::{settled_cluster, wait_settled};
-use crate::support::{Client, Node, PATIENCE, Reply, TempDir, wait_for};
+use crate::support::{Client, Node, PATIENCE, Reply, TempDir, wait_all_list, wait_for};
 
 /// The number of keys with each prefix.
 const KEYS: u64 = 100;
@@ -91,9 +91,7 @@ fn nothing_returns_with_an_absent_node(policy: &str, moves_slots: bool) {
     let mut clients = [absent, &nodes[1]].map(|node| node.client_with(QUORUM));
 
     absent.signal("STOP");
-    for node in present {
-        node.wait_members(&["a healthy", "b healthy", "c healthy", "d healthy", "e down"], PATIENCE);
-    }
+    wait_all_list(present, &["a healthy", "b healthy", "c healthy", "d healthy", "e down"]);
     if moves_slots {
         wait_settled(present);
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{QUORUM, REMOVAL_LIMIT, check, tombstones, wait_no_tombstones};
 use crate::slots::settled_cluster;
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, local, wait_for};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, local};
 
 /// The shortest time that a node accepts.
 const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(120);
@@ -13,14 +13,14 @@ const ACCEPT_LOSS_AFTER: Duration = Duration::from_secs(120);
 const INVALIDATIONS: usize = 50;
 
 /// Returns a cluster of three in which `c` was killed and `d` has taken its place.
-fn with_replaced_member(dir: &TempDir) -> Vec<Node> {
+fn with_replaced_member() -> Vec<Node> {
     let settings = |spec: Spec| {
         spec.with("--accept-loss-after", &format!("{}s", ACCEPT_LOSS_AFTER.as_secs()))
             .with("--rebalance-after", "2s")
     };
-    let mut nodes = settled_cluster(dir, 3, settings);
+    let mut nodes = settled_cluster(&TempDir::new(), 3, settings);
     nodes.pop().unwrap().kill();
-    let spec = settings(Spec::new(dir, "d", &dir.path().join("cluster.key"))).seed(nodes[0].spec.peer());
+    let spec = settings(Spec::keyed(&nodes[0].spec.dir, "d")).seed(nodes[0].spec.peer());
     nodes.push(spec.serve());
     nodes[2].wait_member(2 * PATIENCE);
     crate::slots::wait_settled(&nodes);
@@ -42,10 +42,7 @@ fn invalidate_patterns(nodes: &[Node]) {
     for number in 0..INVALIDATIONS {
         let client = &mut clients[number % nodes.len()];
         assert_eq!(client.say(&format!("MSET page:a:{number} x kept:{number} x")), Reply::ok());
-        wait_for(&format!("invalidation {number} succeeds"), PATIENCE, || {
-            let reply = client.say(&format!("RUMOUR.INVALIDATE PATTERN page:*:{number}"));
-            if reply == Reply::ok() { Ok(()) } else { Err(format!("{reply:?}")) }
-        });
+        client.wait_reply(&format!("RUMOUR.INVALIDATE PATTERN page:*:{number}"), &Reply::ok());
     }
     for client in &mut clients {
         let reads = (0..INVALIDATIONS).flat_map(|number| {
@@ -58,8 +55,7 @@ fn invalidate_patterns(nodes: &[Node]) {
 #[test]
 #[ignore = "takes two and a half minutes"]
 fn release_only_replaced_member_blocks_neither_invalidations_nor_removal() {
-    let dir = TempDir::new();
-    let nodes = with_replaced_member(&dir);
+    let nodes = with_replaced_member();
     delete_keys(&nodes);
     invalidate_patterns(&nodes);
     wait_no_tombstones(&nodes, ACCEPT_LOSS_AFTER + REMOVAL_LIMIT);

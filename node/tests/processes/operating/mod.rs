@@ -9,11 +9,12 @@ use serde_json::Value;
 use crate::admin::get;
 use crate::slots::settled_cluster;
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, keygen, local, one_line, run, wait_for, write_keys,
+    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, keygen, local, one_line, run, run_line, wait_for,
+    write_keys,
 };
 
 pub(crate) fn output(dir: &TempDir, words: &str) -> String {
-    let output = run(dir.path(), &words.split(' ').collect::<Vec<_>>());
+    let output = run_line(dir, words);
     assert!(output.status.success(), "{words}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
@@ -118,7 +119,7 @@ fn the_version_info_and_the_build_metric_name_the_commit() {
     let dir = TempDir::new();
     let node = Spec::keyed(&dir, "a").serve();
     let version = String::from_utf8(run(dir.path(), &["--version"]).stdout).expect("text");
-    let info = String::from_utf8(node.client().say("INFO server").bytes()).expect("text");
+    let info = String::from_utf8(node.say("INFO server").bytes()).expect("text");
     let (_, metrics) = get(&node, "/metrics").expect("it answers");
 
     // A copy of the source without git has no commit.
@@ -126,10 +127,7 @@ fn the_version_info_and_the_build_metric_name_the_commit() {
     assert_eq!(version.replace(&format!(" ({commit})"), ""), format!("rumour {number}\n"));
     assert!(version.contains(commit), "{version}");
     assert_eq!(info.lines().find_map(|line| line.strip_prefix("rumour_commit:")), rumour::COMMIT);
-    assert!(
-        metrics.contains(&format!("rumour_build_info{{version=\"{number}\",commit=\"{commit}\"}} 1")),
-        "{metrics}"
-    );
+    assert_contains(&metrics, &[&format!("rumour_build_info{{version=\"{number}\",commit=\"{commit}\"}} 1")]);
 }
 
 #[test]
@@ -159,7 +157,7 @@ fn commands_explain_missing_settings_and_snapshots() {
     assert!(one_line(&run(dir.path(), &["snapshot", "list"]), 2).contains("--config"));
     // Root can read every directory, so a symlink loop simulates an unreadable one.
     std::os::unix::fs::symlink("loop", dir.path().join("loop")).expect("a link");
-    let said = one_line(&run(dir.path(), &["snapshot", "list", "--snapshots", "loop"]), 1);
+    let said = one_line(&run_line(&dir, "snapshot list --snapshots loop"), 1);
     assert!(said.contains("symbolic links"), "{said}");
 }
 
@@ -171,11 +169,8 @@ fn settings_are_checked_printed_and_reloaded() {
         "key_file = 'cluster.key'\nredis_max_clients = 50\nsnapshots = 'saved'\nmax_memory = '10%'\n";
     dir.write("rumour.toml", settings);
     assert!(one_line(&run(dir.path(), &["config", "check"]), 2).contains("--name"));
-    assert!(
-        one_line(&run(dir.path(), &["config", "check", "--name", "a", "--listen", "x"]), 2)
-            .contains("listen")
-    );
-    one_line(&run(dir.path(), &["config", "check", "--name", "a", "--log", "warning"]), 2);
+    assert!(one_line(&run_line(&dir, "config check --name a --listen x"), 2).contains("listen"));
+    one_line(&run_line(&dir, "config check --name a --log warning"), 2);
     dir.write("secret.toml", "sources = 'postgres://u:sesame@h/db'");
     for words in [
         &["config", "check", "--config", "secret.toml"][..],

@@ -12,16 +12,11 @@ use super::collector::{Answer, Collector, Export};
 use super::output;
 use crate::authority::Authority;
 use crate::slots::settled_cluster;
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, free_ports, keygen, local, wait_for, write_keys};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, free_ports, local, wait_for, write_keys};
 
 fn serve(dir: &TempDir, flags: &[(&str, &str)], variables: &[(&str, &str)]) -> Node {
-    let key = dir.path().join("cluster.key");
-    if !key.exists() {
-        keygen(dir, "cluster.key");
-    }
-    let spec = flags.iter().fold(Spec::new(dir, "a", &key), |spec, (flag, value)| spec.with(flag, value));
-    let node = spec.serve_as(|command| _ = command.envs(variables.iter().copied()));
-    node
+    let spec = flags.iter().fold(Spec::keyed(dir, "a"), |spec, (flag, value)| spec.with(flag, value));
+    spec.serve_as(|command| _ = command.envs(variables.iter().copied()))
 }
 
 /// Starts a node that traces every command.
@@ -30,18 +25,12 @@ fn traced(dir: &TempDir, url: &str, variables: &[(&str, &str)]) -> Node {
 }
 
 fn make_span(node: &Node) {
-    assert_eq!(node.client().say("SET k v"), Reply::ok());
+    assert_eq!(node.say("SET k v"), Reply::ok());
 }
 
 #[track_caller]
 fn wait_lost(node: &Node, spans: u64) {
     node.wait_status(PATIENCE, |status| status["refused"]["spans"] == spans);
-}
-
-fn shut_down(node: &mut Node) {
-    let mut client = node.client();
-    client.send(b"SHUTDOWN\r\n");
-    assert!(node.wait_end(PATIENCE).success());
 }
 
 #[test]
@@ -146,7 +135,7 @@ fn batches_share_one_connection() {
     assert_eq!(connections, [0; 3]);
 }
 
-fn assert_flushed_by(stop: impl FnOnce(&TempDir, &Node)) {
+fn assert_flushed_by(stop: impl FnOnce(&Node)) {
     let (dir, collector) = (TempDir::new(), Collector::start());
     let mut node = traced(&dir, &collector.url(), &[]);
     // The exporter is waiting to retry when the node stops.
@@ -154,22 +143,20 @@ fn assert_flushed_by(stop: impl FnOnce(&TempDir, &Node)) {
     make_span(&node);
     collector.next();
     write_keys(node.addr(), 0..50, "x");
-    stop(&dir, &node);
+    stop(&node);
     assert!(node.wait_end(PATIENCE).success());
     assert_eq!(collector.take().iter().flat_map(Export::spans).count(), 51);
 }
 
 #[test]
 fn spans_are_flushed_when_a_node_leaves() {
-    assert_flushed_by(|dir, node| {
-        _ = output(dir, &format!("leave --admin http://{}", local(node.spec.admin())));
-    });
+    assert_flushed_by(|node| assert!(node.run(&["leave"]).status.success()));
 }
 
 #[test]
 fn spans_are_flushed_at_sigterm_and_ctrl_c() {
     for signal in ["TERM", "INT"] {
-        assert_flushed_by(|_, node| node.signal(signal));
+        assert_flushed_by(|node| node.signal(signal));
     }
 }
 
@@ -180,7 +167,7 @@ fn a_silent_collector_does_not_keep_a_node_from_stopping() {
     collector.answer([Answer::Never]);
     make_span(&node);
     collector.next();
-    shut_down(&mut node);
+    node.shut_down();
     assert!(node.log().contains("the last spans are lost"));
 }
 
@@ -238,7 +225,7 @@ fn otel_sdk_disabled_turns_traces_off() {
     let (dir, collector) = (TempDir::new(), Collector::start());
     let mut node = traced(&dir, &collector.url(), &[("OTEL_SDK_DISABLED", "TRUE")]);
     make_span(&node);
-    shut_down(&mut node);
+    node.shut_down();
     assert!(collector.take().is_empty() && node.log().contains("OTEL_SDK_DISABLED"));
 }
 
@@ -283,7 +270,7 @@ fn the_endpoint_and_the_sampler_come_from_the_environment() {
     let paths = |flags: &[(&str, &str)], variables: &[(&str, &str)]| {
         let mut node = serve(&dir, flags, variables);
         make_span(&node);
-        shut_down(&mut node);
+        node.shut_down();
         collector.take().into_iter().map(|export| export.path).next()
     };
     let all = ("--trace-share", "1");

@@ -33,12 +33,6 @@ fn restarted(s3: &MockS3, mut node: Node) -> Node {
     s3.serve_node(&node.spec)
 }
 
-#[track_caller]
-fn error_of(reply: Reply) -> String {
-    let Reply::Error(error) = reply else { panic!("{reply:?} is no error") };
-    error
-}
-
 fn error_with_status_200() -> Response {
     Response::error(200, "InternalError").with("etag", "\"0\"")
 }
@@ -55,22 +49,22 @@ fn a_put_that_stored_nothing_is_retried_or_fails_the_snapshot() {
         ("400", Response::error(400, "RequestTimeout")),
         ("200", error_with_status_200()),
     ] {
-        node.client().say(&format!("SET key {value}"));
+        node.say(&format!("SET key {value}"));
         ["/begun", ".part", "/manifest"]
             .into_iter()
             .for_each(|file| s3.fail("PUT", file, 1, response.clone()));
-        assert_eq!(node.client().say("SAVE"), Reply::ok(), "{value}");
+        assert_eq!(node.say("SAVE"), Reply::ok(), "{value}");
         node = restarted(&s3, node);
-        assert_eq!(node.client().say("GET key"), Reply::bulk(value));
+        assert_eq!(node.say("GET key"), Reply::bulk(value));
     }
-    node.client().say("SET key unsaved");
+    node.say("SET key unsaved");
     for file in [".part", "/manifest"] {
         s3.fail("PUT", file, usize::MAX, conflict.clone());
-        let error = error_of(node.client().say("SAVE"));
+        let error = node.say("SAVE").error();
         assert!(error.contains(file) && !error.contains("credentials"), "{error}");
         s3.heal();
     }
-    assert_eq!(restarted(&s3, node).client().say("GET key"), Reply::bulk("200"));
+    assert_eq!(restarted(&s3, node).say("GET key"), Reply::bulk("200"));
 }
 
 #[test]
@@ -114,7 +108,7 @@ fn incomplete_listing_is_not_mistaken_for_an_empty_bucket() {
 fn foreign_objects_do_not_prevent_a_cold_start() {
     let (s3, dir) = (MockS3::start(), TempDir::new());
     let node = with_snapshots(&s3, &dir);
-    node.client().say("SET key kept");
+    node.say("SET key kept");
     save(&node);
     let (ours, later) =
         (s3.keys()[0].replace("/begun", "").replace("/a-00000.part", ""), "saved/000009-0000000000000000");
@@ -126,7 +120,7 @@ fn foreign_objects_do_not_prevent_a_cold_start() {
         .collect();
     foreign.iter().for_each(|key| s3.insert(key, Response::object("foreign")));
     let node = restarted(&s3, node);
-    assert_eq!(node.client().say("GET key"), Reply::bulk("kept"));
+    assert_eq!(node.say("GET key"), Reply::bulk("kept"));
     save(&node);
     assert_eq!(String::from_utf8_lossy(&list(&s3, &dir).stdout).lines().count(), 1);
     assert!(foreign.iter().all(|key| s3.text(key).is_some()));
@@ -162,8 +156,8 @@ fn objects_with_non_ascii_headers_are_loaded_and_replaced() {
         ["content-disposition", "content-type", "cache-control", "x-amz-meta-author", "last-modified"]
     {
         s3.insert(&format!("users/{header}"), Response::object("old").with(header, "résumé"));
-        assert_eq!(node.client().say(&format!("GET user:{header}")), Reply::bulk("old"));
-        assert_eq!(node.client().say(&format!("SET user:{header} new")), Reply::ok());
+        assert_eq!(node.say(&format!("GET user:{header}")), Reply::bulk("old"));
+        assert_eq!(node.say(&format!("SET user:{header} new")), Reply::ok());
         super::await_object(&s3, &format!("users/{header}"), "new");
     }
 }
@@ -188,9 +182,9 @@ fn source_failure_is_not_mistaken_for_success_or_a_miss() {
     assert_eq!(client.say("GET user:2"), Reply::bulk("bob"));
     for (method, command) in [("GET", "GET user:3"), ("DELETE", "DEL user:2")] {
         s3.fail(method, "users/", 1, Response::new(404, "404 page not found"));
-        assert!(error_of(client.say(command)).contains("AWS_ENDPOINT"));
+        assert!(client.say(command).error().contains("AWS_ENDPOINT"));
     }
     s3.fail("GET", "users/4", 1, Response::error(403, "InvalidObjectState"));
-    assert!(error_of(client.say("GET user:4")).contains("archived"));
+    assert!(client.say("GET user:4").error().contains("archived"));
     assert_eq!(client.say("GET user:5"), Reply::Nil);
 }

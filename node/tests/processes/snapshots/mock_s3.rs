@@ -99,8 +99,7 @@ impl MockS3 {
     }
 
     pub(super) fn serve_node(&self, spec: &Spec) -> Node {
-        let node = spec.serve_as(|command| self.configure(command));
-        node
+        spec.serve_as(|command| self.configure(command))
     }
 
     pub(super) fn insert(&self, key: &str, object: Response) {

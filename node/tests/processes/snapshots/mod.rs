@@ -19,9 +19,10 @@ use std::time::Duration;
 use serde_json::Value;
 
 use self::mock_s3::MockS3;
+use crate::shared::effort;
 use crate::support::{
     Node, PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, is_caught_up, local, one_line, run,
-    wait_for, with_small_files, write_keys, written,
+    run_line, wait_value, with_small_files, write_keys, written,
 };
 
 fn alone(dir: &TempDir) -> Spec {
@@ -29,17 +30,8 @@ fn alone(dir: &TempDir) -> Spec {
 }
 
 #[track_caller]
-fn stop(node: &mut Node) {
-    node.client().send(b"SHUTDOWN\r\n");
-    assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
-}
-
-#[track_caller]
 fn await_object(s3: &MockS3, key: &str, expected: &str) {
-    wait_for(key, PATIENCE, || match s3.text(key) {
-        Some(text) if text == expected => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    wait_value(key, || s3.text(key), |text| text.as_deref() == Some(expected));
 }
 
 fn start_again(nodes: &mut [Node]) {
@@ -48,18 +40,15 @@ fn start_again(nodes: &mut [Node]) {
 }
 
 #[track_caller]
-fn save(node: &Node) {
+pub(crate) fn save(node: &Node) {
     // Retry, because the members of a new cluster may still be catching up.
-    wait_for("a snapshot is taken", PATIENCE, || match node.client().say("SAVE") {
-        Reply::Error(error) => Err(error),
-        _ => Ok(()),
-    });
+    wait_value("a snapshot is taken", || node.say("SAVE"), |reply| !reply.is_error(""));
 }
 
 /// Runs `rumour snapshot` and returns its JSON output.
 #[track_caller]
 fn snapshot(dir: &TempDir, words: &str) -> Value {
-    let output = run(dir.path(), &format!("snapshot {words} --json").split(' ').collect::<Vec<_>>());
+    let output = run_line(dir, &format!("snapshot {words} --json"));
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"))
 }
 
@@ -91,11 +80,10 @@ fn count_at(port: u16) {
 /// `RUMOUR_TEST_EFFORT=50` runs a hundred rounds.
 #[test]
 fn latest_snapshot_is_restored_after_all_nodes_are_killed() {
-    let effort: u32 = std::env::var("RUMOUR_TEST_EFFORT").map_or(1, |effort| effort.parse().unwrap());
     let mut nodes =
         cluster_with(&TempDir::new(), 3, |spec| spec.with("--snapshots", "saved").with("--replicas", "2"));
     let number = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap().parse::<i64>().unwrap();
-    for round in 0..2 * effort {
+    for round in 0..2 * effort() {
         let (at, tag) = (|step: u32| (round + step) as usize % 3, format!("round {round}"));
         let port = nodes[at(0)].spec.redis();
         let load = std::thread::spawn(move || count_at(port));
@@ -104,10 +92,10 @@ fn latest_snapshot_is_restored_after_all_nodes_are_killed() {
         let deleted = expected.keys().nth(round as usize % 300).unwrap().clone();
         expected.remove(&deleted);
         assert_eq!(nodes[at(1)].client().call(&[b"DEL", &deleted]), Reply::Number(1));
-        let Reply::Number(counted) = nodes[at(0)].client().say("INCR load") else { panic!("it is a number") };
+        let Reply::Number(counted) = nodes[at(0)].say("INCR load") else { panic!("it is a number") };
         save(&nodes[at(2)]);
         // Start another snapshot, so that the kill may interrupt it.
-        assert_eq!(nodes[at(2)].client().say("BGSAVE"), Reply::Status("Background saving started".into()));
+        assert_eq!(nodes[at(2)].say("BGSAVE"), Reply::Status("Background saving started".into()));
         std::thread::sleep(Duration::from_millis(u64::from(round * 37 % 400)));
         nodes.iter_mut().for_each(Node::kill);
         load.join().unwrap();
@@ -140,7 +128,7 @@ fn cold_start_waits_for_missing_members_until_restore() {
     nodes.iter_mut().for_each(|node| assert_eq!(node.wait_end(PATIENCE).code(), Some(0)));
     let first = nodes[0].spec.start();
     first.wait_status(PATIENCE, |status| status["snapshots"]["waiting"].to_string().contains("start b,"));
-    assert!(matches!(first.client().say("GET key"), Reply::Error(error) if error.starts_with("LOADING")));
+    assert!(first.say("GET key").is_error("LOADING"));
     assert_eq!(snapshot(&dir, &format!("restore {}", admin(&first)))["founded"], true);
     first.wait_ready(PATIENCE);
     first.wait_contents(&written(0..500, "last"), PATIENCE);
@@ -150,10 +138,10 @@ fn cold_start_waits_for_missing_members_until_restore() {
 fn unusable_snapshot_never_causes_an_empty_start() {
     let dir = TempDir::new();
     let mut node = alone(&dir).serve();
-    node.client().say("SET key first");
+    node.say("SET key first");
     save(&node);
-    node.client().say("SET key second");
-    stop(&mut node);
+    node.say("SET key second");
+    node.shut_down();
     let [first, second] = &folders(&dir)[..] else { panic!("there are two") };
     for (file, at, problem) in [
         ("a-00000.part", 20, "is damaged"),
@@ -164,10 +152,7 @@ fn unusable_snapshot_never_causes_an_empty_start() {
         let mut changed = whole.clone();
         changed[at] ^= 2;
         fs::write(&path, &changed).unwrap();
-        for said in [
-            node.spec.fails(1),
-            one_line(&run(dir.path(), &["snapshot", "check", "--snapshots", "saved"]), 1),
-        ] {
+        for said in [node.spec.fails(1), one_line(&run_line(&dir, "snapshot check --snapshots saved"), 1)] {
             assert!(said.contains(file) && said.contains(problem), "{said}");
         }
         assert_eq!(fs::read(&path).unwrap(), changed);
@@ -175,7 +160,7 @@ fn unusable_snapshot_never_causes_an_empty_start() {
     }
     fs::remove_file(second.join("manifest")).unwrap();
     node = node.spec.serve();
-    assert_eq!(node.client().say("GET key"), Reply::bulk("first"));
+    assert_eq!(node.say("GET key"), Reply::bulk("first"));
     node.client().send(b"SHUTDOWN NOSAVE\r\n");
     assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
     assert!(node.log().contains("not finished"));
@@ -220,7 +205,7 @@ fn a_running_node_lists_and_checks_its_snapshots() {
     }
     let fails = |words: &str, code| {
         let words = format!("snapshot {words} {}", admin(&node));
-        one_line(&run(elsewhere.path(), &words.split(' ').collect::<Vec<_>>()), code)
+        one_line(&run_line(&elsewhere, &words), code)
     };
     assert!(fails("check 2", 1).contains("no such snapshot"));
     assert!(fails("list --snapshots saved", 2).contains("not both"));
@@ -232,8 +217,8 @@ fn a_running_node_lists_and_checks_its_snapshots() {
 fn foreign_files_do_not_prevent_a_cold_start() {
     let dir = TempDir::new();
     let mut node = alone(&dir).serve();
-    node.client().say("SET key kept");
-    stop(&mut node);
+    node.say("SET key kept");
+    node.shut_down();
     let root = dir.path().join("saved");
     for folder in [&folders(&dir)[0], &root] {
         for name in [&b"a\tb"[..], b"\xff\xfe", b"000008-0000000000000000"] {
@@ -244,7 +229,7 @@ fn foreign_files_do_not_prevent_a_cold_start() {
     }
     fs::create_dir_all(root.join("000009-0000000000000000/manifest")).unwrap();
     assert_eq!(snapshot(&dir, "list --snapshots saved").as_array().unwrap().len(), 1);
-    assert_eq!(node.spec.serve().client().say("GET key"), Reply::bulk("kept"));
+    assert_eq!(node.spec.serve().say("GET key"), Reply::bulk("kept"));
 }
 
 #[test]
@@ -252,8 +237,8 @@ fn scheduled_snapshots_replace_older_ones() {
     let dir = TempDir::new();
     let mut node = alone(&dir).with("--snapshot-every", "100ms").with("--snapshot-keep", "2").serve();
     node.wait_status(PATIENCE, |status| status["snapshots"]["taken"].as_u64() > Some(3));
-    assert!(matches!(node.client().say("LASTSAVE"), Reply::Number(seconds) if seconds > 1_700_000_000));
-    stop(&mut node);
+    assert!(matches!(node.say("LASTSAVE"), Reply::Number(seconds) if seconds > 1_700_000_000));
+    node.shut_down();
     let listed = snapshot(&dir, "list --snapshots saved");
     assert_eq!(
         listed
@@ -271,7 +256,7 @@ fn scheduled_snapshots_replace_older_ones() {
 fn cluster_keeps_snapshots_that_it_did_not_load() {
     let dir = TempDir::new();
     let mut node = alone(&dir).with("--snapshot-keep", "1").serve();
-    node.client().say("SET key kept");
+    node.say("SET key kept");
     for _ in 0..2 {
         save(&node);
         node.restart();
@@ -286,7 +271,7 @@ fn cluster_keeps_snapshots_that_it_did_not_load() {
     save(&node);
     assert_eq!(folders(&dir).len(), 2);
     snapshot(&dir, &format!("restore 2 {}", admin(&node)));
-    assert_eq!(node.client().say("GET key"), Reply::bulk("kept"));
+    assert_eq!(node.say("GET key"), Reply::bulk("kept"));
 }
 
 /// Without a new snapshot, the first node would load its old one alone when it restarts.
@@ -311,10 +296,10 @@ fn unwritable_folder_fails_only_the_snapshot() {
         |mode| fs::set_permissions(dir.path().join("saved"), fs::Permissions::from_mode(mode)).unwrap();
     let mut client = node.client();
     let fails = |with: &str| {
-        let reply = node.client().say("SAVE");
+        let reply = node.say("SAVE");
         assert!(matches!(&reply, Reply::Error(error) if error.contains(with)), "{reply:?}");
         assert!(
-            String::from_utf8(node.client().say("INFO persistence").bytes())
+            String::from_utf8(node.say("INFO persistence").bytes())
                 .unwrap()
                 .contains("rdb_last_bgsave_status:err")
         );
@@ -337,7 +322,7 @@ fn unwritable_folder_fails_only_the_snapshot() {
     permit(0o000);
     assert_eq!(node.spec.start_as(with_small_files).wait_end(PATIENCE).code(), Some(1));
     permit(0o700);
-    assert_eq!(node.spec.serve().client().say("GET key"), Reply::bulk("kept"));
+    assert_eq!(node.spec.serve().say("GET key"), Reply::bulk("kept"));
 }
 
 /// The fixture files are never regenerated. See the README in their directory.

@@ -1,6 +1,6 @@
 //! Tests of snapshot retention.
 
-use super::{admin, alone, save, snapshot, stop};
+use super::{admin, alone, save, snapshot};
 use crate::support::{PATIENCE, Reply, TempDir, wait_for};
 
 fn numbers(dir: &TempDir) -> Vec<u64> {
@@ -12,18 +12,18 @@ fn numbers(dir: &TempDir) -> Vec<u64> {
 fn snapshots_at_stop_displace_only_each_other() {
     let dir = TempDir::new();
     let mut node = alone(&dir).with("--snapshot-keep", "2").serve();
-    node.client().say("SET key good");
+    node.say("SET key good");
     save(&node);
-    node.client().say("FLUSHALL");
+    node.say("FLUSHALL");
     for _ in 0..3 {
-        stop(&mut node);
+        node.shut_down();
         node = node.spec.serve();
     }
     assert_eq!(numbers(&dir), [1, 3, 4]);
     let listed = snapshot(&dir, "list --snapshots saved");
     assert_eq!([&listed[0]["at_stop"], &listed[1]["at_stop"]], [false, true]);
     snapshot(&dir, &format!("restore 1 {}", admin(&node)));
-    assert_eq!(node.client().say("GET key"), Reply::bulk("good"));
+    assert_eq!(node.say("GET key"), Reply::bulk("good"));
     save(&node);
     assert_eq!(numbers(&dir), [1, 4, 5]);
     save(&node);

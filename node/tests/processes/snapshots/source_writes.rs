@@ -2,14 +2,14 @@
 
 use super::bucket::with_source;
 use super::mock_s3::{MockS3, Response};
-use super::{admin, await_object, save, snapshot, stop};
+use super::{admin, await_object, save, snapshot};
 use crate::support::{Node, PATIENCE, Reply, Spec, TempDir};
 
 /// Starts a node with a write and a delete queued for the source.
 fn with_queued_writes(s3: &MockS3, dir: &TempDir) -> Node {
     let node = with_source(s3, dir, "write = 'behind'\ndelay = '1h'");
-    assert_eq!(node.client().say("SET user:1 old"), Reply::ok());
-    assert!(matches!(node.client().say("DEL user:2"), Reply::Number(_)));
+    assert_eq!(node.say("SET user:1 old"), Reply::ok());
+    assert!(matches!(node.say("DEL user:2"), Reply::Number(_)));
     node
 }
 
@@ -27,13 +27,13 @@ fn assert_source_unchanged(s3: &MockS3) {
 fn a_restore_leaves_a_write_through_source_alone() {
     let (s3, dir) = (MockS3::start(), TempDir::new());
     let node = with_source(&s3, &dir, "write = 'through'");
-    assert_eq!(node.client().say("MSET user:1 old user:2 old"), Reply::ok());
-    node.client().say("DEL user:2");
+    assert_eq!(node.say("MSET user:1 old user:2 old"), Reply::ok());
+    node.say("DEL user:2");
     save(&node);
     change_source(&s3);
-    node.client().say("FLUSHALL");
+    node.say("FLUSHALL");
     assert_eq!(snapshot(&dir, &format!("restore --overwrite {}", admin(&node)))["written"], 0);
-    assert_eq!(node.client().say("GET user:1"), Reply::bulk("new"));
+    assert_eq!(node.say("GET user:1"), Reply::bulk("new"));
     assert_source_unchanged(&s3);
 }
 
@@ -60,10 +60,10 @@ fn a_restore_repeats_queued_writes_of_its_own_cluster_only_on_request() {
 fn a_cold_start_does_not_repeat_writes_that_were_flushed_at_stop() {
     let (s3, dir) = (MockS3::start(), TempDir::new());
     let mut node = with_queued_writes(&s3, &dir);
-    stop(&mut node);
+    node.shut_down();
     assert_eq!(s3.text("users/1").as_deref(), Some("old"));
     change_source(&s3);
-    stop(&mut s3.serve_node(&node.spec));
+    s3.serve_node(&node.spec).shut_down();
     assert_source_unchanged(&s3);
 }
 
@@ -72,7 +72,7 @@ fn a_cold_start_from_an_older_snapshot_drops_its_queued_writes() {
     let (s3, dir) = (MockS3::start(), TempDir::new());
     let mut node = with_queued_writes(&s3, &dir);
     save(&node);
-    stop(&mut node);
+    node.shut_down();
     change_source(&s3);
     // A node with another name waits for the snapshot's member until an operator chooses a snapshot.
     let spec = Spec::new(&dir, "b", &dir.path().join("cluster.key")).with("--snapshots", "saved");
@@ -80,7 +80,7 @@ fn a_cold_start_from_an_older_snapshot_drops_its_queued_writes() {
     node.wait_status(PATIENCE, |status| status["snapshots"]["waiting"].to_string().contains("start a,"));
     assert_eq!(snapshot(&dir, &format!("restore 1 {}", admin(&node)))["founded"], true);
     node.wait_ready(PATIENCE);
-    assert_eq!(node.client().say("GET user:1"), Reply::bulk("new"), "the dropped write is not cached either");
-    stop(&mut node);
+    assert_eq!(node.say("GET user:1"), Reply::bulk("new"), "the dropped write is not cached either");
+    node.shut_down();
     assert_source_unchanged(&s3);
 }

@@ -18,7 +18,7 @@ fn create_in_sqlite(dir: &TempDir) -> String {
 
 #[track_caller]
 fn await_value(sql: &impl Fn(&str) -> String, query: &str, expected: &str) {
-    wait_for(query, PATIENCE, || Some(sql(query)).filter(|found| found != expected).map_or(Ok(()), Err));
+    wait_value(query, || sql(query), |found| found == expected);
 }
 
 fn no_write_is_lost(dir: &TempDir, url: &str, sql: &impl Fn(&str) -> String) {
@@ -67,12 +67,10 @@ fn persistent_conflict_is_dropped_after_retry_for() {
     let dir = TempDir::new();
     configure(&dir, &create_in_sqlite(&dir), &["carts"], &format!("{BEHIND}\nretry_for = '1s'"));
     let node = alone(&dir).serve();
-    assert_eq!(node.client().say("SET carts:1 orphan"), Reply::ok());
-    wait_for("the write is given up", PATIENCE, || {
-        let status = &node.status()["sources"]["carts"];
-        (status["rejected"] == 1 && status["queued"] == 0).then_some(()).ok_or(status.to_string())
-    });
-    assert_eq!(node.client().say("GET carts:1"), Reply::Nil);
+    assert_eq!(node.say("SET carts:1 orphan"), Reply::ok());
+    let is_given_up = |carts: &serde_json::Value| carts["rejected"] == 1 && carts["queued"] == 0;
+    node.wait_status(PATIENCE, |status| is_given_up(&status["sources"]["carts"]));
+    assert_eq!(node.say("GET carts:1"), Reply::Nil);
     assert!(node.log().contains("FOREIGN KEY"));
 }
 
@@ -82,8 +80,8 @@ fn a_restore_writes_children_that_come_before_their_parents() {
     let url = create_in_sqlite(&dir);
     configure(&dir, &url, &["carts", "users"], &BEHIND.replace("0s", "1h"));
     let mut node = alone(&dir).with("--snapshots", "saved").serve();
-    assert_eq!(node.client().say("MSET users:1 ada carts:1 full"), Reply::ok());
-    assert_eq!(node.client().say("SAVE"), Reply::ok());
+    assert_eq!(node.say("MSET users:1 ada carts:1 full"), Reply::ok());
+    assert_eq!(node.say("SAVE"), Reply::ok());
     node.kill();
     change_settings(&dir, "1h", "0s");
     let (saved, away) = (dir.path().join("saved"), dir.path().join("away"));
@@ -101,7 +99,7 @@ fn a_child_waits_for_as_long_as_the_source_of_its_parent_fails() {
     configure(&dir, &url, &["carts", "users"], &format!("{BEHIND}\nretry_for = '1s'"));
     let node = alone(&dir).serve();
     sqlite(&url, "ALTER TABLE users RENAME stamp TO other");
-    assert_eq!(node.client().say("MSET users:1 ada carts:1 full"), Reply::ok());
+    assert_eq!(node.say("MSET users:1 ada carts:1 full"), Reply::ok());
     std::thread::sleep(Duration::from_secs(3));
     sqlite(&url, "ALTER TABLE users RENAME other TO stamp");
     await_value(&|query| sqlite(&url, query), "SELECT value FROM carts", "full");

@@ -17,6 +17,6 @@ fn the_password_may_come_from_a_variable_or_a_file() {
     let spec = alone(&dir);
     for variables in [[("PGUSER", "rumour"), ("PGPASSWORD", PASSWORD)], [("PGUSER", "app"), ("HOME", ".")]] {
         let node = spec.serve_as(|command| _ = command.envs(variables));
-        assert_eq!(node.client().say("GET user:1"), Reply::bulk("ada"));
+        assert_eq!(node.say("GET user:1"), Reply::bulk("ada"));
     }
 }

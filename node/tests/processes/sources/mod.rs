@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use sqlx::{AssertSqlSafe, Connection, Row, SqliteConnection, raw_sql};
 
+use crate::shared::effort;
 use crate::shared::postgres::Postgres;
-use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, local, run, wait_for};
+use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, run, wait_for, wait_value};
 
 mod conflicts;
 mod isolation;
@@ -70,9 +71,7 @@ fn names(database: &Postgres) -> String {
 
 #[track_caller]
 fn await_names(database: &Postgres, expected: &str) {
-    wait_for(expected, PATIENCE, || {
-        Some(names(database)).filter(|names| names != expected).map_or(Ok(()), Err)
-    });
+    wait_value(expected, || names(database), |names| names == expected);
 }
 
 /// Makes inserts that match `condition` fail with an error that a node treats as transient.
@@ -126,8 +125,7 @@ fn reads_and_writes_go_through_to_the_table() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn writes_wait_for_a_database_and_survive_a_node_crash() {
-    let away =
-        Duration::from_secs(std::env::var("RUMOUR_TEST_EFFORT").map_or(1, |effort| effort.parse().unwrap()));
+    let away = Duration::from_secs(effort().into());
     let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'\nqueue_limit = 4");
     let mut nodes = cluster_with(&dir, 3, |spec| spec);
     let mut client = nodes[0].client();
@@ -142,18 +140,13 @@ fn writes_wait_for_a_database_and_survive_a_node_crash() {
     assert_eq!(client.say("WAIT 2 25000"), Reply::Number(2));
     nodes[0].kill();
     std::thread::sleep(away);
-    assert_eq!(
-        nodes[1].client().say("MGET user:1 user:2"),
-        Reply::Many(vec![Reply::bulk("Ada"), Reply::Nil])
-    );
+    assert_eq!(nodes[1].say("MGET user:1 user:2"), Reply::Many(vec![Reply::bulk("Ada"), Reply::Nil]));
     assert_eq!(nodes[1].status()["sources"]["users"]["queued"], 4);
     database.resume();
     await_names(&database, "Ada eve");
-    wait_for("the value that is too long is given up", PATIENCE, || {
-        match nodes[1].client().say("GET user:4") {
-            Reply::Nil if nodes.iter().any(|node| node.log().contains("rejected permanently")) => Ok(()),
-            other => Err(format!("{other:?}")),
-        }
+    wait_for("the value that is too long is given up", PATIENCE, || match nodes[1].say("GET user:4") {
+        Reply::Nil if nodes.iter().any(|node| node.log().contains("rejected permanently")) => Ok(()),
+        other => Err(format!("{other:?}")),
     });
 }
 
@@ -162,7 +155,7 @@ fn writes_wait_for_a_database_and_survive_a_node_crash() {
 fn unflushed_writes_at_stop_are_reported_and_snapshotted() {
     let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'\ndelay = '1h'");
     let mut node = alone(&dir).with("--snapshots", "saved").serve();
-    assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
+    assert_eq!(node.say("SET user:3 eve"), Reply::ok());
     database.stop();
     assert_eq!(node.terminate(), Some(1));
     assert!(node.log().contains("1 keys not yet written to their sources"));
@@ -189,9 +182,9 @@ fn repeatedly_failing_keys_do_not_block_others() {
     refuse_when(&database, "NEW.name = 'bad'");
     let node = alone(&dir).serve();
     let bad: String = (100..600).map(|id| format!(" user:{id} bad")).collect();
-    assert_eq!(node.client().say(&format!("MSET{bad}")), Reply::ok());
+    assert_eq!(node.say(&format!("MSET{bad}")), Reply::ok());
     node.wait_log("a failing source");
-    assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
+    assert_eq!(node.say("SET user:3 eve"), Reply::ok());
     await_names(&database, "ada bob eve");
 }
 
@@ -201,11 +194,11 @@ fn successful_read_does_not_clear_the_write_error() {
     let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'");
     let node = alone(&dir).serve();
     refuse_when(&database, "true");
-    assert_eq!(node.client().say("SET user:3 eve"), Reply::ok());
+    assert_eq!(node.say("SET user:3 eve"), Reply::ok());
     let error = || node.status()["sources"]["users"]["error"].is_string();
     eventually("the write has failed", error);
     for key in 10..15 {
-        assert_eq!(node.client().say(&format!("GET user:{key}")), Reply::Nil);
+        assert_eq!(node.say(&format!("GET user:{key}")), Reply::Nil);
         assert!(error());
     }
 }
@@ -229,17 +222,16 @@ fn queued_write_is_readable_while_the_source_is_paused() {
 fn restoring_the_latest_snapshot_replays_its_queued_writes() {
     let (dir, database) = users("write = 'behind'\nstamp_column = 'stamp'\ndelay = '1h'");
     let mut node = alone(&dir).with("--snapshots", "saved").serve();
-    assert_eq!(node.client().say("SET user:1 Ada"), Reply::ok());
-    assert_eq!(node.client().say("SAVE"), Reply::ok());
+    assert_eq!(node.say("SET user:1 Ada"), Reply::ok());
+    assert_eq!(node.say("SAVE"), Reply::ok());
     node.kill();
     let (saved, away) = (dir.path().join("saved"), dir.path().join("away"));
     std::fs::rename(&saved, &away).unwrap();
     node = node.spec.serve();
-    assert_eq!(node.client().say("GET user:1"), Reply::bulk("ada"));
+    assert_eq!(node.say("GET user:1"), Reply::bulk("ada"));
     std::fs::rename(&away, &saved).unwrap();
-    let admin = format!("http://{}", local(node.spec.admin()));
-    assert!(run(dir.path(), &["snapshot", "restore", "--admin", &admin]).status.success());
-    assert_eq!((names(&database), node.client().say("GET user:1")), ("Ada bob".into(), Reply::bulk("Ada")));
+    assert!(node.run(&["snapshot", "restore"]).status.success());
+    assert_eq!((names(&database), node.say("GET user:1")), ("Ada bob".into(), Reply::bulk("Ada")));
 }
 
 /// The fixture files are never regenerated. See the README in their directory.

@@ -44,15 +44,12 @@ fn a_node_that_has_left_stays_out_until_its_left_file_is_deleted() {
     let dir = TempDir::new();
     let spec = alone(&dir).with("--left-file", "left");
     let mut node = spec.serve();
-    let admin = format!("http://{}", local(spec.admin()));
-    assert!(run(dir.path(), &["leave", "--admin", &admin]).status.success());
+    assert!(node.run(&["leave"]).status.success());
     assert_eq!(node.wait_end(PATIENCE).code(), Some(0));
     assert_eq!(spec.start().wait_end(PATIENCE).code(), Some(0));
 
     let mut idle = spec.start_as(|command| _ = command.env("RUMOUR_STAY_AFTER_LEAVE", "true"));
-    wait_for("both starts say why they do not join", PATIENCE, || {
-        (idle.log().matches("delete the file").count() == 2).then_some(()).ok_or_else(|| idle.log())
-    });
+    wait_value("both starts say why", || idle.log(), |log| log.matches("delete the file").count() == 2);
     assert!(idle.try_status().is_err() && idle.is_running());
     drop(idle);
     std::fs::remove_file(dir.path().join("left")).unwrap();

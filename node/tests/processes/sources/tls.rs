@@ -29,7 +29,7 @@ fn assert_outcomes(dir: &TempDir, database: &Postgres, cases: &[(&str, &str, &st
         });
         let outcome = wait_for("it serves or exits", PATIENCE, || match node.is_running() {
             true if node.try_status()?["state"] != "healthy" => Err("it starts".into()),
-            true => Ok(format!("{:?}", node.client().say("GET tls:1"))),
+            true => Ok(format!("{:?}", node.say("GET tls:1"))),
             false => Ok(node.log()),
         });
         let is_right = match *expected {

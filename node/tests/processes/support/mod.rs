@@ -9,14 +9,14 @@ use std::process::{Command, Stdio};
 pub(crate) use keys::{Contents, Type, wait_all_hold, write_keys, written};
 
 pub(crate) use crate::shared::node::{
-    Node, Spec, cluster, cluster_with, is_caught_up, keygen, rumour, run, wait_all_list,
+    Node, Spec, cluster, cluster_with, is_caught_up, keygen, rumour, run, run_line, wait_all_list,
 };
 pub(crate) use crate::shared::process::{
     Process, TempDir, finish, free_ports, local, one_line, printed_by, send_signal,
 };
 pub(crate) use crate::shared::reply::Reply;
 pub(crate) use crate::shared::resp::Client;
-pub(crate) use crate::shared::{PATIENCE, eventually, wait_for};
+pub(crate) use crate::shared::{PATIENCE, assert_contains, eventually, wait_for, wait_value};
 
 /// Replaces the command's program with `program`, inserting `first_args` before the existing arguments. The
 /// program is either a wrapper or another binary that takes the same flags. Its output is discarded.

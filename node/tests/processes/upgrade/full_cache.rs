@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::{is_upgraded, quorum_client, replace_under_load, start_released_cluster, wait_collected};
-use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, local, wait_for, write_keys};
+use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, local, write_keys};
 
 const MAX_MEMORY: &str = "4mb";
 /// About five times as many keys as fit in memory.
@@ -145,10 +145,7 @@ fn release_only_full_cluster_is_upgraded_under_load() {
     let (specs, mut nodes) = start_released_cluster(&dir, ("--max-memory", MAX_MEMORY));
     write_keys(local(specs[0].redis()), 0..KEYS, "x");
     for node in &nodes {
-        wait_for(&format!("{} has evicted keys", node.spec.name), PATIENCE, || {
-            let memory = node.try_status()?["memory"].clone();
-            if memory["evicted"].as_u64() > Some(0) { Ok(()) } else { Err(memory.to_string()) }
-        });
+        node.wait_status(PATIENCE, |status| status["memory"]["evicted"].as_u64() > Some(0));
     }
 
     let increments: [AtomicI64; COUNTERS] = std::array::from_fn(|_| AtomicI64::new(0));

@@ -74,7 +74,7 @@ fn release_only_locks_and_a_queue_survive_an_upgrade_and_a_downgrade() {
     replace_under_load((&specs, &mut nodes), &versions, (&mut workers, Worker::round), observe);
 
     let mut delivered = BTreeSet::new();
-    let rest = words(nodes[0].client().say("LPOP queue 1000000"));
+    let rest = words(nodes[0].say("LPOP queue 1000000"));
     for job in workers.iter().flat_map(|worker| &worker.popped).chain(&rest) {
         assert!(delivered.insert(job), "{job} was delivered twice");
     }

@@ -12,8 +12,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
+use crate::shared::StopGuard;
+use crate::snapshots::save;
 use crate::support::{
-    Client, Node, PATIENCE, Reply, Spec, TempDir, keygen, local, run_by, wait_for, write_keys,
+    Client, Node, PATIENCE, Reply, Spec, TempDir, is_caught_up, local, run_by, wait_for, write_keys,
 };
 
 const KEYS: u32 = 100_000;
@@ -41,8 +43,7 @@ fn start_released(spec: &Spec) -> Node {
 
 /// Starts three nodes of the previous release with one more flag. Returns them, and the specs with which they restart.
 fn start_released_cluster(dir: &TempDir, (flag, value): (&str, &str)) -> (Vec<Spec>, Vec<Node>) {
-    let key = keygen(dir, "cluster.key");
-    let spec = |name| Spec::new(dir, name, &key).with(flag, value);
+    let spec = |name| Spec::keyed(dir, name).with(flag, value);
     let mut specs = vec![spec("a")];
     let seed = specs[0].peer();
     specs.extend(["b", "c"].map(|name| spec(name).seed(seed)));
@@ -72,11 +73,7 @@ fn is_upgraded(client: &mut Client) -> bool {
 /// Waits until all nodes are members and hold all keys that they own.
 fn wait_settled(nodes: &[Node]) {
     for node in nodes {
-        wait_for(&format!("{} has caught up", node.spec.name), 3 * PATIENCE, || {
-            let known = node.try_status()?["configuration"].clone();
-            let members = known["members"].as_array().map_or(0, Vec::len);
-            if members == nodes.len() && known["caught_up"] == true { Ok(()) } else { Err(known.to_string()) }
-        });
+        node.wait_status(3 * PATIENCE, |status| is_caught_up(status, nodes.len()));
     }
 }
 
@@ -103,15 +100,6 @@ fn words(reply: Reply) -> Vec<String> {
         Reply::Bulk(bytes) => vec![String::from_utf8_lossy(&bytes).into_owned()],
         Reply::Nil => Vec::new(),
         Reply::Many(items) => items.into_iter().flat_map(words).collect(),
-    }
-}
-
-/// Stops the clients when a test ends, even after a failed assertion.
-struct StopGuard<'a>(&'a AtomicBool);
-
-impl Drop for StopGuard<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Relaxed);
     }
 }
 
@@ -219,16 +207,12 @@ fn release_only_cluster_is_upgraded_and_downgraded_under_writes() {
         for start in [Spec::start, start_released] {
             for at in 0..nodes.len() {
                 move_away(at);
-                nodes[at].signal("TERM");
-                nodes[at].wait_end(3 * PATIENCE);
+                stop(&mut nodes[at]);
                 nodes[at] = start(&specs[at]);
                 wait_settled(&nodes);
                 nodes.iter().for_each(assert_all_types);
                 // Every mix of versions must be able to take a snapshot.
-                wait_for("a snapshot is taken", PATIENCE, || match nodes[at].client().say("SAVE") {
-                    Reply::Error(error) => Err(error),
-                    _ => Ok(()),
-                });
+                save(&nodes[at]);
                 for node in &nodes {
                     assert_eq!(node.refused("messages"), 0, "{}", node.status()["refused"]);
                 }
@@ -257,14 +241,12 @@ fn assert_acknowledged(nodes: &[Node], acknowledged: &[String]) {
 fn release_only_each_version_opens_the_snapshots_of_the_other() {
     let versions: [fn(&Spec) -> Node; 2] = [start_released, Spec::start];
     for (writer, reader) in [(versions[0], versions[1]), (versions[1], versions[0])] {
-        let dir = TempDir::new();
-        let spec = Spec::new(&dir, "a", &keygen(&dir, "cluster.key")).with("--snapshots", "saved");
+        let spec = Spec::keyed(&TempDir::new(), "a").with("--snapshots", "saved");
         let mut node = writer(&spec);
         node.wait_ready(PATIENCE);
         write_all_types(&node);
         // The node takes a snapshot before it stops.
-        node.signal("TERM");
-        node.wait_end(3 * PATIENCE);
+        stop(&mut node);
 
         let node = reader(&spec);
         node.wait_ready(3 * PATIENCE);

@@ -7,7 +7,8 @@ use std::net::{TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 
 use crate::support::{
-    PATIENCE, Reply, Spec, TempDir, finish, free_ports, keygen, local, one_line, rumour, run, wait_for,
+    Reply, Spec, TempDir, assert_contains, finish, free_ports, keygen, local, one_line, rumour, run,
+    run_line, wait_value,
 };
 
 /// The exit code of a failure.
@@ -15,17 +16,9 @@ const FAILED: i32 = 1;
 /// The exit code of a usage error.
 const USAGE: i32 = 2;
 
-#[track_caller]
-fn assert_contains(line: &str, parts: &[&str]) {
-    for part in parts {
-        assert!(line.contains(part), "{part:?} is not in {line:?}");
-    }
-}
-
 #[test]
 fn a_node_without_a_key_says_how_to_make_one() {
-    let dir = TempDir::new();
-    let line = one_line(&Spec::bare(&dir, "a").run(), USAGE);
+    let line = one_line(&Spec::bare(&TempDir::new(), "a").run(), USAGE);
     assert_contains(&line, &["no cluster key", "rumour keygen", "--key-file"]);
 }
 
@@ -117,7 +110,7 @@ fn a_configuration_file_is_read_and_its_mistakes_are_named() {
     dir.write("rumour.toml", "name = 'a'\nlisen = '127.0.0.1:7400'\n");
     let line = one_line(&run(dir.path(), &["run"]), USAGE);
     assert_contains(&line, &["rumour.toml line 2", "lisen"]);
-    let line = one_line(&run(dir.path(), &["run", "--config", "elsewhere.toml"]), FAILED);
+    let line = one_line(&run_line(&dir, "run --config elsewhere.toml"), FAILED);
     assert_contains(&line, &["elsewhere.toml"]);
 
     // Flags take precedence over the file. The key file is set only in the file.
@@ -139,7 +132,7 @@ fn a_redis_password_is_read_from_its_file() {
     dir.write("password", "open sesame\n");
     let node = with("password").serve();
     let mut door = node.client();
-    assert!(matches!(door.say("GET k"), Reply::Error(text) if text.starts_with("NOAUTH ")));
+    assert!(door.say("GET k").is_error("NOAUTH "));
     assert_eq!(door.call(&[b"AUTH", b"open sesame"]), Reply::ok());
     assert_eq!(door.say("SET k v"), Reply::ok());
 }
@@ -168,7 +161,7 @@ fn keygen_prints_a_key_or_creates_a_private_file() {
     assert_eq!(mode & 0o777, 0o600);
     let before = std::fs::read_to_string(&path).expect("it is text");
     assert_ne!(before, printed);
-    let line = one_line(&run(dir.path(), &["keygen", "--out", "cluster.key"]), FAILED);
+    let line = one_line(&run_line(&dir, "keygen --out cluster.key"), FAILED);
     assert_contains(&line, &["cluster.key", "exists"]);
     assert_eq!(std::fs::read_to_string(&path).expect("it is text"), before);
 }
@@ -197,20 +190,17 @@ fn status_distinguishes_a_bad_address_from_no_answer() {
 
 #[test]
 fn unreachable_seed_is_reported_and_the_node_still_serves() {
-    let dir = TempDir::new();
     let dead = free_ports(1);
-    let node = Spec::keyed(&dir, "a").seed(dead).with("--seed", "no.such.host.invalid:7400").serve();
-    assert_eq!(node.client().say("SET k v"), Reply::ok());
-    let seeds = wait_for("both seeds are in trouble", PATIENCE, || {
-        let seeds = node.status()["seeds"].clone();
-        let failed = |index: usize| seeds[index]["error"].is_string();
-        if failed(0) && failed(1) { Ok(seeds) } else { Err(seeds.to_string()) }
-    });
+    let node =
+        Spec::keyed(&TempDir::new(), "a").seed(dead).with("--seed", "no.such.host.invalid:7400").serve();
+    assert_eq!(node.say("SET k v"), Reply::ok());
+    let have_failed =
+        |seeds: &serde_json::Value| seeds[0]["error"].is_string() && seeds[1]["error"].is_string();
+    let seeds = wait_value("both seeds are in trouble", || node.status()["seeds"].take(), have_failed);
     assert_eq!(seeds[0]["seed"], local(dead).to_string());
     assert_eq!((&seeds[0]["reached"], &seeds[1]["reached"]), (&false.into(), &false.into()));
     assert!(seeds[0]["failures"].as_u64().is_some_and(|failures| failures >= 1), "{seeds}");
-    let url = format!("http://{}", local(node.spec.admin()));
-    let text = String::from_utf8(run(dir.path(), &["status", "--admin", &url]).stdout).expect("text");
+    let text = String::from_utf8(node.run(&["status"]).stdout).expect("text");
     assert_contains(&text, &[&format!("seed {} is unreachable after", local(dead))]);
 }
 
@@ -225,13 +215,12 @@ fn settings_tolerate_boms_quotes_and_utf16() {
     dir.write("password", "\u{FEFF}\"open-sesame\"\r\n");
     dir.write("rumour.toml", "\u{FEFF}max_memory = \"512MB \"\r\nredis_password_file = 'password'\r\n");
     let spec = Spec::new(&dir, "a", &key);
-    let node = spec.start_as(|command| {
+    let node = spec.serve_as(|command| {
         _ = command.env("RUMOUR_LOG_JSON", "1").env("RUMOUR_ZONE", "").env("RUMOUR_SEEDS", "");
     });
-    node.wait_ready(PATIENCE);
     assert_eq!(node.status()["memory"]["max_bytes"], 512_000_000);
     for password in ["open-sesame", "\"open-sesame\""] {
-        assert_eq!(node.client().say(&format!("AUTH {password}")), Reply::ok());
+        assert_eq!(node.say(&format!("AUTH {password}")), Reply::ok());
     }
     let log = node.log();
     assert!(log.starts_with('{') && log.contains("other users can read the cluster key"), "{log}");

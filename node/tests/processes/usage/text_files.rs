@@ -4,7 +4,7 @@
 use serde_json::Value;
 
 use crate::shared::http::request;
-use crate::support::{PATIENCE, Reply, Spec, TempDir, keygen, run, wait_for};
+use crate::support::{Reply, Spec, TempDir, keygen, run, wait_value};
 
 const SETTINGS: &str = "# It's \"ours\".\nname = \"a\"\nseeds = ['10.0.0.1:1', \"10.0.0.2:1\"]\n\n[[namespaces]]\nname = 'n'\nprefix = 'n:'\n";
 
@@ -108,10 +108,7 @@ fn pasted_users_tokens_and_keys_work() {
         .with("--metrics", "OFF")
         .start();
     let ask = |line: &str| request(node.spec.admin(), line, "Host: localhost\r\nAuthorization: Bearer token");
-    wait_for("it is ready", PATIENCE, || match ask("GET /readyz")? {
-        (200, _) => Ok(()),
-        (_, text) => Err(text),
-    });
+    wait_value("it is ready", || ask("GET /readyz"), |answer| matches!(answer, Ok((200, _))));
     assert_eq!(ask("GET /api/v1/status").unwrap().0, 200);
     let mut client = node.client();
     assert_eq!((client.say("AUTH app s\u{201C}é"), client.say("SET app:1 v")), (Reply::ok(), Reply::ok()));

@@ -19,7 +19,7 @@ pub(crate) use crate::shared::process::printed_by;
 pub(crate) use crate::shared::reply::RawReply as Reply;
 pub(crate) use crate::shared::resp::{RawClient as Client, encode};
 pub(crate) use crate::shared::server::Server;
-pub(crate) use crate::shared::{PATIENCE, eventually};
+pub(crate) use crate::shared::{PATIENCE, assert_contains, eventually, wait_value};
 
 /// A node with a running Redis listener. By default it forms its own cluster.
 pub(crate) struct Door {
@@ -35,6 +35,13 @@ pub(crate) struct Door {
 impl Door {
     pub(crate) fn open() -> Self {
         Self::open_with(|_| {})
+    }
+
+    /// Starts a node with default settings, and connects a client.
+    pub(crate) fn with_client() -> (Self, Client) {
+        let door = Self::open();
+        let client = door.client();
+        (door, client)
     }
 
     pub(crate) fn open_with(change: impl FnOnce(&mut RedisConfig)) -> Self {
@@ -91,6 +98,10 @@ impl Door {
 /// Returns the single-line reply `text`, whose first byte is its type.
 pub(crate) fn line(text: &str) -> Reply {
     Reply::Line(text.to_owned())
+}
+
+pub(crate) fn bulk(text: &str) -> Reply {
+    Reply::Text('$', text.to_owned())
 }
 
 /// Returns whether a reply is an error that starts with `start`.

@@ -28,19 +28,15 @@ pub(in crate::scenario) const MISSED_START: Scenario = Scenario {
     name: "missed-start",
     summary: "a node without a memory limit receives a delta of a key that was evicted during its outage: \
               reads return no fragment",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
     script: |world, _| play(cluster_of(&world, &[None, SMALL, SMALL], Tuning::default()), missed_start),
+    ..ORPHAN_DELTA
 };
 
 pub(in crate::scenario) const ABSENT_KEY: Scenario = Scenario {
     name: "absent-key",
     summary: "deletes, expiries and conditional writes at an owner that evicted the key reach the other copies",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
     script: |world, _| play(cluster_of(&world, &[LARGE, SMALL, SMALL], Tuning::default()), absent_key),
+    ..ORPHAN_DELTA
 };
 
 const NO_FRAGMENT: &str = "a counter or hash is never read as a fragment";

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use super::common::{all_settled, require, skew_clocks, start};
 use super::evidence::EVICTION;
 use super::{Evidence, Figures, Script};
-use crate::cluster::{Cluster, Cut, Writers};
+use crate::cluster::{Cluster, Writers};
 use crate::runner::World;
 
 /// A memory limit that a few dozen filler values exceed.
@@ -60,9 +60,9 @@ async fn found(cluster: &Cluster, nodes: usize) {
 fn play(cluster: Cluster, steps: impl AsyncFnOnce(&Cluster) -> Result<(), Setback> + 'static) -> Script {
     Box::pin(async move {
         if let Err(setback) = steps(&cluster).await {
-            cluster.world().violation("a full cluster serves its clients", setback.to_string());
+            cluster.violation("a full cluster serves its clients", setback.to_string());
         }
-        let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+        let evicted = cluster.evicted();
         let mut converged = None;
         if cluster.is_watched() {
             cluster.inspect();
@@ -124,8 +124,7 @@ fn isolate(cluster: &Cluster, node: usize) {
     if is_paused {
         cluster.stall(node);
     } else {
-        let others: Vec<usize> = (0..cluster.len()).filter(|other| *other != node).collect();
-        cluster.cut(Cut::BothWays, &[node], &others);
+        cluster.isolate(node);
     }
 }
 

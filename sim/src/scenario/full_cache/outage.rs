@@ -26,28 +26,22 @@ pub(in crate::scenario) const BYSTANDER: Scenario = Scenario {
 pub(in crate::scenario) const NO_EVICTION: Scenario = Scenario {
     name: "no-eviction",
     summary: "nodes that may not evict lose no key to the purges of a peer that does",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
     script: |world, _| play(cluster_of(&world, &[LARGE, None, SMALL], Tuning::default()), no_eviction),
+    ..BYSTANDER
 };
 
 pub(in crate::scenario) const HOT_KEYS: Scenario = Scenario {
     name: "hot-keys",
     summary: "keys that are read at one node stay at its full peers, also while another node is down",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
     script: |world, _| play(cluster_of(&world, &[MEDIUM; 3], Tuning::default()), hot_keys),
+    ..BYSTANDER
 };
 
 pub(in crate::scenario) const REFILL: Scenario = Scenario {
     name: "refill",
     summary: "a node of a full cluster restarts: it holds most of what fits before it is ready",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
     script: |world, _| play(cluster_of(&world, &[MEDIUM, MEDIUM, Some(300_000)], Tuning::default()), refill),
+    ..BYSTANDER
 };
 
 const MEDIUM: Option<u64> = Some(500_000);

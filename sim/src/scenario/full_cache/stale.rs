@@ -28,10 +28,8 @@ pub(in crate::scenario) const STALE_OWNER: Scenario = Scenario {
 pub(in crate::scenario) const CRASHED_WRITER: Scenario = Scenario {
     name: "crashed-writer",
     summary: "one owner evicts a write that another one lacks, and the writer crashes: the old copy is purged",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
     script: |world, _| play(cluster_of(&world, &[LARGE, SMALL, LARGE], Tuning::default()), crashed_writer),
+    ..STALE_OWNER
 };
 
 pub(in crate::scenario) const STALE_SOURCE: Scenario = Scenario {
@@ -49,13 +47,11 @@ pub(in crate::scenario) const STOPPED_OWNER: Scenario = Scenario {
     name: "stopped-owner",
     summary: "an owner stops and restarts behind a partition, while the other owner evicts newer writes: the \
               restarted owner's copies are purged",
-    nodes_default: 3,
-    nodes_min: 3,
-    evidence: EVICTED,
     script: |world, _| {
         let world = world.with_replicas(NonZeroU16::MIN.saturating_add(1));
         play(cluster_of(&world, &[SMALL, LARGE, LARGE], Tuning::default()), stopped_owner)
     },
+    ..STALE_OWNER
 };
 
 pub(super) const WRITER: usize = 0;

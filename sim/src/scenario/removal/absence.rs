@@ -12,14 +12,15 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::keys::{Keys, SESSION_TTL};
-use super::{FORCED, call, check_removal, end};
+use super::{call, check_removal, end};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
 use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::scenario::common::{
-    all_resumed, all_settled, draw_cluster_tuned, eventually, pass, skew_clocks, start,
+    all_resumed, all_settled, draw_cluster_tuned, eventually, pass, skew_clocks, start, start_each,
 };
+use crate::scenario::evidence::{EVICTION, FORCED_TOMBSTONE};
 use crate::scenario::{Evidence, Figures, Scenario, Script};
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
@@ -29,9 +30,9 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     nodes_default: 6,
     nodes_min: 6,
     evidence: &[
-        FORCED,
+        FORCED_TOMBSTONE,
         Evidence::new("slots that moved twice", |report| report.figures.configurations > 3),
-        Evidence::new("an eviction", |report| report.figures.evicted > 0),
+        EVICTION,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
@@ -87,9 +88,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(world, nodes, &plan, &mut rng);
     let spare = nodes - 1;
     let mut majority = Vec::from_iter(0..spare);
-    for node in &majority {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &majority).await;
     all_settled(&cluster, &majority).await;
     let mut keys = Keys::draw(&cluster);
     for _ in 0..2 {

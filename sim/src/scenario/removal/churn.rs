@@ -8,11 +8,12 @@ use rand::Rng;
 use rumour::{Consistency, EvictionPolicy, Loaded, MemoryLimit};
 use tokio::time::sleep;
 
-use super::{COLLECTED, FORCED, call, end};
+use super::{call, end};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, node_name};
 use crate::runner::World;
 use crate::scenario::common::{all_settled, draw_cluster, eventually, issue, pass, require};
+use crate::scenario::evidence::{COLLECTED_TOMBSTONE, FORCED_TOMBSTONE};
 use crate::scenario::{Figures, Scenario, Script};
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
@@ -20,7 +21,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     summary: "jobs are added and deleted at a byte limit, during slow loads: no write is refused and no job returns",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: &[COLLECTED, FORCED],
+    evidence: &[COLLECTED_TOMBSTONE, FORCED_TOMBSTONE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

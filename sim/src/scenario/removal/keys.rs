@@ -173,7 +173,7 @@ impl Keys {
             key.contradiction(client.node, shown, true)
         };
         for detail in join_all(self.keys.iter_mut().map(check)).await.into_iter().flatten().take(1) {
-            self.cluster.world().violation("quorum reads agree with quorum writes and removals", detail);
+            self.cluster.violation("quorum reads agree with quorum writes and removals", detail);
         }
     }
 

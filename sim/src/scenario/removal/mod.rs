@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use rumour::Consistency;
 
+use super::Figures;
 use super::common::eventually;
-use super::{Evidence, Figures};
 use crate::cluster::{Cluster, REMOVAL_BOUND, node_name};
 use crate::workload::routed::RoutedClient;
 use crate::workload::{Failed, Reply};
@@ -21,11 +21,6 @@ pub(super) use absence::SCENARIO as LEFT_BEHIND;
 pub(super) use churn::SCENARIO as FULL_OF_TOMBSTONES;
 pub(super) use replacement::SCENARIO as NEVER_BACK;
 pub(super) use reuse::SCENARIO as PREVIOUS_LIFE;
-
-const FORCED: Evidence =
-    Evidence::new("a tombstone removed without a member", |report| report.figures.removed.forced > 0);
-const COLLECTED: Evidence =
-    Evidence::new("a collected tombstone", |report| report.figures.removed.collected > 0);
 
 /// Sends one command, whose words are separated by spaces.
 async fn call(cluster: &Cluster, node: usize, level: Consistency, command: &str) -> Result<Reply, Failed> {
@@ -50,10 +45,10 @@ async fn check_removal(cluster: &Cluster, nodes: &[usize], delay: Duration) {
 
 /// Stops all nodes and returns the measurements.
 async fn end(cluster: &Cluster, acked_writes: u64) -> Figures {
-    let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+    let evicted = cluster.evicted();
     let collected_again = cluster.collected_again();
     cluster.end().await;
-    let configurations = cluster.latest_epoch().map_or(0, |latest| latest.number);
+    let configurations = cluster.configurations();
     Figures {
         acked_writes,
         evicted,

@@ -8,11 +8,14 @@ use rumour::Consistency;
 use tokio::time::Instant;
 
 use super::keys::Keys;
-use super::{COLLECTED, FORCED, call, check_removal, end};
+use super::{call, check_removal, end};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut};
 use crate::runner::World;
-use crate::scenario::common::{all_settled, draw_cluster, eventually, pass, require, skew_clocks, start};
+use crate::scenario::common::{
+    all_settled, draw_cluster, eventually, pass, require, skew_clocks, start, start_each,
+};
+use crate::scenario::evidence::{COLLECTED_TOMBSTONE, FORCED_TOMBSTONE};
 use crate::scenario::{Figures, Scenario, Script};
 
 pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
@@ -21,7 +24,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
               without an operator",
     nodes_default: 6,
     nodes_min: 6,
-    evidence: &[COLLECTED, FORCED],
+    evidence: &[COLLECTED_TOMBSTONE, FORCED_TOMBSTONE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -41,9 +44,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cluster = draw_cluster(&world, nodes);
     skew_clocks(&cluster, &mut rng);
     let (spare, mut members) = (nodes - 1, Vec::from_iter(usize::from(lacks_seed)..nodes - 1));
-    for node in &members {
-        start(&cluster, *node).await;
-    }
+    start_each(&cluster, &members).await;
     all_settled(&cluster, &members).await;
     let mut keys = Keys::draw(&cluster);
     keys.fill(&members, 0.9).await;

@@ -8,12 +8,13 @@ use rand::Rng;
 use rumour::{Consistency, Tuning};
 use tokio::time::sleep;
 
-use super::{COLLECTED, call, check_removal, end};
+use super::{call, check_removal, end};
 use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{ACCEPT_LOSS_AFTER, Cluster, Cut, REMOVAL_BOUND, node_name};
 use crate::net::LinkFaults;
 use crate::runner::World;
 use crate::scenario::common::{all_settled, draw_cluster_tuned, pass, require, start};
+use crate::scenario::evidence::COLLECTED_TOMBSTONE;
 use crate::scenario::{Figures, Scenario, Script};
 use crate::workload::Reply;
 
@@ -22,7 +23,7 @@ pub(in crate::scenario) const SCENARIO: Scenario = Scenario {
     summary: "a key is reused while a node still holds a foreign copy or an expired entry: only the new elements show",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[COLLECTED],
+    evidence: &[COLLECTED_TOMBSTONE],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 

@@ -238,7 +238,7 @@ impl Clients<'_> {
             }
         };
         if let Err(error) = stopped {
-            cluster.world().violation("a node stops", format!("{}: {error}", node_name(primary)));
+            cluster.violation("a node stops", format!("{}: {error}", node_name(primary)));
         }
         sleep(SECOND / 4).await;
         SECOND

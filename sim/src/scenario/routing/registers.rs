@@ -80,7 +80,7 @@ impl<'a> Registers<'a> {
         if !self.fault.splits()
             && let Some(history) = self.histories.borrow().violation()
         {
-            self.cluster.world().violation("routed commands are linearizable", history);
+            self.cluster.violation("routed commands are linearizable", history);
         }
     }
 }

@@ -227,9 +227,9 @@ impl<'a> Faults<'a> {
         let missing = unreplaced + self.members.len() - self.members.iter().filter(counts).count();
         let owners = self.cluster.owners().min(self.members.len());
         let losable = owners.saturating_sub(1) / 2;
-        let is_leaving = self.leaving.as_ref().is_some_and(|leaving| !leaving.is_finished());
         let left = self.members.len() - 1;
-        !is_leaving && if for_good { missing == 0 && left >= owners && left > 2 } else { missing < losable }
+        !self.is_leaving()
+            && if for_good { missing == 0 && left >= owners && left > 2 } else { missing < losable }
     }
 
     /// Returns whether a node may fail in a reckless run. The nodes that have forgotten the cluster must
@@ -240,8 +240,11 @@ impl<'a> Faults<'a> {
                 && self.cluster.engine(*other).is_some_and(|engine| engine.configuration().is_some())
         };
         let remembering = self.members.iter().filter(|other| remembers(other)).count();
-        let is_leaving = self.leaving.as_ref().is_some_and(|leaving| !leaving.is_finished());
-        !for_good && !is_leaving && self.cluster.len() - remembering <= self.cluster.len() / 2
+        !for_good && !self.is_leaving() && self.cluster.len() - remembering <= self.cluster.len() / 2
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.leaving.as_ref().is_some_and(|leaving| !leaving.is_finished())
     }
 
     /// Returns the current faults and conditions.
@@ -326,9 +329,8 @@ impl<'a> Faults<'a> {
                 return true;
             }
             Fault::Join => {
-                let is_leaving = self.leaving.as_ref().is_some_and(|leaving| !leaving.is_finished());
                 let absent = (0..self.cluster.len()).find(|node| !self.members.contains(node));
-                let Some(node) = absent.filter(|_| !is_leaving) else { return false };
+                let Some(node) = absent.filter(|_| !self.is_leaving()) else { return false };
                 start(self.cluster, node).await;
                 self.members.insert(node);
                 return true;

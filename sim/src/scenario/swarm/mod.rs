@@ -57,10 +57,7 @@ async fn storm(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("swarm");
     let plan = Plan::draw(&mut rng, &world, nodes);
     world.parameter("plan", &plan);
-    let world = match plan.owners {
-        Some(owners) => world.with_replicas(owners),
-        None => world,
-    };
+    let world = plan.owners.into_iter().fold(world, World::with_replicas);
     let (cluster, keys) = draw_cluster(&world, &plan, &mut rng);
     let founders: Vec<usize> = (0..rng.random_range(plan.nodes / 2 + 1..=plan.nodes)).collect();
     start_each(&cluster, &founders).await;
@@ -137,7 +134,7 @@ async fn finish(
 ) -> Figures {
     let check_at_rest = async || {
         if let Err(Broken { rule, detail }) = probes::check_quiet(cluster, true).await {
-            cluster.world().violation(rule, detail);
+            cluster.violation(rule, detail);
         }
         tags.check_all().await;
     };
