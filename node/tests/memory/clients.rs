@@ -2,7 +2,6 @@
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use stats_alloc::Region;
@@ -10,30 +9,20 @@ use stats_alloc::Region;
 use crate::ALONE;
 use crate::keys::ALLOCATOR;
 use crate::shared::process::resident_bytes;
-use crate::support::{Client, Door, Reply, encode, eventually, exchange, line};
+use crate::shared::random::Random;
+use crate::support::{Client, Door, Reply, encode, eventually, exchange, line, read};
 
 const MIB: usize = 1024 * 1024;
-
-fn read(counter: &AtomicU64) -> u64 {
-    counter.load(Ordering::Relaxed)
-}
 
 #[test]
 fn garbage_input_is_counted_and_spares_other_clients() {
     let _alone = ALONE.lock();
-    let door = Door::open();
-    let mut bystander = door.client();
+    let (door, mut bystander) = Door::with_client();
     assert_eq!(bystander.say("SET k v"), line("+OK"));
     let before = resident_bytes(std::process::id());
-    let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
-    let mut random = || {
-        seed ^= seed << 13;
-        seed ^= seed >> 7;
-        seed ^= seed << 17;
-        seed
-    };
+    let mut random = Random(0x9e37_79b9_7f4a_7c15);
     for turn in 0..300 {
-        let mut bytes: Vec<u8> = (0..random() % 5_000).map(|_| random().to_le_bytes()[0]).collect();
+        let mut bytes = random.noise(5_000);
         if turn % 3 == 0 {
             bytes.splice(0..0, *b"*3\r\n$3\r\nSET\r\n$");
         }
@@ -69,8 +58,7 @@ fn fill(stream: &mut TcpStream, requests: &[u8], limit: usize) -> usize {
 #[test]
 fn client_that_reads_no_replies_gets_backpressure() {
     let _alone = ALONE.lock();
-    let door = Door::open();
-    let mut bystander = door.client();
+    let (door, mut bystander) = Door::with_client();
     assert_eq!(bystander.call(&["SET", "large", &"x".repeat(MIB)]), line("+OK"));
     let requests = encode(&["GET", "large"]).repeat(1_000);
     let before = resident_bytes(std::process::id());

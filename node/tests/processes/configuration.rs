@@ -96,11 +96,8 @@ fn operator_can_forget_a_dead_node() {
     assert!(one_line(&forget(&nodes[0], "Z!"), 2).contains("Z!"));
     nodes[1].kill();
     nodes[0].wait_members(&["a healthy", "b down"], PATIENCE);
-    assert_eq!(
-        known(&nodes[0]).expect("it answers").0,
-        serde_json::json!(["a", "b"]),
-        "one of two decides nothing"
-    );
+    let (members, ..) = known(&nodes[0]).expect("it answers");
+    assert_eq!(members, serde_json::json!(["a", "b"]), "one of two decides nothing");
     let output = forget(&nodes[0], "b");
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "b has been forgotten", "{output:?}");
     wait_known(&nodes[..1], &["a"]);

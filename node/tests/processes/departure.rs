@@ -7,7 +7,7 @@ use crate::shared::http::request;
 use crate::slots::{settled_cluster, wait_settled};
 use crate::support::{Node, PATIENCE, Reply, TempDir, write_keys};
 
-const KEYS: u32 = 2_000;
+const KEYS: u32 = 5_000;
 
 /// Checks every key through one node, regardless of which node owns it.
 #[track_caller]

@@ -32,12 +32,9 @@ fn for_keys(node: &Node, keys: usize, command: fn(usize) -> String, expected: fn
 }
 
 fn write(node: &Node, keys: usize) {
-    for_keys(
-        node,
-        keys,
-        |key| format!("*3\r\n$3\r\nSET\r\n$8\r\n{key:08}\r\n${VALUE_BYTES}\r\n{}\r\n", value(key)),
-        |_| Reply::ok(),
-    );
+    let set =
+        |key: usize| format!("*3\r\n$3\r\nSET\r\n$8\r\n{key:08}\r\n${VALUE_BYTES}\r\n{}\r\n", value(key));
+    for_keys(node, keys, set, |_| Reply::ok());
 }
 
 fn read(node: &Node, keys: usize) -> usize {

@@ -35,14 +35,9 @@ fn wait_copies(nodes: &[Node], within: Duration) {
     wait_for("all copies are there", within, || {
         let statuses = nodes.iter().map(Node::try_status).collect::<Result<Vec<_>, _>>()?;
         let copies: u64 = statuses.iter().filter_map(|status| status["keys"].as_u64()).sum();
-        match statuses.iter().all(|status| is_caught_up(status, nodes.len())) && copies == 3 * u64::from(KEYS)
-        {
-            true => Ok(()),
-            false => Err(format!(
-                "{copies} copies, {} {}",
-                statuses[0]["configuration"], statuses[0]["membership"]
-            )),
-        }
+        let are_members = statuses.iter().all(|status| is_caught_up(status, nodes.len()));
+        let seen = format!("{copies} copies, {} {}", statuses[0]["configuration"], statuses[0]["membership"]);
+        if are_members && copies == 3 * u64::from(KEYS) { Ok(()) } else { Err(seen) }
     });
 }
 
@@ -72,19 +67,13 @@ fn release_only_two_of_seven_die_together() {
     wait_copies(&nodes, HEALING_LIMIT);
     assert_eq!(read_all(&nodes[0], "ONE"), [""; 0]);
     let refused = read_all(&nodes[0], "QUORUM");
-    assert!(
-        (KEYS as usize / 10..KEYS as usize / 5).contains(&refused.len()),
-        "one slot in seven: {}",
-        refused.len()
-    );
+    let one_slot_in_seven = KEYS as usize / 10..KEYS as usize / 5;
+    assert!(one_slot_in_seven.contains(&refused.len()), "{}", refused.len());
     assert!(refused[0].starts_with("NOQUORUM") && refused[0].contains("n5, n6"), "{}", refused[0]);
     let seen =
         wait_overview(&nodes[1], "slots are suspended", |seen| seen["verdict"]["health"] == "degraded");
-    assert!(
-        seen["verdict"]["cause"].as_str().unwrap().ends_with("waiting for n5 and n6"),
-        "{}",
-        seen["verdict"]
-    );
+    let verdict = &seen["verdict"];
+    assert!(verdict["cause"].as_str().unwrap().ends_with("waiting for n5 and n6"), "{verdict}");
     assert!(metric(&nodes[1], r#"rumour_suspension_missing{node="n6"}"#) > 0.0);
 
     restart(&mut nodes[2]);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::shared::random::Random;
 use crate::support::{Client, Node, PATIENCE, Reply, Spec, TempDir, keygen, local, wait_value};
 
 /// Maximum memory growth of a node under junk traffic: about half the size of ten thousand datagrams.
@@ -26,26 +27,6 @@ fn assert_unharmed(node: &mut Node, resident_before_kib: u64, growth_limit_kib: 
     assert_eq!(node.say("GET secret"), Reply::bulk("treasure"));
     let grown = node.resident_kib().saturating_sub(resident_before_kib);
     assert!(grown < growth_limit_kib, "grew by {grown} KiB");
-}
-
-/// A deterministic xorshift generator.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0
-    }
-
-    fn below(&mut self, limit: usize) -> usize {
-        usize::try_from(self.next() % limit as u64).expect("below the limit")
-    }
-
-    fn bytes(&mut self, length: usize) -> Vec<u8> {
-        (0..length).map(|_| self.next().to_le_bytes()[0]).collect()
-    }
 }
 
 /// Starts an outsider, and checks that it can neither join nor read and that both sides report the reason.
@@ -117,11 +98,7 @@ fn random_datagrams_are_counted_and_leak_no_memory() {
     let mut node = victim();
     let resident = node.resident_kib();
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
-    let datagrams = (0..10_000).map(|_| {
-        let length = random.below(1_500);
-        random.bytes(length)
-    });
-    let sent = pester(&node, datagrams);
+    let sent = pester(&node, (0..10_000).map(|_| random.noise(1_500)));
     // The kernel may have dropped some.
     wait_value("the datagrams are counted", || refused_datagrams(&node), |counted| *counted >= sent * 9 / 10);
     assert_unharmed(&mut node, resident, GROWTH_LIMIT_KIB);
@@ -181,8 +158,7 @@ fn garbage_on_tcp_ports_is_counted_and_leaks_no_memory() {
     let resident = node.resident_kib();
     let mut random = Random(0xda94_2042_e4dd_58b5);
     for turn in 0..300 {
-        let length = random.below(5_000);
-        let mut bytes = random.bytes(length);
+        let mut bytes = random.noise(5_000);
         if turn % 3 == 0 {
             bytes.splice(0..0, *b"*3\r\n$3\r\nSET\r\n$");
         }

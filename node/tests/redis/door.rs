@@ -1,18 +1,13 @@
 //! Tests the Redis listener: limits, passwords, shutdown, and its reports about itself and its clients.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::support::beside::Beside;
-use crate::support::{Client, Door, Reply, assert_contains, bulk, encode, eventually, exchange, line};
+use crate::support::{Client, Door, Reply, assert_contains, bulk, encode, eventually, exchange, line, read};
 use rumour::redis::{Password, RedisConfig, RedisDoor, RedisError};
 use tokio::time::Instant;
 
 const MIB: usize = 1024 * 1024;
-
-fn read(counter: &std::sync::atomic::AtomicU64) -> u64 {
-    counter.load(Ordering::Relaxed)
-}
 
 #[test]
 fn bind_reports_a_port_that_is_in_use() {

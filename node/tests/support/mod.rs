@@ -8,6 +8,7 @@ pub(crate) mod http;
 pub(crate) mod node;
 pub(crate) mod postgres;
 pub(crate) mod process;
+pub(crate) mod random;
 pub(crate) mod reply;
 pub(crate) mod resp;
 pub(crate) mod server;

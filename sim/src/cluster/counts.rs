@@ -50,7 +50,7 @@ impl Cluster {
         self.engines().map(|engine| engine.eviction().recall_requests).sum()
     }
 
-    pub(super) fn engines(&self) -> impl Iterator<Item = Engine> {
+    pub(crate) fn engines(&self) -> impl Iterator<Item = Engine> {
         self.running().into_iter().filter_map(|node| self.engine(node))
     }
 

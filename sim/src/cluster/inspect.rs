@@ -77,10 +77,8 @@ impl Cluster {
             let limit = (self.tuning().outbox_keys_limit + HANDED_KEYS_LIMIT) * self.len();
             let queued = status.replication.queued;
             if queued > limit as u64 {
-                self.violation(
-                    "queues are bounded",
-                    format!("{name}: {queued} keys queued, {limit} allowed"),
-                );
+                let detail = format!("{name}: {queued} keys queued, {limit} allowed");
+                self.violation("queues are bounded", detail);
             }
         });
         self.inspect_configurations();

@@ -171,7 +171,7 @@ impl Cluster {
     }
 
     /// Records that a rule was broken.
-    pub(crate) fn violation(&self, rule: &'static str, detail: String) {
+    pub(crate) fn violation(&self, rule: &str, detail: impl Into<String>) {
         self.world().violation(rule, detail);
     }
 

@@ -179,11 +179,8 @@ impl<'a> Round<'a> {
         let own = node_name(node);
         let named = status.members.iter().any(|member| member.node.as_str() == own && member.clock_fault);
         if status.clock.fault.is_none() || !named {
-            self.violation(
-                "a wrong clock is reported in its node's status",
-                node,
-                &format!("{:?}", status.clock),
-            );
+            let detail = format!("{:?}", status.clock);
+            self.violation("a wrong clock is reported in its node's status", node, &detail);
         }
     }
 

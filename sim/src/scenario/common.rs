@@ -8,6 +8,7 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::Tuning;
 use rumour::internals::Engine;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::Figures;
@@ -110,6 +111,21 @@ pub(super) async fn start(cluster: &Cluster, node: usize) {
     cluster.check_start(node, cluster.start(node).await);
 }
 
+/// Crashes a node, and starts it again after `away`.
+pub(super) async fn crash_for(cluster: &Cluster, node: usize, away: Duration) {
+    cluster.crash(node);
+    sleep(away).await;
+    start(cluster, node).await;
+}
+
+/// Waits for each task in turn.
+pub(super) async fn await_tasks<T>(tasks: impl IntoIterator<Item = JoinHandle<T>>) {
+    for task in tasks {
+        // A panic in a task ends the whole run.
+        let _ = task.await;
+    }
+}
+
 /// Starts these nodes in order.
 pub(super) async fn start_each(cluster: &Cluster, nodes: &[usize]) {
     for node in nodes {
@@ -157,10 +173,8 @@ async fn await_members(cluster: &Cluster, nodes: &[usize], test: impl Fn(&Engine
                 None => format!("{} is not running", node_name(*node)),
             };
             let stand = nodes.iter().map(stand).collect::<Vec<_>>().join(", ");
-            cluster.violation(
-                "all members count towards quorums",
-                format!("not within {READY_BOUND:?}: {stand}"),
-            );
+            let detail = format!("not within {READY_BOUND:?}: {stand}");
+            cluster.violation("all members count towards quorums", detail);
             return false;
         }
         sleep(Duration::from_millis(100)).await;
@@ -231,10 +245,7 @@ pub(super) async fn crash_and_restart(cluster: &Cluster, rng: &mut SmallRng, rea
         let away = Duration::from_millis(away_ms);
         restarts.push(tokio::spawn(restart(cluster.clone(), victim, away, reaches_others)));
     }
-    for restart in restarts {
-        // A panic in a task ends the whole run.
-        let _ = restart.await;
-    }
+    await_tasks(restarts).await;
     pass(cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
 }
 
@@ -252,10 +263,8 @@ fn is_dispensable(cluster: &Cluster, running: &[usize]) -> bool {
 async fn restart(cluster: Cluster, node: usize, away: Duration, reaches_others: bool) {
     sleep(away).await;
     let held = cluster.held_by_all();
-    if !cluster.check_start(node, cluster.start(node).await) {
-        return;
-    }
-    if cluster.wait_until_serving(node).await && reaches_others {
+    let has_started = cluster.check_start(node, cluster.start(node).await);
+    if has_started && cluster.wait_until_serving(node).await && reaches_others {
         cluster.check_filled(node, &held);
     }
 }
@@ -329,38 +338,29 @@ pub(super) async fn heal(
 /// Stops all nodes and returns the measurements.
 pub(super) async fn end(cluster: &Cluster, healed: Healed) -> Figures {
     let Healed { tally, converged } = healed;
-    let collected_again = cluster.collected_again();
-    let expired = cluster.expired();
-    let (conflicts, refused_future) = (cluster.conflicts(), cluster.refused_future());
-    let lost_from_memory = cluster.lost_entries();
-    let (parts_received, entries_handed) = (cluster.parts_received(), cluster.entries_handed());
-    let overtaken = cluster.overtaken();
-    let latest = cluster.latest_epoch();
-    cluster.end().await;
-    Figures {
+    let figures = Figures {
         acked_writes: tally.acked_writes,
         contributions: tally.contributions,
-        expired,
+        collected_again: cluster.collected_again(),
+        expired: cluster.expired(),
         acked_writes_during_cut: tally.acked_writes_by_side.iter().sum(),
         acked_writes_by_side: tally.acked_writes_by_side,
         refused_writes: tally.refused,
         refused_for_clock: tally.refused_for_clock,
-        clock_faults_named: 0,
         reads: tally.reads,
-        conflicts,
-        refused_future,
-        lost_from_memory,
-        parts_received,
-        entries_handed,
-        overtaken,
-        removed: cluster.removals(),
-        configurations: latest.map_or(0, |latest| latest.number),
-        recoveries: latest.map_or(0, |latest| latest.generation),
-        collected_again,
-        cut_s_max: 0.0,
+        conflicts: cluster.conflicts(),
+        refused_future: cluster.refused_future(),
+        lost_from_memory: cluster.lost_entries(),
+        parts_received: cluster.parts_received(),
+        entries_handed: cluster.entries_handed(),
+        overtaken: cluster.overtaken(),
+        configurations: cluster.configurations(),
+        recoveries: cluster.latest_epoch().map_or(0, |latest| latest.generation),
         converged_after_s: converged.map(|took| took.as_secs_f64()),
         ..Figures::default()
-    }
+    };
+    cluster.end().await;
+    Figures { removed: cluster.removals(), ..figures }
 }
 
 /// Reports a violation of `rule` unless it `holds`.

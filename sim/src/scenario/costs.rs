@@ -98,11 +98,7 @@ async fn check_growth(cluster: &Cluster, cache: &Cache, counter: &str, set: &str
         sleep(SPREAD).await;
         sizes.push((bytes(counter), bytes(set)));
     }
-    require(
-        cluster,
-        sizes[1] == sizes[sizes.len() - 1],
-        "writes at a non-owner leave nothing behind",
-        || format!("the sizes were {sizes:?}"),
-    );
+    let rule = "writes at a non-owner leave nothing behind";
+    require(cluster, sizes[1] == sizes[sizes.len() - 1], rule, || format!("the sizes were {sizes:?}"));
     Ok(())
 }

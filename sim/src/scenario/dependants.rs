@@ -14,7 +14,7 @@ use rumour::{Cache, CacheError, Consistency, Loaded};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::common::{cut_for_a_while, draw_links, eventually, pass, start_skewed};
+use super::common::{await_tasks, cut_for_a_while, draw_links, eventually, pass, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, PARENT_PREFIX, node_name};
 use crate::runner::World;
@@ -66,10 +66,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
     client.ends.store(true, Relaxed);
-    for client in clients {
-        // A panic in a task ends the whole run.
-        let _ = client.await;
-    }
+    await_tasks(clients).await;
     cluster.heal();
     client.check_all().await;
     eventually(&cluster, "a derived value is kept while its parents are unchanged", SPREAD_BOUND, || {
@@ -226,11 +223,8 @@ impl Client {
                 {
                     let Ok(now) = cache.get(parent.clone()).await else { continue };
                     if then != quoted(now.as_ref()) {
-                        let place = node_name(node);
-                        return Some(format!(
-                            "{} at {place}: {shown:?}, but {parent} is {now:?}",
-                            made(which)
-                        ));
+                        let (key, place) = (made(which), node_name(node));
+                        return Some(format!("{key} at {place}: {shown:?}, but {parent} is {now:?}"));
                     }
                 }
             }

@@ -37,12 +37,8 @@ const SPREAD_BOUND: Duration = Duration::from_secs(90);
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let replicas = NonZeroU16::new(3).filter(|_| rng.random());
-    let cluster = Cluster::new(
-        replicas.into_iter().fold(world.clone(), World::with_replicas),
-        nodes,
-        Tuning::default(),
-        Writers::Anyone,
-    );
+    let replicated = replicas.into_iter().fold(world.clone(), World::with_replicas);
+    let cluster = Cluster::new(replicated, nodes, Tuning::default(), Writers::Anyone);
     let disks = Arc::<Mutex<Vec<SimDisk>>>::default();
     let (made, of_disks, latency_ms_max) = (disks.clone(), world.clone(), rng.random_range(0..20));
     cluster.add_stores(move |node, builder| {

@@ -10,8 +10,8 @@ use rumour::Tuning;
 use tokio::time::sleep;
 
 use super::common::{
-    crash_and_restart, cut_for_a_while, draw_cluster_tuned, draw_links, draw_workload, heal_and_check, pass,
-    start,
+    await_tasks, crash_and_restart, cut_for_a_while, draw_cluster_tuned, draw_links, draw_workload,
+    heal_and_check, pass, start,
 };
 use super::evidence::WRITE;
 use super::{Evidence, Figures, Scenario, Script};
@@ -42,10 +42,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let cuts = tokio::spawn(cut_again_and_again(cluster.clone(), world.rng("cuts")));
     let leavers = tokio::spawn(leave_and_return(cluster.clone(), world.rng("leavers")));
     crash_and_restart(&cluster, &mut world.rng("crashes"), false).await;
-    for task in [cuts, leavers] {
-        // A panic in a task ends the whole run.
-        let _ = task.await;
-    }
+    await_tasks([cuts, leavers]).await;
     heal_and_check(&cluster, workload, settings, Duration::ZERO).await
 }
 

@@ -39,10 +39,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     let configurations = cluster.configurations();
     world.parameter("configurations", configurations);
     if configurations > CONFIGURATIONS_MAX {
-        world.violation(
-            "nodes that start together are admitted together",
-            format!("{configurations} configurations"),
-        );
+        let detail = format!("{configurations} configurations");
+        world.violation("nodes that start together are admitted together", detail);
     }
     sleep(IDLE / 3).await;
     let before = world.network().traffic().delivered_bytes;

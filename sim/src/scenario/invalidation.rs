@@ -11,7 +11,9 @@ use rumour::{CacheError, Consistency};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::common::{all_count, cut_for_a_while, draw_links, eventually, issue, pass, start, start_skewed};
+use super::common::{
+    all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, pass, start_skewed,
+};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, INVALIDATED_PREFIXES};
 use crate::runner::World;
@@ -71,12 +73,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     let invalidated = cluster.ledger().lock().invalidated() as u64;
     let reads = clients.reads();
     cluster.end().await;
-    Figures {
-        reads,
-        invalidated,
-        converged_after_s: converged.map(|took| took.as_secs_f64()),
-        ..Figures::default()
-    }
+    let converged_after_s = converged.map(|took| took.as_secs_f64());
+    Figures { reads, invalidated, converged_after_s, ..Figures::default() }
 }
 
 /// A partitioned node writes values that no other node has, and the other nodes invalidate. The node then
@@ -99,9 +97,7 @@ async fn return_and_read(cluster: &Cluster, clients: &TagClients, rng: &mut Smal
 
 async fn crash_one(cluster: &Cluster, rng: &mut SmallRng) {
     let Some(&node) = cluster.running().choose(rng) else { return };
-    cluster.crash(node);
-    sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
-    start(cluster, node).await;
+    crash_for(cluster, node, Duration::from_millis(rng.random_range(0..15_000))).await;
     cluster.wait_until_serving(node).await;
     all_count(cluster, &cluster.running()).await;
 }

@@ -161,8 +161,7 @@ async fn check_delta(cluster: &Cluster, holders: &[usize]) {
 
 /// Returns the epoch of the latest configuration on any running node.
 fn latest(cluster: &Cluster) -> Option<RingEpoch> {
-    let engines = cluster.running().into_iter().filter_map(|node| cluster.engine(node));
-    engines.filter_map(|engine| Some(engine.configuration()?.epoch())).max()
+    cluster.engines().filter_map(|engine| Some(engine.configuration()?.epoch())).max()
 }
 
 /// Waits up to `CHANGE_BOUND` for a configuration later than `before`, and returns whether there is one.
@@ -210,11 +209,8 @@ async fn check(cluster: &Cluster, written: &Written, tally: &mut QuorumTally) {
                 Ok(shown) if shown.as_ref() == Some(&value) => tally.reads += 1,
                 Ok(None) if cluster.ledger().lock().was_evicted(key.as_bytes()) => tally.reads += 1,
                 Ok(shown) => {
-                    let detail = format!(
-                        "{key} at {}: {} bytes returned",
-                        node_name(node),
-                        shown.as_ref().map_or(0, Bytes::len)
-                    );
+                    let bytes = shown.as_ref().map_or(0, Bytes::len);
+                    let detail = format!("{key} at {}: {bytes} bytes returned", node_name(node));
                     cluster.violation("quorum reads see acknowledged quorum writes", detail);
                 }
                 Err(_) => tally.refused += 1,

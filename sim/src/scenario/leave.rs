@@ -7,10 +7,10 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tokio::time::sleep;
 
-use super::common::{draw_cluster, draw_links, draw_workload, heal_and_check, pass, start};
+use super::common::{await_tasks, draw_cluster, draw_links, draw_workload, heal_and_check, pass, start};
 use super::evidence::{COMPLETE_HANDOVER, WRITE};
 use super::{Figures, Scenario, Script};
-use crate::cluster::{Cluster, Cut};
+use crate::cluster::Cluster;
 use crate::runner::World;
 use crate::workload::burst;
 
@@ -42,10 +42,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         let cut = cuts.random::<bool>().then(|| tokio::spawn(cut_off(cluster.clone(), node, cuts.random())));
         // Entries that the node fails to hand over may be lost. The ledger allows for that.
         let _ = cluster.leave(node).await;
-        if let Some(cut) = cut {
-            // A panic in a task ends the whole run.
-            let _ = cut.await;
-        }
+        await_tasks(cut).await;
         pass(&cluster, Duration::from_millis(rng.random_range(0..10_000))).await;
         start(&cluster, node).await;
         cluster.wait_until_serving(node).await;
@@ -56,9 +53,8 @@ async fn script(world: World, nodes: usize) -> Figures {
 /// Isolates a node after a short delay, for long enough that connections and sync sessions break.
 async fn cut_off(cluster: Cluster, node: usize, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let others: Vec<usize> = (0..cluster.len()).filter(|other| *other != node).collect();
     sleep(Duration::from_millis(rng.random_range(0..2_000))).await;
-    cluster.cut(Cut::BothWays, &[node], &others);
+    cluster.isolate(node);
     sleep(Duration::from_millis(rng.random_range(3_000..25_000))).await;
     cluster.join_sides();
 }

@@ -14,7 +14,9 @@ use rumour::{Cache, CacheError, Loaded};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::common::{cut_for_a_while, draw_links, eventually, issue, pass, start_skewed};
+use super::common::{
+    await_tasks, crash_for, cut_for_a_while, draw_links, eventually, issue, pass, start_skewed,
+};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, node_name};
 use crate::runner::World;
@@ -106,10 +108,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         pass(&cluster, Duration::from_millis(rng.random_range(1_000..8_000))).await;
     }
     client.source.lock().ends = true;
-    for client in clients {
-        // A panic in a task ends the whole run.
-        let _ = client.await;
-    }
+    await_tasks(clients).await;
     cluster.heal();
     if !crashes {
         let rule = "a value loaded before a delete is not kept";
@@ -234,9 +233,7 @@ impl Client {
     async fn crash_one(&self, rng: &mut SmallRng) {
         let Some(&node) = self.cluster.running().choose(rng) else { return };
         self.source.lock().lost = true;
-        self.cluster.crash(node);
-        sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
-        self.cluster.check_start(node, self.cluster.start(node).await);
+        crash_for(&self.cluster, node, Duration::from_millis(rng.random_range(0..15_000))).await;
         self.cluster.wait_until_serving(node).await;
     }
 
@@ -286,11 +283,8 @@ impl Client {
                 if let Ok(Some(value)) = cache.get(name(key)).await
                     && version(&value) < latest
                 {
-                    return Some(format!(
-                        "{} at {}: {value:?}, not version {latest}",
-                        name(key),
-                        node_name(node)
-                    ));
+                    let place = node_name(node);
+                    return Some(format!("{} at {place}: {value:?}, not version {latest}", name(key)));
                 }
             }
         }

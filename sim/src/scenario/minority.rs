@@ -100,7 +100,8 @@ async fn try_both(
                 // For some keys, most owners may be on this side.
                 Ok(()) if cluster.owners() < cluster.len() => {}
                 Ok(()) => {
-                    cluster.violation("no quorum on the smaller side", format!("{} had one", node_name(node)))
+                    let detail = format!("{} had one", node_name(node));
+                    cluster.violation("no quorum on the smaller side", detail);
                 }
             }
         }

@@ -11,8 +11,8 @@ use rumour::Tuning;
 use tokio::time::{Instant, sleep};
 
 use super::common::{
-    all_count, draw_cluster_tuned, draw_links, draw_workload_of, heal_and_check, pass, slots_move, start,
-    start_each,
+    all_count, crash_for, draw_cluster_tuned, draw_links, draw_workload_of, heal_and_check, pass, slots_move,
+    start, start_each,
 };
 use super::evidence::{MOVED_SLOTS, NO_QUORUM, QUORUM_READ, QUORUM_WRITE};
 use super::{Figures, Scenario, Script};
@@ -78,9 +78,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     cluster.join_sides();
     // Restart the absent nodes, because nodes that were partitioned keep listing a departed node for a long
     // time.
-    for node in absent(&cluster) {
-        start(&cluster, node).await;
-    }
+    start_each(&cluster, &absent(&cluster)).await;
     all_count(&cluster, &cluster.running()).await;
     pass(&cluster, Duration::from_secs(1)).await;
     let quorum = clients.stop().await;
@@ -133,9 +131,7 @@ async fn change(cluster: &Cluster, rng: &mut SmallRng) {
             let _ = cluster.leave(node).await;
         }
         _ => {
-            cluster.crash(node);
-            sleep(Duration::from_millis(rng.random_range(0..1_500))).await;
-            start(cluster, node).await;
+            crash_for(cluster, node, Duration::from_millis(rng.random_range(0..1_500))).await;
         }
     }
 }

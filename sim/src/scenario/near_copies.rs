@@ -70,10 +70,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     let reads = hits();
     read_all().await;
     if hits() > reads {
-        world.violation(
-            "no near copy is served once its owner is unresponsive",
-            format!("{} were served", hits() - reads),
-        );
+        let detail = format!("{} were served", hits() - reads);
+        world.violation("no near copy is served once its owner is unresponsive", detail);
     }
     cluster.end().await;
     Figures { reads, ..Figures::default() }

@@ -15,7 +15,7 @@ use rumour::Cache;
 use rumour::cache::Change;
 use tokio::time::{sleep, timeout};
 
-use super::common::{all_count, cut_for_a_while, draw_links, eventually, issue, start, start_skewed};
+use super::common::{all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::Cluster;
 use crate::runner::World;
@@ -117,9 +117,7 @@ async fn disturb(cluster: &Cluster, rng: &mut SmallRng) {
         0 => {}
         1 => {
             let node = rng.random_range(SERVICES..cluster.len());
-            cluster.crash(node);
-            sleep(Duration::from_millis(rng.random_range(0..4_000))).await;
-            start(cluster, node).await;
+            crash_for(cluster, node, Duration::from_millis(rng.random_range(0..4_000))).await;
             all_count(cluster, &cluster.running()).await;
         }
         _ => cut_for_a_while(cluster, rng, Duration::from_secs(12)).await,

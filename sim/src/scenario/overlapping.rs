@@ -8,7 +8,7 @@ use rand::Rng;
 use rumour::placement::{Table, slot_of};
 use rumour::{Consistency, Tuning};
 
-use super::common::{eventually, issue, pass, skew_clocks, start, start_settled};
+use super::common::{eventually, issue, pass, skew_clocks, start, start_each, start_settled};
 use super::evidence::WRITE;
 use super::{Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers, node_name};
@@ -170,9 +170,7 @@ async fn dead_newcomers(cluster: &Cluster) -> Written {
         cluster.check_healing().await;
     }
     let written = write_owned(cluster, 0, &[], 200, 0).await;
-    for node in newcomers {
-        start(cluster, node).await;
-    }
+    start_each(cluster, &newcomers).await;
     while !newcomers.iter().all(|node| cluster.is_listed(*node)) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -31,10 +31,9 @@ pub(super) const REBALANCE: Scenario = Scenario {
     name: "rebalance-under-load",
     summary: "nodes join and leave permanently while clients use quorums: no read misses a key while it \
               moves",
-    nodes_default: 7,
-    nodes_min: 5,
     evidence: &[QUORUM_WRITE, QUORUM_READ, RELEASED_SLOT],
     script: |world, nodes| -> Script { Box::pin(rebalance(world, nodes)) },
+    ..PLACEMENT
 };
 
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();

@@ -75,10 +75,8 @@ async fn script(world: World, nodes: usize) -> Figures {
             (span.context.trace_id, span.kind, span.name) == (trace, SpanKind::Server, name)
                 && span.error.is_none()
         }) {
-            world.violation(
-                "a trace reaches the owners",
-                format!("trace {trace} has no {name} at another node"),
-            );
+            let detail = format!("trace {trace} has no {name} at another node");
+            world.violation("a trace reaches the owners", detail);
         }
     }
     cluster.end().await;

@@ -149,10 +149,8 @@ impl QuorumClients {
             |key: usize| self.cluster.ledger().lock().slot_lost(name(REGISTER, key).as_bytes()).is_none();
         for (key, writes) in state.registers.iter().filter(|(key, _)| is_intact(**key)) {
             if let Err(detail) = check_order(writes, state.shown.get(key).map_or(&[], Vec::as_slice)) {
-                self.cluster.violation(
-                    "quorum reads return values in one order",
-                    format!("{}: {detail}", name(REGISTER, *key)),
-                );
+                let detail = format!("{}: {detail}", name(REGISTER, *key));
+                self.cluster.violation("quorum reads return values in one order", detail);
             }
         }
         state.tally

@@ -43,18 +43,14 @@ fn overview_reports_health_and_its_cause() {
     assert_eq!((&seen["verdict"]["may_fail"], &seen["slots"]["complete"]), (&1.into(), &16384.into()));
     write_keys(nodes[1].addr(), 0..500, "x");
     wait_overview(&nodes[0], "the work of another node shows", |seen| {
-        seen["samples"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(|sample| sample["ops_per_s"].as_f64() > Some(0.0) && sample["p99_s"].is_f64())
+        let has_work = |sample: &Value| sample["ops_per_s"].as_f64() > Some(0.0) && sample["p99_s"].is_f64();
+        seen["samples"].as_array().unwrap().iter().any(has_work)
     });
     assert_eq!(metric(&nodes[1], r#"rumour_operations_total{group="write"}"#), 500.0);
 
     let admin = format!("--admin http://{}", local(nodes[0].spec.admin()));
-    assert!(
-        output(&dir, &format!("maintenance 15m --node c {admin}")).starts_with("c keeps its slots until")
-    );
+    let said = output(&dir, &format!("maintenance 15m --node c {admin}"));
+    assert!(said.starts_with("c keeps its slots until"), "{said}");
     assert!(nodes[1].status()["members"][2]["maintenance_until_ms"].is_u64());
     nodes[2].kill();
     wait_overview(&nodes[0], "that was planned", |seen| {
@@ -63,37 +59,25 @@ fn overview_reports_health_and_its_cause() {
     output(&dir, &format!("maintenance off --node c {admin}"));
     let seen = wait_overview(&nodes[0], "one is gone", |seen| seen["verdict"]["cause"] == "c is unreachable");
     assert_eq!((&seen["verdict"]["health"], &seen["verdict"]["may_fail"]), (&"degraded".into(), &0.into()));
-    assert_eq!(
-        (&seen["members"][0]["node"], &seen["members"][0]["slots"]),
-        (&"c".into(), &seen["slots"]["short"])
-    );
+    assert_eq!(seen["members"][0]["node"], "c");
+    assert_eq!(seen["members"][0]["slots"], seen["slots"]["short"]);
 
     let mut client = nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL");
     let failed = (0..20).filter(|key| matches!(client.say(&format!("GET {key}")), Reply::Error(_))).count();
     assert!(failed > 0);
-    assert_eq!(
-        metric(&nodes[0], r#"rumour_operations_failed_total{group="read",error="unavailable"}"#),
-        failed as f64
-    );
-    assert_eq!(
-        metric(&nodes[0], r#"rumour_operation_duration_seconds_count{group="read",consistency="all"}"#),
-        20.0
-    );
+    let failures = r#"rumour_operations_failed_total{group="read",error="unavailable"}"#;
+    let reads = r#"rumour_operation_duration_seconds_count{group="read",consistency="all"}"#;
+    assert_eq!([failures, reads].map(|series| metric(&nodes[0], series)), [failed as f64, 20.0]);
 
     nodes[1].kill();
     wait_overview(&nodes[0], "two are gone", |seen| seen["verdict"]["health"] == "unavailable");
     assert!(metric(&nodes[0], "rumour_slots_ownerless") > 0.0);
-    assert!(
-        output(&dir, &format!("top {admin}"))
-            .contains("UNAVAILABLE, 0 more may fail: b and c are unreachable")
-    );
+    let top = output(&dir, &format!("top {admin}"));
+    assert_contains(&top, &["UNAVAILABLE, 0 more may fail: b and c are unreachable"]);
     output(&dir, &format!("debug {admin}"));
     let bundle = std::fs::read_to_string(dir.path().join("rumour-debug.json")).unwrap();
-    assert!(
-        bundle.contains("rumour_slots_ownerless")
-            && !bundle.contains("rumour-key-")
-            && !bundle.contains("value:")
-    );
+    assert_contains(&bundle, &["rumour_slots_ownerless"]);
+    assert!(!bundle.contains("rumour-key-") && !bundle.contains("value:"));
 }
 
 #[test]
@@ -216,12 +200,8 @@ fn bench_latency_includes_requests_delayed_by_a_stall() {
     let bench = format!("bench --redis {} --json --keys 50 --zipf 0.99 --connections 2", node.addr());
     let report: Value =
         serde_json::from_str(&output(&dir, &format!("{bench} --time 200ms --pipeline 4"))).unwrap();
-    assert!(
-        report["throughput_per_s"].as_f64() > Some(0.0)
-            && report["hit_ratio"] == 1.0
-            && report["errors"] == 0,
-        "{report}"
-    );
+    assert!(report["throughput_per_s"].as_f64() > Some(0.0), "{report}");
+    assert!(report["hit_ratio"] == 1.0 && report["errors"] == 0, "{report}");
     output(&dir, &format!("{bench} --time 100ms --rate 4000000000"));
     let report: Value = std::thread::scope(|threads| {
         let bench = threads
@@ -234,11 +214,8 @@ fn bench_latency_includes_requests_delayed_by_a_stall() {
         serde_json::from_str(&bench.join().unwrap()).unwrap()
     });
     // Few requests were sent, and most of them were delayed by the stall.
-    assert!(
-        report["latency_us"]["p50"].as_u64() > Some(100_000)
-            && report["answered_per_s"].as_f64() < Some(100.0),
-        "{report}"
-    );
+    assert!(report["latency_us"]["p50"].as_u64() > Some(100_000), "{report}");
+    assert!(report["answered_per_s"].as_f64() < Some(100.0), "{report}");
 }
 
 #[test]

@@ -21,8 +21,8 @@ use serde_json::Value;
 use self::mock_s3::MockS3;
 use crate::shared::effort;
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, is_caught_up, local, one_line, run,
-    run_line, wait_value, with_small_files, write_keys, written,
+    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster_with, eventually, is_caught_up, local,
+    one_line, run, run_line, wait_value, with_small_files, write_keys, written,
 };
 
 fn alone(dir: &TempDir) -> Spec {
@@ -57,11 +57,8 @@ fn admin(node: &Node) -> String {
 }
 
 fn folders(dir: &TempDir) -> Vec<PathBuf> {
-    let mut folders: Vec<_> = fs::read_dir(dir.path().join("saved"))
-        .expect("it was made")
-        .flatten()
-        .map(|one| one.path())
-        .collect();
+    let saved = fs::read_dir(dir.path().join("saved")).expect("it was made");
+    let mut folders = Vec::from_iter(saved.flatten().map(|one| one.path()));
     folders.sort();
     folders
 }
@@ -106,11 +103,8 @@ fn latest_snapshot_is_restored_after_all_nodes_are_killed() {
             assert_eq!(client.call(&[b"GET", &deleted]), Reply::Nil, "{tag}");
             let request: Vec<&[u8]> =
                 [&b"MGET"[..]].into_iter().chain(expected.keys().map(Vec::as_slice)).collect();
-            assert_eq!(
-                client.call(&request),
-                Reply::Many(expected.values().cloned().map(Reply::Bulk).collect()),
-                "{tag}"
-            );
+            let values = Reply::Many(expected.values().cloned().map(Reply::Bulk).collect());
+            assert_eq!(client.call(&request), values, "{tag}");
         }
     }
 }
@@ -180,10 +174,8 @@ fn selected_keys_are_restored_into_a_running_cluster() {
     client.say("SET user:2 later");
     let restored = snapshot(&dir, &format!("restore --prefix user: {}", admin(&node)));
     assert_eq!([&restored["written"], &restored["skipped"]], [2, 1]);
-    assert_eq!(
-        client.say("MGET user:1 user:2 other"),
-        Reply::Many(vec![Reply::bulk("ada"), Reply::bulk("later"), Reply::Nil])
-    );
+    let values = Reply::Many(vec![Reply::bulk("ada"), Reply::bulk("later"), Reply::Nil]);
+    assert_eq!(client.say("MGET user:1 user:2 other"), values);
     assert_eq!(client.say("HGET user:3 name"), Reply::bulk("eve"));
     snapshot(&dir, &format!("restore 1 --overwrite {}", admin(&node)));
     assert_eq!(client.say("GET user:2"), Reply::bulk("bob"));
@@ -240,16 +232,8 @@ fn scheduled_snapshots_replace_older_ones() {
     assert!(matches!(node.say("LASTSAVE"), Reply::Number(seconds) if seconds > 1_700_000_000));
     node.shut_down();
     let listed = snapshot(&dir, "list --snapshots saved");
-    assert_eq!(
-        listed
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter(|one| one["problem"].is_null() && one["at_stop"] == false)
-            .count(),
-        2,
-        "{listed}"
-    );
+    let is_scheduled = |one: &&Value| one["problem"].is_null() && one["at_stop"] == false;
+    assert_eq!(listed.as_array().unwrap().iter().filter(is_scheduled).count(), 2, "{listed}");
 }
 
 #[test]
@@ -296,13 +280,9 @@ fn unwritable_folder_fails_only_the_snapshot() {
         |mode| fs::set_permissions(dir.path().join("saved"), fs::Permissions::from_mode(mode)).unwrap();
     let mut client = node.client();
     let fails = |with: &str| {
-        let reply = node.say("SAVE");
-        assert!(matches!(&reply, Reply::Error(error) if error.contains(with)), "{reply:?}");
-        assert!(
-            String::from_utf8(node.say("INFO persistence").bytes())
-                .unwrap()
-                .contains("rdb_last_bgsave_status:err")
-        );
+        assert_contains(&node.say("SAVE").error(), &[with]);
+        let info = String::from_utf8(node.say("INFO persistence").bytes()).unwrap();
+        assert_contains(&info, &["rdb_last_bgsave_status:err"]);
     };
     permit(0o500);
     fails("ermission denied");
@@ -341,10 +321,7 @@ fn snapshots_of_every_format_version_load_completely() {
         let mut cli = Command::new("redis-cli");
         cli.args(["-p", &node.spec.redis().to_string()])
             .stdin(fs::File::open(files.join(format!("{prefix}read.txt"))).unwrap());
-        assert_eq!(
-            String::from_utf8(cli.output().unwrap().stdout).unwrap(),
-            fs::read_to_string(files.join(format!("{prefix}shown.txt"))).unwrap(),
-            "{place}"
-        );
+        let shown = fs::read_to_string(files.join(format!("{prefix}shown.txt"))).unwrap();
+        assert_eq!(String::from_utf8(cli.output().unwrap().stdout).unwrap(), shown, "{place}");
     }
 }

@@ -94,10 +94,8 @@ fn reads_and_writes_go_through_to_the_table() {
     let node = alone(&dir).serve();
     let mut client = node.client();
     assert_eq!(client.say("GET user:1"), Reply::bulk("ada"));
-    assert_eq!(
-        client.say("MGET user:2 user:3 user:x other"),
-        Reply::Many(vec![Reply::bulk("bob"), Reply::Nil, Reply::Nil, Reply::Nil])
-    );
+    let values = Reply::Many(vec![Reply::bulk("bob"), Reply::Nil, Reply::Nil, Reply::Nil]);
+    assert_eq!(client.say("MGET user:2 user:3 user:x other"), values);
     assert_eq!(client.say("SET user:3 eve EX 1000"), Reply::ok());
     assert!(matches!(client.say("TTL user:3"), Reply::Number(900..=1000)));
     assert_eq!(client.say("DEL user:2"), Reply::Number(1));

@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rumour::redis::{RedisConfig, RedisDoor, RedisStats};
 use rumour::{Node, NodeBuilder};
@@ -61,8 +62,7 @@ impl Door {
             let node = settings(single().name("door")).start().await.unwrap();
             (node, RedisDoor::bind(config).await.unwrap())
         });
-        let (addr, stop, stats) =
-            (door.local_addr(), CancellationToken::new(), Arc::new(RedisStats::default()));
+        let (addr, stop, stats) = (door.local_addr(), CancellationToken::new(), Arc::<RedisStats>::default());
         let task = runtime.spawn(door.run(node.engine(), stop.clone(), Arc::clone(&stats)));
         Self {
             addr,
@@ -98,6 +98,10 @@ impl Door {
 /// Returns the single-line reply `text`, whose first byte is its type.
 pub(crate) fn line(text: &str) -> Reply {
     Reply::Line(text.to_owned())
+}
+
+pub(crate) fn read(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
 }
 
 pub(crate) fn bulk(text: &str) -> Reply {

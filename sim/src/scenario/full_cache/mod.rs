@@ -14,7 +14,7 @@ use rand::Rng;
 use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
-use super::common::{all_settled, require, skew_clocks, start};
+use super::common::{all_settled, require, skew_clocks, start_each};
 use super::evidence::EVICTION;
 use super::{Evidence, Figures, Script};
 use crate::cluster::{Cluster, Writers};
@@ -50,9 +50,7 @@ fn cluster_of(world: &World, limits: &[Option<u64>], tuning: Tuning) -> Cluster 
 
 /// Starts the first `nodes` nodes and waits until they form the cluster.
 async fn found(cluster: &Cluster, nodes: usize) {
-    for node in 0..nodes {
-        start(cluster, node).await;
-    }
+    start_each(cluster, &Vec::from_iter(0..nodes)).await;
     all_settled(cluster, &cluster.running()).await;
 }
 

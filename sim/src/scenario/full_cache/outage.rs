@@ -12,7 +12,7 @@ use super::{
 };
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::Scenario;
-use crate::scenario::common::{all_settled, start};
+use crate::scenario::common::{all_settled, crash_for, start};
 
 pub(in crate::scenario) const BYSTANDER: Scenario = Scenario {
     name: "bystander",
@@ -150,9 +150,7 @@ async fn refill(cluster: &Cluster) -> Result<(), Setback> {
     let node = rng.random_range(0..3);
     let keys = || Ok::<_, Setback>(cache_of(cluster, node)?.engine().len());
     let before = keys()?;
-    cluster.crash(node);
-    sleep(Duration::from_millis(rng.random_range(0..10_000))).await;
-    start(cluster, node).await;
+    crash_for(cluster, node, Duration::from_millis(rng.random_range(0..10_000))).await;
     let engine = cache_of(cluster, node)?.engine().clone();
     let until = Instant::now() + RECOVERY_BOUND;
     while engine.check_ready().is_err() && Instant::now() < until {

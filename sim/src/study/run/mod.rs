@@ -70,10 +70,8 @@ pub(super) async fn run(
     let injector = Injector::new(&run);
     run.fleet.start_founders().await;
     if let Err(obstacle) = audit::converge(&run, Instant::now()).await {
-        run.world.violation(
-            "the cluster forms",
-            format!("{obstacle}: check that the links let the nodes communicate"),
-        );
+        let detail = format!("{obstacle}: check that the links let the nodes communicate");
+        run.world.violation("the cluster forms", detail);
         return None;
     }
     clients::preload(&run).await;
