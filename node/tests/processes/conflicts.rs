@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::slots::settled_cluster;
 use crate::support::{
-    Node, PATIENCE, Process, Reply, Spec, TempDir, cluster, one_line, rumour, run_line, wait_for, write_keys,
+    Node, PATIENCE, Process, Reply, Spec, TempDir, cluster, one_line, run_line, wait_for, write_keys,
 };
 
 /// A running command whose output lines can be read. Killed on drop.

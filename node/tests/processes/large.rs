@@ -51,11 +51,7 @@ fn oversized_entry_reaches_live_joining_and_restarted_nodes() {
     assert_eq!(fields, Reply::Number(i64::from(FIELDS)));
     wait_filled(&late, "live");
     let pieces = u64::from(FIELDS) * FIELD_BYTES as u64 / (256 * 1024);
-    wait_value(
-        "all pieces but the last came as parts",
-        || parts_received(&late),
-        |parts| parts + 1 >= pieces,
-    );
+    wait_value("all but the last came as parts", || parts_received(&late), |parts| parts + 1 >= pieces);
     let handed: u64 = nodes.iter().filter_map(|node| node.status()["sync"]["entries_handed"].as_u64()).sum();
     assert!(handed > 0, "sync brought it itself");
 

@@ -9,7 +9,7 @@ use crate::authority::Authority;
 use crate::shared::http::request;
 use crate::support::{
     Client, Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster, eventually, finish, local,
-    one_line, run, run_line, wait_value,
+    one_line, run_line, wait_value,
 };
 
 const USERS: &str = "# The application.\r\nuser app on >sesame ~app:* +@all -@admin -flushall\r\nuser operator on >master ~* &* +@all\r\n";

@@ -36,7 +36,7 @@ fn is_turned_away(stranger: &Spec, node: &mut Node, reason: &str, told: &str) {
     node.wait_refused(reason, 1);
     let says_why = |seed: &Value| seed["error"].as_str().is_some_and(|error| error.contains(told));
     let seed =
-        wait_value("the stranger says what is wrong", || stranger.status()["seeds"][0].take(), says_why);
+        wait_value("the stranger says what is wrong", || stranger.status()["seeds"][0].clone(), says_why);
     assert_eq!(seed["reached"], false);
     assert_eq!(stranger.members().expect("it answers"), ["stranger healthy"]);
     assert_eq!(stranger.say("GET secret"), Reply::Nil);

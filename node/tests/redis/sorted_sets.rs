@@ -15,16 +15,6 @@ fn scripted_commands_get_the_replies_of_redis() {
     Beside::open().script_in_both_protocols(SCRIPT);
 }
 
-const LIMITS: &[&str] = &[
-    "LIMIT 0 1",
-    "LIMIT 1 2",
-    "LIMIT 0 -1",
-    "LIMIT 2 -1",
-    "LIMIT -1 2",
-    "LIMIT 1 0",
-    "LIMIT 1",
-    "LIMIT x 1",
-];
 const WORDS: &[(&str, &[&str])] = &[
     ("key", &["a", "a", "a", "a", "b", "b", "b", "c", "d", "string", "set", "missing"]),
     ("target", &["a", "b", "c", "d", "d", "string"]),
@@ -40,7 +30,19 @@ const WORDS: &[(&str, &[&str])] = &[
     ("low", &["-", "-", "[x", "(x", "[", "(", "[33", "+", "x", "(xx"]),
     ("high", &["+", "+", "[x", "(x", "[xy", "(z", "[z", "-", "x"]),
     ("rank", &["0", "1", "2", "-1", "-2", "-3", "5", "-9", "9", "x"]),
-    ("limit", LIMITS),
+    (
+        "limit",
+        &[
+            "LIMIT 0 1",
+            "LIMIT 1 2",
+            "LIMIT 0 -1",
+            "LIMIT 2 -1",
+            "LIMIT -1 2",
+            "LIMIT 1 0",
+            "LIMIT 1",
+            "LIMIT x 1",
+        ],
+    ),
     ("scores", &["WITHSCORES", "withscores"]),
     ("option", &["WITHSCORES", "LIMIT 0 2", "LIMIT 1 -1", "REV", "rev", "BYSCORE", "BYLEX", "BOGUS"]),
     ("many", &["100", "20", "0", "-1x", "9"]),

@@ -72,8 +72,10 @@ fn any_change_to_a_watched_key_aborts_exec() {
     client.say("SET k v");
     assert!(executes(&mut client, "k", || {}));
     // Writes through the embedded API bypass the Redis port, as writes from peers do.
-    let set = |key: &str| assert!(door.runtime.block_on(async { cache.set(key, "v").await }).unwrap());
-    let delete = |key: &str| assert!(door.runtime.block_on(async { cache.delete(key).await }).unwrap());
+    let set =
+        |key: &'static str| assert!(door.runtime.block_on(async { cache.set(key, "v").await }).unwrap());
+    let delete =
+        |key: &'static str| assert!(door.runtime.block_on(async { cache.delete(key).await }).unwrap());
     assert!(!executes(&mut client, "k", || set("k")));
     assert!(!executes(&mut client, "k", || delete("k")));
     assert!(!executes(&mut client, "absent", || {

@@ -22,7 +22,7 @@ use self::mock_s3::MockS3;
 use crate::shared::effort;
 use crate::support::{
     Node, PATIENCE, Reply, Spec, TempDir, assert_contains, cluster_with, eventually, is_caught_up, local,
-    one_line, run, run_line, wait_value, with_small_files, write_keys, written,
+    one_line, run_line, wait_value, with_small_files, write_keys, written,
 };
 
 fn alone(dir: &TempDir) -> Spec {
