@@ -6,7 +6,7 @@ use sqlx::{AssertSqlSafe, Connection, Row, SqliteConnection, raw_sql};
 
 use crate::shared::effort;
 use crate::shared::postgres::Postgres;
-use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, run, wait_for, wait_value};
+use crate::support::{PATIENCE, Reply, Spec, TempDir, cluster_with, eventually, wait_for, wait_value};
 
 mod conflicts;
 mod isolation;
