@@ -1,12 +1,13 @@
 //! Tests that keys evicted from memory are served from disk.
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, with_small_files};
+use crate::shared::effort;
+use crate::support::{Node, Reply, Spec, TempDir, with_small_files};
 
 const MEMORY_BYTES: usize = 3_000_000;
 const VALUE_BYTES: usize = 4096;
 
-fn spec(dir: &TempDir) -> Spec {
-    let spec = Spec::keyed(dir, "a");
+fn spec() -> Spec {
+    let spec = Spec::keyed(&TempDir::new(), "a");
     spec.with("--max-memory", &MEMORY_BYTES.to_string()).with("--disk", "evicted").with("--max-disk", "300mb")
 }
 
@@ -31,22 +32,20 @@ fn for_keys(node: &Node, keys: usize, command: fn(usize) -> String, expected: fn
 }
 
 fn write(node: &Node, keys: usize) {
-    for_keys(
-        node,
-        keys,
-        |key| format!("*3\r\n$3\r\nSET\r\n$8\r\n{key:08}\r\n${VALUE_BYTES}\r\n{}\r\n", value(key)),
-        |_| Reply::ok(),
-    );
+    let set =
+        |key: usize| format!("*3\r\n$3\r\nSET\r\n$8\r\n{key:08}\r\n${VALUE_BYTES}\r\n{}\r\n", value(key));
+    for_keys(node, keys, set, |_| Reply::ok());
 }
 
 fn read(node: &Node, keys: usize) -> usize {
     for_keys(node, keys, |key| format!("GET {key:08}\r\n"), |key| Reply::bulk(&value(key)))
 }
 
+/// `RUMOUR_TEST_EFFORT=10` writes fifty times the memory.
 #[test]
-fn disk_serves_fifty_times_the_memory_until_restart() {
-    let (dir, keys) = (TempDir::new(), 50 * MEMORY_BYTES / VALUE_BYTES);
-    let mut node = spec(&dir).serve();
+fn disk_serves_many_times_the_memory_until_restart() {
+    let keys = 5 * effort().min(10) as usize * MEMORY_BYTES / VALUE_BYTES;
+    let mut node = spec().serve();
     write(&node, keys);
     assert_eq!(read(&node, keys), keys, "{}", node.status());
     node.kill();
@@ -55,19 +54,16 @@ fn disk_serves_fifty_times_the_memory_until_restart() {
 
 #[test]
 fn snapshot_includes_keys_on_disk() {
-    let dir = TempDir::new();
-    let mut node = spec(&dir).with("--snapshots", "saved").serve();
+    let mut node = spec().with("--snapshots", "saved").serve();
     write(&node, 3_000);
-    assert_eq!(node.client().say("SAVE"), Reply::ok());
+    assert_eq!(node.say("SAVE"), Reply::ok());
     node.kill();
     assert_eq!(read(&node.spec.serve(), 3_000), 3_000);
 }
 
 #[test]
 fn full_disk_is_counted_and_the_node_keeps_serving() {
-    let dir = TempDir::new();
-    let node = spec(&dir).start_as(with_small_files);
-    node.wait_ready(PATIENCE);
+    let node = spec().serve_as(with_small_files);
     write(&node, 3_000);
     assert!((1..3_000).contains(&read(&node, 3_000)));
     let disk = &node.status()["disk"];
@@ -76,8 +72,7 @@ fn full_disk_is_counted_and_the_node_keeps_serving() {
 
 #[test]
 fn disk_requires_max_disk_and_max_memory() {
-    let dir = TempDir::new();
-    let spec = Spec::keyed(&dir, "a").with("--disk", "evicted");
+    let spec = Spec::keyed(&TempDir::new(), "a").with("--disk", "evicted");
     assert!(spec.fails(2).contains("--max-disk"));
     assert!(spec.with("--max-disk", "1gb").fails(2).contains("--max-memory"));
 }

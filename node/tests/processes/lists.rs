@@ -33,22 +33,19 @@ fn wait_jobs(node: &Node, key: &str, numbers: Range<usize>) {
 
 #[test]
 fn list_survives_a_snapshot_and_a_restart() {
-    let dir = TempDir::new();
-    let mut node = Spec::keyed(&dir, "a").with("--snapshots", "saved").serve();
+    let mut node = Spec::keyed(&TempDir::new(), "a").with("--snapshots", "saved").serve();
     push_jobs(&node, "queue", 0..5_000);
     let mut client = node.client();
     assert_eq!(client.say("LPOP queue 10"), jobs(0..10));
     assert_eq!(client.say("SAVE"), Reply::ok());
-    node.kill();
-    let node = node.spec.serve();
+    node.restart();
     push_jobs(&node, "queue", 5_000..5_010);
     wait_jobs(&node, "queue", 10..5_010);
 }
 
 #[test]
 fn evicted_lists_return_from_disk() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a")
+    let node = Spec::keyed(&TempDir::new(), "a")
         .with("--max-memory", "2mb")
         .with("--disk", "evicted")
         .with("--max-disk", "100mb")
@@ -65,8 +62,7 @@ fn evicted_lists_return_from_disk() {
 
 #[test]
 fn lists_are_evicted_whole() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").with("--max-memory", "2mb").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").with("--max-memory", "2mb").serve();
     let keys = || (0..100).map(|number| format!("queue{number}"));
     keys().for_each(|key| push_jobs(&node, &key, 0..400));
     let mut client = node.client();
@@ -76,13 +72,11 @@ fn lists_are_evicted_whole() {
 
 #[test]
 fn every_job_is_popped_once_in_a_cluster() {
-    let dir = TempDir::new();
-    let nodes = cluster(&dir, 3);
+    let nodes = cluster(&TempDir::new(), 3);
     nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
-    nodes
-        .iter()
-        .zip([0..200, 200..400, 400..600])
-        .for_each(|(node, numbers)| push_jobs(node, "queue", numbers));
+    for (node, numbers) in nodes.iter().zip([0..200, 200..400, 400..600]) {
+        push_jobs(node, "queue", numbers);
+    }
     let drain = |port| {
         let mut client = Client::connect(local(port));
         let moved = std::iter::repeat_with(|| client.say("LMOVE queue done LEFT RIGHT"));
@@ -99,24 +93,14 @@ fn every_job_is_popped_once_in_a_cluster() {
 
 #[test]
 fn scan_finds_the_lists_of_other_nodes_by_type() {
-    let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 2, |spec| spec.with("--replicas", "1"));
+    let nodes = cluster_with(&TempDir::new(), 2, |spec| spec.with("--replicas", "1"));
     nodes.iter().for_each(|node| node.wait_ready(PATIENCE));
     let mut client = nodes[0].client();
     for number in 0..20 {
         push_jobs(&nodes[0], &format!("queue{number}"), 0..1);
         client.say(&format!("SADD set{number} member"));
     }
-    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
-    loop {
-        let Reply::Many(page) = client.say(&format!("SCAN {cursor} TYPE list")) else { panic!("no page") };
-        let [next, Reply::Many(keys)] = &page[..] else { panic!("{page:?}") };
-        found.extend(keys.iter().cloned().map(Reply::bytes));
-        cursor = String::from_utf8(next.clone().bytes()).unwrap();
-        if cursor == "0" {
-            break;
-        }
-    }
+    let (found, _) = client.scan("TYPE list");
     assert!(found.len() == 20 && found.iter().all(|key| key.starts_with(b"queue")), "{found:?}");
 }
 

@@ -7,207 +7,7 @@ use crate::support::{Client, Door, Reply};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-const SCRIPT: &str = "
-    SADD
-    SADD k
-    SADD k a
-    SADD k a
-    SADD k a b c b ''
-    TYPE k
-    SCARD
-    SCARD k
-    SCARD missing
-    SCARD k a
-    SISMEMBER k
-    SISMEMBER k a
-    SISMEMBER k ''
-    SISMEMBER k x
-    SISMEMBER missing x
-    SMISMEMBER k
-    SMISMEMBER k a x a ''
-    SMISMEMBER missing a b
-    SMEMBERS
-    SMEMBERS k
-    SMEMBERS missing
-    SREM k
-    SREM k x
-    SREM k a x a
-    SREM missing a
-    SMEMBERS k
-    SREM k b c ''
-    EXISTS k
-    TYPE k
-    SADD k a
-    EXPIRE k 1000
-    SREM k a
-    SADD k b
-    TTL k
-    DEL k
-    SADD k 1 2 3
-    SADD k 01 +1 1.0 9223372036854775808
-    SMEMBERS k
-    SET s text
-    SADD s a
-    SREM s a
-    SISMEMBER s a
-    SMISMEMBER s a
-    SMEMBERS s
-    SCARD s
-    SPOP s
-    SPOP s 1
-    SPOP s 0
-    SRANDMEMBER s
-    SRANDMEMBER s 1
-    SRANDMEMBER s 0
-    SMOVE s k a
-    SMOVE k s 1
-    SMOVE k s x
-    SMOVE missing s x
-    SMOVE s missing x
-    SINTER s
-    SINTER missing s
-    SINTER s missing
-    SUNION k s
-    SDIFF missing s
-    SINTERSTORE d s
-    SUNIONSTORE d k s
-    SDIFFSTORE d missing s
-    SINTERCARD 1 s
-    SINTERCARD 2 missing s
-    SSCAN s 0
-    SSCAN s 0 BOGUS
-    SSCAN s a
-    GET k
-    SET k text
-    GET k
-    DEL k
-    SMOVE k
-    SMOVE k l
-    SMOVE k l m n
-    SADD k a b
-    SMOVE k l a
-    SMOVE k l a
-    SMOVE k k b
-    SMOVE k k x
-    SMEMBERS k
-    SMEMBERS l
-    SMOVE k l b
-    EXISTS k
-    SMOVE k l b
-    SPOP
-    SPOP missing
-    SPOP missing 1
-    SPOP missing 0
-    SPOP l -1
-    SPOP l a
-    SPOP l 1.5
-    SPOP l 9223372036854775808
-    SPOP l 1 1
-    SPOP missing 1 1
-    SPOP l 0
-    SPOP l 9223372036854775807
-    EXISTS l
-    SADD l a
-    SPOP l
-    EXISTS l
-    SRANDMEMBER
-    SRANDMEMBER missing
-    SRANDMEMBER missing 3
-    SRANDMEMBER missing -3
-    SRANDMEMBER missing a
-    SRANDMEMBER missing 3 3
-    SADD l a
-    SRANDMEMBER l
-    SRANDMEMBER l 0
-    SRANDMEMBER l 1
-    SRANDMEMBER l 5
-    SRANDMEMBER l 9223372036854775807
-    SRANDMEMBER l -3
-    SRANDMEMBER l -9223372036854775808
-    SRANDMEMBER l 1 1
-    SRANDMEMBER l 1.5
-    DEL k l
-    SADD k a b c
-    SADD l b c d
-    SADD m c d e
-    SINTER
-    SINTER k
-    SINTER k l
-    SINTER k l m
-    SINTER k missing
-    SINTER missing missing
-    SUNION
-    SUNION k
-    SUNION k l m
-    SUNION missing
-    SDIFF
-    SDIFF k
-    SDIFF k l
-    SDIFF k l m
-    SDIFF k k
-    SDIFF k missing
-    SDIFF missing k
-    SINTERSTORE
-    SINTERSTORE d
-    SINTERSTORE d k l
-    SMEMBERS d
-    SUNIONSTORE d k d m
-    SMEMBERS d
-    SDIFFSTORE d d l
-    SMEMBERS d
-    SDIFFSTORE k k missing
-    SMEMBERS k
-    EXPIRE d 1000
-    SUNIONSTORE d k
-    TTL d
-    SINTERSTORE d k missing
-    EXISTS d
-    SINTERSTORE d k missing
-    SET d text
-    SINTERSTORE d k missing
-    EXISTS d
-    SET d text
-    SUNIONSTORE d k
-    SMEMBERS d
-    SINTERCARD
-    SINTERCARD 1
-    SINTERCARD 0 k
-    SINTERCARD -1 k
-    SINTERCARD a k
-    SINTERCARD 2 k
-    SINTERCARD 1 k l
-    SINTERCARD 1 k
-    SINTERCARD 2 k l
-    SINTERCARD 3 k l m
-    SINTERCARD 2 k l LIMIT
-    SINTERCARD 2 k l LIMIT 1
-    SINTERCARD 2 k l LIMIT 0
-    SINTERCARD 2 k l LIMIT 10
-    SINTERCARD 2 k l LIMIT -1
-    SINTERCARD 2 k l LIMIT a
-    SINTERCARD 2 k l limit 1 limit 0
-    SINTERCARD 2 k l BOGUS 1
-    SINTERCARD 2 k missing
-    SSCAN
-    SSCAN k
-    SSCAN k a
-    SSCAN k -a
-    SSCAN missing 0
-    SSCAN missing 0 BOGUS
-    SSCAN k 0 COUNT
-    SSCAN k 0 COUNT 0
-    SSCAN k 0 COUNT -1
-    SSCAN k 0 COUNT a
-    SSCAN k 0 MATCH
-    SSCAN k 0 BOGUS 1
-    SSCAN k 0 TYPE set
-    DEL k l
-    SADD k 1
-    SSCAN k 0
-    SSCAN k 0 MATCH 2
-    SSCAN k 0 MATCH * COUNT 1
-    SSCAN k 99
-";
+const SCRIPT: &str = include_str!("support/sets.txt");
 
 #[test]
 #[ignore = "needs redis-server"]
@@ -282,8 +82,7 @@ fn add(client: &mut Client, key: &str, members: &[String]) {
 
 #[test]
 fn srandmember_and_spop_pick_existing_members_at_random() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let members = many(300);
     add(&mut client, "k", &members);
     for (count, told) in [("10", 10), ("299", 299), ("300", 300), ("301", 300), ("-10", 10), ("-1000", 1000)]
@@ -315,8 +114,7 @@ fn srandmember_and_spop_pick_existing_members_at_random() {
 /// Random picks with repetition are refused if the reply would be too long, and do not stall the server.
 #[test]
 fn a_reply_that_is_too_long_is_refused() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     add(&mut client, "k", &many(3));
     client.say("HSET h a 1 b 2");
     client.say("ZADD z 1 a 2 b");
@@ -386,12 +184,11 @@ fn what_changes_nothing_is_not_written() {
 
 #[test]
 fn member_length_is_limited_like_key_length() {
-    let door = Door::open();
-    let mut client = door.client();
+    let (_door, mut client) = Door::with_client();
     let (longest, too_long) = ("x".repeat(64 * 1024), "y".repeat(64 * 1024 + 1));
     assert_eq!(client.call(&["SADD", "k", &longest]).number(), Some(1));
     for request in [&["SADD", "k", "a", &too_long][..], &["ZADD", "z", "1", "a", "2", &too_long]] {
-        let Reply::Line(refused) = client.call(request) else { panic!("no error") };
+        let refused = client.call(request).line();
         assert!(refused.starts_with("-ERR the name of the element"), "{refused}");
     }
     assert_eq!(client.say("SCARD k").number(), Some(1));

@@ -24,14 +24,10 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_min: 3,
     evidence: &[
         REFUSED_FOR_CLOCK,
-        Evidence {
-            what: "a wrong clock reported by a peer",
-            met: |report| report.figures.clock_faults_named > 0,
-        },
-        Evidence {
-            what: "an acknowledged write during a partition",
-            met: |report| report.figures.acked_writes_during_cut > 0,
-        },
+        Evidence::new("a wrong clock reported by a peer", |report| report.figures.clock_faults_named > 0),
+        Evidence::new("an acknowledged write during a partition", |report| {
+            report.figures.acked_writes_during_cut > 0
+        }),
         LOST_ENTRY,
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
@@ -117,9 +113,7 @@ impl<'a> Round<'a> {
             let node = wrong[0];
             cluster.crash(node);
             sleep(Duration::from_millis(rng.random_range(50..2_000))).await;
-            if let Err(error) = cluster.start_hearing(node).await {
-                cluster.world().violation("a node starts", format!("{}: {error}", node_name(node)));
-            }
+            cluster.check_start(node, cluster.start_hearing(node).await);
         }
         Self { cluster, wrong, cut, since, surely_wrong_since: vec![None; nodes], named: 0 }
     }
@@ -185,11 +179,8 @@ impl<'a> Round<'a> {
         let own = node_name(node);
         let named = status.members.iter().any(|member| member.node.as_str() == own && member.clock_fault);
         if status.clock.fault.is_none() || !named {
-            self.violation(
-                "a wrong clock is reported in its node's status",
-                node,
-                &format!("{:?}", status.clock),
-            );
+            let detail = format!("{:?}", status.clock);
+            self.violation("a wrong clock is reported in its node's status", node, &detail);
         }
     }
 
@@ -223,7 +214,7 @@ impl<'a> Round<'a> {
     fn violation(&self, rule: &'static str, node: usize, detail: &str) {
         let after_s = self.since.elapsed().as_secs_f64();
         let detail = format!("{}, {after_s:.1} s after: {detail}", node_name(node));
-        self.cluster.world().violation(rule, detail);
+        self.cluster.violation(rule, detail);
     }
 }
 

@@ -14,7 +14,7 @@ use rumour::{Cache, CacheError, Consistency, Loaded};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use super::common::{cut_for_a_while, draw_links, eventually, pass, start_skewed};
+use super::common::{await_tasks, cut_for_a_while, draw_links, eventually, pass, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, PARENT_PREFIX, node_name};
 use crate::runner::World;
@@ -25,11 +25,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 3,
     evidence: &[
-        Evidence {
-            what: "a value invalidated with its parent",
-            met: |report| report.figures.invalidated > 0,
-        },
-        Evidence { what: "a derived value", met: |report| report.figures.loads > 0 },
+        Evidence::new("a value invalidated with its parent", |report| report.figures.invalidated > 0),
+        Evidence::new("a derived value", |report| report.figures.loads > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
@@ -69,10 +66,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     }
     pass(&cluster, Duration::from_millis(rng.random_range(0..5_000))).await;
     client.ends.store(true, Relaxed);
-    for client in clients {
-        // A panic in a task ends the whole run.
-        let _ = client.await;
-    }
+    await_tasks(clients).await;
     cluster.heal();
     client.check_all().await;
     eventually(&cluster, "a derived value is kept while its parents are unchanged", SPREAD_BOUND, || {
@@ -161,7 +155,7 @@ impl Client {
         {
             let detail =
                 format!("{} at {}: {shown:?}, changed at {}", made(which), node_name(other), node_name(node));
-            self.cluster.world().violation("changing a key invalidates the values derived from it", detail);
+            self.cluster.violation("changing a key invalidates the values derived from it", detail);
         }
     }
 
@@ -207,7 +201,7 @@ impl Client {
         let after = cache()?.get(link(3)).await.ok()?;
         if before.is_none() || after.is_some() {
             let rule = "a value lasts exactly as long as its indirect dependencies";
-            self.cluster.world().violation(rule, format!("{before:?}, then {after:?}"));
+            self.cluster.violation(rule, format!("{before:?}, then {after:?}"));
         }
         Some(())
     }
@@ -229,11 +223,8 @@ impl Client {
                 {
                     let Ok(now) = cache.get(parent.clone()).await else { continue };
                     if then != quoted(now.as_ref()) {
-                        let place = node_name(node);
-                        return Some(format!(
-                            "{} at {place}: {shown:?}, but {parent} is {now:?}",
-                            made(which)
-                        ));
+                        let (key, place) = (made(which), node_name(node));
+                        return Some(format!("{key} at {place}: {shown:?}, but {parent} is {now:?}"));
                     }
                 }
             }

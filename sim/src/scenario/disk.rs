@@ -13,7 +13,7 @@ use rumour::internals::Access;
 use rumour::{Consistency, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
-use super::common::{all_settled, eventually, skew_clocks, start};
+use super::common::{all_settled, eventually, skew_clocks, start, start_settled};
 use super::history::{History, name};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
@@ -25,7 +25,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "most keys are on disk at all their owners, during partitions, restarts and disk faults",
     nodes_default: 3,
     nodes_min: 3,
-    evidence: &[Evidence { what: "a read from disk", met: |report| report.figures.recalled > 0 }],
+    evidence: &[Evidence::new("a read from disk", |report| report.figures.recalled > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -37,12 +37,8 @@ const SPREAD_BOUND: Duration = Duration::from_secs(90);
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("events");
     let replicas = NonZeroU16::new(3).filter(|_| rng.random());
-    let cluster = Cluster::new(
-        replicas.into_iter().fold(world.clone(), World::with_replicas),
-        nodes,
-        Tuning::default(),
-        Writers::Anyone,
-    );
+    let replicated = replicas.into_iter().fold(world.clone(), World::with_replicas);
+    let cluster = Cluster::new(replicated, nodes, Tuning::default(), Writers::Anyone);
     let disks = Arc::<Mutex<Vec<SimDisk>>>::default();
     let (made, of_disks, latency_ms_max) = (disks.clone(), world.clone(), rng.random_range(0..20));
     cluster.add_stores(move |node, builder| {
@@ -58,8 +54,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         if rng.random() || trial == "hot" { EvictionPolicy::AllKeysLfu } else { EvictionPolicy::AllKeysLru };
     (0..nodes).for_each(|node| cluster.limit_memory(node, MemoryLimit { bytes: Some(MEMORY_BYTES), policy }));
     skew_clocks(&cluster, &mut rng);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     let history = History::new(&cluster, nodes, KEYS, VALUE_BYTES);
     count_at(&cluster, 1).await;
     history.change_some(3 * KEYS, 10, &mut rng).await;

@@ -16,7 +16,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     summary: "nodes that start within two seconds form their cluster in at most four configurations",
     nodes_default: 9,
     nodes_min: 2,
-    evidence: &[Evidence { what: "a datagram", met: |report| report.traffic.delivered > 0 }],
+    evidence: &[Evidence::new("a datagram", |report| report.traffic.delivered > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -36,13 +36,11 @@ async fn script(world: World, nodes: usize) -> Figures {
     all_settled(&cluster, &cluster.running()).await;
     let formed_after_s = began.elapsed().as_secs_f64();
     cluster.inspect();
-    let configurations = cluster.latest_epoch().map_or(0, |epoch| epoch.number);
+    let configurations = cluster.configurations();
     world.parameter("configurations", configurations);
     if configurations > CONFIGURATIONS_MAX {
-        world.violation(
-            "nodes that start together are admitted together",
-            format!("{configurations} configurations"),
-        );
+        let detail = format!("{configurations} configurations");
+        world.violation("nodes that start together are admitted together", detail);
     }
     sleep(IDLE / 3).await;
     let before = world.network().traffic().delivered_bytes;

@@ -14,7 +14,9 @@ use rumour::{Cache, CacheError, Loaded};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::common::{cut_for_a_while, draw_links, eventually, issue, pass, start_skewed};
+use super::common::{
+    await_tasks, crash_for, cut_for_a_while, draw_links, eventually, issue, pass, start_skewed,
+};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, LOADED_PREFIX, node_name};
 use crate::runner::World;
@@ -26,9 +28,9 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 3,
     evidence: &[
-        Evidence { what: "a load", met: |report| report.figures.loads > 0 },
-        Evidence { what: "a load that was overtaken", met: |report| report.figures.loads_overtaken > 0 },
-        Evidence { what: "a stale value that was served", met: |report| report.figures.stale_values > 0 },
+        Evidence::new("a load", |report| report.figures.loads > 0),
+        Evidence::new("a load that was overtaken", |report| report.figures.loads_overtaken > 0),
+        Evidence::new("a stale value that was served", |report| report.figures.stale_values > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
@@ -106,10 +108,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         pass(&cluster, Duration::from_millis(rng.random_range(1_000..8_000))).await;
     }
     client.source.lock().ends = true;
-    for client in clients {
-        // A panic in a task ends the whole run.
-        let _ = client.await;
-    }
+    await_tasks(clients).await;
     cluster.heal();
     if !crashes {
         let rule = "a value loaded before a delete is not kept";
@@ -157,7 +156,7 @@ impl Client {
                 && version(&value) < least
             {
                 let detail = format!("{} at {}: {value:?}, not version {least}", name(key), node_name(node));
-                self.cluster.world().violation("a read after a delete returns no older value", detail);
+                self.cluster.violation("a read after a delete returns no older value", detail);
             }
         }
     }
@@ -202,7 +201,7 @@ impl Client {
         let got = timeout(ANSWER_BOUND, cache.get_with(name(key), load)).await;
         if got.is_err() {
             let detail = format!("{} at {}: not within {ANSWER_BOUND:?}", name(key), cache.engine().node());
-            self.cluster.world().violation("every load request is answered", detail);
+            self.cluster.violation("every load request is answered", detail);
         }
         got.ok()?.ok()?
     }
@@ -225,7 +224,7 @@ impl Client {
         let other = others.find(|(_, since)| was_calm(*since) && !is_changed(*since));
         if let Some((_, since)) = other {
             let detail = format!("{}: another load has run for {:?}", name(key), since.elapsed());
-            self.cluster.world().violation("only one load of a key runs at a time", detail);
+            self.cluster.violation("only one load of a key runs at a time", detail);
         }
         source.under_way.insert(number, (key, Instant::now()));
         number
@@ -234,11 +233,7 @@ impl Client {
     async fn crash_one(&self, rng: &mut SmallRng) {
         let Some(&node) = self.cluster.running().choose(rng) else { return };
         self.source.lock().lost = true;
-        self.cluster.crash(node);
-        sleep(Duration::from_millis(rng.random_range(0..15_000))).await;
-        if let Err(error) = self.cluster.start(node).await {
-            self.cluster.world().violation("a node starts", format!("{}: {error}", node_name(node)));
-        }
+        crash_for(&self.cluster, node, Duration::from_millis(rng.random_range(0..15_000))).await;
         self.cluster.wait_until_serving(node).await;
     }
 
@@ -269,7 +264,7 @@ impl Client {
                     let got = timeout(ANSWER_BOUND, client.get_lasting(&cache, key)).await;
                     if !matches!(got, Ok(Ok(Some(_)))) {
                         let detail = format!("{} at {}: {got:?}", name(key), cache.engine().node());
-                        client.cluster.world().violation("every load request is answered", detail);
+                        client.cluster.violation("every load request is answered", detail);
                     }
                 });
             }
@@ -288,11 +283,8 @@ impl Client {
                 if let Ok(Some(value)) = cache.get(name(key)).await
                     && version(&value) < latest
                 {
-                    return Some(format!(
-                        "{} at {}: {value:?}, not version {latest}",
-                        name(key),
-                        node_name(node)
-                    ));
+                    let place = node_name(node);
+                    return Some(format!("{} at {place}: {value:?}, not version {latest}", name(key)));
                 }
             }
         }

@@ -25,22 +25,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 7,
     nodes_min: 5,
     evidence: &[
-        Evidence {
-            what: "a quorum refused on the smaller side",
-            met: |report| report.figures.sides.refused_on_smaller > 0,
-        },
-        Evidence {
-            what: "a quorum refused at a node that started on the smaller side",
-            met: |report| report.figures.sides.refused_at_newcomers > 0,
-        },
-        Evidence {
-            what: "a write at One on the smaller side",
-            met: |report| report.figures.sides.one_on_smaller > 0,
-        },
-        Evidence {
-            what: "a quorum on the larger side",
-            met: |report| report.figures.sides.quorums_on_larger > 0,
-        },
+        Evidence::new("a quorum refused on the smaller side", |report| {
+            report.figures.sides.refused_on_smaller > 0
+        }),
+        Evidence::new("a quorum refused at a node that started on the smaller side", |report| {
+            report.figures.sides.refused_at_newcomers > 0
+        }),
+        Evidence::new("a write at One on the smaller side", |report| report.figures.sides.one_on_smaller > 0),
+        Evidence::new("a quorum on the larger side", |report| report.figures.sides.quorums_on_larger > 0),
     ],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
@@ -107,9 +99,10 @@ async fn try_both(
                 Err(_) => {}
                 // For some keys, most owners may be on this side.
                 Ok(()) if cluster.owners() < cluster.len() => {}
-                Ok(()) => cluster
-                    .world()
-                    .violation("no quorum on the smaller side", format!("{} had one", node_name(node))),
+                Ok(()) => {
+                    let detail = format!("{} had one", node_name(node));
+                    cluster.violation("no quorum on the smaller side", detail);
+                }
             }
         }
         let one = smaller.choose(rng).and_then(|node| cluster.cache(*node));
@@ -131,7 +124,7 @@ async fn try_both(
             }
             if Instant::now() >= deadline {
                 let detail = format!("{}: none within {QUORUM_BOUND:?}", node_name(*node));
-                cluster.world().violation("the larger side has quorums", detail);
+                cluster.violation("the larger side has quorums", detail);
                 break;
             }
             sleep(Duration::from_millis(200)).await;

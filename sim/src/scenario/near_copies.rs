@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::common::{all_settled, draw_links, eventually, skew_clocks, start};
+use super::common::{draw_links, eventually, skew_clocks, start, start_settled};
 use super::history::History;
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::{Cluster, Cut, Writers};
@@ -20,7 +20,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               partitions",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[Evidence { what: "a read from a near copy", met: |report| report.figures.reads > 0 }],
+    evidence: &[Evidence::new("a read from a near copy", |report| report.figures.reads > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -34,8 +34,7 @@ async fn script(world: World, nodes: usize) -> Figures {
         Cluster::new(world.clone().with_replicas(OWNERS), nodes, rumour::Tuning::default(), Writers::Anyone);
     cluster.add_stores(|_, builder| builder.near_memory(1_000_000));
     skew_clocks(&cluster, &mut rng);
-    cluster.start_all().await;
-    all_settled(&cluster, &cluster.running()).await;
+    start_settled(&cluster).await;
     let history = History::new(&cluster, 2, KEYS, 0);
     let Some(cache) = cluster.cache(0) else { return Figures::default() };
     let read_all = || join_all(history.keys().map(|key| History::read(&cache, key)));
@@ -71,10 +70,8 @@ async fn script(world: World, nodes: usize) -> Figures {
     let reads = hits();
     read_all().await;
     if hits() > reads {
-        world.violation(
-            "no near copy is served once its owner is unresponsive",
-            format!("{} were served", hits() - reads),
-        );
+        let detail = format!("{} were served", hits() - reads);
+        world.violation("no near copy is served once its owner is unresponsive", detail);
     }
     cluster.end().await;
     Figures { reads, ..Figures::default() }

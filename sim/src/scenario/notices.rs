@@ -15,7 +15,7 @@ use rumour::Cache;
 use rumour::cache::Change;
 use tokio::time::{sleep, timeout};
 
-use super::common::{all_count, cut_for_a_while, draw_links, eventually, issue, start, start_skewed};
+use super::common::{all_count, crash_for, cut_for_a_while, draw_links, eventually, issue, start_skewed};
 use super::{Evidence, Figures, Scenario, Script};
 use crate::cluster::Cluster;
 use crate::runner::World;
@@ -26,7 +26,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
               every change",
     nodes_default: 4,
     nodes_min: 4,
-    evidence: &[Evidence { what: "a copy that was kept", met: |report| report.figures.reads > 0 }],
+    evidence: &[Evidence::new("a copy that was kept", |report| report.figures.reads > 0)],
     script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
 };
 
@@ -117,9 +117,7 @@ async fn disturb(cluster: &Cluster, rng: &mut SmallRng) {
         0 => {}
         1 => {
             let node = rng.random_range(SERVICES..cluster.len());
-            cluster.crash(node);
-            sleep(Duration::from_millis(rng.random_range(0..4_000))).await;
-            start(cluster, node).await;
+            crash_for(cluster, node, Duration::from_millis(rng.random_range(0..4_000))).await;
             all_count(cluster, &cluster.running()).await;
         }
         _ => cut_for_a_while(cluster, rng, Duration::from_secs(12)).await,

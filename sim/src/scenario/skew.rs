@@ -7,7 +7,6 @@ use rand::Rng;
 use super::common::{CLOCK_MS_MAX, draw_cluster, draw_links, draw_workload, heal_and_check, pass};
 use super::evidence::{CONFLICT, REFUSED_FOR_CLOCK};
 use super::{Evidence, Figures, Scenario, Script};
-use crate::cluster::Cut;
 use crate::runner::World;
 
 pub(super) const SCENARIO: Scenario = Scenario {
@@ -16,10 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     nodes_default: 5,
     nodes_min: 2,
     evidence: &[
-        Evidence {
-            what: "a timestamp too far in the future",
-            met: |report| report.figures.refused_future > 0,
-        },
+        Evidence::new("a timestamp too far in the future", |report| report.figures.refused_future > 0),
         REFUSED_FOR_CLOCK,
         CONFLICT,
     ],
@@ -45,8 +41,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let loner = (wild && rng.random_ratio(1, 2)).then(|| rng.random_range(0..nodes));
     world.parameter("loner", loner);
     if let Some(loner) = loner {
-        let others: Vec<usize> = (0..nodes).filter(|node| *node != loner).collect();
-        cluster.cut(Cut::BothWays, &[loner], &others);
+        cluster.isolate(loner);
         cluster.jump_clock(loner, rng.random_range(-WILD_MS_MAX + CLOCK_MS_MAX..=WILD_MS_MAX - CLOCK_MS_MAX));
     }
     cluster.start_all().await;

@@ -7,13 +7,14 @@ mod otlp;
 use serde_json::Value;
 
 use crate::admin::get;
-use crate::slots::wait_settled;
+use crate::slots::settled_cluster;
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, cluster_with, keygen, local, one_line, run, wait_for, write_keys,
+    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, keygen, local, one_line, run, run_line, wait_for,
+    write_keys,
 };
 
 pub(crate) fn output(dir: &TempDir, words: &str) -> String {
-    let output = run(dir.path(), &words.split(' ').collect::<Vec<_>>());
+    let output = run_line(dir, words);
     assert!(output.status.success(), "{words}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
@@ -35,26 +36,21 @@ pub(crate) fn metric(node: &Node, series: &str) -> f64 {
 fn overview_reports_health_and_its_cause() {
     let dir = TempDir::new();
     let mut nodes =
-        cluster_with(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "1h"));
-    wait_settled(&nodes);
+        settled_cluster(&dir, 3, |spec| spec.with("--replicas", "2").with("--rebalance-after", "1h"));
     let seen = wait_overview(&nodes[0], "all have answered", |seen| {
         seen["verdict"]["health"] == "healthy" && (0..3).all(|at| seen["members"][at]["figures"].is_object())
     });
     assert_eq!((&seen["verdict"]["may_fail"], &seen["slots"]["complete"]), (&1.into(), &16384.into()));
     write_keys(nodes[1].addr(), 0..500, "x");
     wait_overview(&nodes[0], "the work of another node shows", |seen| {
-        seen["samples"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(|sample| sample["ops_per_s"].as_f64() > Some(0.0) && sample["p99_s"].is_f64())
+        let has_work = |sample: &Value| sample["ops_per_s"].as_f64() > Some(0.0) && sample["p99_s"].is_f64();
+        seen["samples"].as_array().unwrap().iter().any(has_work)
     });
     assert_eq!(metric(&nodes[1], r#"rumour_operations_total{group="write"}"#), 500.0);
 
     let admin = format!("--admin http://{}", local(nodes[0].spec.admin()));
-    assert!(
-        output(&dir, &format!("maintenance 15m --node c {admin}")).starts_with("c keeps its slots until")
-    );
+    let said = output(&dir, &format!("maintenance 15m --node c {admin}"));
+    assert!(said.starts_with("c keeps its slots until"), "{said}");
     assert!(nodes[1].status()["members"][2]["maintenance_until_ms"].is_u64());
     nodes[2].kill();
     wait_overview(&nodes[0], "that was planned", |seen| {
@@ -63,45 +59,30 @@ fn overview_reports_health_and_its_cause() {
     output(&dir, &format!("maintenance off --node c {admin}"));
     let seen = wait_overview(&nodes[0], "one is gone", |seen| seen["verdict"]["cause"] == "c is unreachable");
     assert_eq!((&seen["verdict"]["health"], &seen["verdict"]["may_fail"]), (&"degraded".into(), &0.into()));
-    assert_eq!(
-        (&seen["members"][0]["node"], &seen["members"][0]["slots"]),
-        (&"c".into(), &seen["slots"]["short"])
-    );
+    assert_eq!(seen["members"][0]["node"], "c");
+    assert_eq!(seen["members"][0]["slots"], seen["slots"]["short"]);
 
-    let mut client = nodes[0].client();
-    assert_eq!(client.say("RUMOUR.CONSISTENCY READ ALL"), Reply::ok());
+    let mut client = nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL");
     let failed = (0..20).filter(|key| matches!(client.say(&format!("GET {key}")), Reply::Error(_))).count();
     assert!(failed > 0);
-    assert_eq!(
-        metric(&nodes[0], r#"rumour_operations_failed_total{group="read",error="unavailable"}"#),
-        failed as f64
-    );
-    assert_eq!(
-        metric(&nodes[0], r#"rumour_operation_duration_seconds_count{group="read",consistency="all"}"#),
-        20.0
-    );
+    let failures = r#"rumour_operations_failed_total{group="read",error="unavailable"}"#;
+    let reads = r#"rumour_operation_duration_seconds_count{group="read",consistency="all"}"#;
+    assert_eq!([failures, reads].map(|series| metric(&nodes[0], series)), [failed as f64, 20.0]);
 
     nodes[1].kill();
     wait_overview(&nodes[0], "two are gone", |seen| seen["verdict"]["health"] == "unavailable");
     assert!(metric(&nodes[0], "rumour_slots_ownerless") > 0.0);
-    assert!(
-        output(&dir, &format!("top {admin}"))
-            .contains("UNAVAILABLE, 0 more may fail: b and c are unreachable")
-    );
+    let top = output(&dir, &format!("top {admin}"));
+    assert_contains(&top, &["UNAVAILABLE, 0 more may fail: b and c are unreachable"]);
     output(&dir, &format!("debug {admin}"));
     let bundle = std::fs::read_to_string(dir.path().join("rumour-debug.json")).unwrap();
-    assert!(
-        bundle.contains("rumour_slots_ownerless")
-            && !bundle.contains("rumour-key-")
-            && !bundle.contains("value:")
-    );
+    assert_contains(&bundle, &["rumour_slots_ownerless"]);
+    assert!(!bundle.contains("rumour-key-") && !bundle.contains("value:"));
 }
 
 #[test]
 fn overview_warns_of_fewer_members_than_replicas() {
-    let dir = TempDir::new();
-    let nodes = cluster_with(&dir, 2, |spec| spec.with("--max-memory", "100mb"));
-    wait_settled(&nodes);
+    let nodes = settled_cluster(&TempDir::new(), 2, |spec| spec.with("--max-memory", "100mb"));
     assert_eq!(wait_overview(&nodes[0], "it answers", |_| true)["warnings"], serde_json::json!([]));
     assert!(nodes[1].run(&["leave"]).status.success());
     wait_overview(&nodes[0], "it warns", |seen| {
@@ -111,8 +92,7 @@ fn overview_warns_of_fewer_members_than_replicas() {
 
 #[test]
 fn missing_memory_limit_is_reported_in_log_and_status() {
-    let dir = TempDir::new();
-    let node = Spec::keyed(&dir, "a").serve();
+    let node = Spec::keyed(&TempDir::new(), "a").serve();
     for text in [node.log(), node.status()["warnings"].to_string()] {
         assert!(text.contains("no memory limit") && text.contains("Set --max-memory"), "{text}");
     }
@@ -123,7 +103,7 @@ fn the_version_info_and_the_build_metric_name_the_commit() {
     let dir = TempDir::new();
     let node = Spec::keyed(&dir, "a").serve();
     let version = String::from_utf8(run(dir.path(), &["--version"]).stdout).expect("text");
-    let info = String::from_utf8(node.client().say("INFO server").bytes()).expect("text");
+    let info = String::from_utf8(node.say("INFO server").bytes()).expect("text");
     let (_, metrics) = get(&node, "/metrics").expect("it answers");
 
     // A copy of the source without git has no commit.
@@ -131,17 +111,12 @@ fn the_version_info_and_the_build_metric_name_the_commit() {
     assert_eq!(version.replace(&format!(" ({commit})"), ""), format!("rumour {number}\n"));
     assert!(version.contains(commit), "{version}");
     assert_eq!(info.lines().find_map(|line| line.strip_prefix("rumour_commit:")), rumour::COMMIT);
-    assert!(
-        metrics.contains(&format!("rumour_build_info{{version=\"{number}\",commit=\"{commit}\"}} 1")),
-        "{metrics}"
-    );
+    assert_contains(&metrics, &[&format!("rumour_build_info{{version=\"{number}\",commit=\"{commit}\"}} 1")]);
 }
 
 #[test]
 fn copies_are_missing_while_a_dead_member_has_no_replacement() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 3, |spec| spec.with("--rebalance-after", "1s"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&TempDir::new(), 3, |spec| spec.with("--rebalance-after", "1s"));
     nodes[2].kill();
     let seen = wait_overview(&nodes[0], "the others have its slots", |seen| {
         seen["warnings"].to_string().contains("has shrunk") && seen["slots"]["complete"] == 16384
@@ -151,9 +126,7 @@ fn copies_are_missing_while_a_dead_member_has_no_replacement() {
 
 #[test]
 fn no_copy_is_missing_after_a_dead_member_is_replaced() {
-    let dir = TempDir::new();
-    let mut nodes = cluster_with(&dir, 4, |spec| spec.with("--rebalance-after", "1s"));
-    wait_settled(&nodes);
+    let mut nodes = settled_cluster(&TempDir::new(), 4, |spec| spec.with("--rebalance-after", "1s"));
     nodes[3].kill();
     wait_overview(&nodes[0], "three are enough", |seen| {
         seen["verdict"]["cause"] == "d is unreachable, and no copy is missing"
@@ -168,7 +141,7 @@ fn commands_explain_missing_settings_and_snapshots() {
     assert!(one_line(&run(dir.path(), &["snapshot", "list"]), 2).contains("--config"));
     // Root can read every directory, so a symlink loop simulates an unreadable one.
     std::os::unix::fs::symlink("loop", dir.path().join("loop")).expect("a link");
-    let said = one_line(&run(dir.path(), &["snapshot", "list", "--snapshots", "loop"]), 1);
+    let said = one_line(&run_line(&dir, "snapshot list --snapshots loop"), 1);
     assert!(said.contains("symbolic links"), "{said}");
 }
 
@@ -180,11 +153,8 @@ fn settings_are_checked_printed_and_reloaded() {
         "key_file = 'cluster.key'\nredis_max_clients = 50\nsnapshots = 'saved'\nmax_memory = '10%'\n";
     dir.write("rumour.toml", settings);
     assert!(one_line(&run(dir.path(), &["config", "check"]), 2).contains("--name"));
-    assert!(
-        one_line(&run(dir.path(), &["config", "check", "--name", "a", "--listen", "x"]), 2)
-            .contains("listen")
-    );
-    one_line(&run(dir.path(), &["config", "check", "--name", "a", "--log", "warning"]), 2);
+    assert!(one_line(&run_line(&dir, "config check --name a --listen x"), 2).contains("listen"));
+    one_line(&run_line(&dir, "config check --name a --log warning"), 2);
     dir.write("secret.toml", "sources = 'postgres://u:sesame@h/db'");
     for words in [
         &["config", "check", "--config", "secret.toml"][..],
@@ -230,12 +200,8 @@ fn bench_latency_includes_requests_delayed_by_a_stall() {
     let bench = format!("bench --redis {} --json --keys 50 --zipf 0.99 --connections 2", node.addr());
     let report: Value =
         serde_json::from_str(&output(&dir, &format!("{bench} --time 200ms --pipeline 4"))).unwrap();
-    assert!(
-        report["throughput_per_s"].as_f64() > Some(0.0)
-            && report["hit_ratio"] == 1.0
-            && report["errors"] == 0,
-        "{report}"
-    );
+    assert!(report["throughput_per_s"].as_f64() > Some(0.0), "{report}");
+    assert!(report["hit_ratio"] == 1.0 && report["errors"] == 0, "{report}");
     output(&dir, &format!("{bench} --time 100ms --rate 4000000000"));
     let report: Value = std::thread::scope(|threads| {
         let bench = threads
@@ -248,11 +214,8 @@ fn bench_latency_includes_requests_delayed_by_a_stall() {
         serde_json::from_str(&bench.join().unwrap()).unwrap()
     });
     // Few requests were sent, and most of them were delayed by the stall.
-    assert!(
-        report["latency_us"]["p50"].as_u64() > Some(100_000)
-            && report["answered_per_s"].as_f64() < Some(100.0),
-        "{report}"
-    );
+    assert!(report["latency_us"]["p50"].as_u64() > Some(100_000), "{report}");
+    assert!(report["answered_per_s"].as_f64() < Some(100.0), "{report}");
 }
 
 #[test]

@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 use std::io::Read;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use rumour::redis::{RedisConfig, RedisDoor, RedisStats};
 use rumour::{Node, NodeBuilder};
@@ -19,7 +20,7 @@ pub(crate) use crate::shared::process::printed_by;
 pub(crate) use crate::shared::reply::RawReply as Reply;
 pub(crate) use crate::shared::resp::{RawClient as Client, encode};
 pub(crate) use crate::shared::server::Server;
-pub(crate) use crate::shared::{PATIENCE, eventually};
+pub(crate) use crate::shared::{PATIENCE, assert_contains, eventually, wait_value};
 
 /// A node with a running Redis listener. By default it forms its own cluster.
 pub(crate) struct Door {
@@ -35,6 +36,13 @@ pub(crate) struct Door {
 impl Door {
     pub(crate) fn open() -> Self {
         Self::open_with(|_| {})
+    }
+
+    /// Starts a node with default settings, and connects a client.
+    pub(crate) fn with_client() -> (Self, Client) {
+        let door = Self::open();
+        let client = door.client();
+        (door, client)
     }
 
     pub(crate) fn open_with(change: impl FnOnce(&mut RedisConfig)) -> Self {
@@ -54,8 +62,7 @@ impl Door {
             let node = settings(single().name("door")).start().await.unwrap();
             (node, RedisDoor::bind(config).await.unwrap())
         });
-        let (addr, stop, stats) =
-            (door.local_addr(), CancellationToken::new(), Arc::new(RedisStats::default()));
+        let (addr, stop, stats) = (door.local_addr(), CancellationToken::new(), Arc::<RedisStats>::default());
         let task = runtime.spawn(door.run(node.engine(), stop.clone(), Arc::clone(&stats)));
         Self {
             addr,
@@ -91,6 +98,14 @@ impl Door {
 /// Returns the single-line reply `text`, whose first byte is its type.
 pub(crate) fn line(text: &str) -> Reply {
     Reply::Line(text.to_owned())
+}
+
+pub(crate) fn read(counter: &AtomicU64) -> u64 {
+    counter.load(Ordering::Relaxed)
+}
+
+pub(crate) fn bulk(text: &str) -> Reply {
+    Reply::Text('$', text.to_owned())
 }
 
 /// Returns whether a reply is an error that starts with `start`.

@@ -14,10 +14,10 @@ use rand::Rng;
 use rumour::{Cache, CacheError, EvictionPolicy, MemoryLimit, Tuning};
 use tokio::time::sleep;
 
-use super::common::{all_settled, require, skew_clocks, start};
+use super::common::{all_settled, require, skew_clocks, start_each};
 use super::evidence::EVICTION;
 use super::{Evidence, Figures, Script};
-use crate::cluster::{Cluster, Cut, Writers};
+use crate::cluster::{Cluster, Writers};
 use crate::runner::World;
 
 /// A memory limit that a few dozen filler values exceed.
@@ -50,9 +50,7 @@ fn cluster_of(world: &World, limits: &[Option<u64>], tuning: Tuning) -> Cluster 
 
 /// Starts the first `nodes` nodes and waits until they form the cluster.
 async fn found(cluster: &Cluster, nodes: usize) {
-    for node in 0..nodes {
-        start(cluster, node).await;
-    }
+    start_each(cluster, &Vec::from_iter(0..nodes)).await;
     all_settled(cluster, &cluster.running()).await;
 }
 
@@ -60,9 +58,9 @@ async fn found(cluster: &Cluster, nodes: usize) {
 fn play(cluster: Cluster, steps: impl AsyncFnOnce(&Cluster) -> Result<(), Setback> + 'static) -> Script {
     Box::pin(async move {
         if let Err(setback) = steps(&cluster).await {
-            cluster.world().violation("a full cluster serves its clients", setback.to_string());
+            cluster.violation("a full cluster serves its clients", setback.to_string());
         }
-        let evicted = cluster.memory().iter().map(|memory| memory.evicted).sum();
+        let evicted = cluster.evicted();
         let mut converged = None;
         if cluster.is_watched() {
             cluster.inspect();
@@ -124,8 +122,7 @@ fn isolate(cluster: &Cluster, node: usize) {
     if is_paused {
         cluster.stall(node);
     } else {
-        let others: Vec<usize> = (0..cluster.len()).filter(|other| *other != node).collect();
-        cluster.cut(Cut::BothWays, &[node], &others);
+        cluster.isolate(node);
     }
 }
 
