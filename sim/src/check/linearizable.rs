@@ -1,9 +1,8 @@
 //! Checks that the operations on each strong key are linearizable.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use porcupine_rs::{Model, Operation, check_operations};
 
 /// An operation on one key, with its result. `None` is the value of a missing key.
 #[derive(Debug, Clone)]
@@ -18,33 +17,64 @@ pub(crate) enum Step {
     },
 }
 
-#[derive(Debug, Clone)]
-struct Key;
-
-impl Model for Key {
-    type State = Option<Bytes>;
-    type Op = Step;
-    type Metadata = ();
-
-    fn init() -> Self::State {
-        None
-    }
-
-    fn step(state: &Self::State, step: &Step) -> (bool, Self::State) {
-        match step {
-            Step::Read(value) => (value == state, state.clone()),
-            Step::Write(value) => (true, Some(value.clone())),
-            Step::Swap { from, to, is_done } if from == state => (*is_done != Some(false), to.clone()),
-            Step::Swap { is_done, .. } => (*is_done != Some(true), state.clone()),
+impl Step {
+    /// Returns the value after this step, or `None` if the step cannot take place on `value`.
+    fn apply<'a>(&'a self, value: Value<'a>) -> Option<Value<'a>> {
+        match self {
+            Self::Read(read) => (read.as_ref() == value).then_some(value),
+            Self::Write(written) => Some(Some(written)),
+            Self::Swap { from, is_done: Some(false), .. } => (from.as_ref() != value).then_some(value),
+            Self::Swap { from, to, .. } => (from.as_ref() == value).then_some(to.as_ref()),
         }
     }
+}
+
+type Value<'a> = Option<&'a Bytes>;
+
+/// The return time of an operation that is not confirmed. It may take place at any time after its call, or never.
+const NEVER: i64 = i64::MAX;
+
+#[derive(Debug)]
+struct Operation {
+    called: i64,
+    returned: i64,
+    step: Step,
+}
+
+/// Searches depth-first for a valid order of operations that are sorted by their calls (Wing and Gong's algorithm).
+fn is_linearizable(history: &[Operation]) -> bool {
+    // A state is the operations that may come next, the first one that is not among them yet, the value, and, if
+    // the last operations were unconfirmed, the value before them.
+    let mut stack = vec![(Vec::<usize>::new(), 0, None, None)];
+    let mut visited = BTreeSet::new();
+    while let Some((mut open, mut next, value, confirmed)) = stack.pop() {
+        while next < history.len() && open.iter().all(|&it| history[next].called < history[it].returned) {
+            open.push(next);
+            next += 1;
+        }
+        if open.iter().all(|&it| history[it].returned == NEVER) {
+            return true;
+        }
+        for &chosen in &open {
+            let Operation { step, returned, .. } = &history[chosen];
+            // Unconfirmed operations can wait until a step needs them. Trying all their subsets would not end.
+            let is_premature = confirmed.is_some_and(|before| step.apply(before).is_some());
+            let Some(after) = step.apply(value).filter(|_| !is_premature) else { continue };
+            let rest = open.iter().copied().filter(|&it| it != chosen).collect();
+            let state = (rest, next, after, (*returned == NEVER).then(|| confirmed.unwrap_or(value)));
+            if visited.insert(state.clone()) {
+                stack.push(state);
+            }
+        }
+    }
+    false
 }
 
 /// The operations of all clients. Its times count events, so that no two are equal.
 #[derive(Default)]
 pub(crate) struct Histories {
     events: i64,
-    by_key: BTreeMap<String, Vec<Operation<Key>>>,
+    by_key: BTreeMap<String, Vec<Operation>>,
 }
 
 impl Histories {
@@ -55,22 +85,21 @@ impl Histories {
 
     /// Records an operation that was called at `called`. One that is not confirmed never returns.
     pub(crate) fn record(&mut self, key: &str, called: i64, step: Step, is_confirmed: bool) {
-        let (step, return_time) = match step {
+        let (step, returned) = match step {
             step if is_confirmed => (step, self.now()),
             Step::Read(_) => return,
-            Step::Swap { from, to, .. } => (Step::Swap { from, to, is_done: None }, i64::MAX),
-            write @ Step::Write(_) => (write, i64::MAX),
+            Step::Swap { from, to, .. } => (Step::Swap { from, to, is_done: None }, NEVER),
+            write @ Step::Write(_) => (write, NEVER),
         };
-        let operation =
-            Operation { client_id: None, call_time: called, return_time, op: step, metadata: None };
-        self.by_key.entry(key.to_owned()).or_default().push(operation);
+        let history = self.by_key.entry(key.to_owned()).or_default();
+        let position = history.partition_point(|it| it.called < called);
+        history.insert(position, Operation { called, returned, step });
     }
 
     /// Describes a history that is not linearizable, if there is one.
     pub(crate) fn violation(&self) -> Option<String> {
-        let (key, history) = self.by_key.iter().find(|(_, history)| !check_operations(history))?;
-        let steps = Vec::from_iter(history.iter().map(|it| (it.call_time, it.return_time, &it.op)));
-        Some(format!("{key}: {steps:?}"))
+        let (key, history) = self.by_key.iter().find(|(_, history)| !is_linearizable(history))?;
+        Some(format!("{key}: {history:?}"))
     }
 }
 
@@ -88,5 +117,21 @@ mod tests {
             histories.record("k", called, Step::Read(None), true);
             assert_eq!(histories.violation().is_some(), is_confirmed);
         }
+    }
+
+    #[test]
+    fn each_of_many_unconfirmed_writes_takes_place_at_most_once() {
+        let mut histories = Histories::default();
+        let mut call = |step, is_confirmed| {
+            let called = histories.now();
+            histories.record("k", called, step, is_confirmed);
+            histories.violation()
+        };
+        let value = |number: u8| Bytes::from(vec![number]);
+        (0..50).for_each(|number| assert_eq!(call(Step::Write(value(number)), false), None));
+        call(Step::Swap { from: Some(value(7)), to: None, is_done: None }, false);
+        assert_eq!(call(Step::Read(Some(value(9))), true), None);
+        assert_eq!(call(Step::Read(None), true), None);
+        assert!(call(Step::Read(Some(value(7))), true).is_some());
     }
 }
