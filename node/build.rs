@@ -28,7 +28,7 @@ fn commit_of_package() -> Option<String> {
 
 fn commit_of_checkout() -> Option<String> {
     // Watching the checkout recompiles the library after every commit, which only a build for others is worth.
-    if env::var("OPT_LEVEL").ok()? != "3" {
+    if env::var("PROFILE").ok()? != "release" {
         return None;
     }
     // A copy inside another project's repository must not report that project's commit.

@@ -72,6 +72,6 @@ pub(crate) struct StopGuard<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for StopGuard<'_> {
     fn drop(&mut self) {
-        self.0.store(true, Relaxed);
+        self.0.store(true, Ordering::Relaxed);
     }
 }

@@ -5,7 +5,7 @@ pub(super) mod http;
 mod target;
 pub(super) mod tls;
 
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -90,13 +90,16 @@ impl AdminClient {
     }
 
     pub(super) fn json<T: DeserializeOwned>(&self, method: Method, path: &str) -> Result<T, Failure> {
-        let answer = self.send(method, &format!("api/v1/{path}"), Some(TIMEOUT))?.body_mut().read_json();
-        answer.map_err(|error| {
-            Failure::failed(format!(
-                "{}/api/v1/{path} does not answer like a rumour node: {error}",
-                self.address
-            ))
-        })
+        let answer = self.send(method, &format!("api/v1/{path}"), Some(TIMEOUT))?.body_mut().read_to_vec();
+        // `read_json` would compile each type's parser twice.
+        answer.map_err(io::Error::other).and_then(|json| Ok(serde_json::from_slice(&json)?)).map_err(
+            |error| {
+                Failure::failed(format!(
+                    "{}/api/v1/{path} does not answer like a rumour node: {error}",
+                    self.address
+                ))
+            },
+        )
     }
 
     /// Fetches text from a path relative to the root.
