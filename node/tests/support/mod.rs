@@ -14,7 +14,7 @@ pub(crate) mod resp;
 pub(crate) mod server;
 
 use std::fmt::Debug;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The default time limit for any wait. It only ends a test that hangs, so a busy machine must not reach it.
