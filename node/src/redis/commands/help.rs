@@ -1,9 +1,9 @@
 //! `HELP` of the commands that contain subcommands.
 
 use crate::redis::command::CommandTable;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 
-pub(crate) fn help(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn help(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Some(container) = table.find(args.at(0)) else { return Ok(()) };
     let name = container.name.to_uppercase();
     reply.array(1 + 2 * container.subcommands.len());

@@ -3,16 +3,12 @@
 use crate::base::database::name_of;
 use crate::redis::acl::{KeyAccess, Refusal, Request};
 use crate::redis::command::{Channels, Command, KeyUse, TargetDatabase, flag};
-use crate::redis::protocol::{Args, CommandError};
+use crate::redis::protocol::{Args, CommandError, CommandResult};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::Session;
 
 /// Checks the user's permissions for a request. A denial is counted and added to the ACL log.
-pub(super) fn authorize(
-    session: &Session,
-    command: &'static Command,
-    args: Args<'_>,
-) -> Result<(), CommandError> {
+pub(super) fn authorize(session: &Session, command: &'static Command, args: Args<'_>) -> CommandResult {
     if command.has(flag::NO_AUTH) {
         return Ok(());
     }
@@ -39,7 +35,7 @@ pub(super) fn is_permitted(session: &Session, command: &'static Command, args: A
 }
 
 /// Checks the key patterns of `SORT`. Its handler cannot, because it may run at a node that does not know the user.
-fn check_patterns(session: &Session, request: &Asked<'_>) -> Result<(), CommandError> {
+fn check_patterns(session: &Session, request: &Asked<'_>) -> CommandResult {
     match (request.command.pattern_option)(request.args) {
         Some(option) if !session.user.may_read_all_keys(request) => Err(CommandError::Other(format!(
             "{option} option of SORT denied due to insufficient ACL permissions."

@@ -11,7 +11,7 @@ use super::transaction::{Queued, TransactionState};
 use crate::engine::{Engine, StrongRequest};
 use crate::redis::command::{Action, Command, Control, Keys, StrongUse, category, flag};
 use crate::redis::commands::arguments::owned;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The maximum number of strong keys that one connection watches.
@@ -38,7 +38,7 @@ pub(super) fn defer(
     command: &'static Command,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     if session.in_transaction || !command.key_args(args).all(|key| session.engine.is_strong(key)) {
         return Err(CommandError::MixedKeys);
     }
@@ -60,7 +60,7 @@ pub(super) fn defer(
 }
 
 /// Ends a [strong transaction](is_strong_transaction), and defers its execution.
-pub(super) fn exec(session: &mut Session, transaction: &mut TransactionState) -> Result<(), CommandError> {
+pub(super) fn exec(session: &mut Session, transaction: &mut TransactionState) -> CommandResult {
     let watched = std::mem::take(&mut session.strong_watches);
     let watches_ordinary_keys = transaction.watched_keys().next().is_some();
     let commands = transaction.take_commands()?;
@@ -139,7 +139,7 @@ fn call_all(
     commands: &[Queued],
     is_transaction: bool,
     output: &mut BytesMut,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let mut reply = Reply::new(output, session.protocol);
     let mut call = |Queued { command, args }: &Queued, reply: &mut Reply<'_>| match command.action {
         Some(Action::Handler(handler)) => handler(session, args.args(), reply),
@@ -183,7 +183,7 @@ impl scripts::Target for OnScratch<'_> {
         args: Args<'_>,
         declared: Args<'_>,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         if !command.key_args(args).all(|key| declared.from(0).any(|declared| declared == key)) {
             return Err(CommandError::Other("a script on strong keys must declare all its keys".to_owned()));
         }
@@ -197,7 +197,7 @@ impl scripts::Target for OnScratch<'_> {
     }
 }
 
-fn watch(session: &mut Session, args: Args<'_>) -> Result<(), CommandError> {
+fn watch(session: &mut Session, args: Args<'_>) -> CommandResult {
     let new = args.from(1).filter(|key| !session.strong_watches.contains_key(*key));
     let new = BTreeMap::from_iter(new.map(|key| (owned(key), UNKNOWN_VERSION)));
     if session.strong_watches.len() + new.len() > WATCHED_LIMIT {

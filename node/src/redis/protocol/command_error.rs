@@ -4,6 +4,9 @@ use crate::engine::StrongError;
 use crate::error::{CacheError, LockError};
 use crate::snapshot::SnapshotError;
 
+/// The result of a command or of one of its steps. It has no value, because commands write their replies.
+pub(crate) type CommandResult = Result<(), CommandError>;
+
 /// The reason that a command was refused. Nothing was changed, unless a variant says otherwise.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -15,7 +15,7 @@ mod split;
 pub(crate) use args::Span;
 pub(crate) use args::{Args, OwnedArgs};
 pub(crate) use buffer_budget::{BufferBudget, BufferShare, UNCOUNTED_BYTES};
-pub(crate) use command_error::CommandError;
+pub(crate) use command_error::{CommandError, CommandResult};
 pub(crate) use number::{format_f64, parse_f64, parse_i64, parse_score_bound};
 pub(crate) use parser::Parser;
 pub(crate) use protocol_error::{BULK_BYTES_LIMIT, ProtocolError, REQUEST_BYTES_LIMIT};

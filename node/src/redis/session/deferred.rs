@@ -5,10 +5,10 @@ use std::fmt;
 use futures_util::future::BoxFuture;
 
 use super::Session;
-use crate::redis::protocol::{CommandError, Reply};
+use crate::redis::protocol::{CommandResult, Reply};
 
 /// The rest of a command. If it fails, an error replaces whatever it has written.
-type Rest<'a> = BoxFuture<'a, Result<(), CommandError>>;
+type Rest<'a> = BoxFuture<'a, CommandResult>;
 type Finish = Box<dyn for<'a> FnOnce(&'a mut Session, &'a mut Reply<'_>) -> Rest<'a> + Send>;
 
 /// Work that runs after the batch has ended. Other connections are served meanwhile.

@@ -6,7 +6,7 @@ use crate::base::database::name_of;
 use crate::base::glob;
 use crate::base::worker;
 use crate::engine::Engine;
-use crate::redis::protocol::{CommandError, REPLY_BYTES_LIMIT, Reply};
+use crate::redis::protocol::{CommandError, CommandResult, REPLY_BYTES_LIMIT, Reply};
 use rumour_crdt::ValueType;
 
 /// The maximum number of keys that one `SCAN` examines, so that no call delays other clients for long.
@@ -93,11 +93,7 @@ impl KeySearch {
     }
 
     /// Writes the reply for the result of `gather`.
-    pub(crate) fn write(
-        &self,
-        (next, mut keys): (u64, Vec<Bytes>),
-        reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    pub(crate) fn write(&self, (next, mut keys): (u64, Vec<Bytes>), reply: &mut Reply<'_>) -> CommandResult {
         match self {
             Self::Page { .. } => write_page(next, &keys, reply),
             Self::All { .. } => write_keys(&keys, reply),
@@ -167,7 +163,7 @@ impl Matches {
         &mut self,
         keys: impl IntoIterator<Item = Bytes>,
         pattern: Option<&[u8]>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         for key in keys.into_iter().filter(|key| glob::fits(pattern, name_of(key))) {
             self.bytes += key.len() + FRAMING_BYTES;
             self.keys.push(key);

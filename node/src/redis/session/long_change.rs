@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use crate::base::execution_lock::ExecutionLock;
 use crate::base::worker;
 use crate::engine::Engine;
-use crate::redis::protocol::{CommandError, Reply};
+use crate::redis::protocol::{CommandError, CommandResult, Reply};
 
 /// The maximum number of elements changed in the first step, which takes a millisecond or two. Most commands
 /// need no further step.
@@ -62,7 +62,7 @@ pub(crate) async fn finish_long_change(
     change: &mut dyn LongChange,
     lock: &ExecutionLock,
     engine: &mut Engine,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     loop {
         worker::yield_between_steps().await;
         let stepped = {

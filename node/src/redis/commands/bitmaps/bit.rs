@@ -2,25 +2,17 @@
 
 use super::bits;
 use crate::redis::commands::arguments::string;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn getbit(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn getbit(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let offset = bits::parse_offset(args.at(2), 1)?;
     let value = session.engine.read(args.at(1), string)?.unwrap_or_default();
     reply.integer(bits::get(&value, offset).into());
     Ok(())
 }
 
-pub(crate) fn setbit(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn setbit(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let offset = bits::parse_offset(args.at(2), 1)?;
     let bit = match args.at(3) {
         b"0" => false,

@@ -4,14 +4,10 @@ use std::ops::Range;
 
 use super::bits;
 use crate::redis::commands::arguments::{integer, string};
-use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::session::Session;
 
-pub(crate) fn bitfield(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bitfield(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let operations = parse(args)?;
     let written = operations.iter().filter(|operation| operation.change.is_some());
     let Some(last) = written.map(|operation| operation.field.offsets().end - 1).max() else {
@@ -31,11 +27,7 @@ pub(crate) fn bitfield(
     })?
 }
 
-pub(crate) fn bitfield_ro(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bitfield_ro(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let operations = parse(args)?;
     if operations.iter().any(|operation| operation.change.is_some()) {
         return Err(CommandError::Other("BITFIELD_RO only supports the GET subcommand".to_owned()));
@@ -48,12 +40,7 @@ pub(crate) fn writes(args: Args<'_>) -> bool {
     args.from(2).any(|word| word.eq_ignore_ascii_case(b"set") || word.eq_ignore_ascii_case(b"incrby"))
 }
 
-fn read(
-    session: &Session,
-    key: &[u8],
-    operations: &[Operation],
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+fn read(session: &Session, key: &[u8], operations: &[Operation], reply: &mut Reply<'_>) -> CommandResult {
     let value = session.engine.read(key, string)?.unwrap_or_default();
     reply.array(operations.len());
     operations.iter().for_each(|operation| reply.integer(operation.field.get(&value)));

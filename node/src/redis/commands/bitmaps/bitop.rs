@@ -3,7 +3,7 @@
 use super::bits;
 use crate::engine::SetExpiry;
 use crate::redis::commands::arguments::string;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,11 +42,7 @@ impl Operation {
     }
 }
 
-pub(crate) fn bitop(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bitop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let operation = Operation::parse(args.at(1))?;
     if operation == Operation::Not && args.len() != 4 {
         return Err(CommandError::Other("BITOP NOT must be called with a single source key.".to_owned()));

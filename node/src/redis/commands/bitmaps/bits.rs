@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use crate::base::worker;
 use crate::engine::{VALUE_BYTES_LIMIT, Writer};
-use crate::redis::protocol::{CommandError, parse_i64};
+use crate::redis::protocol::{CommandError, CommandResult, parse_i64};
 
 /// The length above which one pass over a string may take a millisecond or more.
 const LONG_BYTES: usize = 512 * 1024;
@@ -42,7 +42,7 @@ pub(super) fn edit(
     len: usize,
     last: u64,
     change: impl FnOnce(&mut [u8]),
-) -> Result<(), CommandError> {
+) -> CommandResult {
     if byte_of(last) >= VALUE_BYTES_LIMIT {
         return Err(CommandError::Other(format!(
             "bit offset is out of range: a string holds at most {} bits; split the bitmap over several keys",

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::cluster::membership::MemberState;
 use crate::redis::commands::cluster::topology::{ReachableNode, Topology, id_of};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// Returns the number of the cluster's latest configuration, or 0 if there is none yet.
@@ -12,7 +12,7 @@ fn epoch(session: &Session) -> u64 {
     session.engine.configuration().map_or(0, |known| known.epoch().number)
 }
 
-pub(crate) fn nodes(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn nodes(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (topology, epoch) = (Topology::of(&session.engine, &session.client), epoch(session));
     let mut text = String::new();
     for (at, node) in topology.nodes.iter().enumerate() {
@@ -32,7 +32,7 @@ pub(crate) fn nodes(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (engine, epoch) = (&session.engine, epoch(session));
     let members = engine.members();
     let (mut well, mut suspect, mut lost) = (0, 0, 0);
@@ -70,7 +70,7 @@ pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-pub(crate) fn my_id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn my_id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.bulk(id_of("node", session.engine.node()));
     Ok(())
 }
@@ -78,7 +78,7 @@ pub(crate) fn my_id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
 /// `CLUSTER LINKS` lists each connection once per direction.
 const DIRECTIONS: [&str; 2] = ["to", "from"];
 
-pub(crate) fn links(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn links(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let members = session.engine.members();
     let connected = members.iter().filter_map(|member| Some((&member.node, member.connected_ms?)));
     let connected: Vec<_> = connected.collect();

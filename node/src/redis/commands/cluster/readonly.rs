@@ -1,10 +1,10 @@
 //! `READONLY`, `READWRITE` and `ASKING`.
 
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// Replies `OK` and does nothing else, because every node accepts reads and writes.
-pub(crate) fn accept(_: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn accept(_: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.ok();
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! `CLUSTER SLOTS`, `SHARDS` and `MYSHARDID`: the mapping from slots to nodes.
 
 use crate::redis::commands::cluster::topology::{ReachableNode, SlotRoute, Topology, id_of};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn slots(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn slots(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let topology = Topology::of(&session.engine, &session.client);
     let routes = topology.routes_by_primary();
     reply.array(routes.len());
@@ -25,7 +25,7 @@ pub(crate) fn slots(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -
     Ok(())
 }
 
-pub(crate) fn shards(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn shards(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let topology = Topology::of(&session.engine, &session.client);
     let shards = topology.shards();
     reply.array(shards.len());
@@ -63,11 +63,7 @@ pub(crate) fn shards(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 /// Replies with this node's shard ID. The slots of which a node is the primary form one shard.
-pub(crate) fn my_shard_id(
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn my_shard_id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.bulk(id_of("shard", session.engine.node()));
     Ok(())
 }

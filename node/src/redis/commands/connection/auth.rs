@@ -3,11 +3,11 @@
 use crate::redis::acl::DEFAULT_USER;
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::connection::client::name_connection;
-use crate::redis::protocol::{Args, CommandError, Protocol, Reply, parse_i64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Protocol, Reply, parse_i64};
 use crate::redis::server_state::{REDIS_VERSION, RedisStats};
 use crate::redis::session::Session;
 
-pub(crate) fn auth(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn auth(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     match args.len() {
         2 if session.server.users.default_user().is_open => return Err(CommandError::NoPasswordConfigured),
         2 => authenticate(session, DEFAULT_USER.as_bytes(), args.at(1))?,
@@ -19,7 +19,7 @@ pub(crate) fn auth(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 /// Logs the session in. After a wrong password the session keeps its current user.
-fn authenticate(session: &mut Session, name: &[u8], password: &[u8]) -> Result<(), CommandError> {
+fn authenticate(session: &mut Session, name: &[u8], password: &[u8]) -> CommandResult {
     let Some(user) = session.server.users.get(name).filter(|user| user.accepts(password)) else {
         RedisStats::add(&session.server.stats.wrong_passwords, 1);
         tracing::debug!(client = session.client.id, "wrong password on a Redis connection");
@@ -31,11 +31,7 @@ fn authenticate(session: &mut Session, name: &[u8], password: &[u8]) -> Result<(
 }
 
 /// Handles `HELLO`. Options are applied in order. If one fails, the earlier ones stay in effect, as in Redis.
-pub(crate) fn hello(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hello(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let protocol = match args.get(1) {
         None => session.protocol,
         Some(version) => match parse_i64(version).ok_or(CommandError::ProtocolNotAnInteger)? {

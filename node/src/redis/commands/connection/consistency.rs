@@ -1,7 +1,7 @@
 //! `RUMOUR.CONSISTENCY`: the number of owners that take part in a connection's reads and writes.
 
 use crate::base::consistency::Consistency;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The level name that selects the consistency level of the key's namespace.
@@ -13,11 +13,7 @@ const DEFAULT: &str = "default";
 /// arguments with a map of both levels. Fails for any other level.
 ///
 /// Example: `RUMOUR.CONSISTENCY READ QUORUM WRITE ONE`
-pub(crate) fn consistency(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn consistency(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let mut levels = session.engine.levels();
     if args.len() == 1 {
         reply.map(2);

@@ -1,9 +1,9 @@
 //! `PING` and `ECHO`.
 
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn ping(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn ping(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     match args.len() {
         1 | 2 if session.expects_messages() => {
             reply.array(2);
@@ -17,7 +17,7 @@ pub(crate) fn ping(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn echo(_: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn echo(_: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.bulk(args.at(1));
     Ok(())
 }

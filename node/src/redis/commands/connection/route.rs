@@ -1,7 +1,7 @@
 //! `RUMOUR.ROUTE`: which of a connection's commands are executed by the primary of their keys.
 
 use crate::redis::commands::arguments::text;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// `RUMOUR.ROUTE [LOCAL | DECISIONS | ALL | DEFAULT]`
@@ -10,11 +10,7 @@ use crate::redis::session::Session;
 /// argument with the connection's route.
 ///
 /// Example: `RUMOUR.ROUTE ALL`
-pub(crate) fn route(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn route(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let unknown = |_| CommandError::Other("expected LOCAL, DECISIONS, ALL or DEFAULT".to_owned());
     match args.get(1) {
         _ if args.len() > 2 => return Err(CommandError::Arity { command: "rumour.route" }),

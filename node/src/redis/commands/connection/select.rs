@@ -1,14 +1,10 @@
 //! `SELECT` and `SWAPDB`.
 
 use crate::redis::commands::arguments::database_index;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn select(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn select(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.select_refused = true;
     let database = database_index(args.at(1))?;
     session.select_refused = false;
@@ -17,6 +13,6 @@ pub(crate) fn select(
     Ok(())
 }
 
-pub(crate) fn swap(_: &mut Session, _: Args<'_>, _: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn swap(_: &mut Session, _: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     Err(CommandError::SwapDatabases)
 }

@@ -1,7 +1,7 @@
 //! `COPY`.
 
 use crate::redis::commands::arguments::database_index;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The options of `COPY`.
@@ -30,7 +30,7 @@ impl CopyOptions {
     }
 }
 
-pub(crate) fn copy(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn copy(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (engine, source, target) = (&session.engine, args.at(1), args.at(2));
     let options = CopyOptions::parse(args)?;
     if source == target {

@@ -2,11 +2,11 @@
 
 use crate::redis::commands::arguments::string;
 use crate::redis::commands::strings::set_options::Comparison;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// Deletes the keys in order. If one deletion fails, the earlier keys stay deleted.
-pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let mut deleted = 0;
     for key in args.from(1) {
         deleted += usize::from(session.engine.delete(key)?);
@@ -16,11 +16,7 @@ pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 /// Handles `DELEX key [IFEQ value | IFNE value]`.
-pub(crate) fn delex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn delex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let comparison = match args.len() {
         2 => return del(session, args, reply),
         4 => Comparison::parse(args, 2).ok_or(CommandError::Syntax)?,

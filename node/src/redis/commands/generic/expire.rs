@@ -3,38 +3,22 @@
 use crate::engine::Ttl;
 use crate::redis::commands::arguments::integer;
 use crate::redis::commands::expiry_options::{ExpireCondition, TimeUnit};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn expire(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn expire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     set_expiry(session, args, reply, TimeUnit::SECONDS, "expire")
 }
 
-pub(crate) fn pexpire(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn pexpire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     set_expiry(session, args, reply, TimeUnit::MILLISECONDS, "pexpire")
 }
 
-pub(crate) fn expireat(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn expireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     set_expiry(session, args, reply, TimeUnit::UNIX_SECONDS, "expireat")
 }
 
-pub(crate) fn pexpireat(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn pexpireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     set_expiry(session, args, reply, TimeUnit::UNIX_MILLISECONDS, "pexpireat")
 }
 
@@ -44,7 +28,7 @@ fn set_expiry(
     reply: &mut Reply<'_>,
     unit: TimeUnit,
     command: &'static str,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let engine = &session.engine;
     let condition = ExpireCondition::parse(args)?;
     let value = integer(args.at(2))?;
@@ -60,11 +44,7 @@ fn set_expiry(
     Ok(())
 }
 
-pub(crate) fn persist(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn persist(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.integer(i64::from(session.engine.expire_at(args.at(1), None)?));
     Ok(())
 }
@@ -74,30 +54,22 @@ fn to_seconds(milliseconds: u64) -> u64 {
     milliseconds.saturating_add(500) / 1000
 }
 
-pub(crate) fn ttl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn ttl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, |at_ms, now_ms| to_seconds(at_ms.saturating_sub(now_ms)));
     Ok(())
 }
 
-pub(crate) fn pttl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn pttl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, u64::saturating_sub);
     Ok(())
 }
 
-pub(crate) fn expiretime(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn expiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, |at_ms, _| to_seconds(at_ms));
     Ok(())
 }
 
-pub(crate) fn pexpiretime(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn pexpiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, |at_ms, _| at_ms);
     Ok(())
 }

@@ -1,10 +1,10 @@
 //! `TYPE`.
 
 use crate::redis::commands::type_names::type_name;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn kind(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn kind(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.simple(type_name(session.engine.inspect(args.at(1), |view| view.map(|view| view.value_type()))));
     Ok(())
 }

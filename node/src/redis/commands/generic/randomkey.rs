@@ -3,14 +3,10 @@
 use rand::RngExt;
 
 use crate::base::database::name_of;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::{KeySearch, Session};
 
-pub(crate) fn randomkey(
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn randomkey(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let chance = session.server.rng.lock().random();
     let spans = session.spans_cluster()?;
     if spans || session.are_keys_scattered() {

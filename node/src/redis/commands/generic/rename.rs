@@ -3,7 +3,7 @@
 use crate::base::database::{NO_DATABASE, database_prefix};
 use crate::engine::Engine;
 use crate::redis::commands::arguments::database_index;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::{PreparedRename, Session};
 
 fn version(engine: &Engine, key: &[u8]) -> Option<u64> {
@@ -23,11 +23,7 @@ fn copy_to_target(engine: &Engine, source: &[u8], target: &[u8]) -> Option<Prepa
 }
 
 /// Handles `MOVE` as a rename to the same name in another database.
-pub(crate) fn move_key(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn move_key(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if let Some(index) = args.at(2).strip_prefix(&database_prefix(NO_DATABASE)[..]) {
         return Err(database_index(index).err().unwrap_or(CommandError::DatabaseIndex));
     }
@@ -64,21 +60,13 @@ fn rename_to(session: &mut Session, args: Args<'_>, replace: bool) -> Result<boo
     Ok(true)
 }
 
-pub(crate) fn rename(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn rename(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     rename_to(session, args, true)?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn renamenx(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn renamenx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.integer(i64::from(rename_to(session, args, false)?));
     Ok(())
 }

@@ -5,13 +5,13 @@ use crate::base::glob;
 use crate::redis::commands::arguments::owned;
 use crate::redis::commands::collection_scan::{ScanOptions, cursor};
 use crate::redis::commands::type_names::type_called;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::{
     KeySearch, Matches, SCAN_COUNT_LIMIT, Session, keys_from, redis_type, write_keys, write_page,
 };
 use crate::store::CURSORS_END;
 
-pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let cursor = cursor(args.at(1))?;
     // Reject cursors from older releases, which would silently end the scan.
     if cursor >= CURSORS_END {
@@ -39,7 +39,7 @@ pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn keys(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn keys(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let pattern = glob::selective(args.at(1));
     let spans = session.spans_cluster()?;
     // The search runs in steps, so that other connections are served in between.

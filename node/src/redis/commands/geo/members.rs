@@ -4,14 +4,10 @@ use super::geohash::{point_of, score_of, text_of};
 use super::point::{Point, parse_unit, write_distance};
 use crate::redis::commands::sorted_sets::add::Options;
 use crate::redis::commands::sorted_sets::members::{score, sorted};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn geoadd(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn geoadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (mut options, mut first) = (Options::default(), 2);
     for option in args.from(2) {
         match option.to_ascii_lowercase().as_slice() {
@@ -30,11 +26,7 @@ pub(crate) fn geoadd(
     options.add(session, args.at(1), &pairs, reply)
 }
 
-pub(crate) fn geopos(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn geopos(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let points = positions(session, args)?;
     reply.array(points.len());
     for point in points {
@@ -46,22 +38,14 @@ pub(crate) fn geopos(
     Ok(())
 }
 
-pub(crate) fn geohash(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn geohash(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let points = positions(session, args)?;
     reply.array(points.len());
     points.into_iter().for_each(|point| reply.bulk_or_null(point.map(text_of)));
     Ok(())
 }
 
-pub(crate) fn geodist(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn geodist(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() > 5 {
         return Err(CommandError::Syntax);
     }

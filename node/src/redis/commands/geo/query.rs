@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::area::{Area, Shape};
 use super::point::{Point, parse_unit};
 use crate::redis::commands::arguments::{integer, text};
-use crate::redis::protocol::{Args, CommandError, parse_f64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, parse_f64};
 
 /// The syntax of a search command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -144,7 +144,7 @@ impl<'a> Query<'a> {
         Ok(0)
     }
 
-    fn parse_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), CommandError> {
+    fn parse_circle(&mut self, radius: &[u8], unit: &[u8]) -> CommandResult {
         let radius = parse_f64(radius).ok_or_else(|| error("need numeric radius"))?;
         if radius < 0.0 {
             return Err(error("radius cannot be negative"));
@@ -154,7 +154,7 @@ impl<'a> Query<'a> {
         Ok(())
     }
 
-    fn parse_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), CommandError> {
+    fn parse_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> CommandResult {
         let width = parse_f64(width).ok_or_else(|| error("need numeric width"))?;
         let height = parse_f64(height).ok_or_else(|| error("need numeric height"))?;
         if width < 0.0 || height < 0.0 {

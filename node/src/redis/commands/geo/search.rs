@@ -8,38 +8,22 @@ use super::geohash::point_of;
 use super::point::write_distance;
 use super::query::{Form, Locate, Order, Query};
 use crate::redis::commands::sorted_sets::members::{Scored, replace, score, sorted};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn geosearch(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn geosearch(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     search(session, args, reply, Form::Search)
 }
 
-pub(crate) fn geosearchstore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn geosearchstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     search(session, args, reply, Form::SearchStore)
 }
 
-pub(crate) fn georadius(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn georadius(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     search(session, args, reply, Form::Radius { may_store: true })
 }
 
-pub(crate) fn georadius_ro(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn georadius_ro(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     search(session, args, reply, Form::Radius { may_store: false })
 }
 
@@ -47,7 +31,7 @@ pub(crate) fn georadiusbymember(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     search(session, args, reply, Form::RadiusByMember { may_store: true })
 }
 
@@ -55,7 +39,7 @@ pub(crate) fn georadiusbymember_ro(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     search(session, args, reply, Form::RadiusByMember { may_store: false })
 }
 
@@ -67,7 +51,7 @@ struct Match {
     distance: f64,
 }
 
-fn search(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> Result<(), CommandError> {
+fn search(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) -> CommandResult {
     let source = args.at(if form == Form::SearchStore { 2 } else { 1 });
     let (query, mut matches) = session.engine.read(source, |view| {
         let (fields, now_ms) = (sorted(view)?, view.map_or(0, |view| view.now_ms()));

@@ -4,20 +4,16 @@ use bytes::Bytes;
 use rumour_crdt::{Field, Fields};
 
 use crate::redis::commands::hashes::fields::{fields, read};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn hget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn hget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let text = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).map(Field::text))?;
     reply.bulk_or_null(text);
     Ok(())
 }
 
-pub(crate) fn hmget(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hmget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(1), |view| {
         let found = fields(view)?;
         reply.array(args.len() - 2);
@@ -32,26 +28,18 @@ pub(crate) fn hmget(
     })
 }
 
-pub(crate) fn hexists(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hexists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let there = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).is_some())?;
     reply.integer(i64::from(there));
     Ok(())
 }
 
-pub(crate) fn hlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn hlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(read(session, args.at(1), Fields::count)?);
     Ok(())
 }
 
-pub(crate) fn hstrlen(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hstrlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let text = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).map(Field::text))?;
     reply.count(text.map_or(0, |text| text.len()));
     Ok(())
@@ -78,7 +66,7 @@ pub(crate) fn write_field(
     }
 }
 
-fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -> Result<(), CommandError> {
+fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -> CommandResult {
     session.engine.read(args.at(1), |view| {
         let found = fields(view)?;
         let len = found.map_or(0, |(fields, now_ms)| fields.count(now_ms));
@@ -96,26 +84,14 @@ fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -
     })
 }
 
-pub(crate) fn hgetall(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hgetall(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     all(session, args, reply, Parts::Both)
 }
 
-pub(crate) fn hkeys(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hkeys(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     all(session, args, reply, Parts::Names)
 }
 
-pub(crate) fn hvals(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hvals(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     all(session, args, reply, Parts::Values)
 }

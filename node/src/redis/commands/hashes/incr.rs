@@ -4,14 +4,10 @@ use crate::engine::element_bytes;
 use crate::error::CacheError;
 use crate::redis::commands::arguments::{float, integer, name};
 use crate::redis::commands::hashes::fields::{present, write};
-use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::session::Session;
 
-pub(crate) fn hincrby(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (field, by) = (name(args.at(2))?, integer(args.at(3))?);
     let total = write(session, args.at(1), |key| {
         let present = present(key, field).map_or(Some(0), |text| parse_i64(&text));
@@ -25,11 +21,7 @@ pub(crate) fn hincrby(
     Ok(())
 }
 
-pub(crate) fn hincrbyfloat(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hincrbyfloat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (field, by) = (name(args.at(2))?, float(args.at(3))?);
     if !by.is_finite() {
         return Err(CommandError::NotANumberOrInfinite);

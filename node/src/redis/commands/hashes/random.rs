@@ -3,14 +3,10 @@
 use crate::redis::commands::arguments::element_count;
 use crate::redis::commands::hashes::fields::fields;
 use crate::redis::commands::random_elements::{Candidates, ChosenElements, generator};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn hrandfield(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hrandfield(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let wanted = args.get(2).map(element_count).transpose()?;
     let with_values = match (args.get(3), args.len()) {
         (None, _) => false,

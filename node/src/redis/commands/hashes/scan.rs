@@ -3,14 +3,10 @@
 use crate::redis::commands::collection_scan::{ScanOptions, cursor, walk};
 use crate::redis::commands::hashes::fields::fields;
 use crate::redis::commands::hashes::get::{Parts, write_field};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn hscan(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let cursor = cursor(args.at(2))?;
     session.engine.read(args.at(1), |view| {
         let Some((fields, now_ms)) = fields(view)? else {

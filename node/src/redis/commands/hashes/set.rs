@@ -3,7 +3,7 @@
 use crate::engine::element_bytes;
 use crate::redis::commands::arguments::{name, owned};
 use crate::redis::commands::hashes::fields::{present, write};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// Writes the field-value pairs that start at the third argument. Returns the number of new fields.
@@ -29,26 +29,18 @@ fn put(session: &Session, args: Args<'_>, command: &'static str) -> Result<usize
     })
 }
 
-pub(crate) fn hset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn hset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(put(session, args, "hset")?);
     Ok(())
 }
 
-pub(crate) fn hmset(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hmset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     put(session, args, "hmset")?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn hsetnx(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hsetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let field = name(args.at(2))?;
     session.suggest_routing(args.at(1));
     let written = write(session, args.at(1), |key| {
@@ -63,7 +55,7 @@ pub(crate) fn hsetnx(
     Ok(())
 }
 
-pub(crate) fn hdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn hdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let removed = write(session, args.at(1), |key| {
         if key.kind().is_none() {
             return Ok(0);

@@ -3,7 +3,7 @@
 use rumour_crdt::{InvalidHyperLogLog, Lattice, Registers};
 
 use crate::engine::{HyperLogLogError, registers_of};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 impl From<HyperLogLogError> for CommandError {
@@ -20,32 +20,20 @@ impl From<HyperLogLogError> for CommandError {
     }
 }
 
-pub(crate) fn pfadd(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn pfadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let added = Registers::of(args.from(2));
     let changed = session.engine.write(args.at(1), |key| key.join_registers(&added))??;
     reply.integer(changed.into());
     Ok(())
 }
 
-pub(crate) fn pfcount(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn pfcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.integer(i64::try_from(union(session, args)?.count()).unwrap_or(i64::MAX));
     Ok(())
 }
 
 /// Handles `PFMERGE`. It adds to the destination instead of replacing it, so concurrent additions survive.
-pub(crate) fn pfmerge(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn pfmerge(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let union = union(session, args)?;
     session.engine.write(args.at(1), |key| key.join_registers(&union))??;
     reply.ok();

@@ -5,40 +5,24 @@
 use super::elements::end;
 use crate::engine::{End, Engine};
 use crate::redis::commands::arguments::blocking_timeout;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn lmove(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn lmove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     move_element(&session.engine, args, reply, (end(args.at(3))?, end(args.at(4))?))
 }
 
-pub(crate) fn rpoplpush(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn rpoplpush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     move_element(&session.engine, args, reply, (End::Tail, End::Head))
 }
 
-pub(crate) fn blmove(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn blmove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let ends = (end(args.at(3))?, end(args.at(4))?);
     blocking_timeout(args.at(5))?;
     move_element(&session.engine, args, reply, ends)
 }
 
-pub(crate) fn brpoplpush(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn brpoplpush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     blocking_timeout(args.at(3))?;
     rpoplpush(session, args, reply)
 }
@@ -48,7 +32,7 @@ fn move_element(
     args: Args<'_>,
     reply: &mut Reply<'_>,
     (from, to): (End, End),
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let fits_reply = |value: &[u8]| {
         reply.bulk(value);
         !reply.overflowed()

@@ -7,46 +7,30 @@ use crate::base::database::name_of;
 use crate::engine::{End, Engine};
 use crate::redis::commands::arguments::{blocking_timeout, positive_count};
 use crate::redis::commands::multi_pop::MultiPop;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn lpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop(&session.engine, args, reply, End::Head, "lpop")
 }
 
-pub(crate) fn rpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn rpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop(&session.engine, args, reply, End::Tail, "rpop")
 }
 
-pub(crate) fn blpop(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn blpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop_first(&session.engine, args, reply, End::Head)
 }
 
-pub(crate) fn brpop(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn brpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop_first(&session.engine, args, reply, End::Tail)
 }
 
-pub(crate) fn lmpop(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn lmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop_many(&session.engine, MultiPop::parse(args, 1, end)?, reply)
 }
 
-pub(crate) fn blmpop(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn blmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = MultiPop::parse(args, 2, end)?;
     blocking_timeout(args.at(1))?;
     pop_many(&session.engine, request, reply)
@@ -58,7 +42,7 @@ fn pop(
     reply: &mut Reply<'_>,
     end: End,
     command: &'static str,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     if args.len() > 3 {
         return Err(CommandError::Arity { command });
     }
@@ -71,14 +55,14 @@ fn pop(
     Ok(())
 }
 
-fn pop_first(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Result<(), CommandError> {
+fn pop_first(engine: &Engine, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
     let timeout_at = args.len() - 1;
     blocking_timeout(args.at(timeout_at))?;
     let pop = Pop { end, count: None, names_key: true };
     pop.attempt_each(engine, args.until(timeout_at).without(1), reply)
 }
 
-fn pop_many(engine: &Engine, request: MultiPop<'_, End>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+fn pop_many(engine: &Engine, request: MultiPop<'_, End>, reply: &mut Reply<'_>) -> CommandResult {
     Pop { end: request.end, count: Some(request.count), names_key: true }.attempt_each(
         engine,
         request.keys,
@@ -120,12 +104,7 @@ impl Pop {
     }
 
     /// Pops from the first of `keys` that exists, or replies with null.
-    fn attempt_each(
-        self,
-        engine: &Engine,
-        keys: Args<'_>,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    fn attempt_each(self, engine: &Engine, keys: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
         for key in keys.from(0) {
             if self.attempt(engine, key, reply)? {
                 return Ok(());

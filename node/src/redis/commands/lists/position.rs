@@ -3,7 +3,7 @@
 use super::elements::{directed, from_end, list};
 use crate::engine::End;
 use crate::redis::commands::arguments::{element_count, positive_count};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The options of `LPOS`.
@@ -48,7 +48,7 @@ fn limit(option: &str, value: &[u8]) -> Result<usize, CommandError> {
     Ok(if limit == 0 { usize::MAX } else { limit })
 }
 
-pub(crate) fn lpos(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lpos(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Search { end, skipped_matches, count, compared_limit } = Search::parse(args)?;
     let found = session.engine.read(args.at(1), |view| {
         let Some(list) = list(view)? else { return Ok(Vec::new()) };

@@ -1,48 +1,26 @@
 //! `LPUSH`, `RPUSH`, `LPUSHX` and `RPUSHX`.
 
 use crate::engine::End;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn lpush(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn lpush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     push(session, args, reply, End::Head, true)
 }
 
-pub(crate) fn rpush(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn rpush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     push(session, args, reply, End::Tail, true)
 }
 
-pub(crate) fn lpushx(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn lpushx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     push(session, args, reply, End::Head, false)
 }
 
-pub(crate) fn rpushx(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn rpushx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     push(session, args, reply, End::Tail, false)
 }
 
-fn push(
-    session: &Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    end: End,
-    creates: bool,
-) -> Result<(), CommandError> {
+fn push(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, end: End, creates: bool) -> CommandResult {
     reply.count(session.engine.write(args.at(1), |key| {
         let mut list = key.list()?;
         if creates || list.get().is_some() { list.push(end, args.from(2)) } else { Ok(0) }

@@ -4,19 +4,15 @@ use rumour_crdt::List;
 
 use super::elements::{list, rank, ranks};
 use crate::redis::commands::arguments::integer;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn llen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn llen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(session.engine.read(args.at(1), |view| list(view).map(|list| list.map_or(0, List::len)))?);
     Ok(())
 }
 
-pub(crate) fn lindex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn lindex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(1), |view| {
         let element = match list(view)? {
             Some(list) => rank(integer(args.at(2))?, list.len()).and_then(|rank| list.get(rank)),
@@ -27,11 +23,7 @@ pub(crate) fn lindex(
     })
 }
 
-pub(crate) fn lrange(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn lrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (start, stop) = (integer(args.at(2))?, integer(args.at(3))?);
     session.engine.read(args.at(1), |view| {
         let list = list(view)?;

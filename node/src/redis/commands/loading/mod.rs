@@ -17,7 +17,7 @@ use crate::error::CacheError;
 use crate::redis::commands::arguments::{integer, text};
 use crate::redis::commands::set_clauses::SetClauses;
 use crate::redis::commands::strings::set_options::{Options, Verb};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 use crate::store::invalidations::Scope;
 
@@ -29,7 +29,7 @@ use crate::store::invalidations::Scope;
 /// `load_within`.
 ///
 /// Example: `RUMOUR.FETCH user:42`
-pub(crate) fn fetch(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn fetch(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     let refreshes = match args.get(2) {
         None => false,
         Some(word) if args.len() == 3 && word.eq_ignore_ascii_case(b"refresh") => true,
@@ -51,7 +51,7 @@ pub(crate) fn fetch(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) ->
 /// changed during the load. Fails if the token is used or expired, or with more than 16 tags or dependencies.
 ///
 /// Example: `RUMOUR.SET page:/ada hello EX 300 TAGS 2 user:42 layout`
-pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (key, value) = (args.at(1), Bytes::copy_from_slice(args.at(2)));
     let clauses = SetClauses::parse(args)?;
     let options = Options::parse(args.until(clauses.start), 3, Verb::Get)?;
@@ -88,7 +88,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
 /// it replies with the hashes of the value's tags, because their names are not stored.
 ///
 /// Example: `RUMOUR.TAGS page:/ada user:42 layout`
-pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     // An owner that answers for another node does not know the client's database.
     let database = database_of(args.at(1));
     let own = session.engine.tags(args.at(1));
@@ -112,11 +112,7 @@ pub(crate) fn tags(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 /// loading reads may still get the values as stale values.
 ///
 /// Example: `RUMOUR.INVALIDATE TAG user:42`
-pub(crate) fn invalidate(
-    session: &mut Session,
-    args: Args<'_>,
-    _: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn invalidate(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     let (what, database) = (args.at(2), session.database);
     let soft = args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"soft"));
     if args.len() > 3 + usize::from(soft) {
@@ -151,11 +147,7 @@ pub(crate) fn invalidate(
 /// stale value, or null if there is none. Both fail if the token is used or expired.
 ///
 /// Example: `RUMOUR.RELEASE user:42 TOKEN 5f3a NOTHING 5000`
-pub(crate) fn release(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn release(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if !args.at(2).eq_ignore_ascii_case(b"token") {
         return Err(CommandError::Syntax);
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::redis::commands::arguments::{owned, text};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 use crate::services::pubsub::{Census, Topic};
 
@@ -14,7 +14,7 @@ pub(crate) fn channels(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     if args.len() > 3 {
         let name = text(args.at(1));
         let problem =
@@ -33,7 +33,7 @@ pub(crate) fn subscribers(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let names = Vec::from_iter(args.from(2).map(owned));
     take(Census::Named(topic, names.clone()), session, reply, move |counts, reply| {
         reply.array(2 * names.len());
@@ -45,11 +45,7 @@ pub(crate) fn subscribers(
     Ok(())
 }
 
-pub(crate) fn patterns(
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn patterns(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     take(Census::Matching(Topic::Pattern, "*".into()), session, reply, |counts, reply| {
         reply.count(counts.len());
     });

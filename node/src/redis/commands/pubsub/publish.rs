@@ -2,7 +2,7 @@
 
 use crate::engine::{check_name, check_value};
 use crate::redis::commands::arguments::owned;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 use crate::services::pubsub::{Audience, Message};
 
@@ -11,7 +11,7 @@ pub(crate) fn publish(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let (channel, payload) = (args.at(1), args.at(2));
     check_name(channel.len())?;
     check_value(payload.len())?;

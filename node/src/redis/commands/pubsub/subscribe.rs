@@ -1,7 +1,7 @@
 //! `SUBSCRIBE` and `UNSUBSCRIBE`, with their forms for patterns and shard channels.
 
 use crate::redis::commands::arguments::owned;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 use crate::services::pubsub::Topic;
 
@@ -10,7 +10,7 @@ pub(crate) fn subscribe(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     if !session.subscriber().has_room_for(args.from(1)) {
         return Err(CommandError::Other("the connection has too many subscriptions".to_owned()));
     }
@@ -27,7 +27,7 @@ pub(crate) fn unsubscribe(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let names = match args.len() {
         1 => Vec::from_iter(session.subscriber().names(topic).iter().cloned()),
         _ => args.from(1).map(owned).collect(),

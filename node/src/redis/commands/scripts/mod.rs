@@ -1,7 +1,7 @@
 //! `SCRIPT`, which manages the cached scripts, and the arguments of `EVAL`.
 
 use crate::redis::commands::arguments::{integer, owned};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::scripting::Script;
 use crate::redis::session::Session;
 use crate::services::scripts::{Origin, ScriptId};
@@ -37,17 +37,13 @@ pub(crate) fn key_count(args: Args<'_>) -> Result<usize, CommandError> {
     }
 }
 
-pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn load(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.bulk(compiled(session, args.at(2), Origin::Loaded)?.sha);
     Ok(())
 }
 
 /// Handles `SCRIPT EXISTS`. Outside a transaction it also finds the scripts of other nodes.
-pub(crate) fn exists(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn exists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (ids, scripts) = (Vec::from_iter(args.from(2).map(script_id)), session.engine.scripts().clone());
     if session.in_transaction {
         reply.array(ids.len());
@@ -70,11 +66,7 @@ pub(crate) fn exists(
     Ok(())
 }
 
-pub(crate) fn flush(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn flush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let is_mode = |word: &[u8]| word.eq_ignore_ascii_case(b"sync") || word.eq_ignore_ascii_case(b"async");
     if args.len() > 3 || !args.from(2).all(is_mode) {
         return Err(CommandError::Other("SCRIPT FLUSH only support SYNC|ASYNC option".to_owned()));

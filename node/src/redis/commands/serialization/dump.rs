@@ -5,10 +5,10 @@ use rumour_crdt::{Stream, StreamId};
 use super::error::SerializationError;
 use crate::engine::{StreamMetadata, View, stream_entry_words};
 use crate::rdb::{StreamHistory, payload};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn dump(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn dump(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.bulk_or_null(session.engine.read(args.at(1), |view| view.map(payload_of).transpose())?);
     Ok(())
 }

@@ -8,7 +8,7 @@ use crate::engine::{End, Engine, SetExpiry, StreamMetadata, Writer, encode_strea
 use crate::rdb::{Element, Kind, Stream, StreamHistory, Value, payload};
 use crate::redis::commands::arguments::{float, integer, owned};
 use crate::redis::commands::expiry_options::TimeUnit;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The payload size above which restoring may take a millisecond or more. Payloads can be compressed.
@@ -47,11 +47,7 @@ impl Options {
     }
 }
 
-pub(crate) fn restore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn restore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (engine, key, payload) = (&session.engine, args.at(1), args.at(3));
     let Options { replace, unit } = Options::parse(args)?;
     // As in Redis, an existing key is reported before an invalid expiry or payload.
@@ -75,7 +71,7 @@ fn write(
     payload: &[u8],
     expires_at_ms: Option<u64>,
     replace: bool,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let mut value = payload::decode(payload).map_err(SerializationError::from)?;
     if matches!(value, Value::Stream(Stream { consumer_groups: 1.., .. })) {
         return Err(SerializationError::ConsumerGroups.into());
@@ -99,7 +95,7 @@ fn write(
 }
 
 /// Replaces a key. Decoding has checked the size limits, so nothing fails once the old value is gone.
-fn put(key: &mut Writer<'_>, value: &Value, expires_at_ms: Option<u64>) -> Result<(), CommandError> {
+fn put(key: &mut Writer<'_>, value: &Value, expires_at_ms: Option<u64>) -> CommandResult {
     match value {
         // A HyperLogLog stays a string until an addition converts it.
         Value::String(text) => {
@@ -126,7 +122,7 @@ fn put(key: &mut Writer<'_>, value: &Value, expires_at_ms: Option<u64>) -> Resul
     Ok(())
 }
 
-fn put_collection(key: &mut Writer<'_>, kind: Kind, elements: &[Element]) -> Result<(), CommandError> {
+fn put_collection(key: &mut Writer<'_>, kind: Kind, elements: &[Element]) -> CommandResult {
     key.replace();
     match kind {
         Kind::Hash => {

@@ -6,17 +6,15 @@ use crate::base::worker;
 use crate::redis::acl::{CATEGORIES, DEFAULT_USER, Denial};
 use crate::redis::command::CommandTable;
 use crate::redis::commands::arguments::{integer, text};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
-
-type Outcome = Result<(), CommandError>;
 
 fn write_all(texts: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
     reply.array(texts.len());
     texts.iter().for_each(|text| reply.bulk(text));
 }
 
-pub(crate) fn categories(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn categories(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Some(asked) = args.get(2).map(text) else {
         write_all(&CATEGORIES, reply);
         return Ok(());
@@ -32,7 +30,7 @@ pub(crate) fn categories(table: &CommandTable, args: Args<'_>, reply: &mut Reply
     Ok(())
 }
 
-pub(crate) fn delete_users(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn delete_users(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.from(2).any(|name| name == DEFAULT_USER.as_bytes()) {
         return Err(CommandError::Other("The 'default' user cannot be removed".to_owned()));
     }
@@ -41,7 +39,7 @@ pub(crate) fn delete_users(session: &mut Session, args: Args<'_>, reply: &mut Re
     Ok(())
 }
 
-pub(crate) fn generate_password(_: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn generate_password(_: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let bits = args.get(2).map_or(Ok(256), integer)?;
     let digits =
         usize::try_from(bits).ok().filter(|bits| (1..=4096).contains(bits)).map(|bits| bits.div_ceil(4));
@@ -55,7 +53,7 @@ pub(crate) fn generate_password(_: &mut Session, args: Args<'_>, reply: &mut Rep
     Ok(())
 }
 
-pub(crate) fn get_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn get_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Some(user) = session.server.users.get(args.at(2)) else {
         reply.null();
         return Ok(());
@@ -83,19 +81,19 @@ pub(crate) fn get_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<
     Ok(())
 }
 
-pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     write_all(&session.server.users.lines(), reply);
     Ok(())
 }
 
-pub(crate) fn load(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn load(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     worker::occupy(|| session.server.users.load()).map_err(|error| CommandError::Other(error.to_string()))?;
     session.refresh_user();
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn log(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn log(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let mut log = session.server.denials.lock();
     if args.get(2).is_some_and(|word| word.eq_ignore_ascii_case(b"reset")) {
         log.0.clear();
@@ -123,25 +121,25 @@ pub(crate) fn log(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-pub(crate) fn save(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn save(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     worker::occupy(|| session.server.users.save()).map_err(|error| CommandError::Other(error.to_string()))?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn set_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn set_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.server.users.set(args.at(2), &args.from(3).collect::<Vec<_>>()).map_err(CommandError::Other)?;
     session.refresh_user();
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn users(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn users(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     write_all(&session.server.users.all().iter().map(|user| &user.name).collect::<Vec<_>>(), reply);
     Ok(())
 }
 
-pub(crate) fn who_am_i(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+pub(crate) fn who_am_i(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.bulk(&session.user.name);
     Ok(())
 }

@@ -1,19 +1,19 @@
 //! `COMMAND`: describes the command table.
 
 use crate::redis::command::{Command, CommandTable};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 
-pub(crate) fn command(table: &CommandTable, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn command(table: &CommandTable, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     describe_all(table.all(), reply);
     Ok(())
 }
 
-pub(crate) fn count(table: &CommandTable, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn count(table: &CommandTable, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(table.all().len());
     Ok(())
 }
 
-pub(crate) fn info(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn info(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() == 2 {
         describe_all(table.all(), reply);
         return Ok(());
@@ -29,11 +29,7 @@ pub(crate) fn info(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) 
 }
 
 /// Replies with the keys of the request given in the arguments.
-pub(crate) fn get_keys(
-    table: &CommandTable,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn get_keys(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = args.without(2);
     let command = table.named(request).ok_or(CommandError::GetKeysOfUnknown)?;
     if !command.accepts(request.len()) {
@@ -49,7 +45,7 @@ pub(crate) fn get_keys(
 }
 
 /// Handles `COMMAND DOCS`. Unknown names are omitted.
-pub(crate) fn docs(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn docs(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let chosen: Vec<&Command> = match args.len() {
         2 => table.all().to_vec(),
         _ => args.from(2).filter_map(|name| table.find_by_full_name(name)).collect(),

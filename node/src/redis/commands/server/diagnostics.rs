@@ -1,7 +1,7 @@
 //! `LATENCY`, `MEMORY USAGE` and `MONITOR`.
 
 use crate::redis::commands::arguments::integer;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The approximate memory that the store uses per key, besides the name and the value.
@@ -9,11 +9,7 @@ const KEY_OVERHEAD_BYTES: usize = 48;
 
 /// `LATENCY HISTOGRAM [command ...]` replies with cumulative call counts in power-of-two buckets of
 /// microseconds.
-pub(crate) fn histogram(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn histogram(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let mut latencies = session.server.totals(&session.engine.status()).latencies;
     let names = |asked: &[u8], name: &str| {
         [name, name.split('|').next().unwrap_or(name)]
@@ -40,18 +36,14 @@ pub(crate) fn histogram(
 
 /// `LATENCY LATEST` replies with no events, like Redis with its latency monitor off. Metrics exporters send
 /// this command.
-pub(crate) fn latest(_: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn latest(_: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.array(0);
     Ok(())
 }
 
 /// `MEMORY USAGE key [SAMPLES count]`. `SAMPLES` is ignored, because the size of a collection is known
 /// without sampling.
-pub(crate) fn memory_usage(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn memory_usage(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     match (args.get(3), args.get(4), args.len()) {
         (None, ..) => {}
         (Some(word), Some(count), 5) if word.eq_ignore_ascii_case(b"samples") && integer(count)? >= 0 => {}
@@ -68,7 +60,7 @@ pub(crate) fn memory_usage(
     Ok(())
 }
 
-pub(crate) fn monitor(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn monitor(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if session.in_transaction {
         return Err(CommandError::Other("MONITOR isn't allowed for DENY BLOCKING client".to_owned()));
     }

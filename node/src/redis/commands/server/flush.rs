@@ -1,24 +1,16 @@
 //! `FLUSHDB` and `FLUSHALL`.
 
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn flush_all(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn flush_all(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     check(args)?;
     session.engine.flush()?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn flush_database(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn flush_database(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     check(args)?;
     if session.select_refused {
         return Err(CommandError::FlushElsewhere);
@@ -29,7 +21,7 @@ pub(crate) fn flush_database(
 }
 
 /// Validates the optional `ASYNC` or `SYNC` argument, which has no effect.
-fn check(args: Args<'_>) -> Result<(), CommandError> {
+fn check(args: Args<'_>) -> CommandResult {
     let how = args.get(1).unwrap_or(b"sync");
     let known = how.eq_ignore_ascii_case(b"sync") || how.eq_ignore_ascii_case(b"async");
     if args.len() > 2 || !known { Err(CommandError::Syntax) } else { Ok(()) }

@@ -3,7 +3,7 @@
 use crate::config::NamespaceSettings;
 use crate::error::CacheError;
 use crate::redis::commands::arguments::text;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// `RUMOUR.NAMESPACE SET name prefix [rule value ...]`
@@ -12,7 +12,7 @@ use crate::redis::session::Session;
 /// unknown rule or an invalid value.
 ///
 /// Example: `RUMOUR.NAMESPACE SET sessions session: ttl 30m write quorum`
-pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if !args.len().is_multiple_of(2) {
         return Err(CommandError::Syntax);
     }
@@ -33,7 +33,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
 /// Replies 1 if the namespace existed on this node, and 0 otherwise.
 ///
 /// Example: `RUMOUR.NAMESPACE DEL sessions`
-pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let removed = session.engine.remove_namespace(&text(args.at(2)))?;
     reply.integer(removed.into());
     Ok(())
@@ -45,7 +45,7 @@ pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
 /// namespace has one.
 ///
 /// Example: `RUMOUR.NAMESPACE LIST`
-pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let namespaces = session.engine.namespace_settings();
     reply.array(namespaces.len());
     for settings in namespaces {

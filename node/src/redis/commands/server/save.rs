@@ -1,11 +1,11 @@
 //! `SAVE`, `BGSAVE`, `LASTSAVE` and `SHUTDOWN`.
 
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::server_state::Shutdown;
 use crate::redis::session::Session;
 
 /// Handles `SAVE`, which blocks only the calling connection.
-pub(crate) fn save(session: &mut Session, _: Args<'_>, _: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn save(session: &mut Session, _: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     session.defer(|session, reply| {
         Box::pin(async move {
             session.engine.take_cluster_snapshot().await?;
@@ -20,7 +20,7 @@ pub(crate) fn save_in_background(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     if args.len() > 2 || args.from(1).any(|word| !word.eq_ignore_ascii_case(b"schedule")) {
         return Err(CommandError::Syntax);
     }
@@ -33,18 +33,14 @@ pub(crate) fn save_in_background(
     Ok(())
 }
 
-pub(crate) fn last_save(
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn last_save(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let latest = session.engine.status().snapshots.and_then(|snapshots| snapshots.latest);
     reply.integer(latest.map_or(0, |latest| (latest.began_ms + latest.took_ms) / 1000) as i64);
     Ok(())
 }
 
 /// Handles `SHUTDOWN`. On success the connection is closed without a reply.
-pub(crate) fn shutdown(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn shutdown(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     let mut how = Shutdown::AsConfigured;
     for word in args.from(1) {
         how = match (&word.to_ascii_lowercase()[..], how) {

@@ -1,13 +1,13 @@
 //! `SLOWLOG`: the most recent slow requests.
 
 use crate::redis::commands::arguments::text;
-use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::session::Session;
 
 /// The number of requests returned if the client gives no count.
 const DEFAULT_COUNT: usize = 10;
 
-pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() > 3 {
         return Err(CommandError::SlowLogArity(text(args.at(1))));
     }
@@ -33,12 +33,12 @@ pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-pub(crate) fn len(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn len(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(session.server.slow_log().len());
     Ok(())
 }
 
-pub(crate) fn reset(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn reset(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.server.slow_log().clear();
     reply.ok();
     Ok(())

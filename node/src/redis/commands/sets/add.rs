@@ -3,7 +3,7 @@
 use crate::engine::{Writer, element_bytes};
 use crate::redis::commands::arguments::name;
 use crate::redis::commands::sets::members::{contains, members};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// Adds the missing members and returns their number.
@@ -46,23 +46,19 @@ fn remove<'a>(
     Ok(removed.filter(|member| elements.remove(member)).count())
 }
 
-pub(crate) fn sadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn sadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(session.engine.write(args.at(1), |key| add(key, args.from(2)))??);
     Ok(())
 }
 
-pub(crate) fn srem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn srem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(session.engine.write(args.at(1), |key| remove(key, args.from(2)))??);
     Ok(())
 }
 
 /// Handles `SMOVE`. Adds before it removes, so that the member is always in at least one set even if another
 /// node writes in between.
-pub(crate) fn smove(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn smove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let engine = &session.engine;
     let (source, destination, member) = (args.at(1), args.at(2), args.at(3));
     let there = engine.read(source, |view| {

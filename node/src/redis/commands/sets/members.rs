@@ -3,7 +3,7 @@
 use rumour_crdt::{FieldName, Fields};
 
 use crate::engine::View;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// Returns the members of a key that must be a set.
@@ -35,20 +35,12 @@ pub(crate) fn write_set(reply: &mut Reply<'_>, names: &[FieldName]) {
     }
 }
 
-pub(crate) fn smembers(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn smembers(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     write_set(reply, &names(session, args.at(1))?);
     Ok(())
 }
 
-pub(crate) fn sismember(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sismember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.integer(i64::from(is_member(session, args.at(1), args.at(2))?));
     Ok(())
 }
@@ -60,11 +52,7 @@ fn is_member(session: &Session, key: &[u8], member: &[u8]) -> Result<bool, Comma
     })
 }
 
-pub(crate) fn smismember(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn smismember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(1), |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
         let fields = members(view)?;
@@ -76,11 +64,7 @@ pub(crate) fn smismember(
     })
 }
 
-pub(crate) fn scard(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn scard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let count =
         session.engine.read(args.at(1), |view| members(view).map(|fields| fields.map_or(0, Fields::len)));
     reply.count(count?);

@@ -8,10 +8,10 @@ use crate::engine::{Engine, Writer};
 use crate::redis::commands::arguments::positive_count;
 use crate::redis::commands::random_elements::{Candidates, generator};
 use crate::redis::commands::sets::members::{members, write_set};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::{LongChange, RemovedElements, Session};
 
-pub(crate) fn spop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn spop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() > 3 {
         return Err(CommandError::Syntax);
     }

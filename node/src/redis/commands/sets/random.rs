@@ -3,14 +3,10 @@
 use crate::redis::commands::arguments::element_count;
 use crate::redis::commands::random_elements::{Candidates, ChosenElements, generator};
 use crate::redis::commands::sets::members::members;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn srandmember(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn srandmember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() > 3 {
         return Err(CommandError::Syntax);
     }

@@ -8,7 +8,7 @@ use rumour_crdt::{FieldName, Fields};
 use crate::engine::{check_payload, element_bytes};
 use crate::redis::commands::arguments::limit_option;
 use crate::redis::commands::sets::members::{contains, members, names, write_set};
-use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::session::Session;
 
 #[derive(Debug, Clone, Copy)]
@@ -69,24 +69,14 @@ fn filter_members(
     Ok(left)
 }
 
-fn answer(
-    session: &Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    operation: Operation,
-) -> Result<(), CommandError> {
+fn answer(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: Operation) -> CommandResult {
     let keys: Vec<_> = args.from(1).collect();
     write_set(reply, &operation.of(session, &keys)?);
     Ok(())
 }
 
 /// Overwrites the destination with the result, or deletes it if the result is empty.
-fn store(
-    session: &Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    operation: Operation,
-) -> Result<(), CommandError> {
+fn store(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, operation: Operation) -> CommandResult {
     let keys: Vec<_> = args.from(2).collect();
     let names = operation.of(session, &keys)?;
     session.engine.overwrite_on_copy(args.at(1), names.len(), |key| {
@@ -106,59 +96,31 @@ fn store(
     Ok(())
 }
 
-pub(crate) fn sunion(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sunion(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Operation::Union)
 }
 
-pub(crate) fn sinter(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sinter(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Operation::Intersection)
 }
 
-pub(crate) fn sdiff(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sdiff(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Operation::Difference)
 }
 
-pub(crate) fn sunionstore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sunionstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     store(session, args, reply, Operation::Union)
 }
 
-pub(crate) fn sinterstore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sinterstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     store(session, args, reply, Operation::Intersection)
 }
 
-pub(crate) fn sdiffstore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sdiffstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     store(session, args, reply, Operation::Difference)
 }
 
-pub(crate) fn sintercard(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sintercard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let count = parse_i64(args.at(1)).and_then(|count| usize::try_from(count).ok());
     let count = count.filter(|count| *count > 0).ok_or(CommandError::NumkeysNotPositive)?;
     if count > args.len() - 2 {

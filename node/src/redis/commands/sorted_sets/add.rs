@@ -5,7 +5,7 @@ use rumour_crdt::{Amount, Fields, Score};
 use crate::engine::{Elements, Writer, element_bytes};
 use crate::redis::commands::arguments::name;
 use crate::redis::commands::sorted_sets::members::{score, sorted};
-use crate::redis::protocol::{Args, CommandError, Reply, parse_f64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
 
 /// The options of `ZADD`, some of which `GEOADD` shares.
@@ -76,7 +76,7 @@ impl Options {
         key: &[u8],
         pairs: &[(f64, &[u8])],
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         let outcomes = session.engine.write(key, |key| self.apply(key, pairs))??;
         if self.increment {
             reply.double_or_null(outcomes.first().and_then(|outcome| outcome.score()));
@@ -169,7 +169,7 @@ impl Options {
     }
 }
 
-pub(crate) fn zadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn zadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (options, at) = Options::parse(args)?;
     let pair = |at| Ok((parse_f64(args.at(at)).ok_or(CommandError::NotAFloat)?, args.at(at + 1)));
     let pairs = (at..args.len()).step_by(2).map(pair).collect::<Result<Vec<_>, CommandError>>()?;
@@ -185,11 +185,7 @@ impl Outcome {
     }
 }
 
-pub(crate) fn zincrby(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let by = parse_f64(args.at(2)).ok_or(CommandError::NotAFloat)?;
     let options = Options { increment: true, ..Options::default() };
     let outcomes = session.engine.write(args.at(1), |key| options.apply(key, &[(by, args.at(3))]))??;

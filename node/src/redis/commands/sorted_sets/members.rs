@@ -3,7 +3,7 @@
 use rumour_crdt::{Field, FieldName, Fields, Score};
 
 use crate::engine::{View, Writer, check_payload, element_bytes};
-use crate::redis::protocol::{CommandError, Reply};
+use crate::redis::protocol::{CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// A member with its score, copied so that the sorted set is not locked while it is used.
@@ -32,7 +32,7 @@ pub(crate) fn read<R>(
 }
 
 /// Overwrites a key with `members`, or deletes it if `members` is empty.
-pub(crate) fn replace(key: &mut Writer<'_>, members: &[Scored]) -> Result<(), CommandError> {
+pub(crate) fn replace(key: &mut Writer<'_>, members: &[Scored]) -> CommandResult {
     if members.is_empty() {
         key.delete();
         return Ok(());

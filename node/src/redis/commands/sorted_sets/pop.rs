@@ -11,61 +11,37 @@ use crate::redis::commands::arguments::{blocking_timeout, owned, positive_count}
 use crate::redis::commands::multi_pop::MultiPop;
 use crate::redis::commands::sorted_sets::bounds::Bounds;
 use crate::redis::commands::sorted_sets::members::{Scored, sorted, write_members};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::{LongChange, RemovedElements, Session};
 
-pub(crate) fn zpopmin(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zpopmin(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop(session, args, reply, End::Lowest)
 }
 
-pub(crate) fn zpopmax(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zpopmax(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop(session, args, reply, End::Highest)
 }
 
-pub(crate) fn bzpopmin(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bzpopmin(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop_first(session, args, reply, End::Lowest)
 }
 
-pub(crate) fn bzpopmax(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bzpopmax(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     pop_first(session, args, reply, End::Highest)
 }
 
-pub(crate) fn zmpop(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = MultiPop::parse(args, 1, End::parse)?;
     session.run_long_change(Popping::new(request, Format::KeyAndMembers), reply)
 }
 
-pub(crate) fn bzmpop(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bzmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = MultiPop::parse(args, 2, End::parse)?;
     blocking_timeout(args.at(1))?;
     session.run_long_change(Popping::new(request, Format::KeyAndMembers), reply)
 }
 
-fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> Result<(), CommandError> {
+fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
     if args.len() > 3 {
         return Err(CommandError::Syntax);
     }
@@ -75,12 +51,7 @@ fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -
     session.run_long_change(Popping::new(request, format), reply)
 }
 
-fn pop_first(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    end: End,
-) -> Result<(), CommandError> {
+fn pop_first(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {
     let timeout_at = args.len() - 1;
     blocking_timeout(args.at(timeout_at))?;
     let request = MultiPop { keys: args.until(timeout_at).without(1), end, count: 1 };

@@ -3,14 +3,10 @@
 use crate::redis::commands::arguments::element_count;
 use crate::redis::commands::random_elements::{Candidates, ChosenElements, generator};
 use crate::redis::commands::sorted_sets::members::{read, write_member};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn zrandmember(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrandmember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let count = args.get(2).map(element_count).transpose()?;
     let scores = match args.get(3) {
         Some(option) if args.len() == 4 && option.eq_ignore_ascii_case(b"withscores") => true,

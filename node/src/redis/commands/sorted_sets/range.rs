@@ -3,7 +3,7 @@
 use crate::redis::commands::arguments::integer;
 use crate::redis::commands::sorted_sets::bounds::{Bounds, By};
 use crate::redis::commands::sorted_sets::members::{read, replace, write_members};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The range settings implied by the command name. Options determine the rest.
@@ -78,7 +78,7 @@ fn answer(
     reply: &mut Reply<'_>,
     by: Option<By>,
     reverse: Option<bool>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let Request { bounds, reverse, scores, skip, limit } =
         Request::parse(Form { by, reverse, store: false }, args, 2)?;
     let members =
@@ -87,27 +87,15 @@ fn answer(
     Ok(())
 }
 
-pub(crate) fn zrange(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, None, None)
 }
 
-pub(crate) fn zrevrange(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrevrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Some(By::Rank), Some(true))
 }
 
-pub(crate) fn zrangebyscore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrangebyscore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Some(By::Score), Some(false))
 }
 
@@ -115,31 +103,19 @@ pub(crate) fn zrevrangebyscore(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     answer(session, args, reply, Some(By::Score), Some(true))
 }
 
-pub(crate) fn zrangebylex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Some(By::Name), Some(false))
 }
 
-pub(crate) fn zrevrangebylex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrevrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Some(By::Name), Some(true))
 }
 
-pub(crate) fn zrangestore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrangestore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Request { bounds, reverse, skip, limit, .. } =
         Request::parse(Form { store: true, ..Form::default() }, args, 3)?;
     let members =
@@ -149,23 +125,15 @@ pub(crate) fn zrangestore(
     Ok(())
 }
 
-pub(crate) fn zcount(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     count(session, args, reply, By::Score)
 }
 
-pub(crate) fn zlexcount(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zlexcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     count(session, args, reply, By::Name)
 }
 
-fn count(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> Result<(), CommandError> {
+fn count(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
     let bounds = Bounds::parse(by, args.at(2), args.at(3))?;
     reply.count(read(session, args.at(1), 0, |fields, _| bounds.count(fields))?);
     Ok(())

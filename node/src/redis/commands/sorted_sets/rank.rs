@@ -1,22 +1,14 @@
 //! `ZRANK` and `ZREVRANK`.
 
 use crate::redis::commands::sorted_sets::members::{read, score};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn zrank(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrank(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     rank(session, args, reply, "zrank", |before, _| before)
 }
 
-pub(crate) fn zrevrank(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zrevrank(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     rank(session, args, reply, "zrevrank", |before, members| members - 1 - before)
 }
 
@@ -26,7 +18,7 @@ fn rank(
     reply: &mut Reply<'_>,
     command: &'static str,
     rank_from: impl FnOnce(usize, usize) -> usize,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let with_score = match (args.get(3), args.len()) {
         (None, _) => false,
         (Some(option), 4) if option.eq_ignore_ascii_case(b"withscore") => true,

@@ -6,10 +6,10 @@ use rumour_crdt::{FieldName, Score};
 use crate::engine::Engine;
 use crate::redis::commands::sorted_sets::bounds::{Bounds, By};
 use crate::redis::commands::sorted_sets::members::{Scored, score, sorted};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::{LongChange, Session};
 
-pub(crate) fn zrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn zrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let removed = session.engine.write(args.at(1), |key| {
         let now_ms = key.now_ms();
         let fields = sorted(key.view())?;
@@ -23,11 +23,7 @@ pub(crate) fn zrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn zremrangebyrank(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zremrangebyrank(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     remove_by(session, args, reply, By::Rank)
 }
 
@@ -35,24 +31,15 @@ pub(crate) fn zremrangebyscore(
     session: &mut Session,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     remove_by(session, args, reply, By::Score)
 }
 
-pub(crate) fn zremrangebylex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zremrangebylex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     remove_by(session, args, reply, By::Name)
 }
 
-fn remove_by(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    by: By,
-) -> Result<(), CommandError> {
+fn remove_by(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, by: By) -> CommandResult {
     let [key, min, max] = [1, 2, 3].map(|at| Bytes::copy_from_slice(args.at(at)));
     session.run_long_change(RangeRemoval { key, by, min, max, rest: None, removed: 0 }, reply)
 }

@@ -2,14 +2,10 @@
 
 use crate::redis::commands::collection_scan::{ScanOptions, cursor, walk};
 use crate::redis::commands::sorted_sets::members::{Scored, sorted};
-use crate::redis::protocol::{Args, CommandError, Reply, format_f64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, format_f64};
 use crate::redis::session::Session;
 
-pub(crate) fn zscan(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let cursor = cursor(args.at(2))?;
     let (next, found) = session.engine.read(args.at(1), |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());

@@ -11,7 +11,7 @@ use rumour_crdt::{Field, FieldName, Fields};
 use crate::engine::View;
 use crate::redis::commands::arguments::{integer, limit_option};
 use crate::redis::commands::sorted_sets::members::{Scored, replace, write_members};
-use crate::redis::protocol::{Args, CommandError, Reply, parse_f64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
 use rumour_crdt::Kind;
 
@@ -212,7 +212,7 @@ fn answer(
     reply: &mut Reply<'_>,
     operation: Operation,
     command: &'static str,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let mut request = Request::parse(session, operation, command, args, 1)?;
     let scores = request.parse_options(args, true)?;
     write_members(reply, &request.execute(session), scores);
@@ -225,7 +225,7 @@ fn store(
     reply: &mut Reply<'_>,
     operation: Operation,
     command: &'static str,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let mut request = Request::parse(session, operation, command, args, 2)?;
     request.parse_options(args, false)?;
     let members = request.execute(session);
@@ -234,59 +234,31 @@ fn store(
     Ok(())
 }
 
-pub(crate) fn zunion(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zunion(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Operation::Union, "zunion")
 }
 
-pub(crate) fn zinter(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zinter(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Operation::Intersection, "zinter")
 }
 
-pub(crate) fn zdiff(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zdiff(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     answer(session, args, reply, Operation::Difference, "zdiff")
 }
 
-pub(crate) fn zunionstore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zunionstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     store(session, args, reply, Operation::Union, "zunionstore")
 }
 
-pub(crate) fn zinterstore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zinterstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     store(session, args, reply, Operation::Intersection, "zinterstore")
 }
 
-pub(crate) fn zdiffstore(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zdiffstore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     store(session, args, reply, Operation::Difference, "zdiffstore")
 }
 
-pub(crate) fn zintercard(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn zintercard(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = Request::parse(session, Operation::Intersection, "zintercard", args, 1)?;
     let limit = limit_option(args, request.options)?;
     reply.count(request.execute(session).len().min(limit));

@@ -6,7 +6,7 @@ use super::error::StreamError;
 use super::id::{self, NewId};
 use super::trim::Trim;
 use crate::engine::{StreamMetadata, encode_stream_entry};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 struct Request<'a> {
@@ -39,7 +39,7 @@ impl<'a> Request<'a> {
     }
 }
 
-pub(crate) fn xadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = Request::parse(args)?;
     let value = encode_stream_entry(request.words.from(0));
     let added = session.engine.write(args.at(1), |key| {

@@ -8,7 +8,7 @@ use super::id;
 use super::trim::BATCH_ENTRIES;
 use crate::engine::StreamMetadata;
 use crate::redis::commands::arguments::{integer, text};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The number of entries that `FULL` lists without `COUNT`.
@@ -16,11 +16,7 @@ const DEFAULT_COUNT: usize = 10;
 /// The number of pairs that [`write_summary`] writes.
 const SUMMARY_PAIRS: usize = 7;
 
-pub(crate) fn stream(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn stream(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(2), |view| {
         let stream = stream_of(view)?.ok_or(CommandError::NoSuchKey)?;
         if let Some(count) = full_count(args)? {
@@ -50,11 +46,7 @@ pub(crate) fn stream(
 }
 
 /// Replies that the stream has no consumer groups.
-pub(crate) fn groups(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn groups(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(2), |view| stream_of(view)?.map(drop).ok_or(CommandError::NoSuchKey))?;
     reply.array(0);
     Ok(())

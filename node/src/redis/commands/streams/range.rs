@@ -5,38 +5,25 @@ use rumour_crdt::Stream;
 use super::entries::{stream_of, write_entries};
 use super::id;
 use crate::redis::commands::arguments::integer;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn xlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let len =
         session.engine.read(args.at(1), |view| stream_of(view).map(|stream| stream.map(Stream::len)))?;
     reply.count(len.unwrap_or(0));
     Ok(())
 }
 
-pub(crate) fn xrange(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn xrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     range(session, args, reply, false)
 }
 
-pub(crate) fn xrevrange(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn xrevrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     range(session, args, reply, true)
 }
 
-fn range(
-    session: &Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-    reverses: bool,
-) -> Result<(), CommandError> {
+fn range(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, reverses: bool) -> CommandResult {
     let (start, end) = if reverses { (args.at(3), args.at(2)) } else { (args.at(2), args.at(3)) };
     let ids = id::parse_start(start)?..=id::parse_end(end)?;
     let mut count = usize::MAX;

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use super::id;
 use super::trim::Trim;
 use crate::engine::StreamMetadata;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn xdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn xdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let ids: Result<BTreeSet<_>, _> = args.from(2).map(id::parse).collect();
     reply.count(session.engine.write(args.at(1), |key| {
         let mut stream = key.stream()?;
@@ -27,11 +27,7 @@ pub(crate) fn xdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn xtrim(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn xtrim(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (mut trim, mut at) = (Trim::default(), 2);
     while at < args.len() {
         at = trim.parse_option(args, at)?.ok_or(CommandError::Syntax)?;

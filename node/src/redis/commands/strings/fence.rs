@@ -1,7 +1,7 @@
 //! `RUMOUR.FENCE`.
 
 use crate::redis::commands::arguments::owned;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// `RUMOUR.FENCE key value`
@@ -10,7 +10,7 @@ use crate::redis::session::Session;
 /// value. The version rises with every change, so the holder of a lock can use it as a fencing token.
 ///
 /// Example: `RUMOUR.FENCE lock:job 8f3a`
-pub(crate) fn fence(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn fence(session: &mut Session, args: Args<'_>, _: &mut Reply<'_>) -> CommandResult {
     let (key, value) = (owned(args.at(1)), owned(args.at(2)));
     if !session.engine.is_strong(&key) {
         return Err(CommandError::NotStrong);

@@ -2,7 +2,7 @@
 
 use crate::base::worker;
 use crate::redis::commands::arguments::{integer, string};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The maximum product of the two lengths. Redis has the same limit by default.
@@ -11,7 +11,7 @@ const CELLS_LIMIT: usize = 1 << 27;
 const MANY_STEPS: usize = 100_000;
 const WORD_BITS: usize = u64::BITS as usize;
 
-pub(crate) fn lcs(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lcs(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let read = |key: &[u8]| {
         let not_a_string =
             |_| CommandError::Other("The specified keys must contain string values".to_owned());

@@ -6,19 +6,15 @@ use bytes::BytesMut;
 
 use crate::engine::VALUE_BYTES_LIMIT;
 use crate::redis::commands::arguments::{integer, string};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn strlen(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn strlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.count(session.engine.read(args.at(1), string)?.map_or(0, |value| value.len()));
     Ok(())
 }
 
-fn check_length(bytes: usize) -> Result<(), CommandError> {
+fn check_length(bytes: usize) -> CommandResult {
     if bytes > VALUE_BYTES_LIMIT { Err(CommandError::StringTooLong) } else { Ok(()) }
 }
 
@@ -36,11 +32,7 @@ pub(crate) fn clamped(start: i64, end: i64, len: usize) -> std::ops::Range<usize
 }
 
 /// `GETRANGE` and `SUBSTR`.
-pub(crate) fn getrange(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn getrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (start, end) = (integer(args.at(2))?, integer(args.at(3))?);
     let value = session.engine.read(args.at(1), string)?.unwrap_or_default();
     let is_reversed = end < start && start < 0;
@@ -56,7 +48,7 @@ fn edit(
     reply: &mut Reply<'_>,
     resized: impl FnOnce(usize) -> Result<Option<usize>, CommandError>,
     change: impl FnOnce(&mut BytesMut),
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let len = session.engine.write(key, |key| {
         let present = string(key.view())?.map_or(0, |present| present.len());
         let Some(len) = resized(present)? else { return Ok(present) };
@@ -68,21 +60,13 @@ fn edit(
     Ok(())
 }
 
-pub(crate) fn append(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn append(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let part = args.at(2);
     let resized = |present| Ok(Some(present + part.len()));
     edit(session, args.at(1), reply, resized, |value| value.extend_from_slice(part))
 }
 
-pub(crate) fn setrange(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn setrange(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (offset, part) = (integer(args.at(2))?, args.at(3));
     let offset = usize::try_from(offset).map_err(|_| CommandError::OffsetRange)?;
     let end = offset.saturating_add(part.len());

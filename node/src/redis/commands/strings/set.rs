@@ -6,10 +6,10 @@ use crate::engine::{Condition, SetExpiry, SetOptions, Writer};
 use crate::redis::commands::arguments::{integer, owned, string};
 use crate::redis::commands::expiry_options::TimeUnit;
 use crate::redis::commands::strings::set_options::{Options, Verb};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let engine = &session.engine;
     if args.len() == 3 {
         engine.put(args.at(1), args.at(2), None, || owned(args.at(2)))?;
@@ -62,11 +62,7 @@ pub(crate) fn sets_if_absent(args: Args<'_>) -> bool {
             .is_ok_and(|options| options.condition == Condition::IfAbsent && !options.get)
 }
 
-pub(crate) fn setnx(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn setnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.suggest_routing(args.at(1));
     let options = SetOptions { condition: Condition::IfAbsent, ..SetOptions::default() };
     let written = session.engine.set(args.at(1), owned(args.at(2)), options)?;
@@ -80,7 +76,7 @@ fn set_with_ttl(
     reply: &mut Reply<'_>,
     unit: TimeUnit,
     command: &'static str,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let engine = &session.engine;
     let at_ms = unit.resolve_positive(integer(args.at(2))?, engine.now_ms(), command)?;
     let options = SetOptions { expiry: SetExpiry::At(at_ms), ..SetOptions::default() };
@@ -89,19 +85,11 @@ fn set_with_ttl(
     Ok(())
 }
 
-pub(crate) fn setex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn setex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     set_with_ttl(session, args, reply, TimeUnit::SECONDS, "setex")
 }
 
-pub(crate) fn psetex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn psetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     set_with_ttl(session, args, reply, TimeUnit::MILLISECONDS, "psetex")
 }
 
@@ -118,7 +106,7 @@ pub(crate) fn pairs<'a>(
 
 /// Handles `MSET`. Runs exclusively, so that no other connection sees only some of the keys set. If one write
 /// fails, the earlier keys stay set.
-pub(crate) fn mset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn mset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     for (key, value) in pairs(args, "mset")? {
         session.engine.set(key, owned(value), SetOptions::default())?;
     }
@@ -127,11 +115,7 @@ pub(crate) fn mset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 /// Handles `MSETNX`. Runs exclusively. If one write fails, the earlier keys stay set.
-pub(crate) fn msetnx(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn msetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.suggest_routing(args.at(1));
     let engine = &session.engine;
     let free = !pairs(args, "msetnx")?.any(|(key, _)| engine.exists(key));

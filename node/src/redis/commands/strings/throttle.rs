@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::caching::rate_limits::Decision;
 use crate::engine::SetExpiry;
 use crate::redis::commands::arguments::{integer, string};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 const NANOS_PER_MILLI: u128 = 1_000_000;
@@ -17,11 +17,7 @@ const NANOS_PER_SECOND: u128 = 1_000_000_000;
 const REFILL_NS_MAX: u128 = 100 * 365 * 24 * 3600 * NANOS_PER_SECOND;
 
 /// Handles `CL.THROTTLE key max_burst count period [quantity]`.
-pub(crate) fn throttle(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn throttle(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() > 6 {
         return Err(CommandError::Arity { command: "cl.throttle" });
     }

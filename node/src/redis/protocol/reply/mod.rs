@@ -5,7 +5,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::command_error::CommandError;
+use super::command_error::{CommandError, CommandResult};
 use super::number::format_f64;
 
 /// The maximum length of the reply to one command, in bytes. Only reads of very many or very large values can
@@ -87,10 +87,7 @@ impl<'a> Reply<'a> {
     /// Writes a complete reply with `write`. On failure, replaces the reply with an error and returns the
     /// error text.
     #[inline]
-    pub(crate) fn complete(
-        mut self,
-        write: impl FnOnce(&mut Self) -> Result<(), CommandError>,
-    ) -> Option<String> {
+    pub(crate) fn complete(mut self, write: impl FnOnce(&mut Self) -> CommandResult) -> Option<String> {
         let result = write(&mut self).and_then(|()| match self.overflowed() {
             true => Err(CommandError::ReplyTooLong { limit: REPLY_BYTES_LIMIT }),
             false => Ok(()),

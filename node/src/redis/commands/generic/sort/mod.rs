@@ -13,21 +13,17 @@ use crate::base::database::database_of;
 use crate::base::worker;
 use crate::engine::{End, Engine, PAYLOAD_BYTES_LIMIT, View, Writer};
 use crate::redis::commands::arguments::owned;
-use crate::redis::protocol::{Args, CommandError, Reply, parse_f64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
 
 /// The number of values in a result above which finding them may take a millisecond or more.
 const MANY_VALUES: usize = 5_000;
 
-pub(crate) fn sort(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn sort(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     Sorter::new(&session.engine, args, true)?.run(reply)
 }
 
-pub(crate) fn sort_ro(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn sort_ro(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     Sorter::new(&session.engine, args, false)?.run(reply)
 }
 
@@ -51,7 +47,7 @@ impl<'a> Sorter<'a> {
         Ok(Self { engine, key: args.at(1), options: Options::parse(args, may_store)? })
     }
 
-    fn run(&self, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    fn run(&self, reply: &mut Reply<'_>) -> CommandResult {
         let mut elements =
             self.engine.read(self.key, |view| view.map_or(Ok(Vec::new()), |view| self.copy(view)))?;
         if !self.options.keeps_order {
@@ -136,7 +132,7 @@ impl<'a> Sorter<'a> {
         })
     }
 
-    fn store(&self, elements: &[Bytes], destination: &[u8]) -> Result<(), CommandError> {
+    fn store(&self, elements: &[Bytes], destination: &[u8]) -> CommandResult {
         /// At least the memory that a list needs for an element, apart from its value.
         const ELEMENT_BYTES: usize = 64;
         let (mut values, mut budget) = (Vec::new(), Budget::default());
@@ -150,7 +146,7 @@ impl<'a> Sorter<'a> {
 }
 
 /// Overwrites a key with a list, or deletes it if there are no values.
-fn replace(key: &mut Writer<'_>, values: &[Bytes]) -> Result<(), CommandError> {
+fn replace(key: &mut Writer<'_>, values: &[Bytes]) -> CommandResult {
     if values.is_empty() {
         key.delete();
         return Ok(());
@@ -173,7 +169,7 @@ struct Budget {
 }
 
 impl Budget {
-    fn take(&mut self, bytes: usize) -> Result<(), CommandError> {
+    fn take(&mut self, bytes: usize) -> CommandResult {
         self.taken += bytes;
         if self.taken > PAYLOAD_BYTES_LIMIT {
             return Err(CommandError::Other(format!(

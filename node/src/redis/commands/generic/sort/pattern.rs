@@ -9,7 +9,7 @@ use rumour_crdt::Field;
 use crate::base::consistency::Consistency;
 use crate::base::database::{database_of, key_in};
 use crate::engine::{Access, Engine, KEY_BYTES_LIMIT};
-use crate::redis::protocol::CommandError;
+use crate::redis::protocol::{CommandError, CommandResult};
 
 /// `prefix*suffix`, which names a string, or `prefix*suffix->field`, which names a field of a hash.
 #[derive(Debug, Clone, Copy)]
@@ -57,7 +57,7 @@ impl<'a> Pattern<'a> {
     }
 }
 
-fn check_readable(engine: &Engine, key: &[u8]) -> Result<(), CommandError> {
+fn check_readable(engine: &Engine, key: &[u8]) -> CommandResult {
     let problem = if engine.is_strong(key) {
         return Err(CommandError::MixedKeys);
     } else if engine.level(key, Access::Read) > Consistency::One {
