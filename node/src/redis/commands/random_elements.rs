@@ -5,6 +5,8 @@ use rand::seq::index;
 use rand::{RngExt, SeedableRng};
 use rumour_crdt::{Field, FieldName, Fields, Payload};
 
+use crate::redis::commands::arguments::element_count;
+use crate::redis::protocol::{Args, CommandError};
 use crate::redis::session::Session;
 
 /// The number of choices above which listing all elements once is faster than looking each up by index.
@@ -13,6 +15,21 @@ const MANY_CHOICES: u64 = 1_000;
 /// Returns a random generator for one command, so that other connections do not wait for the shared one.
 pub(crate) fn generator(session: &Session) -> SmallRng {
     SmallRng::from_rng(&mut *session.server.rng.lock())
+}
+
+/// Parses `[count [option]]` after the key, where `option` asks for a pair instead of each name. Returns the
+/// count and whether the option was given.
+pub(crate) fn parse_count(args: Args<'_>, option: &[u8]) -> Result<(Option<i64>, bool), CommandError> {
+    let count = args.get(2).map(element_count).transpose()?;
+    let with_pairs = match args.get(3) {
+        None => false,
+        Some(word) if args.len() == 4 && word.eq_ignore_ascii_case(option) => true,
+        Some(_) => return Err(CommandError::Syntax),
+    };
+    if with_pairs && count.is_some_and(|count| count.unsigned_abs() > i64::MAX.unsigned_abs() / 2) {
+        return Err(CommandError::OutOfRange);
+    }
+    Ok((count, with_pairs))
 }
 
 /// The elements of a collection, to choose from.
@@ -78,22 +95,22 @@ impl<T> ChosenElements<T> {
     /// Chooses `wanted` distinct elements or, if `wanted` is negative, `-wanted` elements with repeats. Never
     /// copies more elements than the collection has.
     pub(crate) fn choose<P: Payload>(
-        candidates: &Candidates<'_, P>,
+        fields: &Fields<P>,
+        now_ms: u64,
         wanted: i64,
         rng: &mut impl RngExt,
         copy: impl Fn((&FieldName, &Field<P>)) -> T,
     ) -> Self {
+        let candidates = Candidates::new(fields, now_ms, wanted.unsigned_abs());
         let count = usize::try_from(wanted.unsigned_abs()).unwrap_or(usize::MAX);
-        if wanted >= 0 {
-            return Self { items: candidates.several(count, rng).map(copy).collect(), chosen_later: None };
-        }
-        if count > candidates.len() {
-            return Self {
-                items: candidates.several(count, rng).map(copy).collect(),
-                chosen_later: Some(count),
-            };
-        }
-        Self { items: (0..count).filter_map(|_| candidates.one(rng)).map(copy).collect(), chosen_later: None }
+        let repeats = wanted < 0;
+        let chosen_later = (repeats && count > candidates.len()).then_some(count);
+        let items = if repeats && chosen_later.is_none() {
+            (0..count).filter_map(|_| candidates.one(rng)).map(copy).collect()
+        } else {
+            candidates.several(count, rng).map(copy).collect()
+        };
+        Self { items, chosen_later }
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -146,8 +146,7 @@ pub(crate) fn write_page(next: u64, keys: &[Bytes], reply: &mut Reply<'_>) {
 }
 
 pub(crate) fn write_keys(keys: &[Bytes], reply: &mut Reply<'_>) {
-    reply.array(keys.len());
-    keys.iter().for_each(|key| reply.bulk(name_of(key)));
+    reply.bulk_array(keys.iter().map(|key| name_of(key)));
 }
 
 /// The keys that match a pattern, up to the size of a reply.

@@ -25,8 +25,6 @@ pub(crate) fn count_keys(session: &mut Session, args: Args<'_>, reply: &mut Repl
 pub(crate) fn get_keys(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (slot, limit) = (slot(args.at(2))?, usize::try_from(integer(args.at(3))?).ok());
     let (Some(slot), Some(limit)) = (slot, limit) else { return Err(CommandError::SlotOrKeyCount) };
-    let keys = session.engine.keys_in_slot(slot, limit);
-    reply.array(keys.len());
-    keys.iter().for_each(|key| reply.bulk(key));
+    reply.bulk_array(session.engine.keys_in_slot(slot, limit).iter());
     Ok(())
 }

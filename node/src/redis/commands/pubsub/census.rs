@@ -22,8 +22,7 @@ pub(crate) fn channels(
         return Err(CommandError::Other(problem));
     }
     take(Census::Matching(topic, owned(args.get(2).unwrap_or(b"*"))), session, reply, |counts, reply| {
-        reply.array(counts.len());
-        counts.keys().for_each(|name| reply.bulk(name));
+        reply.bulk_array(counts.keys());
     });
     Ok(())
 }

@@ -9,14 +9,9 @@ use crate::redis::commands::arguments::{integer, text};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-fn write_all(texts: &[impl AsRef<[u8]>], reply: &mut Reply<'_>) {
-    reply.array(texts.len());
-    texts.iter().for_each(|text| reply.bulk(text));
-}
-
 pub(crate) fn categories(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Some(asked) = args.get(2).map(text) else {
-        write_all(&CATEGORIES, reply);
+        reply.bulk_array(CATEGORIES.iter());
         return Ok(());
     };
     let category = CATEGORIES.iter().find(|name| name.eq_ignore_ascii_case(&asked));
@@ -26,7 +21,7 @@ pub(crate) fn categories(table: &CommandTable, args: Args<'_>, reply: &mut Reply
             .find_by_full_name(name.as_bytes())
             .is_some_and(|command| command.category_names().any(|name| name[1..] == **category))
     };
-    write_all(&table.names().filter(is_in).collect::<Vec<_>>(), reply);
+    reply.bulk_array(Vec::from_iter(table.names().filter(is_in)).iter());
     Ok(())
 }
 
@@ -70,7 +65,7 @@ pub(crate) fn get_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<
     reply.bulk(if user.is_on { "on" } else { "off" });
     user.is_open.then(|| reply.bulk("nopass"));
     reply.bulk("passwords");
-    write_all(&user.passwords.iter().map(|digest| hex::encode(digest.0)).collect::<Vec<_>>(), reply);
+    reply.bulk_array(user.passwords.iter().map(|digest| hex::encode(digest.0)));
     describe(user.permissions.describe(), reply);
     reply.bulk("selectors");
     reply.array(user.selectors.len());
@@ -82,7 +77,7 @@ pub(crate) fn get_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<
 }
 
 pub(crate) fn list(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    write_all(&session.server.users.lines(), reply);
+    reply.bulk_array(session.server.users.lines().iter());
     Ok(())
 }
 
@@ -135,7 +130,7 @@ pub(crate) fn set_user(session: &mut Session, args: Args<'_>, reply: &mut Reply<
 }
 
 pub(crate) fn users(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    write_all(&session.server.users.all().iter().map(|user| &user.name).collect::<Vec<_>>(), reply);
+    reply.bulk_array(session.server.users.all().iter().map(|user| &user.name));
     Ok(())
 }
 

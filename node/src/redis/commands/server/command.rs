@@ -39,8 +39,7 @@ pub(crate) fn get_keys(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'
     if keys.is_empty() {
         return Err(CommandError::GetKeysOfNone);
     }
-    reply.array(keys.len());
-    keys.into_iter().for_each(|key| reply.bulk(key));
+    reply.bulk_array(keys.iter());
     Ok(())
 }
 

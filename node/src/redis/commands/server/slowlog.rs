@@ -25,8 +25,7 @@ pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         reply.integer(request.id);
         reply.integer(i64::try_from(request.at_ms / 1000).unwrap_or(i64::MAX));
         reply.integer(i64::try_from(request.took.as_micros()).unwrap_or(i64::MAX));
-        reply.array(request.args.len());
-        request.args.iter().for_each(|arg| reply.bulk(arg));
+        reply.bulk_array(request.args.iter());
         reply.bulk(request.peer.to_string());
         reply.bulk(request.client);
     }

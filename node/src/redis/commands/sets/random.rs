@@ -1,7 +1,7 @@
 //! `SRANDMEMBER`.
 
 use crate::redis::commands::arguments::element_count;
-use crate::redis::commands::random_elements::{Candidates, ChosenElements, generator};
+use crate::redis::commands::random_elements::{ChosenElements, generator};
 use crate::redis::commands::sets::members::members;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
@@ -15,13 +15,9 @@ pub(crate) fn srandmember(session: &mut Session, args: Args<'_>, reply: &mut Rep
     let chosen = session.engine.read(args.at(1), |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
         let Some(fields) = members(view)? else { return Ok(ChosenElements::none()) };
-        let candidates = Candidates::new(fields, now_ms, count.unwrap_or(1).unsigned_abs());
-        Ok::<_, CommandError>(ChosenElements::choose(
-            &candidates,
-            count.unwrap_or(1),
-            &mut rng,
-            |(name, _)| name.clone(),
-        ))
+        let chosen =
+            ChosenElements::choose(fields, now_ms, count.unwrap_or(1), &mut rng, |(name, _)| name.clone());
+        Ok::<_, CommandError>(chosen)
     })?;
     if count.is_some() {
         reply.array(chosen.len());

@@ -12,13 +12,10 @@ pub(crate) fn sscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         let Some(fields) = members(view)? else { return Ok((0, Vec::new())) };
         let options = ScanOptions::parse(args, 3)?.only(false, false)?;
         let (next, found) = walk(fields, cursor, &options, now_ms);
-        Ok::<_, CommandError>((next, found.into_iter().map(|(name, _)| name.clone()).collect()))
+        Ok::<_, CommandError>((next, found.into_iter().map(|(name, _)| name.clone()).collect::<Vec<_>>()))
     })?;
     reply.array(2);
     reply.bulk(next.to_string());
-    reply.array(found.len());
-    for name in found {
-        reply.bulk(name);
-    }
+    reply.bulk_array(found.iter());
     Ok(())
 }

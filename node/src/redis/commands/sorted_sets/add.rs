@@ -188,7 +188,5 @@ impl Outcome {
 pub(crate) fn zincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let by = parse_f64(args.at(2)).ok_or(CommandError::NotAFloat)?;
     let options = Options { increment: true, ..Options::default() };
-    let outcomes = session.engine.write(args.at(1), |key| options.apply(key, &[(by, args.at(3))]))??;
-    reply.double_or_null(outcomes.first().and_then(|outcome| outcome.score()));
-    Ok(())
+    options.add(session, args.at(1), &[(by, args.at(3))], reply)
 }

@@ -163,6 +163,12 @@ impl<'a> Reply<'a> {
         self.string(b'$', b"", value.as_ref());
     }
 
+    /// Writes an array of bulk strings.
+    pub(crate) fn bulk_array(&mut self, values: impl ExactSizeIterator<Item = impl AsRef<[u8]>>) {
+        self.array(values.len());
+        values.for_each(|value| self.bulk(value));
+    }
+
     /// Writes a bulk string, or null for `None`.
     pub(crate) fn bulk_or_null(&mut self, value: Option<impl AsRef<[u8]>>) {
         match value {
