@@ -23,8 +23,8 @@ pub(crate) struct StreamMetadata {
 }
 
 impl StreamMetadata {
-    /// Returns the maximum of each part over the concurrent puts. The result covers the entries that exist, even
-    /// if one node lowered it while another added entries.
+    /// Returns the maximum of each part over the concurrent puts. The last ID covers the entries that exist or
+    /// were deleted, even if one node lowered it while another added entries, or release 0.3.0 lowered it.
     pub(crate) fn of(stream: Stream<'_>) -> Self {
         let of_entries = Self {
             last_id: stream.iter().next_back().map_or(StreamId::MIN, StreamId::of),
@@ -32,7 +32,7 @@ impl StreamMetadata {
             max_deleted_id: StreamId::MIN,
         };
         stream.metadata().iter().map(|put| Self::decode(&put.value)).fold(of_entries, |one, other| Self {
-            last_id: one.last_id.max(other.last_id),
+            last_id: one.last_id.max(other.last_id).max(other.max_deleted_id),
             entries_added: one.entries_added.max(other.entries_added),
             max_deleted_id: one.max_deleted_id.max(other.max_deleted_id),
         })
@@ -102,6 +102,15 @@ mod tests {
     use crate::engine::Engine;
     use crate::engine::elements::Projection;
     use crate::engine::testing::engine_at;
+
+    #[test]
+    fn last_id_is_never_below_a_deleted_one() {
+        let (engine, deleted) = (Engine::offline(engine_at(1, 1_000_000)), StreamId { ms: 1, seq: 2 });
+        let lowered = StreamMetadata { max_deleted_id: deleted, ..StreamMetadata::default() };
+        engine.write(b"s", |key| key.replace_with_stream(&[], lowered)).unwrap().unwrap();
+        let stored = engine.read(b"s", |view| StreamMetadata::of(view.unwrap().stream().unwrap()));
+        assert_eq!(stored.last_id, deleted);
+    }
 
     #[test]
     fn concurrent_metadata_resolves_to_the_maximum_of_each_part() {

@@ -2,8 +2,8 @@
 //! `RESTORE`, which hold one value each.
 //!
 //! The only link to nodes is their size limits, which bound the memory use whatever lengths the input
-//! declares. Newer RDB versions are accepted too: a new layout always gets a new type code, and an unknown type
-//! code is an error.
+//! declares. Files of newer RDB versions are accepted too: a new layout always gets a new type code, and an
+//! unknown type code is an error.
 //!
 //! This module is not part of the public API. It is public for the `rumour` binary and the fuzzer.
 

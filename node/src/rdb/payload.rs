@@ -14,13 +14,16 @@ use super::{Error, StreamHistory, Unsupported, Value, skip};
 const BASIC_VERSION: u16 = 9;
 const STREAM_VERSION: u16 = 10;
 const FIELD_EXPIRY_VERSION: u16 = 12;
+/// The latest RDB version of Redis whose layouts are known.
+const REDIS_VERSION_MAX: u16 = 15;
 /// The RDB version of Valkey 9, which is the first with type codes of its own.
-const VALKEY_VERSION_MIN: u16 = 80;
+const VALKEY_VERSION: u16 = 80;
 
 /// The reason why a payload cannot be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PayloadError {
     Checksum,
+    UnknownVersion,
     Malformed,
     Unsupported(Unsupported),
 }
@@ -32,8 +35,11 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Value, PayloadError> {
     if CRC.checksum(checked) != u64::from_le_bytes(*checksum) {
         return Err(PayloadError::Checksum);
     }
-    let dialect =
-        if u16::from_le_bytes(*version) < VALKEY_VERSION_MIN { Dialect::Redis } else { Dialect::Valkey };
+    let dialect = match u16::from_le_bytes(*version) {
+        1..=REDIS_VERSION_MAX => Dialect::Redis,
+        VALKEY_VERSION => Dialect::Valkey,
+        _ => return Err(PayloadError::UnknownVersion),
+    };
     let value =
         read(body, dialect).map_err(|_| PayloadError::Malformed)?.map_err(PayloadError::Unsupported)?;
     let is_valid = match &value {

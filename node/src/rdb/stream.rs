@@ -43,8 +43,9 @@ pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Read {
     let mut history = StreamHistory { last_id, max_deleted_id: StreamId::MIN, entries_added: length };
     if version >= 2 {
         let _first_id = read_id(input)?;
-        // `XSETID` can make these contradict the rest, but would refuse to set them to such values.
-        history.max_deleted_id = read_id(input)?.min(last_id);
+        // `XSETID` of Redis 7.0 can make these contradict the rest. A deleted ID must not be issued again.
+        history.max_deleted_id = read_id(input)?;
+        history.last_id = last_id.max(history.max_deleted_id);
         history.entries_added = input.length()?.min(i64::MAX as u64).max(length);
     }
     let consumer_groups = input.length()?;

@@ -6,7 +6,7 @@ use rumour_crdt::StreamId;
 
 use crate::support::beside::Beside;
 use crate::support::cluster::Nodes;
-use crate::support::{Client, Door, Reply, eventually, is_error, line};
+use crate::support::{Client, Door, Reply, assert_line, eventually, is_error, line};
 
 fn ids(entries: &Reply) -> Vec<&str> {
     entries.items().iter().map(|entry| entry.items()[0].text()).collect()
@@ -32,17 +32,19 @@ fn random_commands_match_redis() {
         "XADD key new f v",
         "XDEL key id id*",
         "XTRIM key trim",
-        "XSETID key id metadata?",
+        "XSETID key last metadata?",
         "XRANGE key bound bound count?",
         "XREVRANGE key bound bound count?",
         "XREAD count? STREAMS key key id id",
         "XLEN key",
         "other",
     ];
-    let words: [(&str, &[&str]); 8] = [
+    let words: [(&str, &[&str]); 9] = [
         ("key", &["a", "b"]),
         ("new", &["0-*", "1-*", "2-*", "2-*", "3-*", "3-*", "3-*", "1-1", "2", "3-5"]),
         ("id", &["0", "0-1", "1", "1-1", "2", "2-1", "3", "3-1", "3-2", "3-5"]),
+        // Redis 7.0 accepts a last ID below a deleted one.
+        ("last", &["3-5", "3-6"]),
         ("bound", &["-", "+", "-", "+", "1", "(1", "2-1", "(2-1", "3", "(3-2"]),
         ("count", &["COUNT 0", "COUNT 1", "COUNT 3"]),
         ("trim", &["MAXLEN 0", "MAXLEN 3", "MAXLEN = 8", "MINID 2", "MINID 3-2", "MAXLEN ~ 0"]),
@@ -149,4 +151,21 @@ fn entries_with_the_same_id_are_read_trimmed_and_deleted() {
         eventually("the removals have arrived", || client.say("XLEN s").number() == Some(4));
         assert_eq!(ids(&client.say("XRANGE s - +")), ["2-0", "2-0", "4-0", "4-1"]);
     }
+}
+
+#[test]
+fn xsetid_cannot_issue_a_deleted_id_again() {
+    let door = Door::open();
+    let mut client = door.client();
+    client.say_all(&["XADD s 1-1 f v", "XADD s 1-2 f v", "XDEL s 1-2", "COPY s copy"]);
+    for request in ["XSETID s 1-1", "XSETID s 1-1 MAXDELETEDID 1-1", "XSETID copy 1-1"] {
+        assert_line(
+            &mut client,
+            request,
+            "-ERR The ID specified in XSETID is smaller than current max_deleted",
+        );
+    }
+    assert_eq!(client.say("XADD s 1-* f v").text(), "1-3");
+    client.say("XADD s 2-1 f v");
+    assert_line(&mut client, "XSETID s 2-0", "-ERR The ID specified in XSETID is smaller than the target");
 }

@@ -56,6 +56,24 @@ fn contradictory_values_are_malformed() {
 }
 
 #[test]
+fn only_known_versions_are_read() {
+    let is_read = |version: &u16| {
+        let mut out = Output::new(layout::STRING);
+        out.string(b"v");
+        decode(&out.finish(*version)) != Err(PayloadError::UnknownVersion)
+    };
+    assert!([0, 9, 12, 15, 16, 79, 80, 81, 222, u16::MAX].into_iter().filter(is_read).eq([9, 12, 15, 80]));
+}
+
+#[test]
+fn stream_whose_last_id_was_lowered_does_not_issue_a_deleted_id_again() {
+    let deleted = StreamId { ms: 5, seq: 0 };
+    let history = StreamHistory { last_id: StreamId::MIN, max_deleted_id: deleted, entries_added: 1 };
+    let decoded = decode(&payload::stream(std::iter::empty(), history));
+    assert!(matches!(decoded, Ok(Value::Stream(stream)) if stream.history.last_id == deleted));
+}
+
+#[test]
 fn lists_are_read_in_every_layout() {
     let ziplist = b"\x10\x10\0\0\0\x0d\0\0\0\x02\0\0\x01a\x03\xf2\xff";
     let bodies = [

@@ -25,7 +25,7 @@ pub(crate) fn float(argument: &[u8]) -> Result<f64, CommandError> {
     number.filter(|number| !number.is_nan()).ok_or(CommandError::NotAFloat)
 }
 
-/// Parses the number of elements to choose at random. A negative count allows repeats.
+/// Parses a number of elements whose sign selects a mode, such as a direction.
 pub(crate) fn element_count(argument: &[u8]) -> Result<i64, CommandError> {
     match integer(argument)? {
         i64::MIN => Err(CommandError::NotA64BitCount),
@@ -36,6 +36,18 @@ pub(crate) fn element_count(argument: &[u8]) -> Result<i64, CommandError> {
 /// Parses the number of elements to remove.
 pub(crate) fn positive_count(argument: &[u8]) -> Result<usize, CommandError> {
     parse_i64(argument).and_then(|count| usize::try_from(count).ok()).ok_or(CommandError::NotPositive)
+}
+
+/// Parses a timeout in milliseconds. Zero means no limit.
+pub(crate) fn timeout_ms(argument: &[u8]) -> Result<Option<Duration>, CommandError> {
+    // Redis refuses a timeout that overflows when it is added to the Unix time, which is below 2^42 ms.
+    const MILLIS_MAX: i64 = i64::MAX - (1 << 42);
+    match parse_i64(argument).ok_or(CommandError::TimeoutNotAnInteger)? {
+        ..0 => Err(CommandError::NegativeTimeout),
+        0 => Ok(None),
+        millis @ 1..=MILLIS_MAX => Ok(Some(Duration::from_millis(millis.unsigned_abs()))),
+        _ => Err(CommandError::TimeoutOutOfRange),
+    }
 }
 
 /// Parses the timeout of a blocking command, in seconds. Zero means no limit.

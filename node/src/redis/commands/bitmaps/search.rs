@@ -1,4 +1,4 @@
-//! `BITCOUNT` and `BITPOS`. As in Redis 7.0, the range is checked only if the key exists.
+//! `BITCOUNT` and `BITPOS`.
 
 use std::ops::Range;
 
@@ -13,17 +13,14 @@ pub(crate) fn bitcount(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    let Some(value) = session.engine.read(args.at(1), string)? else {
-        reply.count(0);
-        return Ok(());
-    };
-    let (start, end) = match args.len() {
-        2 => (0, -1),
-        4 | 5 => (integer(args.at(2))?, integer(args.at(3))?),
-        _ => return Err(CommandError::Syntax),
-    };
+    if args.len() > 5 {
+        return Err(CommandError::Syntax);
+    }
+    let (start, end) = (args.get(2).map_or(Ok(0), integer)?, args.get(3).map_or(Ok(-1), integer)?);
+    let unit = unit_bits(args.get(4))?;
+    let value = session.engine.read(args.at(1), string)?.unwrap_or_default();
     let is_reversed = end < start && start < 0;
-    let range = if is_reversed { 0..0 } else { bit_range(&value, start, end, unit_bits(args.get(4))?) };
+    let range = if is_reversed { 0..0 } else { bit_range(&value, start, end, unit) };
     reply.count(bits::pass_over(range.len() / 8, || count_ones(&value, range)));
     Ok(())
 }
@@ -38,16 +35,16 @@ pub(crate) fn bitpos(
         1 => true,
         _ => return Err(CommandError::Other("The bit argument must be 1 or 0.".to_owned())),
     };
-    let Some(value) = session.engine.read(args.at(1), string)? else {
-        reply.integer(if bit { -1 } else { 0 });
-        return Ok(());
-    };
     if args.len() > 6 {
         return Err(CommandError::Syntax);
     }
     let start = args.get(3).map_or(Ok(0), integer)?;
     let unit = unit_bits(args.get(5))?;
     let end = args.get(4).map(integer).transpose()?;
+    let Some(value) = session.engine.read(args.at(1), string)? else {
+        reply.integer(if bit { -1 } else { 0 });
+        return Ok(());
+    };
     let range = bit_range(&value, start, end.unwrap_or(-1), unit);
     // Without an explicit end, the string counts as followed by zeros.
     let padding = (!bit && end.is_none() && !range.is_empty()).then_some(range.end);

@@ -71,7 +71,6 @@ fn expire(
     command: &'static str,
 ) -> Result<(), CommandError> {
     let engine = &session.engine;
-    engine.read(args.at(1), |view| fields(view).map(|_| ()))?;
     let value = integer(args.at(2))?;
     if value < 0 {
         return Err(CommandError::NegativeExpireTime);
@@ -139,7 +138,6 @@ pub(crate) fn hpersist(
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> Result<(), CommandError> {
-    session.engine.read(args.at(1), |view| fields(view).map(|_| ()))?;
     let first = fields_start(args, 2, CommandError::FieldCount)?;
     change_each(session, args, first, reply, |key, field, present| {
         if present.is_none() {
@@ -158,9 +156,9 @@ fn reply_expiry(
     reply: &mut Reply<'_>,
     convert: impl Fn(u64, u64) -> u64,
 ) -> Result<(), CommandError> {
+    let first = fields_start(args, 2, CommandError::FieldCount)?;
     session.engine.read(args.at(1), |view| {
         let found = fields(view)?;
-        let first = fields_start(args, 2, CommandError::FieldCount)?;
         reply.array(args.len() - first);
         for field in args.from(first) {
             let field = found.and_then(|(fields, now_ms)| Some((fields.get(field, now_ms)?, now_ms)));

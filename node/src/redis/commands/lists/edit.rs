@@ -3,7 +3,7 @@
 use rumour_crdt::List;
 
 use super::elements::{directed, from_end, rank, ranks};
-use crate::redis::commands::arguments::integer;
+use crate::redis::commands::arguments::{element_count, integer};
 use crate::redis::protocol::{Args, CommandError, Reply};
 use crate::redis::session::Session;
 
@@ -45,7 +45,7 @@ pub(crate) fn linsert(
 }
 
 pub(crate) fn lrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
-    let (end, count) = directed(integer(args.at(2))?);
+    let (end, count) = directed(element_count(args.at(2))?);
     let count = if count == 0 { usize::MAX } else { count };
     reply.count(session.engine.write(args.at(1), |key| {
         key.list()?.remove(|list| {

@@ -45,7 +45,7 @@ pub(super) enum SerializationError {
 impl From<PayloadError> for SerializationError {
     fn from(error: PayloadError) -> Self {
         match error {
-            PayloadError::Checksum => Self::Checksum,
+            PayloadError::Checksum | PayloadError::UnknownVersion => Self::Checksum,
             PayloadError::Malformed => Self::Malformed,
             PayloadError::Unsupported(Unsupported::Array) => Self::UnsupportedType("an array"),
             PayloadError::Unsupported(Unsupported::PathHash) => Self::UnsupportedType("a path hash"),

@@ -32,6 +32,8 @@ pub(super) enum StreamError {
     EntriesAddedBelowLength,
     #[error("The ID specified in XSETID is smaller than the provided max_deleted_entry_id")]
     LastIdBelowDeleted,
+    #[error("The ID specified in XSETID is smaller than current max_deleted_entry_id")]
+    LastIdWasDeleted,
     #[error("The ID specified in XSETID is smaller than the target stream top item")]
     LastIdBelowEntry,
     #[error("Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.")]

@@ -11,27 +11,24 @@ use super::error::StreamError;
 use super::id;
 use crate::base::database::name_of;
 use crate::engine::StreamMetadata;
-use crate::redis::commands::arguments::integer;
-use crate::redis::protocol::{Args, CommandError, OwnedArgs, Protocol, Reply, parse_i64};
+use crate::redis::commands::arguments::{integer, timeout_ms};
+use crate::redis::protocol::{Args, CommandError, OwnedArgs, Protocol, Reply};
 use crate::redis::session::Session;
 
 /// The options that precede `STREAMS`.
 struct Options {
     count: usize,
-    /// The argument of `BLOCK`. Zero means no limit.
-    block_ms: Option<u64>,
+    /// The argument of `BLOCK`, which may set no limit.
+    block: Option<Option<Duration>>,
 }
 
 impl Options {
     fn parse(args: Args<'_>) -> Result<Self, CommandError> {
-        let mut options = Self { count: usize::MAX, block_ms: None };
+        let mut options = Self { count: usize::MAX, block: None };
         for at in (1..args.len()).step_by(2) {
             let (is, following) = (|name: &[u8]| args.at(at).eq_ignore_ascii_case(name), args.len() - at - 1);
             match args.get(at + 1) {
-                Some(value) if is(b"block") => {
-                    let block_ms = parse_i64(value).ok_or(CommandError::TimeoutNotAnInteger)?;
-                    options.block_ms = Some(block_ms.try_into().map_err(|_| CommandError::NegativeTimeout)?);
-                }
+                Some(value) if is(b"block") => options.block = Some(timeout_ms(value)?),
                 Some(value) if is(b"count") => options.count = count_or_all(integer(value)?),
                 Some(_) if is(b"streams") && following.is_multiple_of(2) => return Ok(options),
                 Some(_) if is(b"streams") => return Err(StreamError::Unbalanced.into()),
@@ -90,8 +87,7 @@ fn streams(args: Args<'_>) -> impl Iterator<Item = (&[u8], usize)> {
 
 /// Returns `None` if the request has no valid `BLOCK` option, and `Some(None)` if it may wait without a limit.
 pub(crate) fn block_timeout(args: Args<'_>) -> Option<Option<Duration>> {
-    let block_ms = Options::parse(args).ok()?.block_ms?;
-    Some((block_ms > 0).then(|| Duration::from_millis(block_ms)))
+    Options::parse(args).ok()?.block
 }
 
 /// Returns the request with each `$` replaced by the last ID that the stream now has at this node, so that a later

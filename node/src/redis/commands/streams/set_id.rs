@@ -34,13 +34,16 @@ pub(crate) fn xsetid(
     session.engine.write(args.at(1), |key| {
         let mut stream = key.stream()?;
         let present = stream.get().ok_or(CommandError::NoSuchKey)?;
+        let before = StreamMetadata::of(present);
+        if last_id < before.max_deleted_id {
+            return Err(StreamError::LastIdWasDeleted.into());
+        }
         if present.iter().next_back().is_some_and(|entry| StreamId::of(entry) > last_id) {
             return Err(StreamError::LastIdBelowEntry.into());
         }
         if entries_added.is_some_and(|added| added < present.len() as u64) {
             return Err(StreamError::EntriesAddedBelowLength.into());
         }
-        let before = StreamMetadata::of(present);
         let entries_added = entries_added.unwrap_or(before.entries_added);
         let max_deleted_id = max_deleted_id.unwrap_or(before.max_deleted_id);
         StreamMetadata { last_id, entries_added, max_deleted_id }.put(&mut stream)?;

@@ -56,10 +56,11 @@ pub(crate) fn getex(
 ) -> Result<(), CommandError> {
     let options = Options::parse(args, 2, Verb::Get)?;
     let value = session.engine.write(args.at(1), |key| {
+        let expiry = options.expiry(key.now_ms(), "getex")?;
         let Some(value) = string(key.view())? else { return Ok(None) };
         if options.persist {
             key.expire_at(None);
-        } else if let SetExpiry::At(at_ms) = options.expiry(key.now_ms(), "getex")? {
+        } else if let SetExpiry::At(at_ms) = expiry {
             key.expire_at(Some(at_ms));
         }
         Ok::<_, CommandError>(Some(value))
