@@ -26,8 +26,9 @@ pub struct Message {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubscriptionError {
-    /// More than 8 MiB of messages were waiting to be received. They were dropped.
-    #[error("the subscriber fell more than 8 MiB behind and has lost messages; subscribe again")]
+    /// Too many messages were waiting to be received: by default more than 32 MiB, or more than 8 MiB for a minute.
+    /// They were dropped.
+    #[error("the subscriber fell too far behind and has lost messages; subscribe again")]
     TooSlow,
     /// A message did not reach this node, for example during a partition. It may have had another channel. The
     /// messages that were waiting to be received were dropped.

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::caching::tracked_keys::{Inbox, ListenerGuard, Reason, TrackedKeys};
+use crate::caching::tracked_keys::{Inbox, ListenerGuard, Reason, Recipient, TrackedKeys};
 
 /// The time after which a subscription without polls expires.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);

@@ -46,6 +46,8 @@ mod streams;
 mod strong;
 #[cfg(test)]
 pub(crate) mod testing;
+#[cfg(feature = "redis")]
+mod tracking;
 mod value_copy;
 mod value_types;
 mod writer;
@@ -58,7 +60,7 @@ use parking_lot::Mutex;
 
 use crate::base::counters::Lookups;
 use crate::base::traces::TraceParent;
-use crate::caching::tracked_keys::{Inbox, ListenerGuard};
+use crate::caching::tracked_keys::{ListenerGuard, Recipient};
 use crate::replica::Replica;
 use crate::replica::outbox::AckTracker;
 use crate::services::Services;
@@ -96,6 +98,8 @@ pub use stream_writer::StreamWriter;
 pub(crate) use streams::{StreamMetadata, encode_stream_entry, stream_entry_words};
 #[cfg(feature = "redis")]
 pub(crate) use strong::{StrongError, StrongRequest};
+#[cfg(feature = "redis")]
+pub(crate) use tracking::ShownVersion;
 pub use value_copy::ValueCopy;
 #[cfg(feature = "redis")]
 pub(crate) use value_types::positioned_bytes;
@@ -187,43 +191,12 @@ impl Engine {
     /// Registers a listener for key changes; see [`TrackedKeys::listen`].
     pub(crate) fn listen(
         &self,
-        inbox: Arc<Inbox>,
+        inbox: Arc<impl Recipient>,
         skips_own: bool,
         database: Option<u8>,
         prefixes: Vec<bytes::Bytes>,
     ) -> ListenerGuard {
         self.inner.tracked.listen(inbox, skips_own, database, prefixes)
-    }
-
-    /// Returns the number of change notices received from peers.
-    #[cfg(feature = "redis")]
-    pub(crate) fn notices(&self) -> u64 {
-        self.inner.tracked.notices()
-    }
-
-    /// Notifies a listener of the next change to `key`, or immediately if this node might miss that change.
-    /// For a foreign key, `fetched_after` is the count of [notices](Self::notices) before the key was
-    /// fetched, or `None` if it was not fetched.
-    #[cfg(feature = "redis")]
-    pub(crate) fn track(
-        &self,
-        key: &[u8],
-        fetched_after: Option<u64>,
-        listening: &ListenerGuard,
-        inbox: &Inbox,
-    ) {
-        listening.track(key);
-        let is_watched = self.inner.store.serves(key)
-            || fetched_after.is_some_and(|notices| !self.inner.tracked.has_notice_after(key, notices));
-        if !is_watched {
-            inbox.push(bytes::Bytes::copy_from_slice(key));
-        }
-    }
-
-    /// Attributes later writes through this handle to `listening`.
-    #[cfg(feature = "redis")]
-    pub(crate) fn write_as(&mut self, listening: Option<&ListenerGuard>) {
-        self.listener = listening.map(|listening| listening.id);
     }
 
     /// Returns a handle that counts its key lookups in `lookups`.

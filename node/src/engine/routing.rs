@@ -50,6 +50,11 @@ impl Engine {
         self.services().scripts.usage()
     }
 
+    /// Returns the number that identifies this run of the node.
+    pub(crate) fn incarnation(&self) -> u64 {
+        self.inner.incarnation
+    }
+
     /// Runs a task until it ends or the node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.services().peers.spawn(task);

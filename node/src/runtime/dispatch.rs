@@ -110,10 +110,10 @@ impl Runtime {
         match job.kind {
             JobKind::List => Box::pin(self.engine().execute_list_job(job)).await,
             #[cfg(feature = "redis")]
-            JobKind::Redis => self.answerer().execute_job(job).await,
+            JobKind::Redis | JobKind::RedisWith(_) => self.answerer().execute_job(job).await,
             // Only a relay can bring such a job here. Its sender chooses a primary again.
             #[cfg(not(feature = "redis"))]
-            JobKind::Redis => JobResult::default(),
+            JobKind::Redis | JobKind::RedisWith(_) => JobResult::default(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The settings of a node, as flags and environment variables.
 
-use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
+use std::num::{NonZeroU16, NonZeroU32, NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use crate::base::route::Route;
 use crate::cluster::membership::RedisAddr;
 use crate::cluster::placement::Replicas;
 use crate::config::{EvictionPolicy, NamespaceSettings};
+use crate::redis::OutputBufferLimit;
 
 /// Flags override the environment, which overrides the configuration file, which overrides the defaults.
 #[derive(Debug, Default, Args)]
@@ -85,6 +86,19 @@ pub struct RunArgs {
     /// Requests per second above which one client address is throttled [default: no limit]
     #[arg(long, env = "RUMOUR_REDIS_RATE_PER_ADDRESS", value_name = "N")]
     pub redis_rate_per_address: Option<NonZeroU32>,
+    /// How far a subscriber may fall behind, as in Redis: the word pubsub, a hard limit, a soft limit and its
+    /// seconds [default: pubsub 32mb 8mb 60]
+    #[arg(long, env = "RUMOUR_CLIENT_OUTPUT_BUFFER_LIMIT", value_name = "LIMITS")]
+    pub client_output_buffer_limit: Option<OutputBufferLimit>,
+    /// Milliseconds after which a script is aborted; 0 is no limit [default: 5000]
+    #[arg(long, env = "RUMOUR_LUA_TIME_LIMIT", value_name = "N")]
+    pub lua_time_limit: Option<u64>,
+    /// Loop iterations and calls after which a script is aborted [default: 50000000]
+    #[arg(long, env = "RUMOUR_LUA_STEP_LIMIT", value_name = "N")]
+    pub lua_step_limit: Option<NonZeroU64>,
+    /// Memory at which a script is aborted, at least 4mib [default: 64mib]
+    #[arg(long, env = "RUMOUR_LUA_MEMORY_LIMIT", value_name = "SIZE", value_parser = size)]
+    pub lua_memory_limit: Option<ByteSize>,
     /// Scope of SCAN, KEYS and RANDOMKEY: the whole cluster, or only this node for clients that query each
     /// node separately [default: cluster]
     #[arg(long, env = "RUMOUR_REDIS_KEYS", value_name = "cluster|node")]

@@ -26,9 +26,10 @@ impl BoundPorts {
         empower: impl FnOnce(RedisDoor) -> RedisDoor,
     ) -> Result<Self, SettingsError> {
         let (mut redis, mut admin, mut metrics) = (None, None, None);
-        if let Some(RedisSetup { config, keys, users, tls, limits }) = doors.redis {
+        if let Some(RedisSetup { config, keys, users, tls, limits, subscribers, scripts }) = doors.redis {
             let door = empower(RedisDoor::bind(config).await.map_err(SettingsError::failed)?);
             door.limits().set(limits);
+            let door = door.limiting_subscribers(subscribers).limiting_scripts(scripts);
             let door = tls
                 .into_iter()
                 .fold(users.into_iter().fold(door, RedisDoor::for_users), RedisDoor::encrypted);

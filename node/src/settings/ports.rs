@@ -4,13 +4,14 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::args::{RedisKeys, RunArgs};
 use super::watched_files::WatchedFiles;
 use super::{SettingsError, text_file};
 use crate::admin::AdminTokens;
 use crate::door::{ClientLimits, DoorTls, TlsPem};
-use crate::redis::{Password, RedisConfig, Users, UsersFile};
+use crate::redis::{OutputBufferLimit, Password, RedisConfig, ScriptLimits, Users, UsersFile};
 
 #[derive(Default)]
 pub struct ClientPorts {
@@ -25,6 +26,8 @@ pub struct RedisSetup {
     pub users: Option<Users>,
     pub tls: Option<DoorTls>,
     pub limits: ClientLimits,
+    pub subscribers: OutputBufferLimit,
+    pub scripts: ScriptLimits,
 }
 
 pub struct AdminSetup {
@@ -44,6 +47,8 @@ impl RedisSetup {
             keys: RedisKeys::Cluster,
             users: None,
             tls: None,
+            subscribers: OutputBufferLimit::default(),
+            scripts: ScriptLimits::default(),
         }
     }
 
@@ -58,6 +63,8 @@ impl RedisSetup {
                 watched,
             )?,
             limits: limits(args),
+            subscribers: args.client_output_buffer_limit.unwrap_or_default(),
+            scripts: script_limits(args),
         })
     }
 }
@@ -112,6 +119,16 @@ pub fn limits(args: &RunArgs) -> ClientLimits {
     limits.connections_per_address = args.redis_max_clients_per_address;
     (limits.rate, limits.rate_per_address) = (args.redis_rate, args.redis_rate_per_address);
     limits
+}
+
+fn script_limits(args: &RunArgs) -> ScriptLimits {
+    let default = ScriptLimits::default();
+    let memory_bytes = args.lua_memory_limit.map(|size| usize::try_from(size.0).unwrap_or(usize::MAX));
+    ScriptLimits {
+        time: args.lua_time_limit.map_or(default.time, Duration::from_millis),
+        steps: args.lua_step_limit.unwrap_or(default.steps),
+        memory_bytes: memory_bytes.unwrap_or(default.memory_bytes),
+    }
 }
 
 fn tls(

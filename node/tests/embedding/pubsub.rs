@@ -58,7 +58,7 @@ async fn a_slow_subscriber_learns_of_its_loss_and_delays_nobody() {
     let node = Node::local().await.unwrap();
     let (cache, large) = (node.cache(), Bytes::from(vec![0; 1024 * 1024]));
     let (mut slow, mut fast) = (cache.subscribe(["video"]), cache.subscribe(["video"]));
-    for _ in 0..12 {
+    for _ in 0..34 {
         cache.publish("video", large.clone()).await.unwrap();
         assert_eq!(payload(&mut fast).await.unwrap().len(), large.len());
     }

@@ -194,7 +194,7 @@ fn raw_bytes_are_answered_as_redis_does() {
 }
 
 /// Commands that were added after Redis 7.0, or that come from a module.
-const NEWER: [&str; 11] = [
+const NEWER: [&str; 12] = [
     "cl.throttle",
     "delex",
     "hexpire",
@@ -206,10 +206,14 @@ const NEWER: [&str; 11] = [
     "hpexpiretime",
     "hpttl",
     "httl",
+    "waitaof",
 ];
 
 /// Commands that gained an optional argument after Redis 7.0, which turns their arity into a minimum.
 const LONGER: [&str; 2] = ["zrank", "zrevrank"];
+
+/// Commands that Redis 7.0 still refuses in scripts.
+const SCRIPTABLE: [&str; 7] = ["blmove", "blpop", "bzpopmax", "bzpopmin", "brpop", "brpoplpush", "wait"];
 
 /// Compares `COMMAND INFO` for every supported command: name, arity, flags, keys, categories and tips.
 #[test]
@@ -235,6 +239,9 @@ fn commands_describe_themselves_as_in_redis() {
         if LONGER.contains(&name) {
             assert_eq!((our[1].as_str(), their[1].as_str()), (r#"Line(":-3")"#, r#"Line(":3")"#));
             their[1].clone_from(&our[1]);
+        }
+        if SCRIPTABLE.contains(&name) {
+            their[2] = their[2].replace(r#"Line("+noscript")"#, "");
         }
         assert_eq!(our, their);
         for command in command.items()[9].items() {

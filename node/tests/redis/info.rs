@@ -94,6 +94,21 @@ fn info_reports_expiring_keys_and_their_average_ttl() {
 }
 
 #[test]
+fn info_identifies_the_run_and_shows_sizes_and_clients() {
+    let [door, other] = [(); 2].map(|()| Door::open_on(|node| node.max_memory(3 << 19), |_| {}));
+    let mut client = door.client();
+    client.say_all(&["CLIENT TRACKING ON", "GET a", "WATCH b"]);
+    let fields = info(&mut client, "all");
+    assert_eq!(fields["run_id"].len(), 40);
+    assert_ne!(fields["run_id"], info(&mut other.client(), "server")["run_id"]);
+    assert_eq!(fields["maxmemory_human"], "1.50M");
+    assert!(["used_memory_human", "used_memory_peak_human"].iter().all(|name| fields.contains_key(*name)));
+    for name in ["tracking_clients", "tracking_total_keys", "watching_clients"] {
+        assert_eq!(fields[name], "1", "{name}");
+    }
+}
+
+#[test]
 fn info_reports_traffic_memory_and_cpu_time() {
     const GETS: usize = 10_000;
     let door = Door::open();

@@ -5,8 +5,10 @@
 #![allow(clippy::disallowed_methods, reason = "real time, real processes: nothing is simulated here")]
 
 mod administration;
+mod arguments;
 mod bitmaps;
 mod blocking;
+mod client_list;
 mod clients;
 mod clock;
 mod command_docs;
@@ -29,6 +31,7 @@ mod memory;
 mod modes;
 mod namespaces;
 mod pubsub;
+mod routed_tracking;
 mod routing;
 mod scripts;
 mod serialization;

@@ -172,12 +172,32 @@ fn a_slow_subscriber_is_disconnected_and_delays_nobody() {
     let door = Door::open();
     let (mut slow, mut fast) = (subscriber(&door, "SUBSCRIBE c"), subscriber(&door, "SUBSCRIBE c"));
     let (mut publisher, payload) = (door.client(), "x".repeat(1 << 20));
+    assert_eq!(
+        publisher.call(&["CONFIG", "SET", "client-output-buffer-limit", "pubsub 8mb 0 0"]),
+        line("+OK")
+    );
     for _ in 0..32 {
         publisher.call(&["PUBLISH", "c", &payload]);
         assert_eq!(message(&mut fast).1.len(), payload.len());
     }
     eventually("the slow subscriber is gone", || publisher.say("PUBSUB NUMSUB c").items()[1] == line(":1"));
     assert!(slow.stream.read_to_end(&mut Vec::new()).map_or(true, |bytes| bytes < 32 << 20));
+}
+
+#[test]
+fn burst_of_large_messages_reaches_subscribers_at_every_node_and_a_monitor() {
+    let nodes = Nodes::start(2, |node| node.route(Route::All));
+    let mut listeners = Vec::from_iter(nodes.iter().map(|door| subscriber(door, "SUBSCRIBE c")));
+    let (mut publisher, mut monitor, payload) = (nodes[1].client(), nodes[1].client(), "x".repeat(1_000_000));
+    monitor.say("MONITOR");
+    publisher.say("MULTI");
+    (0..12).for_each(|_| assert_eq!(publisher.call(&["PUBLISH", "c", &payload]), line("+QUEUED")));
+    assert_eq!(publisher.say("EXEC").items().len(), 12);
+    for listener in &mut listeners {
+        (0..12).for_each(|_| assert_eq!(message(listener).1.len(), payload.len()));
+    }
+    let is_whole = |reply: &Reply| matches!(reply, Reply::Line(line) if line.len() > payload.len());
+    assert_eq!((0..14).map(|_| monitor.reply()).filter(is_whole).count(), 12);
 }
 
 #[test]

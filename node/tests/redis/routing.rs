@@ -217,33 +217,6 @@ fn primary_applies_the_consistency_level_of_the_connection() {
 }
 
 #[test]
-fn tracking_client_does_not_keep_a_forwarded_read() {
-    let nodes = routed(Route::All);
-    let mut reader = nodes[1].client();
-    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut reader, "SET k v"));
-    pipelined(&mut reader, &["HELLO 3", "CLIENT TRACKING ON"]);
-    assert_eq!(reader.say("GET k").text(), "v");
-    let Reply::Many('>', push) = reader.reply() else { panic!("no push") };
-    assert_eq!(push[1].items()[0].text(), "k");
-    reader.say("RUMOUR.ROUTE LOCAL");
-    reader.say("GET k");
-    nodes[2].client().say("SET k w");
-    let Reply::Many('>', push) = reader.reply() else { panic!("no push") };
-    assert_eq!(push[1].items()[0].text(), "k");
-}
-
-#[test]
-fn tracking_client_does_not_keep_the_result_of_a_forwarded_script() {
-    let nodes = routed(Route::All);
-    let mut reader = nodes[1].client();
-    eventually("writes are forwarded", || is_forwarded(&nodes[1], &mut reader, "SET k v"));
-    pipelined(&mut reader, &["HELLO 3", "CLIENT TRACKING ON"]);
-    assert_eq!(reader.call(&["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "k"]).text(), "v");
-    let Reply::Many('>', push) = reader.reply() else { panic!("no push") };
-    assert_eq!(push[1].items()[0].text(), "k");
-}
-
-#[test]
 fn slow_log_shows_a_forwarded_command_where_its_client_is() {
     let nodes = routed(Route::All);
     let mut client = nodes[1].client();

@@ -50,7 +50,7 @@ fn scripts_use_databases_and_transactions_as_in_redis() {
         EVAL "redis.call('set', KEYS[1], 'two'); redis.call('select', 3); redis.call('set', KEYS[1], 'three'); return KEYS" 1 k
         GET k
         SELECT 3
-        EVAL "return {redis.call('get', 'k'), redis.call('keys', '*'), redis.call('blpop', 'none', 0)}" 0
+        EVAL "return {redis.call('get', 'k'), redis.call('keys', '*')}" 0
         MULTI
         EVAL "return redis.call('incr', KEYS[1])" 1 n
         EVAL "redis.call('incr', KEYS[1]); return redis.call('lpush', KEYS[1], 1)" 1 n
@@ -71,6 +71,49 @@ fn scripts_use_databases_and_transactions_as_in_redis() {
         COMMAND GETKEYS EVAL "return 1" 2 a b c
         "#,
     );
+}
+
+#[test]
+fn blocking_commands_in_a_script_do_not_wait() {
+    let nodes = Nodes::start(2, |node| node.route(Route::All));
+    for mut client in nodes.iter().map(Door::client) {
+        let mut call = |request: &str| {
+            let script = ["EVAL", "return redis.call(unpack(ARGV))", "0"];
+            client.call(&Vec::from_iter(script.into_iter().chain(request.split(' '))))
+        };
+        for (fill, pops) in [
+            ("RPUSH k a", "BLPOP k 0|BRPOP k 0|BLMPOP 0 1 k LEFT|BLMOVE k to LEFT LEFT 0|BRPOPLPUSH k to 0"),
+            ("ZADD k 1 a", "BZPOPMIN k 0|BZPOPMAX k 0|BZMPOP 0 1 k MIN"),
+        ] {
+            for pop in pops.split('|') {
+                assert_eq!(call(pop), line("$-1"), "{pop}");
+                call(fill);
+                assert!(!matches!(call(pop), Reply::Line(_)), "{pop}");
+            }
+        }
+        assert_eq!(call("XREAD BLOCK 0 STREAMS k $"), line("$-1"));
+        assert!(call("WAIT 9 0").number().is_some());
+        assert_eq!(call("WAITAOF 0 9 0").items(), [line(":0"), line(":0")]);
+    }
+}
+
+#[test]
+fn script_has_the_limits_of_its_clients_node() {
+    let nodes = Nodes::start(2, |node| node);
+    for mut client in nodes.iter().map(Door::client) {
+        for (name, low, high, script) in [
+            ("lua-step-limit", "1000", "50000000", "for i = 1, 2000 do end return 1"),
+            ("lua-time-limit", "20", "0", "while os.clock() < 0.05 do string.rep('x', 1e5) end return 1"),
+            ("lua-memory-limit", "4mb", "268435456", "return #string.rep('x', 2^26) / 2^26"),
+        ] {
+            assert_eq!(client.call(&["CONFIG", "SET", name, low]), line("+OK"));
+            let aborted = eval(&mut client, script, &[]);
+            assert!(matches!(&aborted, Reply::Line(error) if error.contains(name)), "{aborted:?}");
+            client.call(&["CONFIG", "SET", name, high]);
+            assert_eq!(client.call(&["CONFIG", "GET", name]).texts(), [name, high]);
+            assert_eq!(eval(&mut client, script, &[]), line(":1"), "{name}");
+        }
+    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::support::cluster::Nodes;
 use crate::support::{Client, Door, PATIENCE, Reply, eventually, line, printed_by};
 
 /// Returns a RESP3 client that has enabled tracking with `options`.
-fn listening(door: &Door, options: &str) -> Client {
+pub(crate) fn listening(door: &Door, options: &str) -> Client {
     let mut client = door.client();
     client.say("HELLO 3");
     assert_eq!(client.say(&format!("CLIENT TRACKING ON {options}")), line("+OK"));
@@ -22,7 +22,7 @@ fn listening(door: &Door, options: &str) -> Client {
 }
 
 /// Returns the keys of the next invalidation message. An empty list means all keys.
-fn dropped(client: &mut Client) -> Vec<String> {
+pub(crate) fn dropped(client: &mut Client) -> Vec<String> {
     let Reply::Many('>', push) = client.reply() else { panic!("no push") };
     assert_eq!(push[0].text(), "invalidate");
     match &push[1] {
@@ -176,6 +176,21 @@ fn tracking_options_select_the_reported_keys() {
     let broken = reader.reply();
     assert_eq!((broken.items()[0].text(), broken.items()[1].number()), ("tracking-redir-broken", Some(id)));
     assert_eq!(reader.say("PING"), line("+PONG"), "once");
+}
+
+#[test]
+fn each_lost_invalidation_reports_the_broken_redirection_at_once() {
+    let door = Door::open();
+    let (mut target, mut writer) = (door.client(), door.client());
+    let id = target.say("CLIENT ID").number().unwrap();
+    let mut reader = listening(&door, &format!("REDIRECT {id}"));
+    reader.say("MGET a b");
+    writer.say(&format!("CLIENT KILL ID {id}"));
+    assert!(writer.say("CLIENT LIST").text().contains("flags=tR"));
+    for key in ["a", "b"] {
+        writer.say(&format!("SET {key} v"));
+        assert_eq!(reader.reply().items()[0].text(), "tracking-redir-broken");
+    }
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod notices;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -31,6 +32,13 @@ const PENDING_LIMIT: usize = 10_000;
 /// The number of key buckets for which the latest peer notice is recorded.
 const NOTICE_BUCKETS: usize = 1024;
 
+/// The destination of a listener's notifications. It is called under locks, so it must not use the store.
+pub(crate) trait Recipient: Debug + Send + Sync + 'static {
+    fn push(&self, key: Bytes, reason: Reason);
+
+    fn push_everything(&self, reason: Reason);
+}
+
 /// The pending notifications of one listener.
 #[derive(Debug, Default)]
 pub(crate) struct Inbox {
@@ -39,13 +47,8 @@ pub(crate) struct Inbox {
     arrived: Notify,
 }
 
-impl Inbox {
-    #[cfg(feature = "redis")]
-    pub(crate) fn push(&self, key: Bytes) {
-        self.push_with(key, Reason::default());
-    }
-
-    fn push_with(&self, key: Bytes, reason: Reason) {
+impl Recipient for Inbox {
+    fn push(&self, key: Bytes, reason: Reason) {
         let mut pending = self.pending.lock();
         match &mut *pending {
             Some(Notices::Everything(_)) => return,
@@ -56,11 +59,13 @@ impl Inbox {
         self.arrive();
     }
 
-    pub(crate) fn push_everything(&self, reason: Reason) {
+    fn push_everything(&self, reason: Reason) {
         *self.pending.lock() = Some(Notices::Everything(reason));
         self.arrive();
     }
+}
 
+impl Inbox {
     /// Wakes the task that waits in [news](Self::news).
     pub(crate) fn arrive(&self) {
         self.has_any.store(true, SeqCst);
@@ -132,7 +137,7 @@ struct Listeners {
 /// A listener's inbox and notification rules.
 #[derive(Debug)]
 struct Listener {
-    inbox: Arc<Inbox>,
+    inbox: Arc<dyn Recipient>,
     /// Whether to omit the listener's own changes.
     skips_own: bool,
     /// The prefixes whose keys are reported, in `database` or, if that is `None`, in every database.
@@ -223,7 +228,7 @@ impl ListenerGuard {
     #[cfg(feature = "redis")]
     pub(crate) fn change(
         &self,
-        inbox: Arc<Inbox>,
+        inbox: Arc<impl Recipient>,
         skips_own: bool,
         database: Option<u8>,
         prefixes: Vec<Bytes>,
@@ -258,7 +263,7 @@ impl TrackedKeys {
     /// database.
     pub(crate) fn listen(
         self: &Arc<Self>,
-        inbox: Arc<Inbox>,
+        inbox: Arc<impl Recipient>,
         skips_own: bool,
         database: Option<u8>,
         prefixes: Vec<Bytes>,
@@ -273,6 +278,18 @@ impl TrackedKeys {
         prefixes: Vec<Bytes>,
     ) -> ListenerGuard {
         self.add(Listener::peer(inbox, prefixes))
+    }
+
+    /// Registers a listener for every change at this node that it does not make itself.
+    #[cfg(feature = "redis")]
+    pub(crate) fn listen_to_others(self: &Arc<Self>, inbox: Arc<Inbox>) -> ListenerGuard {
+        self.add(Listener { skips_own: true, ..Listener::peer(inbox, vec![Bytes::new()]) })
+    }
+
+    /// Returns the number of keys that some listener tracks.
+    #[cfg(feature = "redis")]
+    pub(crate) fn count(&self) -> usize {
+        self.parts.iter().map(|part| part.lock().keys.len()).sum()
     }
 
     fn add(self: &Arc<Self>, listener: Listener) -> ListenerGuard {
@@ -411,7 +428,7 @@ impl TrackedKeys {
             let listener = listeners.all.get(id).filter(|listener| hears(*id, listener));
             listener
                 .into_iter()
-                .for_each(|listener| listener.inbox.push_with(Bytes::copy_from_slice(key), reason));
+                .for_each(|listener| listener.inbox.push(Bytes::copy_from_slice(key), reason));
         }
     }
 

@@ -150,6 +150,12 @@ impl Command {
         self.has(flag::WRITE | flag::MAY_REPLICATE)
     }
 
+    /// Returns whether the command only reads its keys. The keys of a script are read by its calls, if at all.
+    #[inline]
+    pub(crate) fn reads_keys(&self) -> bool {
+        self.has(flag::READONLY) && self.categories & category::SCRIPTING == 0
+    }
+
     /// Returns whether the command may need a primary, or may block, under every `route` setting.
     #[inline]
     pub(crate) fn is_coordinated(&self) -> bool {
@@ -183,7 +189,7 @@ impl Command {
     pub(crate) fn keys_read(&self, args: Args<'_>) -> usize {
         match self.reads_before {
             Some(reads) => reads(self, args),
-            None if !self.has(flag::READONLY) || self.categories & category::SCRIPTING != 0 => 0,
+            None if !self.reads_keys() => 0,
             None if self.keys == Keys::ONE => 1,
             None => self.key_args(args).count(),
         }

@@ -4,7 +4,7 @@ use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNST
 use super::cost;
 use crate::redis::command::category::CONNECTION;
 use crate::redis::command::flag::{
-    ADMIN, FAST, LOADING, NO_MULTI, NOSCRIPT, SELECTS_DATABASE, STALE, WHILE_SUBSCRIBED,
+    ADMIN, FAST, LOADING, NO_MULTI, SELECTS_DATABASE, STALE, WHILE_SUBSCRIBED,
 };
 use crate::redis::command::{Command, Control, StrongUse};
 use crate::redis::commands::connection::{
@@ -59,7 +59,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("select", 2, LOADING | STALE | FAST | SELECTS_DATABASE, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Switches to one of the 16 databases.")
         .run(select::select),
-    Command::new("wait", 3, NOSCRIPT, CONNECTION)
+    Command::new("wait", 3, 0, CONNECTION)
         .doc(
             "generic",
             "3.0.0",
@@ -68,6 +68,15 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .tips(&[ALL_SHARDS, "response_policy:agg_min"])
         .run(wait::wait),
+    Command::new("waitaof", 4, 0, CONNECTION)
+        .doc(
+            "generic",
+            "7.2.0",
+            "O(1), plus the waiting time.",
+            "Behaves as on a server without an append-only file: no copy is ever counted.",
+        )
+        .tips(&[ALL_SHARDS, "response_policy:agg_min"])
+        .run(wait::waitaof),
 ];
 
 const CLIENT: &[Command] = &[

@@ -6,9 +6,7 @@ use super::common::pops_from;
 use super::cost;
 use crate::engine::End;
 use crate::redis::command::category::LIST;
-use crate::redis::command::flag::{
-    BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, MOVES_ELEMENT, NOSCRIPT, READONLY, WRITE,
-};
+use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, MOVES_ELEMENT, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys, Repeatable, counted_keys};
 use crate::redis::commands::lists::{edit, moves, pop, position, push, read};
 use crate::redis::protocol::Args;
@@ -40,7 +38,7 @@ fn move_event(args: Args<'_>, at: usize) -> &'static str {
 }
 
 pub(super) static COMMANDS: &[Command] = &[
-    moving("blmove", 6, NOSCRIPT | BLOCKING)
+    moving("blmove", 6, BLOCKING)
         .doc(GROUP, "6.2.0", cost::CONSTANT, "Waits until a list has an element, then acts like LMOVE.")
         .event(move_event)
         .run(moves::blmove),
@@ -52,7 +50,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|args, _| if pops_from(args, "left") { "lpop" } else { "rpop" })
         .run(pop::blmpop),
-    Command::new("blpop", -3, WRITE | NOSCRIPT | BLOCKING, LIST)
+    Command::new("blpop", -3, WRITE | BLOCKING, LIST)
         .doc(
             GROUP,
             "2.0.0",
@@ -65,7 +63,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|_, _| "lpop")
         .run(pop::blpop),
-    Command::new("brpop", -3, WRITE | NOSCRIPT | BLOCKING, LIST)
+    Command::new("brpop", -3, WRITE | BLOCKING, LIST)
         .doc(
             GROUP,
             "2.0.0",
@@ -78,7 +76,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|_, _| "rpop")
         .run(pop::brpop),
-    moving("brpoplpush", 4, NOSCRIPT | BLOCKING)
+    moving("brpoplpush", 4, BLOCKING)
         .doc(GROUP, "2.2.0", cost::CONSTANT, "Waits until a list has an element, then acts like RPOPLPUSH.")
         .event(|_, at| ["rpop", "lpush"][at.min(1)])
         .run(moves::brpoplpush),

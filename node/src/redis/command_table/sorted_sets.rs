@@ -3,7 +3,7 @@
 use super::common::{UNSTABLE, has_option, is_condition, pops_from};
 use super::cost;
 use crate::redis::command::category::SORTED_SET;
-use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, NOSCRIPT, READONLY, WRITE};
+use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys, counted_keys};
 use crate::redis::commands::sorted_sets::{
     add, pop, random, range, rank, remove, scan, score, union_inter_diff,
@@ -25,7 +25,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|args, _| if pops_from(args, "min") { "zpopmin" } else { "zpopmax" })
         .run(pop::bzmpop),
-    Command::new("bzpopmax", -3, WRITE | NOSCRIPT | BLOCKING | FAST, SORTED_SET)
+    Command::new("bzpopmax", -3, WRITE | BLOCKING | FAST, SORTED_SET)
         .doc(
             GROUP,
             "5.0.0",
@@ -37,7 +37,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .always_routed()
         .event(|_, _| "zpopmax")
         .run(pop::bzpopmax),
-    Command::new("bzpopmin", -3, WRITE | NOSCRIPT | BLOCKING | FAST, SORTED_SET)
+    Command::new("bzpopmin", -3, WRITE | BLOCKING | FAST, SORTED_SET)
         .doc(
             GROUP,
             "5.0.0",

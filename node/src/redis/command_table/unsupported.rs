@@ -69,7 +69,6 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     row("cluster|count-failure-reports", "nodes do not exchange failure reports; use rumour members"),
     row("cluster|slot-stats", "there are no statistics per slot; use CLUSTER COUNTKEYSINSLOT"),
     row("bgrewriteaof", "there is no append-only file; use BGSAVE for a snapshot"),
-    row("waitaof", "there is no append-only file; use WAIT to wait for replicas"),
     row("config|rewrite", "a node never writes its configuration file; edit the file instead"),
     row("acl|dryrun", "permissions are checked only for real requests; see ACL GETUSER and ACL LOG"),
     row("client|pause client|unpause", "failover is automatic and needs no pause"),

@@ -97,9 +97,11 @@ impl Executor {
     pub(crate) fn refuse(&mut self, args: Args<'_>, error: CommandError) -> CommandError {
         let command = COMMANDS.named(args);
         self.stats.reject(&self.session, command, args);
+        self.session.last_command = command.map_or("NULL", |command| command.name);
         if command.is_some_and(|command| command.is(Control::Exec)) {
             self.transaction.reset();
             self.session.strong_watches.clear();
+            self.show_transaction();
             return CommandError::ExecRefused(Box::new(error));
         }
         self.transaction.fail();

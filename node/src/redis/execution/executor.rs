@@ -1,6 +1,7 @@
 //! Executes one request: calls the handler of its command and completes the reply.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::BytesMut;
 use tokio::time::Instant;
@@ -8,7 +9,7 @@ use tokio::time::Instant;
 use super::connection_stats::ConnectionStats;
 use super::notifications::Before;
 use super::shown_request::for_display;
-use super::transaction::{Queued, Transaction, TransactionState};
+use super::transaction::{Queued, TransactionState};
 use super::{sources, strong};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
@@ -17,7 +18,7 @@ use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
 use crate::redis::protocol::{Args, BufferShare, CommandError, Reply, UNCOUNTED_BYTES};
-use crate::redis::server_state::{Client, RedisStats, ServerState};
+use crate::redis::server_state::{Client, RedisStats, ServerState, TransactionDetails};
 use crate::redis::session::Session;
 
 /// The number of arguments above which a request may take a millisecond or more.
@@ -111,6 +112,7 @@ impl Executor {
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
     ) -> Result<(), CommandError> {
+        self.session.last_command = command.name;
         if !command.never_queued && self.transaction.queue(command, args)? {
             reply.simple("QUEUED");
             return Ok(());
@@ -178,12 +180,15 @@ impl Executor {
         args: Args<'_>,
         reply: &mut Reply<'_>,
     ) -> Result<(), CommandError> {
-        self.session.last_command = command.name;
+        self.session.last_executed = command.name;
         let answer = self.answer.take();
         let takes_long = answer.is_none() && self.takes_long(command, args);
-        if self.session.tracking.is_some() && command.has(flag::READONLY) {
+        if self.session.tracking.is_some() && command.reads_keys() {
             // Track the keys before reading them, so that no change is missed.
             self.session.track(command.key_args(args), answer.is_some());
+        }
+        if self.session.key_log.is_some() {
+            self.log_keys_before(command, args);
         }
         self.stats.begin(&self.session.engine, command, args);
         let result = match answer {
@@ -202,6 +207,9 @@ impl Executor {
                 }),
             None => self.handle(command, takes_long, args, reply),
         };
+        if self.session.key_log.is_some() {
+            self.log_keys_after(command, args);
+        }
         self.finish(command, args, result.is_err());
         result
     }
@@ -221,6 +229,7 @@ impl Executor {
                 for_display(command, args).args(),
                 (client, *database),
                 server.engine.now_ms(),
+                server.engine.pubsub().subscribers.limits(),
             );
         }
     }
@@ -253,7 +262,11 @@ impl Executor {
         match command.action {
             Some(Action::Handler(run)) => run(&mut self.session, args, reply),
             Some(Action::Introspection(introspect)) => introspect(&COMMANDS, args, reply),
-            Some(Action::Control(control)) => self.control(control, args, reply),
+            Some(Action::Control(control)) => {
+                let result = self.control(control, args, reply);
+                self.show_transaction();
+                result
+            }
             #[cfg(feature = "scripts")]
             Some(Action::Script) => super::scripts::eval(self, command, args, reply),
             None => Err(CommandError::Arity { command: command.name }),
@@ -341,6 +354,7 @@ impl Executor {
     /// Executes the queued commands. `EXEC` holds the execution lock exclusively, so that no other
     /// connection's command runs in between.
     fn exec(&mut self, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+        self.show_executing_transaction();
         let Some(commands) = self.transaction.exec(&self.session.engine)? else {
             reply.null_array();
             return Ok(());
@@ -375,11 +389,24 @@ impl Executor {
     /// requests, which requires the buffers of all clients to be within their shared limit.
     pub(crate) fn set_backlog(&mut self, bytes: usize) -> bool {
         self.backlog = bytes;
+        self.session.client.unsent_bytes.store(bytes, Relaxed);
         self.unsent.take(bytes)
     }
 
     /// Updates the entry in the list of clients.
-    pub(crate) fn publish(&self, now: Instant) {
-        self.session.publish(now, self.transaction.open().map(Transaction::len));
+    pub(crate) fn publish(&mut self, now: Instant) {
+        self.show_transaction();
+        self.session.publish(now);
+    }
+
+    /// Makes a change of the transaction visible to a `CLIENT INFO` of the same batch.
+    pub(super) fn show_transaction(&mut self) {
+        self.session.transaction = self.transaction.details();
+        self.session.transaction.watched += self.session.strong_watches.len();
+    }
+
+    /// As in Redis, the commands of a transaction see it as open, and no key as watched.
+    pub(super) fn show_executing_transaction(&mut self) {
+        self.session.transaction = TransactionDetails { watched: 0, ..self.transaction.details() };
     }
 }

@@ -12,6 +12,7 @@ mod connection_stats;
 mod databases;
 mod executor;
 mod fetched_keys;
+mod job_options;
 mod notifications;
 mod pending_request;
 mod pipeline;

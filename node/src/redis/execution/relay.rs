@@ -4,23 +4,33 @@ use super::executor::Executor;
 use super::route_choice::runs_at_receiver;
 use crate::redis::command::{Command, category, flag};
 use crate::redis::command_table::COMMANDS;
-use crate::redis::commands::arguments::{database_index, owned};
+use crate::redis::commands::arguments::database_index;
 use crate::redis::protocol::{Args, Reply, split_reply};
+use crate::redis::session::ForwardedTracking;
 
 impl Executor {
     /// Passes the primary's `answer` to the client.
-    pub(super) fn relay(&mut self, args: Args<'_>, answer: &[u8], reply: &mut Reply<'_>) {
+    pub(super) fn relay(
+        &mut self,
+        args: Args<'_>,
+        answer: &[u8],
+        tracking: &mut ForwardedTracking,
+        reply: &mut Reply<'_>,
+    ) {
         let Some(command) = COMMANDS.named(args) else { return };
+        self.session.last_command = command.name;
         match self.transaction.open().is_some() {
-            true => self.relay_transaction(answer, reply),
+            true => self.relay_transaction(answer, tracking, reply),
             false => reply.written(answer),
         }
-        self.record_relayed(command, args, answer);
-        self.session.tracking.iter_mut().for_each(|tracking| tracking.caching = false);
+        self.record_relayed(command, args, answer, tracking);
+        self.session.set_caching(false);
+        self.show_transaction();
     }
 
     /// Ends the transaction, and executes its commands that concern this connection or this node.
-    fn relay_transaction(&mut self, answer: &[u8], reply: &mut Reply<'_>) {
+    fn relay_transaction(&mut self, answer: &[u8], tracking: &mut ForwardedTracking, reply: &mut Reply<'_>) {
+        self.show_executing_transaction();
         let commands = self.transaction.take_commands().unwrap_or_default();
         let was_executed = answer.starts_with(b"*") && !answer.starts_with(b"*-");
         let Some(header_end) = memchr::memchr(b'\n', answer).filter(|_| was_executed) else {
@@ -44,24 +54,33 @@ impl Executor {
                 self.session.select_refused = database.is_err();
                 database.into_iter().for_each(|database| self.session.select(database));
             }
-            self.record_relayed(queued.command, args, answer);
+            self.record_relayed(queued.command, args, answer, tracking);
         }
         self.session.engine.unfreeze_time();
     }
 
-    fn record_relayed(&mut self, command: &'static Command, args: Args<'_>, answer: &[u8]) {
+    fn record_relayed(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        answer: &[u8],
+        tracking: &mut ForwardedTracking,
+    ) {
         let error = answer.strip_prefix(b"-").map(String::from_utf8_lossy);
-        self.session.last_command = command.name;
+        self.session.last_executed = command.name;
         self.stats.begin(&self.session.engine, command, args);
         self.finish(command, args, error.is_some());
         self.stats.error(error.as_deref());
         if command.may_write() {
             self.session.engine.forget_copies(command.key_args(args));
         }
-        let may_read = command.has(flag::READONLY) || command.categories & category::SCRIPTING != 0;
-        if self.session.tracking.is_some() && may_read {
-            // This node may already have the next change of the key, and would not report it.
-            command.key_args(args).for_each(|key| self.session.invalidate_now(&owned(key)));
+        if !self.session.keeps_copies() {
+            return;
+        }
+        if command.categories & category::SCRIPTING != 0 {
+            tracking.note_script(command.key_args(args));
+        } else if command.reads_keys() {
+            tracking.note_read(command.key_args(args));
         }
     }
 }

@@ -13,6 +13,7 @@ use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::scripts::{cached, compiled, key_count, script_id};
+use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Protocol, Reply};
 use crate::redis::scripting::{Flags, Host};
 use crate::redis::session::Session;
@@ -71,7 +72,7 @@ pub(super) fn eval(
         session.select(before.2);
     }
     (session.in_transaction, session.protocol, _, session.select_refused) = before;
-    (session.in_script, session.last_command) = (false, command.name);
+    (session.in_script, session.last_executed) = (false, command.name);
     session.send_messages();
     result
 }
@@ -150,6 +151,10 @@ impl<T: Target> Host for Calls<'_, T> {
 
     fn runs_long(&mut self) {
         worker::hand_off();
+    }
+
+    fn limits(&mut self) -> ScriptLimits {
+        self.target.session().script_limits()
     }
 }
 

@@ -9,6 +9,7 @@ use crate::error::CacheError;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::database_index;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, REQUEST_BYTES_LIMIT};
+use crate::redis::server_state::TransactionDetails;
 
 /// The maximum size in bytes of a transaction's commands and, separately, of its watched keys.
 const BYTES_LIMIT: usize = REQUEST_BYTES_LIMIT;
@@ -30,6 +31,14 @@ impl TransactionState {
     #[inline]
     pub(crate) fn database(&self, selected: u8) -> u8 {
         self.open.as_ref().and_then(|open| open.database).unwrap_or(selected)
+    }
+
+    pub(crate) fn details(&self) -> TransactionDetails {
+        TransactionDetails {
+            queued: self.open.as_ref().map(|open| open.queue.len()),
+            queued_bytes: self.open.as_ref().map_or(0, |open| open.bytes),
+            watched: self.watched.versions.len(),
+        }
     }
 
     /// Returns the watched keys.
@@ -164,10 +173,6 @@ impl Transaction {
 
     pub(crate) fn has_failed(&self) -> bool {
         self.failed
-    }
-
-    pub(crate) fn len(&self) -> usize {
-        self.queue.len()
     }
 
     /// Returns the queued commands, or `None` if the transaction has failed.

@@ -7,17 +7,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use mlua::{Function, Lua, VmState};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub(super) const MEMORY_BYTES_LIMIT: usize = 64 * 1024 * 1024;
-const STEPS_LIMIT: u64 = 50_000_000;
-/// A backstop for steps that are slow, such as copying long strings. Simulated time never reaches it.
-const TIME_LIMIT: Duration = Duration::from_secs(5);
+use crate::redis::config::ScriptLimits;
+
+/// The lowest memory limit, which leaves room for the globals of the sandbox.
+const MEMORY_BYTES_MIN: usize = 4 * 1024 * 1024;
 /// The maximum product of the lengths of a text and a pattern.
 const SEARCH_WORK_LIMIT: u64 = 1 << 32;
 /// The native stack that a script may use. Optimized builds reach Luau's own limit on nested calls first,
@@ -34,12 +34,12 @@ const STEP_BYTES: usize = 64;
 /// A limit that ends a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Limit {
-    #[error("Script exceeded the limit of {STEPS_LIMIT} steps")]
-    Steps,
-    #[error("Script exceeded the time limit of {} seconds", TIME_LIMIT.as_secs())]
-    Time,
-    #[error("Script exceeded the memory limit of {} MiB", MEMORY_BYTES_LIMIT >> 20)]
-    Memory,
+    #[error("Script exceeded the limit of {0} steps (lua-step-limit)")]
+    Steps(u64),
+    #[error("Script exceeded the time limit of {} seconds (lua-time-limit)", .0.as_secs_f64())]
+    Time(Duration),
+    #[error("Script exceeded the memory limit of {} MiB (lua-memory-limit)", .0 >> 20)]
+    Memory(usize),
     #[error("Script caused a stack overflow")]
     Stack,
     #[error("Script searched a long string for a long pattern, which could take too much time")]
@@ -52,18 +52,20 @@ pub(super) struct Budget {
     /// The step at which the limits are checked next.
     next_check: AtomicU64,
     is_host_notified: AtomicBool,
+    memory_bytes_limit: AtomicUsize,
     state: Mutex<State>,
 }
 
 struct State {
+    limits: ScriptLimits,
     started: Instant,
     stack_start: usize,
     exceeded: Option<Limit>,
 }
 
 impl State {
-    fn new() -> Self {
-        Self { started: Instant::now(), stack_start: stack_position(), exceeded: None }
+    fn new(limits: ScriptLimits) -> Self {
+        Self { limits, started: Instant::now(), stack_start: stack_position(), exceeded: None }
     }
 }
 
@@ -74,11 +76,13 @@ fn stack_position() -> usize {
 
 impl Budget {
     pub(super) fn new() -> Self {
+        let limits = ScriptLimits::default();
         Self {
             steps: AtomicU64::new(0),
             next_check: AtomicU64::new(CHECK_STEPS),
             is_host_notified: AtomicBool::new(false),
-            state: Mutex::new(State::new()),
+            memory_bytes_limit: AtomicUsize::new(limits.memory_bytes),
+            state: Mutex::new(State::new(limits)),
         }
     }
 
@@ -96,11 +100,22 @@ impl Budget {
         });
     }
 
-    pub(super) fn restart(&self) {
+    pub(super) fn restart(&self, limits: ScriptLimits) {
+        self.memory_bytes_limit.store(limits.memory_bytes.max(MEMORY_BYTES_MIN), Relaxed);
         self.steps.store(0, Relaxed);
         self.next_check.store(CHECK_STEPS, Relaxed);
         self.is_host_notified.store(false, Relaxed);
-        *self.state.lock() = State::new();
+        *self.state.lock() = State::new(limits);
+    }
+
+    pub(super) fn memory_bytes_limit(&self) -> usize {
+        self.memory_bytes_limit.load(Relaxed)
+    }
+
+    /// Ends the script if a buffer outside of Lua's memory would be larger than that memory may be.
+    pub(super) fn admit_buffer(&self, bytes: usize) -> mlua::Result<()> {
+        let limit = self.memory_bytes_limit();
+        if bytes > limit { Err(self.exceed(Limit::Memory(limit))) } else { Ok(()) }
     }
 
     /// Charges one step, and more for processing `bytes` bytes.
@@ -141,11 +156,13 @@ impl Budget {
     fn check(&self) -> mlua::Result<()> {
         let steps = self.steps.load(Relaxed);
         let state = self.state.lock();
+        let (steps_limit, time_limit) = (state.limits.steps.get(), state.limits.time);
         let limit = match state.exceeded {
             Some(limit) => limit,
-            None if steps > STEPS_LIMIT => Limit::Steps,
+            None if steps > steps_limit => Limit::Steps(steps_limit),
             None if state.stack_start.abs_diff(stack_position()) > STACK_BYTES_LIMIT => Limit::Stack,
-            None if state.started.elapsed() > TIME_LIMIT => Limit::Time,
+            // A backstop for steps that are slow, such as copying long strings. Simulated time never reaches it.
+            None if !time_limit.is_zero() && state.started.elapsed() > time_limit => Limit::Time(time_limit),
             None => {
                 self.next_check.store(steps + CHECK_STEPS, Relaxed);
                 return Ok(());

@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use mlua::{Error, IntoLua, Lua, LuaString, Value};
 
 use super::Host;
-use super::budget::{Budget, Limit, MEMORY_BYTES_LIMIT};
+use super::budget::Budget;
 use super::values::{DEPTH_LIMIT, number_of, truncate};
 use crate::redis::protocol::{Args, Protocol, Span, format_f64, parse_i64};
 
@@ -77,9 +77,7 @@ impl<'a> Calls<'a> {
                 (_, Some(number)) => write_argument(request, number),
                 _ => return failure("ERR Lua redis lib command arguments must be strings or integers"),
             }
-            if request.len() > MEMORY_BYTES_LIMIT {
-                return Err(self.budget.exceed(Limit::Memory));
-            }
+            self.budget.admit_buffer(request.len())?;
             spans.push(Span::new(start, request.len()));
         }
         let args = Args::new(request, spans);

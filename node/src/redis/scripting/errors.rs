@@ -39,7 +39,7 @@ impl Position {
 /// Returns the value that a script sees when it catches `error`. Must be called before the stack unwinds.
 pub(super) fn normalize(lua: &Lua, error: Value, budget: &Budget) -> mlua::Result<Value> {
     if is_out_of_memory(&error) {
-        return Err(budget.exceed(Limit::Memory));
+        return Err(budget.exceed(Limit::Memory(budget.memory_bytes_limit())));
     }
     let place = || match Position::current(lua) {
         Some(Position { line, is_protected: false }) => format!("user_script:{line}: "),
@@ -63,7 +63,8 @@ pub(super) fn normalize(lua: &Lua, error: Value, budget: &Budget) -> mlua::Resul
 /// Returns the text of the error reply for a script that has failed with `error`.
 pub(super) fn describe(script: &Script, error: &Value, budget: &Budget) -> String {
     let sha = String::from_utf8_lossy(&script.sha);
-    if let Some(limit) = budget.exceeded().or_else(|| is_out_of_memory(error).then_some(Limit::Memory)) {
+    let memory = Limit::Memory(budget.memory_bytes_limit());
+    if let Some(limit) = budget.exceeded().or_else(|| is_out_of_memory(error).then_some(memory)) {
         return format!("ERR {limit}. Its earlier writes remain. script: {sha}");
     }
     match error {

@@ -27,11 +27,12 @@ use mlua::{Function, Lua, Table, Value, Variadic};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use self::budget::{Budget, MEMORY_BYTES_LIMIT};
+use self::budget::Budget;
 use self::calls::{Buffers, Calls};
 use self::result::FieldNames;
 use self::sandbox::Sandbox;
 pub(crate) use self::script::{Flags, Script};
+use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, Protocol, Reply};
 
 /// The memory that compiled scripts may take. Above it, all are dropped and compiled again on demand.
@@ -47,6 +48,8 @@ pub(crate) trait Host {
 
     /// Called once when a script has run for long, so that the host can hand its worker thread off.
     fn runs_long(&mut self);
+
+    fn limits(&mut self) -> ScriptLimits;
 }
 
 /// A Lua state and the scripts that have been compiled for it. No script can affect a later one.
@@ -97,7 +100,7 @@ impl Interpreter {
         reply: &mut Reply<'_>,
     ) -> Result<(), String> {
         let function = self.function_of(script)?;
-        self.budget.restart();
+        self.restart(host.limits()).map_err(|error| format!("ERR {error}"))?;
         libraries::restart(&self.lua, self.seeds.random());
 
         let mut calls = Calls::new(host, &mut self.buffers, &self.budget);
@@ -141,15 +144,26 @@ impl Interpreter {
             self.lua.gc_collect()?;
         }
         self.compiled_bytes += bytes;
-        self.lua.set_memory_limit(MEMORY_BYTES_LIMIT + self.compiled_bytes.min(COMPILED_BYTES_LIMIT))?;
         // Loading looks up globals, which can run the Lua code that reports undefined ones.
-        self.budget.restart();
+        self.restart(ScriptLimits::default())?;
         self.lua.load(bytecode).set_name(errors::SCRIPT_CHUNK).set_mode(ChunkMode::Binary).call(())
+    }
+
+    fn restart(&self, limits: ScriptLimits) -> mlua::Result<()> {
+        let was_higher = self.budget.memory_bytes_limit() > limits.memory_bytes;
+        self.budget.restart(limits);
+        if was_higher {
+            self.release_memory();
+        }
+        let bytes =
+            self.budget.memory_bytes_limit().saturating_add(self.compiled_bytes.min(COMPILED_BYTES_LIMIT));
+        // The interpreter keeps its limit as a signed number.
+        self.lua.set_memory_limit(bytes.min(isize::MAX.unsigned_abs())).map(drop)
     }
 
     /// Collects the garbage of a large script, which would count towards the limit of the next one.
     fn release_memory(&self) {
-        let is_large = self.lua.used_memory() > MEMORY_BYTES_LIMIT / 8 + self.compiled_bytes;
+        let is_large = self.lua.used_memory() > self.budget.memory_bytes_limit() / 8 + self.compiled_bytes;
         if is_large && let Err(error) = self.lua.gc_collect() {
             tracing::warn!(%error, "cannot collect the garbage of a script");
         }

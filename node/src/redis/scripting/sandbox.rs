@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mlua::chunk::Compiler;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 
-use super::budget::{Budget, MEMORY_BYTES_LIMIT};
+use super::budget::Budget;
 use super::errors::{self, PRELUDE_CHUNK, Position};
 use super::libraries;
 use super::script::sha1_hex;
@@ -68,7 +68,7 @@ impl Sandbox {
         }
         // The globals never change from here on, so Luau may resolve them when it loads a script.
         globals.set_safeenv(true);
-        lua.set_memory_limit(MEMORY_BYTES_LIMIT)?;
+        lua.set_memory_limit(budget.memory_bytes_limit())?;
         Arc::clone(budget).enforce(&lua, notify_host);
 
         let compiler = Compiler::new().set_mutable_globals(REPLACED_GLOBALS).set_disabled_builtins(absent);

@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 
 use super::budget::{Budget, Limit};
 use super::{COMPILED_BYTES_LIMIT, Flags, Host, Interpreter, Script};
+use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, Protocol, Reply};
 
 /// Records the commands, and replies to each with its last argument as raw RESP.
@@ -26,6 +27,10 @@ impl Host for MockHost {
 
     fn runs_long(&mut self) {
         self.long_runs += 1;
+    }
+
+    fn limits(&mut self) -> ScriptLimits {
+        ScriptLimits::default()
     }
 }
 
@@ -171,7 +176,7 @@ fn endless_loop_cannot_catch_its_end() {
 fn work_is_limited_without_the_clock() {
     let budget = Budget::new();
     assert_eq!((0..100).take_while(|_| budget.charge(64_000_000).is_ok()).count(), 49);
-    assert_eq!(budget.exceeded(), Some(Limit::Steps));
+    assert_eq!(budget.exceeded(), Some(Limit::Steps(50_000_000)));
 }
 
 #[test]

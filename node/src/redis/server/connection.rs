@@ -54,6 +54,8 @@ impl Admitted {
     ) -> Self {
         let local = stream.local_addr().unwrap_or(server.local_addr);
         let client = server.clients.add(peer, local, Instant::now());
+        #[cfg(unix)]
+        client.update(|details| details.descriptor = std::os::fd::AsRawFd::as_raw_fd(stream));
         RedisStats::add(&server.stats.connections, 1);
         RedisStats::add(&server.stats.connections_open, 1);
         Self { server: Arc::clone(server), client, seat }

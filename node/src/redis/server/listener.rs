@@ -19,7 +19,7 @@ use crate::door::{self, Admission, ClientLimits, DoorTls};
 use crate::engine::Engine;
 use crate::redis::acl::Users;
 use crate::redis::command_table::COMMANDS;
-use crate::redis::config::{LogFilter, RedisConfig};
+use crate::redis::config::{LogFilter, OutputBufferLimit, RedisConfig, ScriptLimits};
 use crate::redis::server_state::{RedisStats, SAMPLE_INTERVAL, ServerState, Shutdown};
 
 /// The pause after a failed accept. The usual cause is a lack of file descriptors, and some are soon freed.
@@ -54,6 +54,8 @@ pub struct RedisDoor {
     tls: Option<DoorTls>,
     admission: Arc<Admission>,
     log_filter: Option<Arc<dyn LogFilter>>,
+    buffer_limit: Option<OutputBufferLimit>,
+    script_limits: ScriptLimits,
 }
 
 /// A handle for changing the limits of a Redis port, even while it is serving.
@@ -90,6 +92,8 @@ impl RedisDoor {
             tls: None,
             admission: Admission::new(ClientLimits::new(config.max_clients)),
             log_filter: None,
+            buffer_limit: None,
+            script_limits: ScriptLimits::default(),
             config,
         })
     }
@@ -110,6 +114,18 @@ impl RedisDoor {
     #[must_use]
     pub fn logging(self, filter: Arc<dyn LogFilter>) -> Self {
         Self { log_filter: Some(filter), ..self }
+    }
+
+    /// Sets how far the node's subscribers and monitors may fall behind, including subscribers of the Rust API.
+    #[must_use]
+    pub fn limiting_subscribers(self, limit: OutputBufferLimit) -> Self {
+        Self { buffer_limit: Some(limit), ..self }
+    }
+
+    /// Sets the limits of the scripts that this port's clients send, at whichever node they run.
+    #[must_use]
+    pub fn limiting_scripts(self, script_limits: ScriptLimits) -> Self {
+        Self { script_limits, ..self }
     }
 
     /// Returns a handle for changing the connection and rate limits.
@@ -170,14 +186,18 @@ impl RedisDoor {
             tls,
             admission,
             log_filter,
+            buffer_limit,
+            script_limits,
         } = self;
         tracing::info!(addr = %local_addr, "serving Redis clients");
         engine.announce_redis(local_addr, config.advertise);
+        buffer_limit.into_iter().for_each(|limit| engine.pubsub().subscribers.set_limits(limit.0));
         let mut server = ServerState::new(engine, local_addr, stats, COMMANDS.names());
         (server.users, server.admission, server.log_filter) = (users, admission, log_filter);
         server.has_sockets = true;
         server.lists_own_keys = lists_own_keys;
         server.shutdown = shutdown;
+        server.script_limits = script_limits.into();
         let server = Arc::new(server);
         let (mut connections, mut user_changes) = (JoinSet::new(), 0);
         let mut tick = interval(SAMPLE_INTERVAL);

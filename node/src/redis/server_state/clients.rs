@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::caching::tracked_keys::Inbox;
 use crate::redis::acl::{DEFAULT_USER, User};
 use crate::redis::protocol::Protocol;
+use crate::services::pubsub::BacklogGauge;
 
 /// The open connections by their identifiers.
 #[derive(Debug, Default)]
@@ -42,6 +43,7 @@ impl Clients {
             inbox: Arc::default(),
             closed: CancellationToken::new(),
             task: OnceLock::new(),
+            unsent_bytes: AtomicUsize::new(0),
             unblocked: Notify::new(),
             details: Mutex::new(Details {
                 name: String::new(),
@@ -52,8 +54,11 @@ impl Clients {
                 no_touch: false,
                 database: 0,
                 protocol: Protocol::default(),
-                queued: None,
+                descriptor: -1,
+                input: InputDetails::default(),
+                transaction: TransactionDetails::default(),
                 subscriptions: [0; 3],
+                backlog: BacklogGauge::default(),
                 is_blocked: false,
                 unblock: None,
                 is_monitor: false,
@@ -65,11 +70,17 @@ impl Clients {
     }
 
     pub(crate) fn remove(&self, id: u64) {
-        self.open.lock().remove(&id);
+        let removed = self.open.lock().remove(&id);
+        removed.iter().for_each(|client| client.closed.cancel());
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<Arc<Client>> {
         self.open.lock().get(&id).cloned()
+    }
+
+    /// Returns a redirection of invalidations to the client with this identifier.
+    pub(crate) fn redirect_to(&self, id: u64) -> Option<Redirect> {
+        self.open.lock().get(&id).map(|client| Redirect { id, client: Arc::downgrade(client) })
     }
 
     /// Returns all clients, oldest first.
@@ -90,6 +101,8 @@ pub(crate) struct Client {
     /// Cancelled to close the connection once its received requests are answered.
     pub(crate) closed: CancellationToken,
     pub(crate) task: OnceLock<AbortHandle>,
+    /// The size of the replies that the socket has not accepted yet.
+    pub(crate) unsent_bytes: AtomicUsize,
     unblocked: Notify,
     details: Mutex<Details>,
 }
@@ -116,10 +129,13 @@ pub(crate) struct Details {
     pub(crate) no_touch: bool,
     pub(crate) database: u8,
     pub(crate) protocol: Protocol,
-    /// The number of commands in the open transaction, or `None` if there is none.
-    pub(crate) queued: Option<usize>,
+    /// The file descriptor of the socket, or -1.
+    pub(crate) descriptor: i32,
+    pub(crate) input: InputDetails,
+    pub(crate) transaction: TransactionDetails,
     /// The numbers of subscribed channels, patterns and shard channels.
     pub(crate) subscriptions: [usize; 3],
+    pub(crate) backlog: BacklogGauge,
     pub(crate) is_blocked: bool,
     /// The request of `CLIENT UNBLOCK`, until the connection sees it.
     unblock: Option<Unblock>,
@@ -130,11 +146,45 @@ pub(crate) struct Details {
     pub(crate) last_at: Instant,
 }
 
+/// The buffer of requests, as it was after the latest batch.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct InputDetails {
+    pub(crate) used_bytes: usize,
+    pub(crate) free_bytes: usize,
+}
+
+/// The open transaction and the watched keys.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct TransactionDetails {
+    /// The number of commands, or `None` if no transaction is open.
+    pub(crate) queued: Option<usize>,
+    pub(crate) queued_bytes: usize,
+    pub(crate) watched: usize,
+}
+
 /// The tracking options that `CLIENT LIST` shows.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct TrackingDetails {
     pub(crate) is_broadcast: bool,
-    pub(crate) redirect: Option<u64>,
+    pub(crate) redirect: Option<Redirect>,
+}
+
+/// The client that receives the invalidations of another.
+#[derive(Debug, Clone)]
+pub(crate) struct Redirect {
+    pub(crate) id: u64,
+    client: Weak<Client>,
+}
+
+impl Redirect {
+    /// Returns the client, unless it has disconnected.
+    pub(crate) fn target(&self) -> Option<Arc<Client>> {
+        self.client.upgrade().filter(|client| !client.closed.is_cancelled())
+    }
+
+    pub(crate) fn is_broken(&self) -> bool {
+        self.target().is_none()
+    }
 }
 
 impl Details {
@@ -206,29 +256,41 @@ impl Client {
         let details = self.details.lock();
         let age = now.saturating_duration_since(self.since).as_secs();
         let idle = now.saturating_duration_since(details.last_at).as_secs();
+        let (tracking, TransactionDetails { queued, queued_bytes, watched }) =
+            (details.tracking.as_ref(), details.transaction);
+        let redirect = tracking.and_then(|tracking| tracking.redirect.as_ref());
         let flags = [
             (details.is_monitor, 'O'),
             (details.is_subscribed(), 'P'),
-            (details.queued.is_some(), 'x'),
+            (queued.is_some(), 'x'),
             (details.is_blocked, 'b'),
-            (details.tracking.is_some(), 't'),
-            (details.tracking.is_some_and(|tracking| tracking.is_broadcast), 'B'),
+            (tracking.is_some(), 't'),
+            (redirect.is_some_and(Redirect::is_broken), 'R'),
+            (tracking.is_some_and(|tracking| tracking.is_broadcast), 'B'),
             (details.no_evict, 'e'),
             (details.no_touch, 'T'),
         ];
         let flags: String = flags.into_iter().filter_map(|(holds, flag)| holds.then_some(flag)).collect();
         let flags = if flags.is_empty() { "N" } else { &flags };
-        let queued = details.queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
+        let queued = queued.map_or_else(|| "-1".to_owned(), |queued| queued.to_string());
         let [channels, patterns, shard_channels] = details.subscriptions;
-        let redirect = details.tracking.map_or(-1, |tracking| i128::from(tracking.redirect.unwrap_or(0)));
+        let redirect = tracking.map_or(-1, |_| redirect.map_or(0, |redirect| i128::from(redirect.id)));
+        let InputDetails { used_bytes, free_bytes } = details.input;
+        let unsent_bytes = self.unsent_bytes.load(Ordering::Relaxed);
+        let events = if unsent_bytes > 0 { "rw" } else { "r" };
+        let output_bytes = unsent_bytes + details.backlog.bytes();
+        let total_bytes = used_bytes + free_bytes + queued_bytes + output_bytes;
         // Writing into a String cannot fail.
         let _ = writeln!(
             text,
-            "id={} addr={} laddr={} name={} age={age} idle={idle} flags={flags} db={} sub={channels} psub={patterns} \
-             ssub={shard_channels} multi={queued} events=r cmd={} user={} redir={redirect} resp={} lib-name={} lib-ver={}",
+            "id={} addr={} laddr={} fd={} name={} age={age} idle={idle} flags={flags} db={} sub={channels} \
+             psub={patterns} ssub={shard_channels} multi={queued} watch={watched} qbuf={used_bytes} \
+             qbuf-free={free_bytes} argv-mem=0 multi-mem={queued_bytes} rbs=0 rbp=0 obl=0 oll=0 omem={output_bytes} \
+             tot-mem={total_bytes} events={events} cmd={} user={} redir={redirect} resp={} lib-name={} lib-ver={}",
             self.id,
             self.peer,
             self.local,
+            details.descriptor,
             details.name,
             details.database,
             details.last_command,

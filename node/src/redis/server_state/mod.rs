@@ -19,7 +19,9 @@ use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-pub(crate) use clients::{Client, Clients, TrackingDetails, Unblock};
+pub(crate) use clients::{
+    Client, Clients, Details, InputDetails, Redirect, TrackingDetails, TransactionDetails, Unblock,
+};
 pub(crate) use command_stats::{Calls, Totals};
 use load_turns::ClientLoadLeases;
 use monitors::Monitors;
@@ -32,7 +34,7 @@ use crate::base::execution_lock::ExecutionLock;
 use crate::door::{Admission, ClientLimits};
 use crate::engine::Engine;
 use crate::redis::acl::{DenialLog, Users};
-use crate::redis::config::LogFilter;
+use crate::redis::config::{LogFilter, ScriptLimits};
 use crate::redis::protocol::BufferBudget;
 #[cfg(feature = "scripts")]
 use crate::redis::{protocol::CommandError, scripting::Interpreter};
@@ -67,6 +69,7 @@ pub(crate) struct ServerState {
     pub(crate) monitors: Monitors,
     /// The slow log threshold in microseconds. A negative value disables the log.
     pub(crate) slow_us: AtomicI64,
+    pub(crate) script_limits: Mutex<ScriptLimits>,
     /// Whether `SCAN`, `KEYS` and `RANDOMKEY` return only the keys that this node holds.
     pub(crate) lists_own_keys: bool,
     /// Whether the clients are connected through sockets, so that the server can send them to another node by
@@ -111,6 +114,7 @@ impl ServerState {
             log_filter: None,
             monitors: Monitors::default(),
             slow_us: AtomicI64::new(SLOW.as_micros() as i64),
+            script_limits: Mutex::default(),
             lists_own_keys: false,
             has_sockets: false,
             shutdown: None,

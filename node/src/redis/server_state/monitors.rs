@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::Client;
 use super::slow_log::shortened;
 use crate::redis::protocol::Args;
+use crate::services::pubsub::BacklogLimits;
 
-/// The backlog above which a monitor is disconnected, so that no client has to wait for it.
-const BACKLOG_BYTES_LIMIT: usize = 8 * 1024 * 1024;
 /// The size above which a request is shortened, so that a single request cannot push a monitor over the
 /// backlog limit.
 const WHOLE_BYTES_LIMIT: usize = 1024 * 1024;
@@ -19,8 +19,15 @@ const WHOLE_BYTES_LIMIT: usize = 1024 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Monitors {
     has_any: AtomicBool,
-    /// Each monitor with its unsent lines, keyed by client identifier.
-    feeds: Mutex<BTreeMap<u64, (Arc<Client>, String)>>,
+    /// The feeds by client identifier.
+    feeds: Mutex<BTreeMap<u64, Feed>>,
+}
+
+#[derive(Debug)]
+struct Feed {
+    monitor: Arc<Client>,
+    unsent: String,
+    above_soft_since: Option<Instant>,
 }
 
 impl Monitors {
@@ -31,7 +38,11 @@ impl Monitors {
 
     pub(crate) fn add(&self, client: &Arc<Client>) {
         let mut feeds = self.feeds.lock();
-        feeds.entry(client.id).or_insert_with(|| (Arc::clone(client), String::new()));
+        feeds.entry(client.id).or_insert_with(|| Feed {
+            monitor: Arc::clone(client),
+            unsent: String::new(),
+            above_soft_since: None,
+        });
         self.has_any.store(true, Relaxed);
     }
 
@@ -41,9 +52,16 @@ impl Monitors {
         self.has_any.store(!feeds.is_empty(), Relaxed);
     }
 
-    /// Queues a line for the request to every monitor.
+    /// Queues a line for the request to every monitor. One that exceeds `limits` is disconnected, so that no
+    /// client has to wait for it.
     #[cold]
-    pub(crate) fn show(&self, args: Args<'_>, (from, database): (&Client, u8), at_ms: u64) {
+    pub(crate) fn show(
+        &self,
+        args: Args<'_>,
+        (from, database): (&Client, u8),
+        at_ms: u64,
+        limits: BacklogLimits,
+    ) {
         let mut line = format!("+{}.{:03}000 [{database} {}]", at_ms / 1000, at_ms % 1000, from.peer);
         if args.bytes() <= WHOLE_BYTES_LIMIT {
             args.from(0).for_each(|arg| append_quoted(&mut line, arg));
@@ -51,18 +69,18 @@ impl Monitors {
             shortened(args).iter().for_each(|arg| append_quoted(&mut line, arg));
         }
         line += "\r\n";
-        for (monitor, feed) in self.feeds.lock().values_mut() {
-            if feed.len() > BACKLOG_BYTES_LIMIT {
+        for Feed { monitor, unsent, above_soft_since } in self.feeds.lock().values_mut() {
+            if limits.are_exceeded(unsent.len(), above_soft_since, Instant::now) {
                 monitor.kill();
             } else {
-                *feed += &line;
+                *unsent += &line;
                 monitor.inbox.arrive();
             }
         }
     }
 
     pub(crate) fn take(&self, id: u64) -> String {
-        self.feeds.lock().get_mut(&id).map(|(_, feed)| std::mem::take(feed)).unwrap_or_default()
+        self.feeds.lock().get_mut(&id).map(|feed| std::mem::take(&mut feed.unsent)).unwrap_or_default()
     }
 }
 

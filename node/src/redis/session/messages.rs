@@ -128,7 +128,8 @@ impl Session {
     pub(crate) fn update_subscribed(&mut self) {
         let counts = Topic::ALL.map(|topic| self.subscriber.as_ref().map_or(0, |it| it.names(topic).len()));
         self.subscribed = counts != [0; 3];
-        self.client.update(|details| details.subscriptions = counts);
+        let backlog = self.subscriber.as_deref().map(Subscriber::gauge).unwrap_or_default();
+        self.client.update(|details| (details.subscriptions, details.backlog) = (counts, backlog));
     }
 
     /// Returns whether the user may still subscribe to everything that the connection has subscribed to.

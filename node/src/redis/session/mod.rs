@@ -1,7 +1,10 @@
 //! The part of a connection's state that commands may use.
 
 mod deferred;
+mod forwarded_tracking;
 mod identity;
+mod invalidations;
+mod key_log;
 mod key_search;
 mod long_change;
 mod messages;
@@ -21,11 +24,14 @@ use crate::base::route::Route;
 use crate::base::worker;
 use crate::engine::{Built, Engine, Levels};
 use crate::redis::acl::User;
+use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{CommandError, Protocol, Reply};
-use crate::redis::server_state::{Client, ServerState, TrackingDetails};
+use crate::redis::server_state::{Client, InputDetails, ServerState, TrackingDetails, TransactionDetails};
 use crate::services::pubsub::Subscriber;
 
 pub(crate) use deferred::DeferredReply;
+pub(crate) use forwarded_tracking::ForwardedTracking;
+pub(crate) use key_log::KeyLog;
 pub(crate) use key_search::{
     KeySearch, Matches, SCAN_COUNT_LIMIT, keys_from, redis_type, write_keys, write_page,
 };
@@ -74,6 +80,10 @@ pub(crate) struct Session {
     pub(crate) database: u8,
     /// The client-side caching state, if `CLIENT TRACKING` is on.
     pub(crate) tracking: Option<Tracking>,
+    /// At a primary, the keys that a job uses, if its client tracks them at another node.
+    pub(crate) key_log: Option<Box<KeyLog>>,
+    /// At a primary, the limits that the client's node sets for scripts.
+    pub(crate) forwarded_limits: Option<ScriptLimits>,
     /// Whether the client has any subscription. It then receives invalidations even with RESP2.
     subscribed: bool,
     subscriber: Option<Box<Subscriber>>,
@@ -85,7 +95,13 @@ pub(crate) struct Session {
     pub(crate) deferred: Option<DeferredReply>,
     /// The copy that `RENAME` prepares while other connections are still served.
     pub(crate) prepared_rename: Option<PreparedRename>,
+    /// The command of the latest request, even if it was queued or refused.
     pub(crate) last_command: &'static str,
+    /// The latest command that ran, which may be one of a transaction.
+    pub(crate) last_executed: &'static str,
+    /// The state that [`publish`](Self::publish) shows for the buffer and the transaction, which are kept elsewhere.
+    pub(crate) input: InputDetails,
+    pub(crate) transaction: TransactionDetails,
 }
 
 impl Session {
@@ -109,6 +125,8 @@ impl Session {
             strong_watches: BTreeMap::new(),
             database: 0,
             tracking: None,
+            key_log: None,
+            forwarded_limits: None,
             subscribed: false,
             subscriber: None,
             outgoing: Outgoing::default(),
@@ -116,6 +134,9 @@ impl Session {
             deferred: None,
             prepared_rename: None,
             last_command: "NULL",
+            last_executed: "NULL",
+            input: InputDetails::default(),
+            transaction: TransactionDetails::default(),
         };
         session.log_out();
         session
@@ -176,6 +197,10 @@ impl Session {
         }
     }
 
+    pub(crate) fn script_limits(&self) -> ScriptLimits {
+        self.forwarded_limits.unwrap_or_else(|| *self.server.script_limits.lock())
+    }
+
     pub(crate) fn select(&mut self, database: u8) {
         self.database = database;
         self.client.update(|details| details.database = database);
@@ -224,15 +249,15 @@ impl Session {
         Ok(())
     }
 
-    /// Updates the entry in the client list. `queued` is the number of commands in the open transaction.
-    pub(crate) fn publish(&self, now: Instant, queued: Option<usize>) {
+    /// Updates the entry in the client list.
+    pub(crate) fn publish(&self, now: Instant) {
         self.client.update(|details| {
             details.protocol = self.protocol;
-            details.queued = queued;
+            (details.input, details.transaction) = (self.input, self.transaction);
             details.is_monitor = self.is_monitor;
             details.tracking = self.tracking.as_ref().map(|tracking| TrackingDetails {
                 is_broadcast: tracking.mode == TrackingMode::Broadcast,
-                redirect: tracking.redirect,
+                redirect: tracking.redirect().cloned(),
             });
             details.last_command = self.last_command;
             details.last_at = now;

@@ -1,15 +1,18 @@
 //! Tracking of the keys that a client caches, for `CLIENT TRACKING`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::Session;
+use super::invalidations::Invalidations;
 use super::messages::PUSHED_BYTES_LIMIT;
 use crate::base::database::name_of;
-use crate::caching::tracked_keys::{Changed, Inbox, ListenerGuard};
+use crate::caching::tracked_keys::{Changed, ListenerGuard};
+use crate::engine::ShownVersion;
 use crate::redis::protocol::{Protocol, Reply};
+use crate::redis::server_state::Redirect;
 
 /// The channel on which RESP2 clients receive invalidations.
 const INVALIDATIONS: &str = "__redis__:invalidate";
@@ -30,14 +33,14 @@ pub(crate) enum TrackingMode {
 #[derive(Debug)]
 pub(crate) struct Tracking {
     pub(crate) mode: TrackingMode,
-    /// The client that receives the invalidations instead of this one.
-    pub(crate) redirect: Option<u64>,
     pub(crate) prefixes: Vec<Bytes>,
     pub(crate) skips_own: bool,
     /// Whether the client has sent `CLIENT CACHING` for the next request.
     pub(crate) caching: bool,
-    listening: ListenerGuard,
-    inbox: Arc<Inbox>,
+    pub(super) listening: ListenerGuard,
+    pub(super) invalidations: Arc<Invalidations>,
+    /// With `NOLOOP`, the versions at which the client has read foreign keys through their primaries.
+    pub(super) foreign_reads: BTreeMap<Bytes, ShownVersion>,
     /// Whether the client was notified that its redirect target has disconnected.
     is_told_alone: bool,
     /// The number of change notices received from peers when keys were last fetched for this client.
@@ -49,30 +52,29 @@ impl Session {
     pub(crate) fn start_tracking(
         &mut self,
         mode: TrackingMode,
-        redirect: Option<u64>,
+        redirect: Option<Redirect>,
         prefixes: Vec<Bytes>,
         skips_own: bool,
     ) {
-        let other = redirect.and_then(|id| self.server.clients.get(id));
-        let inbox = Arc::clone(&other.as_ref().unwrap_or(&self.client).inbox);
+        let invalidations = Arc::new(Invalidations::new(Arc::clone(&self.client.inbox), redirect));
         // As in Redis, tracking covers all databases, whichever one is selected.
         let listening = match self.tracking.take() {
             Some(Tracking { listening, .. }) => {
-                listening.change(Arc::clone(&inbox), skips_own, None, prefixes.clone());
+                listening.change(Arc::clone(&invalidations), skips_own, None, prefixes.clone());
                 listening
             }
-            None => self.engine.listen(Arc::clone(&inbox), skips_own, None, prefixes.clone()),
+            None => self.engine.listen(Arc::clone(&invalidations), skips_own, None, prefixes.clone()),
         };
         self.engine.write_as(Some(&listening));
         let (caching, is_told_alone) = (false, false);
         let tracking = Tracking {
             mode,
-            redirect,
             prefixes,
             skips_own,
             caching,
             listening,
-            inbox,
+            invalidations,
+            foreign_reads: BTreeMap::new(),
             is_told_alone,
             fetched_after: None,
         };
@@ -98,28 +100,44 @@ impl Session {
     pub(crate) fn track<'a>(&self, keys: impl Iterator<Item = &'a [u8]>, is_answered_by_owner: bool) {
         if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.keeps_copies()) {
             let fetched_after = tracking.fetched_after.filter(|_| !is_answered_by_owner);
-            keys.for_each(|key| self.engine.track(key, fetched_after, &tracking.listening, &tracking.inbox));
+            for key in keys {
+                if !self.engine.track(key, fetched_after, &tracking.listening) {
+                    tracking.invalidations.invalidate(key);
+                }
+            }
         }
+    }
+
+    /// Returns whether the client caches what its current request reads.
+    pub(crate) fn keeps_copies(&self) -> bool {
+        self.tracking.as_ref().is_some_and(Tracking::keeps_copies)
+    }
+
+    /// Sets whether `CLIENT CACHING` applies to the next request.
+    pub(crate) fn set_caching(&mut self, caching: bool) {
+        self.tracking.iter_mut().for_each(|tracking| tracking.caching = caching);
     }
 
     /// Invalidates `key` immediately, because the client received a value that is not stored and so would
     /// never be invalidated.
     pub(crate) fn invalidate_now(&self, key: &Bytes) {
         if let Some(tracking) = self.tracking.as_ref().filter(|tracking| tracking.prefixes.is_empty()) {
-            tracking.inbox.push(key.clone());
+            tracking.invalidations.invalidate(key);
         }
     }
 
     /// Invalidates a strong key that the client reads, in every mode, because its changes are not reported.
     pub(crate) fn invalidate_strong(&self, key: &[u8]) {
-        self.tracking.iter().for_each(|tracking| tracking.inbox.push(Bytes::copy_from_slice(key)));
+        self.tracking.iter().for_each(|tracking| tracking.invalidations.invalidate(key));
     }
 
-    /// Notifies the client, once, that its redirect target has disconnected. This needs RESP3 push messages.
+    /// Notifies the client that its redirect target has disconnected: at the first opportunity, and after each
+    /// invalidation that is lost. This needs RESP3 push messages.
     fn write_broken_redirection(&mut self, reply: &mut Reply<'_>) {
         if self.protocol == Protocol::Resp3
-            && let Some(tracking) = self.tracking.as_mut().filter(|tracking| !tracking.is_told_alone)
-            && let Some(id) = tracking.redirect.filter(|id| self.server.clients.get(*id).is_none())
+            && let Some(tracking) = &mut self.tracking
+            && let Some(id) = tracking.redirect().filter(|it| it.is_broken()).map(|redirect| redirect.id)
+            && (tracking.invalidations.take_lost() || !tracking.is_told_alone)
         {
             tracking.is_told_alone = true;
             reply.push(2);
@@ -131,9 +149,9 @@ impl Session {
     /// Writes pending messages and monitor lines, and pending invalidations if the client can receive them between
     /// replies.
     pub(crate) fn write_pushes(&mut self, reply: &mut Reply<'_>) {
-        self.write_broken_redirection(reply);
+        // Take the inbox first, so that any later loss, line or message wakes the connection again.
         let changed = self.client.inbox.take();
-        // Take the monitor lines after the inbox, so that any later line wakes the connection again.
+        self.write_broken_redirection(reply);
         if self.is_monitor {
             reply.written(self.server.monitors.take(self.client.id).as_bytes());
         }
@@ -165,6 +183,11 @@ impl Session {
 }
 
 impl Tracking {
+    /// Returns the client that receives the invalidations instead of this one.
+    pub(crate) fn redirect(&self) -> Option<&Redirect> {
+        self.invalidations.redirect.as_ref()
+    }
+
     fn keeps_copies(&self) -> bool {
         match self.mode {
             TrackingMode::All => true,

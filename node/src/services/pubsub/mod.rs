@@ -1,5 +1,6 @@
 //! Publish/subscribe. Subscriptions stay at their node, and every message is broadcast to all nodes.
 
+mod backlog_limits;
 mod broadcast;
 mod census;
 mod keyspace;
@@ -21,6 +22,7 @@ use super::routing::RoutingService;
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::caching::key_signals::Signal;
 use crate::peers::Peers;
+pub(crate) use backlog_limits::BacklogLimits;
 #[cfg(feature = "redis")]
 pub(crate) use broadcast::Receipt;
 pub(crate) use broadcast::{Broadcast, Received};
@@ -28,6 +30,8 @@ pub(crate) use census::Census;
 pub(crate) use keyspace::EventSetting;
 #[cfg(feature = "redis")]
 pub(crate) use keyspace::notifications;
+#[cfg(feature = "redis")]
+pub(crate) use subscribers::BacklogGauge;
 pub(crate) use subscribers::{Audience, Delivery, Loss, Message, Subscriber, Subscribers, Topic};
 
 pub(crate) struct PubSubService {

@@ -9,12 +9,11 @@ use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use super::BacklogLimits;
 use crate::base::counters::Counter;
 use crate::base::glob;
 use crate::caching::tracked_keys::Inbox;
 
-/// How far a subscriber may fall behind before it is disconnected, in bytes.
-const BACKLOG_BYTES_LIMIT: usize = 8 * 1024 * 1024;
 /// The memory that the subscriptions of one subscriber may take, and the part of it besides each name.
 #[cfg(feature = "redis")]
 const NAMES_BYTES_LIMIT: usize = 64 * 1024 * 1024;
@@ -87,14 +86,15 @@ struct Mailbox {
 struct Backlog {
     deliveries: VecDeque<Delivery>,
     bytes: usize,
+    above_soft_since: Option<Instant>,
     is_closed: bool,
 }
 
 impl Mailbox {
-    fn push(&self, delivery: Delivery) -> Result<(), Loss> {
+    fn push(&self, delivery: Delivery, limits: &BacklogLimits) -> Result<(), Loss> {
         let mut backlog = self.backlog.lock();
         let was_empty = backlog.deliveries.is_empty();
-        if backlog.bytes > BACKLOG_BYTES_LIMIT {
+        if limits.are_exceeded(backlog.bytes, &mut backlog.above_soft_since, Instant::now) {
             return Err(Loss::TooSlow);
         }
         if !backlog.is_closed {
@@ -109,6 +109,18 @@ impl Mailbox {
     }
 }
 
+/// Shows the size of the messages that wait for a subscriber.
+#[cfg(feature = "redis")]
+#[derive(Debug, Default)]
+pub(crate) struct BacklogGauge(std::sync::Weak<Mailbox>);
+
+#[cfg(feature = "redis")]
+impl BacklogGauge {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.upgrade().map_or(0, |mailbox| mailbox.backlog.lock().bytes)
+    }
+}
+
 /// The subscriptions of one node.
 #[derive(Default)]
 pub(crate) struct Subscribers {
@@ -120,6 +132,7 @@ pub(crate) struct Subscribers {
 #[derive(Default)]
 struct Table {
     last_id: u64,
+    limits: BacklogLimits,
     /// For each [`Topic`], the subscribers of each name, by their identifiers.
     names: [BTreeMap<Bytes, BTreeMap<u64, Arc<Mailbox>>>; 3],
 }
@@ -168,15 +181,26 @@ impl Subscribers {
 
     /// Queues a message for its subscribers, and returns their number.
     pub(crate) fn deliver(&self, message: &Arc<Message>) -> usize {
-        let mut count = 0;
-        self.table.read().for_each_receiver(message, |pattern, mailbox| {
+        let (table, mut count) = (self.table.read(), 0);
+        table.for_each_receiver(message, |pattern, mailbox| {
             count += 1;
-            if let Err(loss) = mailbox.push(Delivery { pattern: pattern.cloned(), message: message.clone() })
-            {
+            let delivery = Delivery { pattern: pattern.cloned(), message: message.clone() };
+            if let Err(loss) = mailbox.push(delivery, &table.limits) {
                 self.disconnect(mailbox, loss);
             }
         });
         count
+    }
+
+    #[cfg(feature = "redis")]
+    pub(crate) fn limits(&self) -> BacklogLimits {
+        self.table.read().limits
+    }
+
+    /// Sets the limits of all subscribers, including the present ones.
+    #[cfg(feature = "redis")]
+    pub(crate) fn set_limits(&self, limits: BacklogLimits) {
+        self.table.write().limits = limits;
     }
 
     /// Returns how many subscribers would receive a message.
@@ -236,6 +260,11 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
+    #[cfg(feature = "redis")]
+    pub(crate) fn gauge(&self) -> BacklogGauge {
+        BacklogGauge(Arc::downgrade(&self.mailbox))
+    }
+
     #[cfg(feature = "redis")]
     pub(crate) fn has_room_for<'a>(&self, names: impl Iterator<Item = &'a [u8]>) -> bool {
         self.names_bytes + names.map(|name| name.len() + NAME_OVERHEAD_BYTES).sum::<usize>()

@@ -18,7 +18,7 @@ use super::payload::Payload;
 use super::primaries::Choice;
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
-use crate::peers::{PeerError, Probe, Rpc, VERSION_3, malformed, unavailable};
+use crate::peers::{PeerError, Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
 use crate::replica::Version;
 
 /// How long a request waits for a primary.
@@ -47,13 +47,15 @@ pub(crate) enum Primary {
 }
 
 /// How the commands of a job and their replies are encoded.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) enum JobKind {
     /// Consecutive Redis commands of one connection.
     #[default]
     Redis,
     /// One list operation of the embedding API. Of a connection's state, only the consistency levels apply.
     List,
+    /// Like `Redis`, with options that the Redis port has encoded. Wire version 3 sends it as `Redis`.
+    RedisWith(Bytes),
 }
 
 /// Commands for a primary, with the state of their connection.
@@ -236,6 +238,9 @@ impl RoutingService {
     async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<Job>) -> Vec<Outcome> {
         let (replica, count, mut room) = (&self.peers.replica, jobs.len(), INLINE_BYTES_LIMIT);
         let packed = |mut job: Job| {
+            if matches!(job.kind, JobKind::RedisWith(_)) && peer.protocol_version() < VERSION_4 {
+                job.kind = JobKind::Redis;
+            }
             let commands = self.pack(std::mem::take(&mut job.commands), &mut room);
             (job, commands)
         };

@@ -207,8 +207,7 @@ pub(crate) fn kill(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 
 fn describe(session: &Session, clients: &[Arc<Client>], reply: &mut Reply<'_>) {
     let now = Instant::now();
-    // No transaction is open: `EXEC` has ended it before it executes this command.
-    session.publish(now, None);
+    session.publish(now);
     let mut lines = String::new();
     for client in clients {
         client.describe(now, &mut lines);

@@ -4,12 +4,13 @@ use bytes::Bytes;
 
 use crate::redis::commands::arguments::{integer, owned, text};
 use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::server_state::Redirect;
 use crate::redis::session::{Session, TrackingMode};
 
 /// The options of `CLIENT TRACKING`.
 #[derive(Default)]
 struct Options {
-    redirect: Option<u64>,
+    redirect: Option<Redirect>,
     prefixes: Vec<Bytes>,
     broadcast: bool,
     opt_in: bool,
@@ -29,10 +30,10 @@ impl Options {
                             "A client can only redirect to a single other client",
                         ));
                     }
-                    let id = u64::try_from(integer(id)?)
+                    let redirect = u64::try_from(integer(id)?)
                         .ok()
-                        .filter(|id| session.server.clients.get(*id).is_some());
-                    options.redirect = Some(id.ok_or(CommandError::Tracking(
+                        .and_then(|id| session.server.clients.redirect_to(id));
+                    options.redirect = Some(redirect.ok_or(CommandError::Tracking(
                         "The client ID you want redirect to does not exist",
                     ))?);
                     at += 1;
@@ -157,7 +158,7 @@ pub(crate) fn caching(
 pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let (mut flags, mut prefixes) = (vec!["off"], &[][..]);
     if let Some(tracking) = &session.tracking {
-        let is_broken = tracking.redirect.is_some_and(|id| session.server.clients.get(id).is_none());
+        let is_broken = tracking.redirect().is_some_and(Redirect::is_broken);
         flags = vec!["on"];
         flags.extend(match tracking.mode {
             TrackingMode::All => None,
@@ -196,6 +197,6 @@ pub(crate) fn get_redirection(
 
 /// Returns the ID of the client that receives the invalidations: 0 for this client, or -1 if tracking is off.
 fn redirection(session: &Session) -> i64 {
-    let redirect = session.tracking.as_ref().map(|tracking| tracking.redirect.unwrap_or(0));
+    let redirect = session.tracking.as_ref().map(|tracking| tracking.redirect().map_or(0, |it| it.id));
     redirect.map_or(-1, |id| i64::try_from(id).unwrap_or(i64::MAX))
 }

@@ -1,26 +1,27 @@
-//! `WAIT`: blocks until other members have the earlier writes.
+//! `WAIT`, which blocks until other members have the earlier writes, and `WAITAOF`.
 
-use std::time::Duration;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
 
-use futures_util::future::{join, join_all};
-use tokio::time::Instant;
+use futures_util::future::{Either, join, join_all, select};
+use tokio::time::{Instant, sleep};
 
-use crate::redis::commands::arguments::integer;
-use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
+use crate::redis::commands::arguments::{integer, positive_count, timeout_ms};
+use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::server_state::Unblock;
 use crate::redis::session::{DeferredReply, Session};
 
-/// Defers the reply until enough members have the writes. In a transaction, replies immediately with the
-/// number of members that have them now.
+/// Defers the reply until enough members have the writes. In a transaction or a script, replies immediately
+/// with the number of members that have them now.
 pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
     let members = integer(args.at(1))?;
-    let timeout_ms = parse_i64(args.at(2)).ok_or(CommandError::TimeoutNotAnInteger)?;
-    let timeout_ms = u64::try_from(timeout_ms).map_err(|_| CommandError::NegativeTimeout)?;
+    let timeout = timeout_ms(args.at(2))?;
     if session.in_transaction {
-        reply.integer(i64::try_from(session.engine.up_to_date()).unwrap_or(i64::MAX));
+        write_up_to_date(session, reply);
         return Ok(());
     }
     let members = usize::try_from(members).unwrap_or(0);
-    let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms));
     let wait = DeferredReply::new(move |session, reply| {
         Box::pin(async move {
             let (engine, deadline) = (&session.engine, timeout.and_then(|it| Instant::now().checked_add(it)));
@@ -31,6 +32,70 @@ pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
             Ok(())
         })
     });
-    session.deferred = Some(wait.blocking());
+    block(session, wait, write_up_to_date);
     Ok(())
+}
+
+fn write_up_to_date(session: &Session, reply: &mut Reply<'_>) {
+    reply.count(session.engine.up_to_date());
+}
+
+/// Answers as a Redis server without an append-only file does, whose replicas have none either.
+pub(crate) fn waitaof(
+    session: &mut Session,
+    args: Args<'_>,
+    reply: &mut Reply<'_>,
+) -> Result<(), CommandError> {
+    let refuse = |problem: &str| Err(CommandError::Other(problem.to_owned()));
+    let local = integer(args.at(1))?;
+    if !(0..=1).contains(&local) {
+        return refuse("value is out of range, value must between 0 and 1");
+    }
+    let (replicas, timeout) = (positive_count(args.at(2))?, timeout_ms(args.at(3))?);
+    if local > 0 {
+        return refuse("WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
+    }
+    if replicas == 0 || session.in_transaction {
+        write_no_copies(session, reply);
+        return Ok(());
+    }
+    let wait = DeferredReply::new(move |session, reply| {
+        Box::pin(async move {
+            match timeout {
+                Some(timeout) => sleep(timeout).await,
+                None => pending().await,
+            }
+            write_no_copies(session, reply);
+            Ok(())
+        })
+    });
+    block(session, wait, write_no_copies);
+    Ok(())
+}
+
+fn write_no_copies(_: &Session, reply: &mut Reply<'_>) {
+    reply.array(2);
+    reply.count(0);
+    reply.count(0);
+}
+
+/// Shows the client as blocked until `wait` replies. If `CLIENT UNBLOCK` ends it first, `time_out` replies.
+fn block(session: &mut Session, wait: DeferredReply, time_out: fn(&Session, &mut Reply<'_>)) {
+    let blocked = DeferredReply::new(move |session, reply| {
+        Box::pin(async move {
+            let client = Arc::clone(&session.client);
+            let (result, unblocked) = match select(wait.finish(session, reply), pin!(client.block())).await {
+                Either::Left((result, _)) => (result, None),
+                Either::Right((how, _)) => (Ok(()), Some(how)),
+            };
+            client.end_block();
+            match unblocked {
+                Some(Unblock::Timeout) => time_out(session, reply),
+                Some(Unblock::Error) => return Err(CommandError::Unblocked),
+                None => {}
+            }
+            result
+        })
+    });
+    session.deferred = Some(blocked.blocking());
 }

@@ -2,6 +2,7 @@
 
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use crate::base::database::DATABASES;
 use crate::base::glob;
@@ -9,6 +10,7 @@ use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::process::{self, RESERVED_FILES};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::value_encoding::{COMPACT_BYTES_LIMIT, COMPACT_ELEMENTS_LIMIT, INTEGERS_LIMIT};
+use crate::redis::config::{OutputBufferLimit, parse_size};
 use crate::redis::protocol::{Args, BULK_BYTES_LIMIT, CommandError, REQUEST_BYTES_LIMIT, Reply};
 use crate::redis::server_state::{ENTRIES_LIMIT, TCP_KEEPALIVE};
 use crate::redis::session::Session;
@@ -18,14 +20,20 @@ use crate::redis::session::Session;
 fn settings(session: &Session) -> Vec<(&'static str, String)> {
     let addr = session.server.local_addr;
     let (memory, limits) = (session.engine.memory(), session.server.admission.limits());
+    let scripts = session.script_limits();
     let mut settings = vec![
         ("appendonly", "no".into()),
         ("bind", addr.ip().to_string()),
+        ("busy-reply-threshold", scripts.time.as_millis().to_string()),
+        ("client-output-buffer-limit", buffer_limit(session).to_string()),
         ("client-query-buffer-limit", REQUEST_BYTES_LIMIT.to_string()),
         ("cluster-enabled", "no".into()),
         ("databases", DATABASES.to_string()),
         ("hash-max-listpack-entries", COMPACT_ELEMENTS_LIMIT.to_string()),
         ("hash-max-listpack-value", COMPACT_BYTES_LIMIT.to_string()),
+        ("lua-memory-limit", scripts.memory_bytes.to_string()),
+        ("lua-step-limit", scripts.steps.to_string()),
+        ("lua-time-limit", scripts.time.as_millis().to_string()),
         ("maxclients", limits.connections.to_string()),
         ("maxclients-per-address", limits.connections_per_address.map_or(0, NonZeroUsize::get).to_string()),
         ("maxmemory", memory.max_bytes.to_string()),
@@ -48,6 +56,10 @@ fn settings(session: &Session) -> Vec<(&'static str, String)> {
     settings
 }
 
+fn buffer_limit(session: &Session) -> OutputBufferLimit {
+    OutputBufferLimit(session.engine.pubsub().subscribers.limits())
+}
+
 /// `CONFIG SET name value ...` applies all changes or none. They affect only this node, until it stops or
 /// reloads its settings. The exception is `notify-keyspace-events`, which spreads to all nodes.
 pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
@@ -59,7 +71,7 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     let server = &session.server;
     let (mut limits, mut slow_us, mut filter) =
         (server.admission.limits(), server.slow_us.load(Relaxed), None);
-    let mut events = None;
+    let (mut events, mut buffer, mut scripts) = (None, buffer_limit(session), session.script_limits());
     for (at, [name, value]) in pairs.iter().enumerate() {
         let wrong = |_| failed(name, "argument couldn't be parsed into an integer");
         match name.as_str() {
@@ -82,6 +94,17 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
             "rate" => limits.rate = NonZeroU32::new(value.parse().map_err(wrong)?),
             "rate-per-address" => limits.rate_per_address = NonZeroU32::new(value.parse().map_err(wrong)?),
             "slowlog-log-slower-than" => slow_us = value.parse().map_err(wrong)?,
+            "client-output-buffer-limit" => {
+                buffer = buffer.updated(value).map_err(|error| failed(name, &error.to_string()))?;
+            }
+            "lua-time-limit" | "busy-reply-threshold" => {
+                scripts.time = Duration::from_millis(value.parse().map_err(wrong)?);
+            }
+            "lua-step-limit" => scripts.steps = value.parse().map_err(wrong)?,
+            "lua-memory-limit" => {
+                scripts.memory_bytes =
+                    parse_size(value).ok_or_else(|| failed(name, "argument must be a memory value"))?;
+            }
             "notify-keyspace-events" => {
                 // The case of the letters matters.
                 let parsed = text(args.at(3 + 2 * at)).parse::<KeyspaceEvents>();
@@ -106,6 +129,8 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     }
     server.admission.set_limits(limits);
     server.slow_us.store(slow_us, Relaxed);
+    *server.script_limits.lock() = scripts;
+    session.engine.pubsub().subscribers.set_limits(buffer.0);
     match events.map(|events| session.engine.pubsub().set_events(events)) {
         Some(spread) => session.confirm_after(spread, reply),
         None => reply.ok(),

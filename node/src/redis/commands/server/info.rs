@@ -3,9 +3,12 @@
 
 use std::fmt::{Display, Write as _};
 
-use crate::base::process::ProcessorTime;
+use tokio::time::Instant;
+
+use crate::base::process::{ProcessorTime, memory_limit_bytes};
+use crate::redis::commands::cluster::topology::id_of;
 use crate::redis::protocol::{Args, CommandError, Reply};
-use crate::redis::server_state::{Calls, REDIS_VERSION, RedisStats, Totals};
+use crate::redis::server_state::{Calls, Details, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
 use crate::report::status::{NamespaceStats, Status, resident_bytes};
 use crate::services::pubsub::Topic;
@@ -25,6 +28,17 @@ impl Text {
 
     fn field(&mut self, name: &str, value: impl Display) {
         let _ = write!(self.0, "{name}:{value}\r\n");
+    }
+
+    /// Adds a number of bytes, and a second field that shows it in the largest binary unit that it fills.
+    fn size(&mut self, name: &str, bytes: u64) {
+        self.field(name, bytes);
+        let units = [(50_u32, 'P'), (40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
+        let rounded = match units.into_iter().find(|(bits, _)| bytes >= 1_u64 << *bits) {
+            Some((bits, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << bits) as f64),
+            None => format!("{bytes}B"),
+        };
+        self.field(&format!("{name}_human"), rounded);
     }
 }
 
@@ -67,6 +81,8 @@ pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
         };
         args.len() == 1 && by_default || args.from(1).any(names)
     };
+    // Earlier requests of the same batch may have changed what is counted for this client.
+    session.publish(Instant::now());
     let status = session.engine.status();
     let facts = Facts { totals: session.server.totals(&status), session, status };
     let mut text = Text(String::new());
@@ -91,41 +107,51 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("os", std::env::consts::OS);
     text.field("arch_bits", usize::BITS);
     text.field("process_id", std::process::id());
+    text.field("run_id", run_id(session, status));
     text.field("tcp_port", session.server.local_addr.port());
     text.field("server_time_usec", session.engine.now_ms().saturating_mul(1000));
     text.field("uptime_in_seconds", uptime_s);
     text.field("uptime_in_days", uptime_s / 86_400);
 }
 
+/// Returns an identifier that changes with each start of the node.
+fn run_id(session: &Session, status: &Status) -> String {
+    id_of(&format!("run {}", session.engine.incarnation()), &status.node)
+}
+
 fn clients(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     text.field("connected_clients", RedisStats::read(&session.server.stats.connections_open));
     text.field("maxclients", session.server.admission.limits().connections);
-    let states = session
-        .server
-        .clients
-        .list()
-        .into_iter()
-        .map(|it| it.update(|it| (it.is_blocked, it.is_subscribed())));
-    let (blocked, subscribed) =
-        states.fold((0, 0), |sums, state| (sums.0 + usize::from(state.0), sums.1 + usize::from(state.1)));
-    text.field("blocked_clients", blocked);
-    text.field("pubsub_clients", subscribed);
+    let clients = session.server.clients.list();
+    let mut count = |name: &str, is_counted: fn(&Details) -> bool| {
+        text.field(
+            name,
+            clients.iter().filter(|client| client.update(|details| is_counted(details))).count(),
+        );
+    };
+    count("blocked_clients", |details| details.is_blocked);
+    count("tracking_clients", |details| details.tracking.is_some());
+    count("pubsub_clients", Details::is_subscribed);
+    count("watching_clients", |details| details.transaction.watched > 0);
 }
 
 fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     let used = status.memory.used_bytes;
-    text.field("used_memory", used);
-    text.field("used_memory_peak", session.server.peak_bytes(used));
+    let peak = session.server.peak_bytes(used);
+    text.size("used_memory", used);
+    text.size("used_memory_peak", peak);
+    text.field("used_memory_peak_perc", format_args!("{:.2}%", 100.0 * used as f64 / peak.max(1) as f64));
+    memory_limit_bytes().into_iter().for_each(|bytes| text.size("total_system_memory", bytes));
     if let Some(resident) = resident_bytes() {
-        text.field("used_memory_rss", resident);
+        text.size("used_memory_rss", resident);
         if used > 0 {
             text.field("mem_fragmentation_ratio", format_args!("{:.2}", resident as f64 / used as f64));
         }
     }
     let (scripts, script_bytes) = session.engine.script_usage();
-    text.field("used_memory_scripts", script_bytes);
+    text.size("used_memory_scripts", script_bytes as u64);
     text.field("number_of_cached_scripts", scripts);
-    text.field("maxmemory", status.memory.max_bytes);
+    text.size("maxmemory", status.memory.max_bytes);
     text.field("maxmemory_policy", status.memory.policy);
 }
 
@@ -143,8 +169,13 @@ fn persistence(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
             text.field("rdb_last_save_time", (latest.began_ms + latest.took_ms) / 1000);
             text.field("rdb_last_bgsave_time_sec", latest.took_ms / 1000);
         }
+    } else {
+        text.field("rdb_bgsave_in_progress", 0);
+        text.field("rdb_saves", 0);
     }
-    text.field("aof_enabled", 0);
+    ["async_loading", "aof_enabled", "aof_rewrite_in_progress"]
+        .into_iter()
+        .for_each(|name| text.field(name, 0));
 }
 
 fn stats(Facts { session, totals, .. }: &Facts<'_>, text: &mut Text) {
@@ -158,6 +189,7 @@ fn stats(Facts { session, totals, .. }: &Facts<'_>, text: &mut Text) {
         text.field(name, subscribers.count_names(topic));
     }
     text.field("pubsub_disconnections", subscribers.disconnected.get());
+    text.field("tracking_total_keys", session.engine.count_tracked_keys());
     let flow = session.server.flow();
     text.field("instantaneous_ops_per_sec", flow.commands);
     for (name, bytes) in
@@ -167,10 +199,13 @@ fn stats(Facts { session, totals, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn replication(_: &Facts<'_>, text: &mut Text) {
+fn replication(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     // Clients check the role to find out whether a node accepts writes, and every node does.
     text.field("role", "master");
     text.field("connected_slaves", 0);
+    text.field("master_failover_state", "no-failover");
+    text.field("master_replid", run_id(session, status));
+    text.field("master_repl_offset", 0);
 }
 
 fn processor(_: &Facts<'_>, text: &mut Text) {

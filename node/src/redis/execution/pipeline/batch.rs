@@ -15,7 +15,7 @@ use crate::redis::execution::executor::Executor;
 use crate::redis::execution::pending_request::{PendingRequest, blind_writes};
 use crate::redis::execution::plan::Plan;
 use crate::redis::protocol::{Args, OwnedArgs, Parser};
-use crate::redis::server_state::RedisStats;
+use crate::redis::server_state::{InputDetails, RedisStats};
 
 /// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
 const BATCH_BYTES_LIMIT: usize = 64 * 1024;
@@ -97,6 +97,8 @@ impl Pipeline {
         };
         self.release(&mut guard);
         parser.discard(input);
+        self.executor.session.input =
+            InputDetails { used_bytes: input.len(), free_bytes: input.capacity() - input.len() };
         self.count_batch(commands, began, ended.filter(|_| commands == 1).unwrap_or_else(Instant::now));
         batch
     }
@@ -204,7 +206,7 @@ impl Pipeline {
             command.has(flag::DENYOOM) || may_write && session.engine.awaits_removal()
         };
         session.engine.write_backlog().is_some()
-            && COMMANDS.find(session.last_command.as_bytes()).is_some_and(waits)
+            && COMMANDS.find(session.last_executed.as_bytes()).is_some_and(waits)
     }
 
     /// Releases what the requests of a batch have shared.
@@ -224,7 +226,8 @@ impl Pipeline {
         self.requests += commands;
         if commands > 0 {
             RedisStats::add(&self.executor.session.server.stats.commands, commands);
-            self.executor.publish(ended);
         }
+        // A batch without new requests may have completed earlier ones.
+        self.executor.publish(ended);
     }
 }

@@ -28,6 +28,8 @@ pub(super) struct Blocked {
     attempts: VecDeque<OwnedArgs>,
     /// The number of times that all keys were tried, including the current one.
     rounds: u64,
+    /// Whether `CLIENT CACHING` preceded the request. It applies to each attempt.
+    caching: bool,
 }
 
 impl Blocked {
@@ -64,6 +66,7 @@ impl Pipeline {
         args: Args<'_>,
         timeout: Option<Duration>,
     ) {
+        self.executor.session.last_command = command.name;
         let session = &self.executor.session;
         let interest = if command.has(flag::READONLY) { Interest::Read } else { Interest::Take };
         let sources = if command.has(flag::MOVES_ELEMENT) { 1 } else { usize::MAX };
@@ -71,7 +74,9 @@ impl Pipeline {
             session.engine.add_waiter(command.key_args(args).take(sources).map(owned).collect(), interest);
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let (request, attempts) = (args.to_owned(), VecDeque::new());
-        self.blocked = Some(Box::new(Blocked { command, request, waiter, deadline, attempts, rounds: 0 }));
+        let caching = session.tracking.as_ref().is_some_and(|tracking| tracking.caching);
+        self.blocked =
+            Some(Box::new(Blocked { command, request, waiter, deadline, attempts, rounds: 0, caching }));
     }
 
     #[inline]
@@ -144,11 +149,13 @@ impl Pipeline {
         }
         output.truncate(start);
         self.executor.is_repeating = true;
+        self.executor.session.set_caching(blocked.caching);
     }
 
     pub(super) fn end_blocking(&mut self) {
         if self.blocked.take().is_some() {
             self.executor.is_repeating = false;
+            self.executor.session.set_caching(false);
             self.executor.session.client.end_block();
         }
     }

@@ -9,6 +9,7 @@ use super::{Batch, Pipeline};
 use crate::engine::Levels;
 use crate::redis::acl::User;
 use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::job_options::JobOptions;
 use crate::redis::execution::route_choice::runs_at_receiver;
 use crate::redis::protocol::{OwnedArgs, Parser, Protocol};
 use crate::services::routing::{CLAIM_PATIENCE, Job, JobResult};
@@ -51,6 +52,9 @@ impl Pipeline {
             self.pass_barrier(&mut output).await;
         }
         replies.unsplit(output);
+        if let Some(log) = self.executor.session.key_log.take() {
+            replies.extend_from_slice(&log.finish(&self.executor.session.engine));
+        }
         let executed = (count - self.routing.held.len()) as u32;
         let (hits, misses) = self.executor.stats.lookups().take();
         let watched =
@@ -67,6 +71,7 @@ impl Pipeline {
         if let Some(user) = &job.user {
             session.log_in(User::restored(user)?.into());
         }
+        JobOptions::apply(&job.kind, session)?;
         self.routing.routed_for = Some(job.slot);
         if let Some(watched) = &job.transaction {
             transaction.adopt_watched(watched.clone());

@@ -15,12 +15,14 @@ use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::databases::in_database;
 use crate::redis::execution::executor::Executor;
 use crate::redis::execution::fetched_keys::FetchedKeys;
+use crate::redis::execution::job_options::JobOptions;
 use crate::redis::execution::plan::Plan;
 use crate::redis::execution::route_choice::{routed_slot, runs_at_receiver};
 use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
-use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobKind, JobResult, Primary, TermGuard};
+use crate::redis::session::ForwardedTracking;
+use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Primary, TermGuard};
 #[cfg(feature = "scripts")]
 use crate::{redis::commands::scripts::compiled, services::scripts::Origin};
 
@@ -229,6 +231,7 @@ impl Pipeline {
     async fn route_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
         let (job, count, only_reads) = self.job(primary, slot);
         let routing = self.executor.session.engine.routing().clone();
+        let mut tracking = self.begin_tracking(count);
         let began = Instant::now();
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
@@ -264,6 +267,7 @@ impl Pipeline {
                 self.executor.relay(
                     request.args(),
                     reply,
+                    &mut tracking,
                     &mut Reply::new(output, self.executor.session.protocol),
                 );
                 self.spans.execute(output, start);
@@ -271,7 +275,19 @@ impl Pipeline {
             }
             self.routing.held_since = None;
         }
+        self.executor.session.finish_forwarded(tracking, rest).await;
         executed > 0
+    }
+
+    /// Prepares the client's tracking for a job of the first `count` held requests.
+    fn begin_tracking(&self, count: usize) -> ForwardedTracking {
+        let Executor { session, transaction, .. } = &self.executor;
+        let queued = transaction.open().into_iter().flat_map(Transaction::queued).map(|queued| &queued.args);
+        let written = queued.chain(self.routing.held.iter().take(count)).flat_map(|request| {
+            let command = COMMANDS.named(request.args()).filter(|command| command.may_write());
+            command.into_iter().flat_map(move |command| command.key_args(request.args()))
+        });
+        session.begin_forwarded(written)
     }
 
     /// Returns the job for the leading requests that share a primary, their number, and whether they only read.
@@ -307,7 +323,7 @@ impl Pipeline {
         self.routing.held = held;
         let (session, levels) = (&self.executor.session, self.executor.session.engine.levels());
         let job = Job {
-            kind: JobKind::Redis,
+            kind: JobOptions::kind_for(session, needs_user),
             slot,
             database: session.database,
             resp3: session.protocol == Protocol::Resp3,

@@ -81,7 +81,8 @@ impl Pipeline {
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
-            pending.fetch(&session.engine, session.protocol, session.tracking.is_some()).await;
+            let is_tracking = session.tracking.is_some() || session.key_log.is_some();
+            pending.fetch(&session.engine, session.protocol, is_tracking).await;
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use mlua::{IntoLuaMulti, Lua, Table, Value};
 
-use super::budget::{Budget, Limit, MEMORY_BYTES_LIMIT};
+use super::budget::Budget;
 use super::values::{Arguments, number_of};
 
 /// The maximum number of values that one function returns, as in Lua 5.1.
@@ -82,9 +82,7 @@ impl<'a> Output<'a> {
     }
 
     fn put(&mut self, bytes: &[u8]) -> mlua::Result<()> {
-        if self.bytes.len() + bytes.len() > MEMORY_BYTES_LIMIT {
-            return Err(self.budget.exceed(Limit::Memory));
-        }
+        self.budget.admit_buffer(self.bytes.len() + bytes.len())?;
         self.bytes.extend_from_slice(bytes);
         self.budget.charge(bytes.len())
     }

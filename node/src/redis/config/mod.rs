@@ -1,10 +1,14 @@
 //! Settings of the Redis server.
 
+mod limits;
+
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use crate::cluster::membership::RedisAddr;
 use crate::door::SecretDigest;
+pub(crate) use limits::parse_size;
+pub use limits::{InvalidBufferLimit, OutputBufferLimit, ScriptLimits};
 
 /// Settings of the Redis port.
 #[derive(Debug, Clone)]
