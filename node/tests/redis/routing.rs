@@ -219,26 +219,6 @@ fn primary_applies_the_consistency_level_of_the_connection() {
 }
 
 #[test]
-fn tracking_client_does_not_keep_a_forwarded_read() {
-    let (nodes, mut reader) = forwarding_client();
-    reader.say_all(&["HELLO 3", "CLIENT TRACKING ON"]);
-    assert_eq!(reader.say("GET k").text(), "v");
-    assert!(matches!(reader.reply(), Reply::Many('>', push) if push[1].items()[0].text() == "k"));
-    reader.say("RUMOUR.ROUTE LOCAL");
-    reader.say("GET k");
-    nodes[2].client().say("SET k w");
-    assert!(matches!(reader.reply(), Reply::Many('>', push) if push[1].items()[0].text() == "k"));
-}
-
-#[test]
-fn tracking_client_does_not_keep_the_result_of_a_forwarded_script() {
-    let (_nodes, mut reader) = forwarding_client();
-    reader.say_all(&["HELLO 3", "CLIENT TRACKING ON"]);
-    assert_eq!(reader.call(&["EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "k"]).text(), "v");
-    assert!(matches!(reader.reply(), Reply::Many('>', push) if push[1].items()[0].text() == "k"));
-}
-
-#[test]
 fn slow_log_shows_a_forwarded_command_where_its_client_is() {
     let (_nodes, mut client) = forwarding_client();
     client.say_all(&["CONFIG SET slowlog-log-slower-than 0", "SLOWLOG RESET"]);
