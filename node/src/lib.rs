@@ -83,7 +83,6 @@ pub use base::consistency;
 #[doc(inline)]
 pub use base::keyspace_events::{KeyspaceEvents, UnknownEventClass};
 pub use base::route::{Route, UnknownRoute};
-#[cfg(feature = "redis")]
 #[doc(hidden)]
 pub use base::text;
 #[doc(inline)]

@@ -13,10 +13,10 @@ pub(crate) mod lock_order;
 #[cfg(feature = "objects")]
 pub(crate) mod object_location;
 pub(crate) mod operations;
+pub(crate) mod prefix;
 pub(crate) mod process;
 pub(crate) mod route;
 pub(crate) mod standstill;
-#[cfg(feature = "redis")]
 pub mod text;
 pub mod traces;
 #[cfg(test)]

@@ -1,12 +1,13 @@
 //! `rumour config`: checks or prints a node's settings, or prints their schema.
 
 use clap::Arg;
-use rumour::settings::text_file;
+use rumour::settings::config_file::table_schemas;
 use rumour::settings::written::{self, Merged, Source, Written};
+use rumour::settings::{prefixes, text_file};
 use serde_json::{Map, Value, json};
 
 use super::args::ConfigCommand;
-use super::output::{print_json, say};
+use super::output::{complain, print_json, say};
 use super::{Failure, logging, run, snapshot};
 
 pub(super) fn config(command: &ConfigCommand, written: &Written) -> Result<(), Failure> {
@@ -31,6 +32,7 @@ fn check(Merged { mut args, .. }: Merged) -> Result<(), Failure> {
     }
     args.log.as_deref().map_or(Ok(()), logging::check).map_err(Failure::usage)?;
     run::prepare(&args)?.node.check()?;
+    prefixes::warnings(&args).iter().for_each(|warning| complain(&format!("warning: {warning}")));
     say!("the settings and the files they refer to are valid")
 }
 
@@ -93,17 +95,8 @@ fn schema() -> Value {
             json!({ "type": kind, "description": arg.get_help().map(ToString::to_string) }),
         )
     };
-    let table = |(key, description, required): (&str, &str, &[&str])| {
-        let items =
-            json!({ "type": "object", "required": required, "additionalProperties": { "type": scalar } });
-        (key.to_owned(), json!({ "type": "array", "description": description, "items": items }))
-    };
-    let tables = [
-        ("namespaces", "Keys with one prefix, and their rules", &["name", "prefix"][..]),
-        ("sources", "The table or bucket behind a namespace", &["namespace"]),
-    ];
     let properties: Map<_, _> =
-        written::keys(&written::definitions()).map(property).chain(tables.map(table)).collect();
+        written::keys(&written::definitions()).map(property).chain(table_schemas()).collect();
     json!({
         "$schema": "http://json-schema.org/draft-07/schema#",
         "title": "rumour.toml",

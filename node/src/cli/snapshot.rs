@@ -5,6 +5,7 @@ use std::env;
 use std::path::Path;
 
 use rumour::settings::node_builder::snapshot_settings;
+use rumour::settings::prefixes::restore_warning;
 use rumour::settings::written::{Source, Written};
 use rumour::snapshot::{Archive, Listed, Progress, Restored, SnapshotInfo};
 use serde::Deserialize;
@@ -111,6 +112,9 @@ fn check(number: Option<u64>, ask: &QueryArgs, written: &Written) -> Result<(), 
 }
 
 fn restore(args: RestoreArgs) -> Result<(), Failure> {
+    if let Some(warning) = args.prefix.as_deref().and_then(restore_warning) {
+        complain(&format!("warning: {warning}"));
+    }
     let mut query = vec![("overwrite", args.overwrite.to_string())];
     query.extend(args.number.map(|number| ("number", number.to_string())));
     query.extend(args.prefix.map(|prefix| ("prefix", prefix)));

@@ -40,6 +40,7 @@ impl Engine {
     /// # Errors
     /// [`CacheError::InvalidNamespace`]. On error, nothing changes.
     pub(crate) fn set_namespace(&self, settings: NamespaceSettings) -> Result<(), CacheError> {
+        settings.warn_about_prefix();
         self.check_no_source(&settings.name, &settings.prefix)?;
         self.change_namespaces(|all| match all.iter_mut().find(|one| one.name == settings.name) {
             Some(present) => *present = settings,

@@ -24,7 +24,7 @@ use crate::base::lock_order::RankedMutex;
 use crate::base::traces::Tracer;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
-use crate::caching::namespace::Namespaces;
+use crate::caching::namespace::{NamespaceSettings, Namespaces};
 use crate::caching::stale_values::StaleValues;
 use crate::cluster::configuration::{ClusterConfig, ClusterConfigSettings, Founding, SlotState};
 use crate::cluster::membership::{GossipTransport, Joining, Reported, SendGossip, facts, gossip_config};
@@ -175,6 +175,7 @@ fn replica(
 ) -> Arc<Replica> {
     let counters = Arc::new(Counters::default());
     let max_skew_ms = u64::try_from(config.tuning.max_clock_skew.as_millis()).unwrap_or(u64::MAX);
+    config.namespaces.iter().for_each(NamespaceSettings::warn_about_prefix);
     let namespaces = Arc::new(Namespaces::new(&config.namespaces));
     let conflicts = ConflictLog::new(namespaces.clone(), events);
     conflicts.record_writer_name(ActorId::new(incarnation), &config.name);

@@ -17,6 +17,8 @@ pub mod node_builder;
 #[doc(hidden)]
 pub mod ports;
 #[doc(hidden)]
+pub mod prefixes;
+#[doc(hidden)]
 pub mod sources;
 #[doc(hidden)]
 pub mod text_file;

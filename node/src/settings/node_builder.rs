@@ -1,7 +1,7 @@
 //! Turns the settings into a node builder.
 
 use super::args::RunArgs;
-use super::{SettingsError, text_file};
+use super::{SettingsError, prefixes, text_file};
 use crate::builder::NodeBuilder;
 use crate::config::Tuning;
 use crate::node::Node;
@@ -143,8 +143,8 @@ fn no_snapshot_location() -> SettingsError {
     )
 }
 
-/// Logs warnings about valid but probably unintended settings: secrets readable by others, and a missing or tiny
-/// memory limit.
+/// Logs warnings about valid but probably unintended settings: secrets readable by others, odd prefixes in
+/// buckets, and a missing or tiny memory limit.
 pub fn warn_about_settings(args: &RunArgs) {
     let secrets = [
         (&args.key_file, "the cluster key"),
@@ -162,6 +162,7 @@ pub fn warn_about_settings(args: &RunArgs) {
     {
         path.iter().for_each(|path| text_file::warn_if_open(path, what));
     }
+    prefixes::bucket_warnings(args).for_each(|warning| tracing::warn!("{warning}"));
     if args.max_memory.is_none_or(|limit| limit.as_u64() == 0) {
         let warning = no_memory_limit();
         tracing::warn!("{}. {}", warning.cause, warning.action);

@@ -30,12 +30,16 @@ pub struct SourceTable {
 }
 
 impl SourceTable {
-    pub fn open(&self) -> Result<Source, SettingsError> {
-        let url = match (&self.url, &self.url_file) {
+    pub(super) fn url(&self) -> Result<String, SettingsError> {
+        Ok(match (&self.url, &self.url_file) {
             (Some(url), None) => url.trim().to_owned(),
             (None, Some(path)) => text_file::word(&text_file::read(path, "the URL of a source")?).to_owned(),
             _ => return Err(self.wrong("give either url or url_file")),
-        };
+        })
+    }
+
+    pub fn open(&self) -> Result<Source, SettingsError> {
+        let url = self.url()?;
         let write = self.write.as_deref().unwrap_or("never").trim().to_ascii_lowercase();
         let time_limit = self.time("time_limit", self.time_limit.as_deref(), TIME_LIMIT)?;
         let is_sql = ["postgres:", "postgresql:", "sqlite:"]

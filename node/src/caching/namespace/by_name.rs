@@ -21,7 +21,7 @@ type Set = fn(NamespaceSettings, &str) -> Result<NamespaceSettings, String>;
 type Get = fn(&NamespaceSettings) -> Option<String>;
 
 /// Each rule's name, setter and getter. The getter returns `None` if the rule is not set.
-static RULES: &[(&str, Set, Get)] = &[
+pub(super) static RULES: &[(&str, Set, Get)] = &[
     ("ttl", |it, text| Ok(it.ttl(time(text)?)), |it| it.ttl.map(span)),
     ("expire_after_idle", |it, text| Ok(it.expire_after_idle(time(text)?)), |it| it.idle.map(span)),
     ("expiry", |it, text| Ok(it.expiry(parse(text)?)), |it| Some(it.expiry.to_string())),

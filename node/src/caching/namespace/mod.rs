@@ -3,6 +3,8 @@
 #[cfg(feature = "redis")]
 mod by_name;
 mod counts;
+#[cfg(feature = "settings")]
+mod descriptions;
 mod rules;
 mod settings;
 
@@ -19,6 +21,8 @@ pub use by_name::InvalidRule;
 pub(crate) use counts::Counted;
 use counts::NamespaceCounts;
 pub use counts::NamespaceStats;
+#[cfg(feature = "settings")]
+pub(crate) use descriptions::{Values, described_rules};
 use rules::Rules;
 pub(crate) use rules::{KeyRules, LOAD_LIMIT};
 pub(crate) use settings::{LEASE_LIMIT, LEASE_LIMIT_MAX, enable_loading};

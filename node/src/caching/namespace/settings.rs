@@ -6,6 +6,7 @@ use rumour_crdt::ExpiryPolicy;
 use serde::{Deserialize, Serialize};
 
 use crate::base::consistency::Consistency;
+use crate::base::prefix;
 use crate::base::route::Route;
 use crate::caching::loads::Breaker;
 
@@ -93,7 +94,8 @@ pub struct NamespaceSettings {
 impl NamespaceSettings {
     /// Creates a namespace for the keys that start with `prefix`. `name` identifies it in the status and the
     /// metrics. Both must be non-empty and unique. The exception is the name `default` with an empty prefix,
-    /// which holds all other keys.
+    /// which holds all other keys. The prefix is matched literally, and a node logs a warning if it has a
+    /// wildcard, a stray space or the like.
     pub fn new(name: impl Into<String>, prefix: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -263,6 +265,18 @@ impl NamespaceSettings {
     /// Returns the lease limit in milliseconds if the namespace is strong.
     pub(crate) fn strong_limit_ms(&self) -> Option<u64> {
         self.strong.then(|| self.lease_limit.unwrap_or(LEASE_LIMIT).as_millis() as u64)
+    }
+
+    /// Returns a warning if the prefix looks like a mistake.
+    pub(crate) fn prefix_warning(&self) -> Option<String> {
+        let kind = if self.strong { "strong namespace" } else { "namespace" };
+        prefix::warning(&format!("the {kind} {:?}", self.name), &self.prefix)
+    }
+
+    pub(crate) fn warn_about_prefix(&self) {
+        if let Some(warning) = self.prefix_warning() {
+            tracing::warn!("{warning}");
+        }
     }
 
     /// Fails if the idle time is invalid, or contradicts another rule.

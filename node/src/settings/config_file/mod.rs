@@ -1,6 +1,7 @@
 //! The TOML configuration file: the settings of `rumour run`, plus tables of namespaces and sources.
 
 mod cleanup;
+mod schema;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -13,6 +14,7 @@ use toml::de::DeTable;
 use super::sources::SourceTable;
 use crate::config::NamespaceSettings;
 pub use cleanup::clean;
+pub use schema::table_schemas;
 
 /// The keys that have no flag.
 pub(super) const TABLES: [&str; 2] = ["namespaces", "sources"];

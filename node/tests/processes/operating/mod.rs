@@ -201,6 +201,10 @@ fn settings_are_checked_printed_and_reloaded() {
     output(&dir, "config check --config printed.toml");
     let schema: Value = serde_json::from_str(&output(&dir, "config schema")).unwrap();
     assert!(schema["properties"].as_object().unwrap().keys().eq(printed.as_object().unwrap().keys()));
+    for (table, key) in [("namespaces", "lease_limit"), ("sources", "url")] {
+        let items = &schema["properties"][table]["items"];
+        assert!(items["additionalProperties"] == false && items["properties"][key].is_object(), "{items}");
+    }
 
     let node = Spec::bare(&dir, "a").serve();
     let mut client = node.client();
