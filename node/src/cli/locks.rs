@@ -3,7 +3,7 @@
 use rumour::NodeId;
 use rumour::admin::LockReport;
 use rumour::locks::{ClaimInfo, LockInfo};
-use rumour::status::LockStatus;
+use rumour::status::{LockStatus, LockTable};
 use serde_json::Value;
 use ureq::http::Method;
 
@@ -61,17 +61,21 @@ fn print_group(group: &LockStatus) -> Result<(), Failure> {
         say!("no leader for {} s", group.leaderless_ms / 1_000)?;
     }
     if group.quarantine_ms > 0 {
-        say!("in quarantine for another {} s", group.quarantine_ms.div_ceil(1_000))?;
+        say!("the Rust API grants no locks for another {} s", group.quarantine_ms.div_ceil(1_000))?;
     }
-    group.table.map_or(Ok(()), |table| {
-        say!(
-            "holders {}, waiters {}, registers and strong keys {}, bytes {}",
-            table.holders,
-            table.waiters,
-            table.keys,
-            table.bytes
-        )
-    })
+    for (prefix, left_ms) in &group.quarantined {
+        say!("the strong prefix {prefix:?} is in quarantine for another {} s", left_ms.div_ceil(1_000))?;
+    }
+    let Some(LockTable { holders, waiters, keys, keys_without_expiry, bytes, .. }) = group.table else {
+        return Ok(());
+    };
+    say!("holders {holders}, waiters {waiters}, registers and strong keys {keys}, bytes {bytes}")?;
+    match keys_without_expiry {
+        0 => Ok(()),
+        count => {
+            say!("strong keys without an expiry: {count}; they are not safe as locks if most nodes restart")
+        }
+    }
 }
 
 fn print_lock(lock: &LockInfo) -> Result<(), Failure> {

@@ -15,6 +15,8 @@ pub(super) const DEFAULT_FILTER: &str = "info";
 
 /// The Raft library logs an error for every message to a dead voter. The node reports what matters itself.
 const QUIET_LIBRARY: &str = "openraft=off";
+/// A node mutes the library unless this target is enabled.
+const SHOWN_LIBRARY: &str = "openraft::shown=debug";
 
 #[derive(Debug)]
 pub(super) struct Log(reload::Handle<EnvFilter, Registry>);
@@ -35,8 +37,8 @@ pub(super) fn start(filter: &str, json: bool) -> Result<Arc<Log>, Failure> {
 
 /// Parses a filter in the syntax of `RUST_LOG`.
 pub(super) fn parse(text: &str) -> Result<EnvFilter, Failure> {
-    let filter = if text.contains("openraft") { text.to_owned() } else { format!("{QUIET_LIBRARY},{text}") };
-    EnvFilter::try_new(filter)
+    let library = if text.contains("openraft") { SHOWN_LIBRARY } else { QUIET_LIBRARY };
+    EnvFilter::try_new(format!("{library},{text}"))
         .map_err(|error| Failure::usage(format!("--log or RUMOUR_LOG {text:?}: {error}")))
 }
 
@@ -55,7 +57,8 @@ pub(super) fn check(filter: &str) -> Result<(), String> {
 impl LogFilter for Log {
     fn get(&self) -> String {
         let filter = self.0.with_current(ToString::to_string).unwrap_or_default();
-        Vec::from_iter(filter.split(',').filter(|part| *part != QUIET_LIBRARY)).join(",")
+        Vec::from_iter(filter.split(',').filter(|part| ![QUIET_LIBRARY, SHOWN_LIBRARY].contains(part)))
+            .join(",")
     }
 
     fn set(&self, filter: &str) -> Result<(), String> {

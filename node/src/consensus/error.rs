@@ -36,7 +36,9 @@ pub enum LockError {
     #[error("the lock was lost before it was released: another owner may hold it")]
     Lost,
     /// The lease is too short or too long.
-    #[error("a lease must last from {least:?} to {limit:?}, which is the lease limit, and not {lease:?}")]
+    #[error(
+        "a lease must last from {least:?} to {limit:?}, which is the node's lease limit, and not {lease:?}"
+    )]
     InvalidLease {
         /// The lease that was refused.
         lease: Duration,
@@ -44,6 +46,18 @@ pub enum LockError {
         least: Duration,
         /// The longest lease.
         limit: Duration,
+    },
+    /// The expiry of a strong key exceeds the [lease limit](crate::NamespaceSettings::lease_limit) of its namespace.
+    #[error(
+        "a lease must last at most {limit:?}, which is the lease_limit of the namespace {namespace:?}, and not {lease:?}"
+    )]
+    ExpiryTooLong {
+        /// The expiry that was refused.
+        lease: Duration,
+        /// The longest expiry.
+        limit: Duration,
+        /// The name of the key's namespace.
+        namespace: String,
     },
     /// A name, a value or a whole request exceeds its limit.
     #[error("{what} has {bytes} bytes, and {limit} is the limit")]

@@ -22,6 +22,10 @@ impl Machine {
         self.state.as_ref()
     }
 
+    pub(crate) fn state_mut(&mut self) -> Option<&mut State> {
+        self.state.as_mut()
+    }
+
     pub(crate) fn imported_parts(&self) -> usize {
         self.parts.len()
     }

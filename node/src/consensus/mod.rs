@@ -2,6 +2,7 @@
 //!
 //! Nothing here does I/O or knows the Raft library. `services::locks` runs the group.
 
+pub(crate) mod attendance;
 pub(crate) mod client;
 pub(crate) mod command;
 mod error;
@@ -18,8 +19,8 @@ pub use error::LockError;
 pub(crate) use image::Image;
 pub(crate) use machine::Machine;
 pub(crate) use prefixes::StrongPrefixes;
-pub(crate) use state::STATE_BYTES_LIMIT;
 #[cfg(feature = "redis")]
 pub(crate) use state::bucket_of;
+pub(crate) use state::{LeaseRange, Readings, STATE_BYTES_LIMIT, State};
 pub use status::{ClaimInfo, LockInfo, LockList, LockStatus, LockTable, LockUsage};
 pub(crate) use timers::with_margin;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use rumour_transport::NodeId;
 
-use super::LockError;
+use super::{LockError, with_margin};
 use crate::base::database::name_of;
 
 /// The strong prefixes of this node, and those that members declare differently.
@@ -43,6 +43,18 @@ impl StrongPrefixes {
             return Err(LockError::Disputed { prefix: prefix.clone(), node: node.clone() });
         }
         Ok(self.own.iter().find(|(prefix, _)| matches(prefix)).map(|(_, limit_ms)| *limit_ms))
+    }
+
+    /// Returns whether the key is in a strong namespace that is meant for locks.
+    pub(super) fn is_lock(&self, key: &[u8]) -> bool {
+        self.own.iter().any(|(prefix, limit_ms)| *limit_ms > 0 && name_of(key).starts_with(prefix.as_bytes()))
+    }
+
+    /// Returns the prefixes whose writes are refused `quiet_ms` after the last unknown lease, each with the
+    /// milliseconds that are left.
+    pub(crate) fn in_quarantine(&self, quiet_ms: u64) -> BTreeMap<String, u64> {
+        let waiting = self.own.iter().filter(|(_, limit_ms)| with_margin(*limit_ms) > quiet_ms);
+        waiting.map(|(prefix, limit_ms)| (prefix.clone(), with_margin(*limit_ms) - quiet_ms)).collect()
     }
 
     pub(crate) fn disputed(&self) -> BTreeMap<String, NodeId> {

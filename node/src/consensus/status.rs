@@ -23,8 +23,13 @@ pub struct LockStatus {
     pub leader: Option<NodeId>,
     /// How long the group has been unable to commit, in milliseconds; 0 if it works.
     pub leaderless_ms: u64,
-    /// The time until the quarantine of locks ends, in milliseconds. Only voters know it.
+    /// The time until the quarantine of the Rust API's locks and elections ends, in milliseconds. Only voters
+    /// know it.
     pub quarantine_ms: u64,
+    /// The strong prefixes whose writes are in quarantine, each with the milliseconds that are left. Only voters
+    /// know them.
+    #[serde(default)]
+    pub quarantined: BTreeMap<String, u64>,
     /// The size of the replicated state. Only voters know it.
     pub table: Option<LockTable>,
     /// The requests of this node since it started.
@@ -43,6 +48,10 @@ pub struct LockTable {
     pub waiters: u64,
     /// The number of registers and strong keys.
     pub keys: u64,
+    /// The number of strong keys without an expiry in namespaces with a lease limit. If the group loses its state,
+    /// no quarantine protects the holders of such locks.
+    #[serde(default)]
+    pub keys_without_expiry: u64,
     /// The bytes that count towards the limit of 64 MiB.
     pub bytes: u64,
 }

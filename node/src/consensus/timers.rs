@@ -32,6 +32,8 @@ pub(super) struct Timers {
     by_time: BTreeSet<(u64, u64)>,
     /// A time since which no unknown lease has been granted, as a duration before a reading of the clock.
     quiet: (u64, u64),
+    /// The number of the lease up to which these timers have been compared with those of another voter.
+    pub(super) compared: Option<u64>,
 }
 
 impl Timers {
@@ -46,6 +48,20 @@ impl Timers {
         if let Some((due_ms, _)) = self.by_lease.remove(&lease) {
             self.by_time.remove(&(due_ms, lease));
         }
+    }
+
+    /// Makes a running timer end after `wait_ms`, unless it ends earlier.
+    pub(super) fn shorten(&mut self, lease: u64, wait_ms: u64) {
+        let earlier_ms = self.now_ms.saturating_add(wait_ms);
+        if let Some((due_ms, _)) = self.by_lease.get_mut(&lease).filter(|(due_ms, _)| *due_ms > earlier_ms) {
+            self.by_time.remove(&(std::mem::replace(due_ms, earlier_ms), lease));
+            self.by_time.insert((earlier_ms, lease));
+        }
+    }
+
+    /// Returns the running leases with numbers above `lease`, in order.
+    pub(super) fn after(&self, lease: u64) -> impl Iterator<Item = (u64, &Leased)> {
+        self.by_lease.range(lease.saturating_add(1)..).map(|(lease, (_, leased))| (*lease, leased))
     }
 
     pub(super) fn remaining_ms(&self, lease: u64, now_ms: u64) -> u64 {

@@ -156,3 +156,52 @@ async fn cluster_with_a_used_key_is_in_quarantine_unless_all_its_nodes_are_membe
     let node = member(Node::builder(), "a", &key, None).max_nodes(NonZeroUsize::MIN).start().await.unwrap();
     assert!(node.cache().lock("k").wait(Duration::ZERO).await.is_ok());
 }
+
+/// The log of a service with its own subscriber, which sees the nodes on the current thread.
+#[cfg(feature = "cli")]
+mod host_log {
+    use std::any::Any;
+
+    use tempfile::NamedTempFile;
+    use tracing::subscriber::{NoSubscriber, set_default};
+
+    use super::*;
+    use crate::shared::embedded::is_settled;
+
+    /// Returns a function that counts a text in the log, and a guard that keeps the log running.
+    fn start_log() -> (impl Fn(&str) -> usize, impl Any) {
+        let file = NamedTempFile::new().unwrap();
+        // With a single dispatcher, `tracing` disables an event that another thread reaches first.
+        let second = tracing::Dispatch::new(NoSubscriber::new());
+        let log = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap()).finish();
+        let count = move |text: &str| std::fs::read_to_string(file.path()).unwrap().matches(text).count();
+        (count, (second, set_default(log)))
+    }
+
+    #[tokio::test]
+    async fn dead_voter_causes_one_line_when_it_goes_and_one_when_it_returns() {
+        let ((count, _logging), key) = (start_log(), new_key());
+        let start =
+            |name: &str, seed: Option<&Node>| Box::pin(member(Node::builder(), name, &key, seed).start());
+        let a = start("a", None).await.unwrap();
+        let (b, c) = (start("b", Some(&a)).await.unwrap(), start("c", Some(&a)).await.unwrap());
+        eventually(async || [&a, &b, &c].iter().all(|node| is_settled(node, 3))).await;
+        let _guard = a.cache().lock("k").wait(LONG).await.unwrap();
+        let votes = |node: &&Node| node.status().locks.is_some_and(|locks| locks.table.is_some());
+        eventually(async || [&a, &b, &c].iter().all(votes)).await;
+        drop(c);
+        eventually(async || count("voter=c") == 2).await;
+        let _c = start("c", Some(&a)).await.unwrap();
+        eventually(async || count("has returned voter=c") == 2).await;
+        assert_eq!((count("voter=c"), count("openraft")), (4, 0), "two nodes share this log");
+    }
+
+    #[tokio::test]
+    async fn odd_prefix_causes_a_warning_at_the_start_and_when_it_is_set() {
+        let (count, _logging) = start_log();
+        let node =
+            single().namespace(NamespaceSettings::new("locks", "lock:*").strong()).start().await.unwrap();
+        node.cache().set_namespace(NamespaceSettings::new("users", "user: ")).unwrap();
+        assert_eq!((count("did you mean \"lock:\"?"), count("did you mean \"user:\"?")), (1, 1));
+    }
+}

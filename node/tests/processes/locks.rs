@@ -1,8 +1,8 @@
-//! Strong keys across processes, and `rumour locks`.
+//! Strong keys across processes, the checks of their settings, and `rumour locks`.
 
 use std::path::PathBuf;
 
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster_with, wait_for};
+use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, cluster_with, run, wait_for};
 
 pub(crate) fn settings(dir: &TempDir, prefix: &str) -> PathBuf {
     let namespace =
@@ -66,4 +66,49 @@ fn keys_are_refused_while_members_disagree_about_their_prefix() {
     plain.wait_end(PATIENCE);
     let agreeing = plain.spec.clone().with("--config", &config).serve();
     agreeing.client().wait_reply("SET lock:a v", &Reply::ok());
+}
+
+#[test]
+fn status_names_what_is_in_quarantine_and_counts_keys_without_an_expiry() {
+    let dir = TempDir::new();
+    let namespaces = [("lock", "1s"), ("slow", "1h"), ("data", "0s")].map(|(name, limit)| {
+        format!(
+            "[[namespaces]]\nname = '{name}'\nprefix = '{name}:'\nstrong = true\nlease_limit = '{limit}'\n"
+        )
+    });
+    dir.write("rumour.toml", &namespaces.concat());
+    let node = Spec::keyed(&dir, "a").with("--lease-limit", "1h").serve();
+    for set in ["SET lock:job a", "SET lock:timed a PX 1000", "SET data:k v"] {
+        node.client().wait_reply(set, &Reply::ok());
+    }
+    let shown = wait_for("the group is listed", PATIENCE, || command(&node, &["locks"]));
+    let quarantined = Vec::from_iter(shown.lines().filter(|line| line.contains("in quarantine")));
+    assert!(matches!(quarantined[..], [line] if line.contains("\"slow:\"")), "{shown}");
+    assert!(
+        shown.contains("the Rust API grants no locks") && shown.contains("without an expiry: 1;"),
+        "{shown}"
+    );
+    let is_warned = || node.status()["warnings"].to_string().contains("strong keys have no expiry");
+    assert!(is_warned());
+    assert_eq!(say(&node, "DEL lock:job"), Reply::Number(1));
+    assert!(!is_warned());
+}
+
+#[test]
+fn check_start_and_reload_warn_about_an_odd_prefix() {
+    let dir = TempDir::new();
+    let spec = Spec::keyed(&dir, "a");
+    let strong = "name = 'a'\nkey_file = 'cluster.key'\n[[namespaces]]\nname = 'locks'\nprefix = 'lock:*'\nstrong = true\n";
+    dir.write("rumour.toml", strong);
+    let checked = run(dir.path(), &["config", "check"]);
+    let warning = "strong namespace \"locks\" has a wildcard or a placeholder, and is matched literally: did you mean \"lock:\"?";
+    assert!(
+        checked.status.success() && String::from_utf8_lossy(&checked.stderr).contains(warning),
+        "{checked:?}"
+    );
+    let node = spec.serve();
+    node.wait_log(warning);
+    dir.write("rumour.toml", &format!("{strong}[[namespaces]]\nname = 'users'\nprefix = 'user:\u{200B}'\n"));
+    node.signal("HUP");
+    node.wait_log("(U+200B), and is matched literally: did you mean \"user:\"?");
 }

@@ -125,7 +125,10 @@ fn invalid_commands_change_nothing() {
             ("RENAME s:k k", "-ERR strong and ordinary"),
             ("HSET s:h f v", "-ERR 'hset' cannot be used with strong keys"),
             ("RUMOUR.SET s:k w TAGS 1 t", "-ERR 'rumour.set' cannot"),
-            ("SET s:k w EX 61", "-ERR a lease must last"),
+            (
+                "SET s:k w EX 61",
+                "-ERR a lease must last at most 60s, which is the lease_limit of the namespace \"strong\"",
+            ),
             (&format!("SET s:{} w", "k".repeat(1024)), "-ERR the name has 1026 bytes"),
             ("SETRANGE s:k 1048576 w", "-ERR the value has"),
             ("RUMOUR.FENCE k v", "-ERR the key is not in a strong"),

@@ -18,8 +18,8 @@ pub(super) fn register(registry: &mut Registry, locks: &LockStatus) {
         ),
         (
             "lock_quarantine_seconds",
-            "Time until locks are granted again; only voters know it",
-            Some(seconds(locks.quarantine_ms)),
+            "Time until all locks and strong writes are granted again; only voters know it",
+            Some(seconds(locks.quarantined.values().copied().fold(locks.quarantine_ms, u64::max))),
         ),
         (
             "lock_prefixes_disputed",
@@ -33,6 +33,11 @@ pub(super) fn register(registry: &mut Registry, locks: &LockStatus) {
             table.map(|table| table.waiters as f64),
         ),
         ("lock_keys", "Registers and strong keys in the cluster", table.map(|table| table.keys as f64)),
+        (
+            "lock_keys_without_expiry",
+            "Strong keys without an expiry in namespaces with a lease limit",
+            table.map(|table| table.keys_without_expiry as f64),
+        ),
         (
             "lock_table_bytes",
             "Size of all locks and strong keys, of at most 64 MiB",

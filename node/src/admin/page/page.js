@@ -14,7 +14,8 @@
  * @typedef {{event: string, at_ms: number} & Record<string, any>} Happening Its other fields depend on `event`.
  * @typedef {{acquired: number, contended: number, waited_us: number, lost: number}} LockUsage
  * @typedef {{voters: string[], unreachable: string[], leader: string | null, leaderless_ms: number,
- *   quarantine_ms: number, table: {holders: number, waiters: number, keys: number} | null, usage: LockUsage}} Locks
+ *   quarantine_ms: number, quarantined?: Record<string, number>, usage: LockUsage,
+ *   table: {holders: number, waiters: number, keys: number} | null}} Locks
  * @typedef {{cluster: string, node: string, at_ms: number, verdict: Verdict, warnings: Advice[], members: Member[],
  *   slots: Slots, samples: Sample[], events: Happening[], conflicts: Record<string, number>,
  *   locks?: Locks | null}} Overview
@@ -652,11 +653,13 @@ function showLocks({ locks, node }) {
   byId("lock-group").hidden = !locks?.voters.length;
   if (!locks) return show("locks");
   const { leader, table, usage } = locks;
+  const strongMs = Math.max(0, ...Object.values(locks.quarantined ?? {}));
   /** @type {[string, string | false | null][]} */
   const facts = [
     ["Voters", names(locks.voters)],
     ["Unreachable", locks.unreachable.length > 0 && names(locks.unreachable)],
-    ["Quarantine", locks.quarantine_ms > 0 && `${duration(locks.quarantine_ms / 1000)} left`],
+    ["Quarantine of Rust locks", locks.quarantine_ms > 0 && `${duration(locks.quarantine_ms / 1000)} left`],
+    ["Quarantine of strong keys", strongMs > 0 && `${duration(strongMs / 1000)} left`],
     ["Holders", table && WHOLE.format(table.holders)],
     ["Waiters", table && WHOLE.format(table.waiters)],
     ["Strong keys and registers", table && WHOLE.format(table.keys)],

@@ -1,5 +1,6 @@
 //! The replicated state: sessions, locks and keys.
 
+mod comparison;
 mod keys;
 mod locks;
 mod queries;
@@ -17,6 +18,7 @@ use super::Image;
 use super::command::{Applied, Batch, ClaimId, Command, Leased, Operation, Outcome, Stamp};
 use super::timers::Timers;
 use crate::cluster::placement::Origin;
+pub(crate) use comparison::{LeaseRange, Readings};
 use keys::Key;
 #[cfg(feature = "redis")]
 pub(crate) use keys::bucket_of;

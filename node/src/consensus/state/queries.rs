@@ -6,7 +6,7 @@ use super::locks::Lock;
 use super::{EarlierGuards, State};
 use crate::consensus::command::{Answer, ClaimId, KeyState, Leased, Name, Query, REQUEST_BYTES_LIMIT};
 use crate::consensus::timers::without_margin;
-use crate::consensus::{ClaimInfo, LockInfo, LockList, LockTable};
+use crate::consensus::{ClaimInfo, LockInfo, LockList, LockTable, StrongPrefixes};
 
 const LISTED_LOCKS_LIMIT: usize = 1000;
 const LISTED_CLAIMS_LIMIT: usize = 32;
@@ -102,12 +102,15 @@ impl State {
         self.head.token
     }
 
-    pub(crate) fn table(&self) -> LockTable {
+    pub(crate) fn table(&self, strong: &StrongPrefixes) -> LockTable {
         let waiters = self.locks.waits.len() as u64;
+        let without_expiry =
+            self.keys.iter().filter(|(name, key)| key.lease.is_none() && strong.is_lock(name));
         LockTable {
             holders: self.locks.claims.len() as u64 - waiters,
             waiters,
             keys: self.keys.len() as u64,
+            keys_without_expiry: if strong.has_any() { without_expiry.count() as u64 } else { 0 },
             bytes: self.bytes as u64,
         }
     }

@@ -202,3 +202,52 @@ fn full_table_refuses_growth_only() {
     assert!(matches!(table.set("00", "".into(), Expiry::Never), Outcome::Committed { .. }));
     assert!(matches!(table.write(1, "a"), Outcome::Held(_)));
 }
+
+/// Returns a voter that has applied a claim and a key with an expiry at this time.
+fn with_leases_at(now_ms: u64) -> Table {
+    let mut table = Table { now_ms, ..Table::empty() };
+    table.write(1, "a");
+    table.set("k", "1".into(), Expiry::AfterMs(LEASE_MS));
+    table
+}
+
+#[test]
+fn late_voter_learns_the_remaining_time_once() {
+    let (mut early, mut late) = (with_leases_at(0).state, with_leases_at(600).state);
+    let range = late.uncompared().unwrap();
+    early.timers.set_quiet(5_000);
+    early.adopt(&late.readings(range, 700), 700);
+    late.adopt(&early.readings(range, 700), 700);
+    assert_eq!((early.next_due_ms(), late.next_due_ms()), (Some(1_032), Some(1_033)));
+    assert_eq!((late.due_leases(1_033).len(), late.quiet_ms(700)), (2, 5_699));
+    late.mark_compared(range);
+    assert_eq!(late.uncompared(), None);
+}
+
+#[test]
+fn late_voter_learns_the_remaining_time_from_ordinary_queries() {
+    for now_ms in 600..703 {
+        let (early, mut late) = (with_leases_at(0).state, with_leases_at(600).state);
+        let range = late.uncompared().unwrap();
+        for query in late.queries_for(range) {
+            let readings = late.readings_in(range, &query, &early.answer(&query, now_ms));
+            late.adopt(&readings, now_ms);
+        }
+        assert_eq!((late.due_leases(1_032).len(), late.due_leases(1_036).len()), (0, 2), "at {now_ms}");
+    }
+}
+
+#[test]
+fn old_answer_does_not_shorten_a_renewed_lease() {
+    let (early, mut late) = (with_leases_at(0).state, with_leases_at(600));
+    let range = late.state.uncompared().unwrap();
+    let queries = late.state.queries_for(range);
+    late.run(Operation::Renew(1));
+    late.set("k", "2".into(), Expiry::AfterMs(LEASE_MS));
+    for query in queries {
+        let readings = late.state.readings_in(range, &query, &early.answer(&query, 600));
+        late.state.adopt(&readings, 600);
+    }
+    late.state.adopt(&early.readings(range, 600), 600);
+    assert_eq!(late.state.next_due_ms(), Some(1_632));
+}

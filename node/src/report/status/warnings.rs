@@ -125,9 +125,20 @@ fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {
             action,
         ));
     }
+    let wait = "Wait until earlier leases have ended: `rumour locks` shows the time.";
     if locks.quarantine_ms > 0 {
-        let action = "Wait until earlier leases have ended: `rumour locks` shows the time.";
-        warnings.push(Warning::new("locks are in quarantine", action));
+        warnings.push(Warning::new("locks and elections of the Rust API are not granted yet", wait));
+    }
+    for prefix in locks.quarantined.keys() {
+        warnings
+            .push(Warning::new(format!("writes to the strong prefix {prefix:?} are in quarantine"), wait));
+    }
+    if locks.table.is_some_and(|table| table.keys_without_expiry > 0) {
+        warnings.push(Warning::new(
+            "some strong keys have no expiry, so as locks they can get a second holder after most nodes restart",
+            "Give each lock an expiry, or set the namespace's ttl. Keep other data in a namespace with \
+             lease_limit = \"0s\". `rumour locks` counts these keys.",
+        ));
     }
     if locks.table.is_some_and(|table| table.bytes > STATE_BYTES_LIMIT as u64 / 10 * 9) {
         let action = "Delete strong keys and registers, or give them an expiry.";

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::placement::HeritageId;
 use crate::consensus::command::{Answer, Applied, Batch, Query};
 use crate::consensus::recovery::Sealed;
+use crate::consensus::{LeaseRange, Readings};
 use crate::peers::{Rpc, VERSION_3};
 
 /// A request for one incarnation in one generation of the group.
@@ -47,6 +48,8 @@ pub(super) enum Ask {
         id: HeritageId,
         index: usize,
     },
+    /// Asks any voter for its timers. Since wire version 4.
+    Timers(LeaseRange),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -64,6 +67,7 @@ pub(crate) enum Reply {
     Sealed(Sealed),
     /// The requested part, and the number of all parts.
     Part(Bytes, usize),
+    Timers(Readings),
 }
 
 /// The state of a voter.

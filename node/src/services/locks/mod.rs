@@ -2,7 +2,7 @@
 //!
 //! The group exists only once a request has needed it. Until then this service runs no task and sends nothing.
 //! `crate::consensus` has the decisions. Here, `requests` and `claims` are any node's side, `serve` and `lead`
-//! are the leader's, and `seat` and `recover` start and end generations.
+//! are the leader's, `timers` is every voter's, and `seat` and `recover` start and end generations.
 
 mod claims;
 mod lead;
@@ -13,6 +13,7 @@ mod report;
 mod requests;
 mod seat;
 mod serve;
+mod timers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::configuration::GroupView;
 use crate::cluster::placement::GroupRecord;
+use crate::consensus::attendance::Attendance;
 use crate::consensus::client::Client;
 use crate::peers::{PeerError, Peers, Rpc};
 use crate::report::events::Event;
@@ -146,10 +148,12 @@ impl LockService {
     /// Looks after this node's part in the group for as long as there is one.
     async fn group_loop(self: Arc<Self>) {
         let (mut records, mut watch) = (self.record.subscribe(), recover::Watch::default());
+        let mut attendance = Attendance::default();
         loop {
             let record = records.borrow_and_update().clone();
             let voter = self.follow_record(record.as_deref()).await;
             if let Some(record) = &record {
+                self.log_attendance(record, &mut attendance);
                 if let Some(voter) = &voter {
                     self.inherit(record, voter).await;
                     self.lead(record, voter).await;

@@ -1,4 +1,4 @@
-//! Reports on the group: its status, its locks, and whether readiness has to wait for it.
+//! Reports on the group: its status, its locks, changes of its voters, and whether readiness has to wait for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +8,9 @@ use tokio::time::Instant;
 use super::LockService;
 use super::recover::LEADERLESS_LIMIT;
 use crate::cluster::placement::{Doubt, GroupRecord, Share, VOTERS_LIMIT};
+use crate::consensus::attendance::{Attendance, Change};
 use crate::consensus::command::{Answer, Query};
-use crate::consensus::{LockError, LockList, LockStatus, with_margin};
+use crate::consensus::{LockError, LockList, LockStatus, State, with_margin};
 
 /// How long a listing waits for the leader. The command line waits five seconds for the admin port.
 const LIST_LIMIT: Duration = Duration::from_secs(3);
@@ -46,12 +47,18 @@ impl LockService {
             record.all_voters().find(|node| Some(node.incarnation) == leader && self.progress.is_recent());
         let quarantine_ms = with_margin(self.peers.replica.cluster.lock().longest_lease_ms());
         let has_all_nodes = self.has_all_nodes();
+        let strong = &self.peers.replica.strong;
         let state = voter.and_then(|voter| {
             voter.machine(|machine, now_ms| {
                 let state = machine.state()?;
-                let quiet_ms =
-                    if state.may_lack_guards(has_all_nodes) { state.quiet_ms(now_ms) } else { u64::MAX };
-                Some((state.table(), quarantine_ms.saturating_sub(quiet_ms)))
+                let (quiet_ms, may_lack_guards) =
+                    (state.quiet_ms(now_ms), state.may_lack_guards(has_all_nodes));
+                Some(LockStatus {
+                    quarantine_ms: if may_lack_guards { quarantine_ms.saturating_sub(quiet_ms) } else { 0 },
+                    quarantined: strong.in_quarantine(quiet_ms),
+                    table: Some(state.table(strong)),
+                    ..status.clone()
+                })
             })
         });
         Some(LockStatus {
@@ -62,10 +69,24 @@ impl LockService {
             unreachable: record.all_voters().filter(is_silent).map(|node| node.node.clone()).collect(),
             leader: leader.map(|leader| leader.node.clone()),
             leaderless_ms: if self.progress.is_recent() { 0 } else { self.progress.age().as_millis() as u64 },
-            quarantine_ms: state.map_or(0, |(_, quarantine_ms)| quarantine_ms),
-            table: state.map(|(table, _)| table),
-            ..status
+            ..state.unwrap_or(status)
         })
+    }
+
+    /// Logs the voters that have gone or returned.
+    pub(super) fn log_attendance(&self, record: &GroupRecord, attendance: &mut Attendance) {
+        if self.retiring.lock().contains(&self.me()) {
+            return;
+        }
+        for change in attendance.update(record, &self.view()) {
+            match change {
+                Change::Unreachable(voter) => {
+                    tracing::warn!(%voter, "a voter of the lock group is unreachable");
+                }
+                Change::Retired(voter) => tracing::info!(%voter, "a voter of the lock group has retired"),
+                Change::Returned(voter) => tracing::info!(%voter, "a voter of the lock group has returned"),
+            }
+        }
     }
 
     /// Lists the locks of the cluster, without founding a group.
@@ -110,7 +131,9 @@ impl LockService {
         let view = self.view();
         let mut voters = record.voters.iter().map(|voter| voter.incarnation);
         let is_done = match record.includes(view.me) {
-            true => self.voter(record.id).is_some_and(|voter| voter.has_state()),
+            true => self.voter(record.id).is_some_and(|voter| {
+                voter.machine(|machine, _| machine.state().is_some_and(State::has_compared_timers))
+            }),
             false => {
                 record.voters.len() == VOTERS_LIMIT
                     && voters.all(|voter| view.is_member(voter) && !view.dead.contains(&voter))

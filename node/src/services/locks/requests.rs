@@ -295,8 +295,9 @@ impl LockService {
             if let Write::Set(_, Expiry::AfterMs(lease_ms)) = write
                 && (1..*lease_ms).contains(&limit_ms)
             {
-                let [lease, least, limit] = [*lease_ms, 1, limit_ms].map(Duration::from_millis);
-                return Err(LockError::InvalidLease { lease, least, limit });
+                let [lease, limit] = [*lease_ms, limit_ms].map(Duration::from_millis);
+                let namespace = self.peers.replica.namespaces.now().of(key).to_string();
+                return Err(LockError::ExpiryTooLong { lease, limit, namespace });
             }
             commit.quarantine_ms = commit.quarantine_ms.max(with_margin(limit_ms));
         }

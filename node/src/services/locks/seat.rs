@@ -76,6 +76,7 @@ impl LockService {
         let before = self.seat.lock().voter.replace(voter.clone());
         before.iter().for_each(|before| before.stop.cancel());
         self.peers.spawn(self.clone().lease_loop(voter.clone()));
+        self.peers.spawn(self.clone().timer_loop(voter.clone()));
         if record.has_first_voters && record.includes(self.me()) {
             voter.initialize(incarnations(&record.voters)).await;
         }

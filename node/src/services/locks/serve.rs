@@ -16,7 +16,7 @@ use crate::peers::{Serve, unavailable};
 /// How long a request for grants stays open.
 const POLL_TIME: Duration = Duration::from_secs(1);
 /// How long a message waits for the record of its generation, which its sender may have learned first.
-const RECORD_DELAY: Duration = Duration::from_millis(200);
+const RECORD_DELAY: Duration = Duration::from_millis(500);
 
 impl Serve<RaftRequest> for LockService {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, request: RaftRequest) -> Result<Response, RequestRefused> {
@@ -84,6 +84,10 @@ impl LockService {
                     let (_, image) = seat.heritage.as_ref().filter(|(held, _)| *held == id)?;
                     Reply::Part(image.parts.get(index)?.clone(), image.parts.len())
                 }
+                Ask::Timers(range) => Reply::Timers(
+                    self.voter(group)?
+                        .machine(|machine, now_ms| Some(machine.state()?.readings(range, now_ms)))?,
+                ),
             })
         };
         reply.await.unwrap_or(Reply::Refused)

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::{replace_under_load, start_released, start_released_cluster, words};
 use crate::locks::{say, settings};
 use crate::support::{Client, Node, Reply, Spec, TempDir, local};
@@ -57,12 +59,16 @@ fn release_only_locks_and_a_queue_survive_an_upgrade_and_a_downgrade() {
     let config = settings(&dir, "lock").display().to_string();
     let (specs, mut nodes) = start_released_cluster(&dir, ("--config", &config));
     let held = acquire(&nodes[0], "lock:held");
-    let latest = AtomicI64::new(held);
+    let (latest, taken) = (AtomicI64::new(held), Instant::now());
     let observe = |nodes: &[Node]| {
         for node in nodes {
             let name = &node.spec.name;
             assert_eq!(say(node, "RUMOUR.FENCE lock:held me"), Reply::Number(held), "{name}");
             assert_eq!(say(node, "SET lock:held other NX"), Reply::Nil, "{name}");
+            // The reported time falls 3 % slower than the clock.
+            let most_ms = 3_602_000 - taken.elapsed().mul_f64(0.9).as_millis() as i64;
+            let left = say(node, "PTTL lock:held");
+            assert!(matches!(left, Reply::Number(left_ms) if left_ms <= most_ms), "{name}: {left:?}");
             let token = acquire(node, "lock:passed");
             assert!(token > latest.swap(token, SeqCst), "{name}");
             assert_eq!(say(node, "DEL lock:passed"), Reply::Number(1), "{name}");

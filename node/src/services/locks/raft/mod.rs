@@ -1,6 +1,7 @@
 //! One node's part in one generation of the Raft group. Only this folder knows the Raft library.
 
 mod network;
+mod quiet;
 mod storage;
 mod wire;
 
@@ -24,19 +25,23 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consensus::command::{Applied, Command};
 use crate::consensus::recovery::Sealed;
-use crate::consensus::{Image, Machine, STATE_BYTES_LIMIT};
+use crate::consensus::{Image, Machine, STATE_BYTES_LIMIT, State};
 use crate::peers::Peers;
 use network::Link;
+use quiet::{Quiet, QuietRuntime};
 use storage::Storage;
 pub(crate) use wire::RaftRequest;
 pub(super) use wire::{Message, Response};
 
-openraft::declare_raft_types!(pub(super) Types: D = Command, R = Applied, Node = EmptyNode);
+openraft::declare_raft_types!(pub(super) Types: D = Command, R = Applied, Node = EmptyNode, AsyncRuntime = QuietRuntime);
 
 /// The library also gives up on a heartbeat after this time, so round trips between voters must be shorter.
 const HEARTBEAT_MS: u64 = 250;
-/// A follower starts an election once the longer of these times and a random one between them have passed.
-const ELECTION_MS: (u64, u64) = (400, 800);
+/// A follower starts an election once the longer of these times and a random one between them have passed. The
+/// shorter is also the timeout of a vote.
+const ELECTION_MS: (u64, u64) = (750, 1_000);
+const _: () = assert!(ELECTION_MS.0 >= 3 * HEARTBEAT_MS, "the library advises three heartbeats per timeout");
+const _: () = assert!(2 * ELECTION_MS.1 <= 2_000, "a failover of 3 s must leave time to find the new leader");
 /// How long a response counts as a sign that a node is reachable.
 const RESPONSE_AGE: Duration = Duration::from_millis(ELECTION_MS.1);
 /// The number of entries that a follower may lack, and still count as current.
@@ -88,6 +93,7 @@ pub(super) struct Voter {
     raft: Raft<Types, Storage>,
     storage: Storage,
     progress: Arc<Progress>,
+    quiet: Quiet,
     /// The number and the parts of the snapshot that is being received.
     incoming: Mutex<(u64, Vec<Bytes>)>,
     pub(super) stop: CancellationToken,
@@ -115,27 +121,28 @@ impl Voter {
         let (storage, links) =
             (Storage::new(peers.replica.clone()), Link::factory(peers.clone(), progress.clone(), group));
         let raft = Raft::new(peers.me.incarnation, config, links, storage.clone(), storage.clone());
-        let (raft, stop) = (raft.await.map_err(io::Error::other)?, peers.stop.child_token());
+        let (quiet, stop) = (Quiet::new(), peers.stop.child_token());
+        let raft = quiet.run(raft).await.map_err(io::Error::other)?;
         let (running, stopped) = (raft.clone(), stop.clone());
         // The library's tasks do not end with the node by themselves.
-        tokio::spawn(async move {
+        tokio::spawn(quiet.run(async move {
             stopped.cancelled().await;
             running.shutdown().await
-        });
-        Ok(Self { group, raft, storage, progress: progress.clone(), incoming: Mutex::default(), stop })
+        }));
+        Ok(Self { group, raft, storage, progress: progress.clone(), quiet, incoming: Mutex::default(), stop })
     }
 
     /// Begins the log. All first voters of a generation do so with the same set.
     pub(super) async fn initialize(&self, voters: BTreeSet<u64>) {
         // This fails if another first voter has already reached this node.
-        let _ = self.raft.initialize(voters).await;
+        let _ = self.quiet.run(self.raft.initialize(voters)).await;
     }
 
     /// Stops permanently. Returns once the log can no longer change.
     pub(super) async fn shut_down(&self) {
         self.stop.cancel();
         // The library reports no errors here.
-        let _ = self.raft.shutdown().await;
+        let _ = self.quiet.run(self.raft.shutdown()).await;
     }
 
     /// Returns the end of the log, and the state after all of it.
@@ -147,6 +154,13 @@ impl Voter {
     pub(super) fn machine<R>(&self, read: impl FnOnce(&Machine, u64) -> R) -> R {
         let memory = self.storage.memory.lock();
         read(&memory.machine, self.storage.now_ms())
+    }
+
+    /// Calls `change` with the state and the steady time. It must change only the timers, which are this voter's own.
+    pub(super) fn change_timers(&self, change: impl FnOnce(&mut State, u64)) -> Option<()> {
+        let mut memory = self.storage.memory.lock();
+        change(memory.machine.state_mut()?, self.storage.now_ms());
+        Some(())
     }
 
     pub(super) fn has_state(&self) -> bool {
@@ -244,10 +258,13 @@ impl Voter {
         let new = nodes.iter().filter(|node| stored.get_node(node).is_none());
         let new = BTreeMap::from_iter(new.map(|node| (*node, EmptyNode {})));
         if !unwanted.is_empty() {
-            self.raft.change_membership(ChangeMembers::RemoveNodes(unwanted), false).await.ok()?;
+            self.quiet
+                .run(self.raft.change_membership(ChangeMembers::RemoveNodes(unwanted), false))
+                .await
+                .ok()?;
         }
         if !new.is_empty() {
-            self.raft.change_membership(ChangeMembers::AddNodes(new), false).await.ok()?;
+            self.quiet.run(self.raft.change_membership(ChangeMembers::AddNodes(new), false)).await.ok()?;
         }
         Some(())
     }
@@ -259,24 +276,34 @@ impl Voter {
             Precondition::LastMembershipLogId { last_membership_log_id: *self.membership().log_id() };
         // A new leader may have an older record than its predecessor, and must not undo a later change.
         (self.write(Command::Revision(revision)).await == Ok(Applied::Done)).then_some(())?;
-        self.raft.change_membership_if(next, false, [unchanged]).await.ok().map(drop)
+        self.quiet.run(self.raft.change_membership_if(next, false, [unchanged])).await.ok().map(drop)
     }
 
-    /// Purges the log if large entries have made it too long.
+    /// Purges the log if large entries have made it too long. The first entry is always purged, so that a new voter
+    /// gets a snapshot with the remaining time of each lease, and does not start the leases anew from the log.
     pub(super) async fn limit_log(&self) {
-        let applied = {
+        let through = {
             let memory = self.storage.memory.lock();
-            memory.applied.filter(|_| memory.log_bytes > LOG_BYTES_LIMIT)
+            let first = (memory.purged.is_none() && memory.machine.state().is_some()).then_some(0);
+            memory
+                .applied
+                .filter(|_| memory.log_bytes > LOG_BYTES_LIMIT)
+                .map(|applied| applied.index)
+                .or(first)
         };
-        if let Some(applied) = applied {
+        if let Some(through) = through {
             // These fail only if the node has stopped. The purge goes only as far as the last snapshot.
             let _ = self.raft.trigger().snapshot().await;
-            let _ = self.raft.trigger().purge_log(applied.index).await;
+            let _ = self.raft.trigger().purge_log(through).await;
         }
     }
 
     /// Handles another voter's message. Returns `None` if this node has stopped, or lacks a snapshot's parts.
     pub(super) async fn handle(&self, message: Message) -> Option<Response> {
+        self.quiet.run(self.respond(message)).await
+    }
+
+    async fn respond(&self, message: Message) -> Option<Response> {
         Some(match message {
             Message::Append { append, can_commit } => {
                 let response = Response::of_append(&self.raft.append_entries(append.into_raft()).await.ok()?);

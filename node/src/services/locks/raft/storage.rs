@@ -38,7 +38,7 @@ pub(super) struct Memory {
     vote: Option<VoteOf<Types>>,
     log: BTreeMap<u64, EntryOf<Types>>,
     pub(super) log_bytes: usize,
-    purged: Option<LogIdOf<Types>>,
+    pub(super) purged: Option<LogIdOf<Types>>,
     pub(super) applied: Option<LogIdOf<Types>>,
     membership: StoredMembershipOf<Types>,
     pub(super) machine: Machine,
