@@ -15,7 +15,7 @@ use rumour_crdt::{Entry, Stamp};
 
 use super::{
     Cluster, LEASE_LIMIT, LOADED_PREFIX, PARENT_PREFIX, Running, SEEDS, STRONG_PREFIX, TAGGED_PREFIX,
-    node_name,
+    UNLIMITED_PREFIX, node_name,
 };
 use crate::check::{Replica, Watch};
 use crate::net::node_address;
@@ -101,7 +101,9 @@ impl Cluster {
         }
         if shared.uses_locks.load(Ordering::Relaxed) {
             let strong = NamespaceSettings::new("strong", STRONG_PREFIX).strong().lease_limit(LEASE_LIMIT);
-            builder = builder.lease_limit(LEASE_LIMIT).namespace(strong);
+            let unlimited =
+                NamespaceSettings::new("unlimited", UNLIMITED_PREFIX).strong().lease_limit(Duration::ZERO);
+            builder = builder.lease_limit(LEASE_LIMIT).namespace(strong).namespace(unlimited);
         }
         let memory = shared.memory.lock()[node];
         builder = builder.max_memory(memory.bytes.unwrap_or(0)).eviction(memory.policy);

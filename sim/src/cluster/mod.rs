@@ -49,6 +49,8 @@ pub(crate) const INVALIDATED_PREFIXES: [&str; 2] = ["page:", "feed:"];
 pub(crate) const PARENT_PREFIX: &str = "parent:";
 /// Prefix of the strong keys, in a cluster that [uses locks](Cluster::use_locks).
 pub(crate) const STRONG_PREFIX: &str = "strong:";
+/// Prefix of the strong keys whose expiries have no limit.
+pub(crate) const UNLIMITED_PREFIX: &str = "unlimited:";
 /// The longest lease. It is short, because a quarantine lasts as long.
 pub(crate) const LEASE_LIMIT: Duration = Duration::from_secs(6);
 /// The largest error of a steady clock's rate that locks allow for.

@@ -84,7 +84,7 @@ fn statuses(cluster: &Cluster) -> impl Iterator<Item = LockStatus> {
     cluster.running().into_iter().filter_map(|node| cluster.engine(node)?.lock_status())
 }
 
-fn leader(cluster: &Cluster) -> Option<usize> {
+pub(super) fn leader(cluster: &Cluster) -> Option<usize> {
     let leads = |node: &usize| {
         let leader = cluster.engine(*node).and_then(|engine| engine.lock_status()?.leader);
         leader.is_some_and(|leader| leader.as_str() == node_name(*node))
@@ -195,7 +195,7 @@ async fn strike(cluster: &Cluster, rng: &mut SmallRng) {
     }
 }
 
-async fn await_ready(cluster: &Cluster, node: usize) {
+pub(super) async fn await_ready(cluster: &Cluster, node: usize) {
     let amiss = || {
         std::future::ready(
             cluster.engine(node).and_then(|engine| Some(engine.check_ready().err()?.to_string())),
@@ -304,7 +304,11 @@ async fn restarts(world: World, nodes_max: usize) -> Figures {
 }
 
 /// Founds a group, and runs `steps` with its leader.
-async fn play(world: World, nodes: usize, steps: impl AsyncFnOnce(&Cluster, usize) -> Option<()>) -> Figures {
+pub(super) async fn play(
+    world: World,
+    nodes: usize,
+    steps: impl AsyncFnOnce(&Cluster, usize) -> Option<()>,
+) -> Figures {
     let cluster = form(&world, nodes).await;
     drop(lock_at(&cluster, 0).await);
     let is_played = async { steps(&cluster, leader(&cluster)?).await }.await.is_some();

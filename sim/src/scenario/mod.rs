@@ -21,6 +21,7 @@ mod invalidation;
 mod join;
 mod last_copy;
 mod late;
+mod leases;
 mod leave;
 mod loading;
 mod locks;
@@ -263,6 +264,7 @@ pub fn all() -> &'static [Scenario] {
         locks::FORGETFUL_VOTER,
         locks::LOST_SESSION,
         locks::IDLE,
+        leases::RESTARTS,
         swarm::SCENARIO,
     ]
 }
