@@ -253,7 +253,7 @@ pub(crate) fn certified_node(connection: &quinn::Connection) -> Option<NodeId> {
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    use rustls::crypto::ring::{cipher_suite, default_provider, kx_group};
+    use rustls::crypto::ring::{cipher_suite, kx_group};
     Arc::new(CryptoProvider {
         // Prefer AES-128: it is the cheapest cipher, and per-packet work limits throughput.
         cipher_suites: vec![
@@ -262,7 +262,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
             cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
         ],
         kx_groups: vec![kx_group::X25519],
-        ..default_provider()
+        ..crate::certificates::provider()
     })
 }
 

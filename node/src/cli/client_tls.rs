@@ -29,7 +29,7 @@ impl ClientCertificate {
     /// Returns a TLS config that trusts only the CAs in the file `authorities`.
     pub(super) fn config(&self, authorities: &Path) -> Result<Arc<ClientConfig>, Failure> {
         let verifier = Verifier::new(certificates(authorities)?).map_err(Failure::failed)?;
-        let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(certificates::provider()))
             .with_safe_default_protocol_versions()
             .map_err(Failure::failed)?
             .dangerous()

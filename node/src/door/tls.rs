@@ -151,7 +151,7 @@ impl Loaded {
             None => WebPkiClientVerifier::no_client_auth(),
             Some(pem) => Arc::new(Verifier::new(certificates::authorities(pem.as_bytes())?)?),
         };
-        let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(certificates::provider()))
             .with_safe_default_protocol_versions()
             .map_err(|error| FileError::Unusable(error.to_string()))?
             .with_client_cert_verifier(clients)

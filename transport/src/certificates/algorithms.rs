@@ -96,7 +96,7 @@ impl KeyKind {
 /// Returns why a signature with this algorithm cannot be verified, as the rest of a sentence about the signed
 /// certificate.
 pub(super) fn signature_problem(algorithm: AnyRef<'_>) -> Option<String> {
-    let supported = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+    let supported = super::provider().signature_verification_algorithms.all;
     if supported.iter().any(|known| known.signature_alg_id().as_ref() == algorithm.value()) {
         return None;
     }

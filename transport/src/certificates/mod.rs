@@ -7,6 +7,7 @@ mod algorithms;
 mod explanation;
 mod fields;
 mod pem;
+mod provider;
 mod verifier;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use algorithms::KeyKind;
 pub use explanation::explain;
 pub(crate) use explanation::version_problem;
 use fields::{Fields, Purpose};
+pub use provider::provider;
 pub use verifier::Verifier;
 
 /// Why a certificate, key or CA file cannot be used.

@@ -37,7 +37,7 @@ impl Verifier {
     pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, FileError> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
-        let (roots, provider) = (Arc::new(roots), Arc::new(rustls::crypto::ring::default_provider()));
+        let (roots, provider) = (Arc::new(roots), Arc::new(super::provider()));
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
         let servers = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
         let (clients, servers) = clients.ok().zip(servers.ok()).ok_or(FileError::NoAuthority)?;

@@ -96,7 +96,7 @@ impl ObjectLocation {
             Path::parse(prefix).map_err(|_| format!("{shown}: give a prefix without `//`, `.` or `..`"))?;
         // reqwest panics without a default crypto provider. A provider that the embedding service installed
         // is kept.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = rumour_transport::certificates::provider().install_default();
         let mut settings = aws_settings::builder(variables)
             .map_err(|problem| format!("cannot use {shown}: {problem}"))?
             .with_bucket_name(bucket)

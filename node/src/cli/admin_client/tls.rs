@@ -7,7 +7,7 @@ use std::io::{Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use rumour_transport::certificates::Verifier;
+use rumour_transport::certificates::{self, Verifier};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -39,7 +39,7 @@ pub(in crate::cli) fn read_authorities(path: &Path) -> Result<Arc<dyn ServerCert
 /// This is for the local node: its certificate is rarely valid for its listen address, and its settings do
 /// not name the issuing CA.
 pub(super) fn read_pinned(path: &Path) -> Result<Arc<dyn ServerCertVerifier>, Failure> {
-    let algorithms = crypto::ring::default_provider().signature_verification_algorithms;
+    let algorithms = certificates::provider().signature_verification_algorithms;
     Ok(Arc::new(Pinned { certificates: client_tls::certificates(path)?, algorithms }))
 }
 
@@ -56,7 +56,7 @@ impl Tls {
     /// Builds the config for one TLS connection. This is done lazily so that plain HTTP works on a system
     /// without CA certificates.
     fn config(&self) -> Result<ClientConfig, rustls::Error> {
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider = Arc::new(certificates::provider());
         let verifier: Arc<dyn ServerCertVerifier> = match &self.verifier {
             Some(verifier) => Arc::clone(verifier),
             None => Arc::new(rustls_platform_verifier::Verifier::new(Arc::clone(&provider))?),

@@ -33,8 +33,11 @@ fn is_served(dir: &TempDir, node: &Node, certificate: &str, key: &str) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add(pem("ca")).unwrap();
     let own = SingleCertAndKey::from(CertifiedKey::new(vec![pem(certificate)], key));
-    let config =
-        ClientConfig::builder().with_root_certificates(roots).with_client_cert_resolver(Arc::new(own));
+    let config = ClientConfig::builder_with_provider(Arc::new(rumour_transport::certificates::provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_client_cert_resolver(Arc::new(own));
     let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
     let mut stream = StreamOwned::new(session, TcpStream::connect(node.addr()).unwrap());
     let mut reply = [0; 5];

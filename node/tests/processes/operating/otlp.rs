@@ -256,7 +256,7 @@ fn a_collector_is_reached_by_mutual_tls() {
     let certificate = |name| CertificateDer::from_pem_file(dir.path().join(name)).unwrap();
     let key = PrivateKeyDer::from_pem_file(dir.path().join("localhost.ours.key")).unwrap();
     let (mut roots, provider) =
-        (rustls::RootCertStore::empty(), Arc::new(rustls::crypto::ring::default_provider()));
+        (rustls::RootCertStore::empty(), Arc::new(rumour_transport::certificates::provider()));
     roots.add(certificate("ours.pem")).unwrap();
     let clients =
         WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider)).build().unwrap();

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rumour_transport::certificates::{OwnCertificate, Verifier, authorities};
+use rumour_transport::certificates::{self, OwnCertificate, Verifier, authorities};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
@@ -67,7 +67,7 @@ impl Tls {
     /// Builds the TLS configuration. Reads the files on every call, so that new connections use renewed
     /// certificates.
     pub(super) fn config(&self) -> Result<Arc<ClientConfig>, String> {
-        let provider = ring::default_provider();
+        let provider = certificates::provider();
         let verifier = ModeVerifier {
             roots: self.roots()?,
             checks_name: self.mode == Mode::VerifyFull,
