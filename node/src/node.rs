@@ -1,5 +1,6 @@
 //! The public handle to a running node.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -57,7 +58,7 @@ impl Node {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let node = rumour::Node::local().await?;
-    /// let greeting = node.cache().get_with("greeting", async || Ok::<_, std::io::Error>("hello")).await?;
+    /// let greeting = node.cache().get_or_compute("greeting", async || "hello").await?;
     /// assert_eq!(greeting, Some("hello".into()));
     /// # Ok(())
     /// # }
@@ -287,6 +288,13 @@ impl Node {
     /// See [`stop`](Self::stop).
     pub async fn stop_saving(self, takes_snapshot: bool) -> Result<(), NodeError> {
         self.runtime.stop(Some(takes_snapshot)).await
+    }
+}
+
+impl fmt::Debug for Node {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let me = &self.runtime.me;
+        f.debug_struct("Node").field("name", &me.node).field("addr", &me.addr).finish_non_exhaustive()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Multi-key operations, which send one request per node instead of one per key.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::future::IntoFuture;
 use std::pin::Pin;
 use std::time::Duration;
@@ -136,6 +137,15 @@ impl SetManyRequest<'_> {
     pub fn consistency(mut self, level: Consistency) -> Self {
         self.level = Some(level);
         self
+    }
+}
+
+impl fmt::Debug for SetManyRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SetManyRequest")
+            .field("entries", &self.entries.len())
+            .field("ttl", &self.ttl)
+            .finish_non_exhaustive()
     }
 }
 

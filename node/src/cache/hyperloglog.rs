@@ -26,7 +26,7 @@ use crate::error::CacheError;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct HyperLogLog<'a> {
     engine: &'a Engine,

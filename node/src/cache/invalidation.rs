@@ -1,5 +1,6 @@
 //! Invalidating many keys at once.
 
+use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
@@ -82,6 +83,12 @@ impl InvalidateRequest<'_> {
     pub fn soft(mut self) -> Self {
         self.soft = true;
         self
+    }
+}
+
+impl fmt::Debug for InvalidateRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("InvalidateRequest").field("soft", &self.soft).finish_non_exhaustive()
     }
 }
 

@@ -48,7 +48,7 @@ use crate::error::CacheError;
 /// No change is cancel-safe. If its future is dropped, the change may still be made, and **the element of a pop is
 /// then lost**. Pass a timeout to [`pop_front_timeout`](Self::pop_front_timeout) instead of racing it against a
 /// timer, or use [`move_to`](Self::move_to), which keeps the element in another list.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct List<'a> {
     engine: &'a Engine,

@@ -1,5 +1,6 @@
 //! Loads missing values, with one load shared by all concurrent callers.
 
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::Future;
 use std::time::Duration;
@@ -9,7 +10,8 @@ use tokio::time::timeout;
 
 use super::{Cache, basis};
 use crate::caching::loads::{Keep, Lifetime, Outcome};
-use crate::engine::{LoadTurn, tags_of};
+use crate::caching::namespace::Counted;
+use crate::engine::{Engine, LoadTurn, Wanted, check_value, tags_of};
 use crate::error::{CacheError, LoadError};
 
 /// The result of a load: a value, or the absence of one. Convert either into it: `"v".into()`,
@@ -104,7 +106,10 @@ impl Cache {
     ///
     /// A write, delete or flush while `load` runs takes precedence over its result, and later callers do not
     /// share that load. The key's first owner coordinates loads, and only one load runs at a time while that
-    /// owner is reachable. If it becomes unreachable, another member takes over and a second load may start.
+    /// owner is reachable. If it becomes unreachable, or the loading node becomes suspect, a second load may start.
+    ///
+    /// A value that is too large to be stored is returned to the caller that loaded it, and each waiting caller
+    /// then loads for itself. For a borrowed key, use [`key`](Self::key).
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -143,11 +148,35 @@ impl Cache {
         L: Into<Loaded>,
         E: Display,
     {
-        let mut load = Some(load);
-        match (self.share_load(&key.into(), &mut load).await, load) {
-            (Err(error), Some(load)) if self.bypasses(&error) => load_directly(load).await,
-            (shared, _) => shared,
+        let key: Bytes = key.into();
+        match self.begin_load(&key).await? {
+            Step::Found(value) => Ok(value),
+            Step::Load(own) => {
+                let loaded = own.run(load()).await.map(Into::into);
+                own.finish(loaded).await
+            }
         }
+    }
+
+    /// Like [`get_with`](Self::get_with), for a loader that cannot fail.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let node = rumour::Node::local().await?;
+    /// assert_eq!(node.cache().get_or_compute("greeting", async || "hello").await?, Some("hello".into()));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like `get_with`, for example if `compute` times out.
+    pub async fn get_or_compute<F: Future<Output: Into<Loaded>>>(
+        &self,
+        key: impl AsRef<[u8]>,
+        compute: impl FnOnce() -> F,
+    ) -> Result<Option<Bytes>, CacheError> {
+        self.get_with(Bytes::copy_from_slice(key.as_ref()), || never_failing(compute())).await
     }
 
     /// Like [`get_with`](Self::get_with), but returns the error of this caller's loader as it is.
@@ -192,7 +221,7 @@ impl Cache {
     /// # let node = rumour::Node::local().await?;
     /// let cache = node.cache().load_when_unavailable();
     /// node.stop().await?;
-    /// assert_eq!(cache.get_with("k", async || Ok::<_, String>("v")).await?, Some("v".into()));
+    /// assert_eq!(cache.get_or_compute("k", async || "v").await?, Some("v".into()));
     /// # Ok(())
     /// # }
     /// ```
@@ -206,37 +235,94 @@ impl Cache {
         self.loads_when_unavailable && (error.is_retryable() || *error == CacheError::Closed)
     }
 
-    /// Returns the cached value or the result of a shared load. Takes `load` only if this caller gets the turn.
-    pub(super) async fn share_load<F, L, E>(
-        &self,
-        key: &Bytes,
-        load: &mut Option<impl FnOnce() -> F>,
-    ) -> Result<Option<Bytes>, CacheError>
-    where
-        F: Future<Output = Result<L, E>>,
-        L: Into<Loaded>,
-        E: Display,
-    {
-        let found = self.get(key).await?;
-        let run = |turn| async move {
-            match load.take() {
-                Some(load) => run(turn, load).await,
-                None => Outcome::Lost,
-            }
-        };
-        self.engine.load_once(key, found, run).await
+    /// Returns the cached value or the result of another caller's load, or else has this caller load.
+    pub(super) async fn begin_load<'a>(&'a self, key: &'a Bytes) -> Result<Step<'a>, CacheError> {
+        match self.share_load(key).await {
+            Err(error) if self.bypasses(&error) => Ok(Step::Load(self.unshared_load(key))),
+            step => step,
+        }
+    }
+
+    async fn share_load<'a>(&'a self, key: &'a Bytes) -> Result<Step<'a>, CacheError> {
+        let (engine, found) = (&self.engine, self.get(key).await?);
+        Ok(match engine.await_turn(key, found.is_some()).await? {
+            Wanted::Loads(turn) => Step::Load(Load { engine, key, turn: Some(turn), found }),
+            Wanted::Ended(outcome) if outcome.is_unstorable() => Step::Load(self.unshared_load(key)),
+            Wanted::Ended(outcome) => Step::Found(engine.value_after_load(key, found, outcome)?),
+        })
+    }
+
+    /// Returns a load for one caller, whose result is not cached.
+    pub(super) fn unshared_load<'a>(&'a self, key: &'a Bytes) -> Load<'a> {
+        Load { engine: &self.engine, key, turn: None, found: None }
     }
 }
 
-/// Runs a load for one caller, without caching its result.
-pub(super) async fn load_directly<F, L, E>(load: impl FnOnce() -> F) -> Result<Option<Bytes>, CacheError>
-where
-    F: Future<Output = Result<L, E>>,
-    L: Into<Loaded>,
-    E: Display,
-{
-    let loaded = load().await.map_err(|error| CacheError::LoadFailed { reason: error.to_string() })?;
-    Ok(loaded.into().value)
+/// The next step for a caller of `get_with`.
+pub(super) enum Step<'a> {
+    /// The caller returns this value.
+    Found(Option<Bytes>),
+    Load(Load<'a>),
+}
+
+/// A load by this caller. [`run`](Self::run) it, then [`finish`](Self::finish) or [`discard`](Self::discard) it.
+pub(super) struct Load<'a> {
+    engine: &'a Engine,
+    key: &'a Bytes,
+    /// `None` if the result is neither shared nor cached.
+    turn: Option<Box<LoadTurn>>,
+    /// The cached value that the load refreshes.
+    found: Option<Bytes>,
+}
+
+impl Load<'_> {
+    /// Awaits the loader until the turn's deadline. The error is the reason that all callers receive.
+    pub(super) async fn run<L, E: Display>(
+        &self,
+        load: impl Future<Output = Result<L, E>>,
+    ) -> Result<L, String> {
+        let loaded = match &self.turn {
+            Some(turn) => {
+                let within = turn.time_left();
+                timeout(within, load).await.map_err(|_| format!("the loader took more than {within:.1?}"))?
+            }
+            None => load.await,
+        };
+        loaded.map_err(|error| error.to_string())
+    }
+
+    /// Caches the result and sends it to the waiting callers. Returns the value for this caller.
+    pub(super) async fn finish(self, loaded: Result<Loaded, String>) -> Result<Option<Bytes>, CacheError> {
+        if let Ok(Loaded { value: Some(value), .. }) = &loaded
+            && let Err(problem) = check_value(value.len())
+        {
+            self.discard(&problem);
+            return Ok(Some(value.clone()));
+        }
+        let Some(turn) = self.turn else {
+            return loaded.map(|loaded| loaded.value).map_err(|reason| CacheError::LoadFailed { reason });
+        };
+        let outcome = publish(turn, loaded).await;
+        self.engine.value_after_load(self.key, self.found, outcome)
+    }
+
+    /// Ends a load whose value cannot be stored. The caller keeps the value, so the log must show the problem.
+    pub(super) fn discard(self, problem: &CacheError) {
+        self.engine.count(self.key, Counted::Unencodable);
+        // Log each time the count doubles.
+        let (namespace, stats) = self.engine.namespace(self.key);
+        if stats.unencodable.is_power_of_two() {
+            tracing::warn!(%namespace, %problem, "a loaded value cannot be cached, so every caller loads it");
+        }
+        if let Some(turn) = self.turn {
+            turn.end_unstorable(problem);
+        }
+    }
+}
+
+/// Adapts a loader that cannot fail to `get_with`.
+pub(super) async fn never_failing<L>(load: impl Future<Output = L>) -> Result<L, Infallible> {
+    Ok(load.await)
 }
 
 /// Moves the error of a load into `kept`, and leaves its message for the callers that wait.
@@ -247,17 +333,10 @@ pub(super) async fn keeping_error<L, E: Display>(
     load.await.map_err(|error| kept.insert(error).to_string())
 }
 
-/// Runs the load and publishes its outcome to all waiting callers.
-async fn run<F, L, E>(turn: Box<LoadTurn>, load: impl FnOnce() -> F) -> Outcome
-where
-    F: Future<Output = Result<L, E>>,
-    L: Into<Loaded>,
-    E: Display,
-{
-    let within = turn.time_left();
-    let (outcome, keep) = match timeout(within, load()).await {
-        Ok(Ok(loaded)) => {
-            let Loaded { value, lifetime, tags, parents, stale_ms } = loaded.into();
+/// Ends the turn with the result of its load, and returns the outcome for the caller that loaded.
+async fn publish(turn: Box<LoadTurn>, loaded: Result<Loaded, String>) -> Outcome {
+    let (outcome, keep) = match loaded {
+        Ok(Loaded { value, lifetime, tags, parents, stale_ms }) => {
             let basis = match tags {
                 Ok(tags) => basis(turn.engine(), turn.key(), tags, &parents, Some(turn.began())).await,
                 Err(error) => Err(error),
@@ -271,8 +350,7 @@ where
                 Err(error) => (Outcome::Failed(error.to_string()), Lifetime::Not.into()),
             }
         }
-        Ok(Err(error)) => (Outcome::Failed(error.to_string()), Lifetime::Not.into()),
-        Err(_) => (Outcome::Failed(format!("the loader took more than {within:.1?}")), Lifetime::Not.into()),
+        Err(reason) => (Outcome::Failed(reason), Lifetime::Not.into()),
     };
     turn.end(outcome, keep).await.0
 }

@@ -37,7 +37,7 @@ use crate::error::CacheError;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct Map<'a> {
     engine: &'a Engine,

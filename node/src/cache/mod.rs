@@ -7,6 +7,7 @@ mod changes;
 mod counter;
 mod hyperloglog;
 mod invalidation;
+mod key;
 mod list;
 mod loading;
 pub(crate) mod locks;
@@ -21,6 +22,7 @@ mod typed;
 mod values;
 mod warm;
 
+use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::time::Duration;
@@ -42,6 +44,7 @@ pub use changes::{Change, Changes, Notice};
 pub use counter::Counter;
 pub use hyperloglog::HyperLogLog;
 pub use invalidation::InvalidateRequest;
+pub use key::CacheKey;
 pub use list::List;
 pub use loading::Loaded;
 pub use map::Map;
@@ -49,7 +52,7 @@ pub use namespace::CacheNamespace;
 pub use pubsub::{Message, Subscription, SubscriptionError};
 pub use set::SetOf;
 pub use sorted_set::SortedSet;
-pub use typed::TypedCache;
+pub use typed::{ByteKeys, TypedCache, TypedKey};
 pub use values::Values;
 pub use warm::{WarmRequest, Warmed};
 
@@ -60,6 +63,8 @@ pub use warm::{WarmRequest, Warmed};
 /// A key has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB) and a value at most
 /// [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT) (8 MiB). One key holds one type of value. [`set`](Self::set) and
 /// [`delete`](Self::delete) take a key of any type; a collection's methods fail with [`CacheError::WrongType`] on a key of another type.
+///
+/// Methods that keep their key take it by value. [`key`](Self::key) offers them for a borrowed key.
 ///
 /// # When an operation waits for the network
 /// At consistency [`One`](Consistency::One), the default, this node answers from its own memory. It contacts
@@ -81,7 +86,7 @@ pub use warm::{WarmRequest, Warmed};
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct Cache {
     engine: Engine,
     /// Whether `get_with` calls its loader directly while the cache is unavailable.
@@ -371,6 +376,12 @@ impl SetRequest<'_> {
     pub fn if_present(mut self) -> Self {
         self.condition = Condition::IfPresent;
         self
+    }
+}
+
+impl fmt::Debug for SetRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SetRequest").field("key", &self.key).field("ttl", &self.ttl).finish_non_exhaustive()
     }
 }
 

@@ -31,7 +31,7 @@ use crate::error::CacheError;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 #[must_use = "nothing happens until one of its methods is awaited"]
 pub struct SetOf<'a> {
     engine: &'a Engine,

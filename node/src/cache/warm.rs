@@ -1,6 +1,6 @@
 //! Cache warming: loading keys before they are requested.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::future::IntoFuture;
 
 use bytes::Bytes;
@@ -47,7 +47,7 @@ impl Cache {
     /// # let key = rumour::ClusterKey::generate()?;
     /// # let node = rumour::Node::builder().name("doc").cluster_key(key).listen("127.0.0.1:0").namespace(users).start().await?;
     /// # let cache = node.cache();
-    /// async fn from_database(key: bytes::Bytes) -> Result<Option<String>, std::io::Error> {
+    /// async fn from_database(key: rumour::Bytes) -> Result<Option<String>, std::io::Error> {
     ///     Ok((key != "user:0").then(|| "ada".to_owned()))
     /// }
     ///
@@ -88,6 +88,12 @@ impl<'a> WarmRequest<'a> {
     pub fn progress(mut self, tell: impl FnMut(&Warmed) + Send + 'a) -> Self {
         self.progress = Box::new(tell);
         self
+    }
+}
+
+impl fmt::Debug for WarmRequest<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WarmRequest").field("concurrency", &self.concurrency).finish_non_exhaustive()
     }
 }
 

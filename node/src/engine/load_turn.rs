@@ -32,23 +32,32 @@ struct LeaseGuard {
 }
 
 impl LeaseGuard {
-    /// Reports the outcome of the load to the granting member. The report is delivered even if this future is
-    /// dropped.
+    /// Reports the outcome of the load to the granting member, and waits for its reply unless it becomes suspect.
+    /// The report is delivered even if this future is dropped.
     async fn end(mut self, outcome: Outcome, keep: Keep) -> Kept {
         let Some(grant) = self.grant.take() else { return Kept::No };
         let delivery = tokio::spawn(self.loading.clone().end(grant, outcome, keep));
-        // A panic in the delivery task must not propagate to the caller.
-        delivery.await.unwrap_or(Kept::No)
+        tokio::select! {
+            biased;
+            // A panic in the delivery task must not propagate to the caller.
+            kept = delivery => kept.unwrap_or(Kept::No),
+            () = self.loading.granter_suspected(grant) => Kept::No,
+        }
+    }
+
+    /// Returns the lease with an outcome that is not cached, without waiting for the granting member.
+    fn release(&mut self, outcome: Outcome) {
+        if let Some(grant) = self.grant.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(self.loading.clone().end(grant, outcome, Lifetime::Not.into()));
+        }
     }
 }
 
 impl Drop for LeaseGuard {
     fn drop(&mut self) {
-        if let Some(grant) = self.grant.take()
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(self.loading.clone().end(grant, Outcome::Lost, Lifetime::Not.into()));
-        }
+        self.release(Outcome::Lost);
     }
 }
 
@@ -238,6 +247,16 @@ impl LoadTurn {
         self.tell(told.clone());
         let stands_in = matches!(told, Outcome::Stale(_)) && self.engine.accepts_stale(&self.key);
         (if stands_in { told } else { outcome }, is_kept)
+    }
+
+    /// Ends a load whose value cannot be stored. It does not count as a failure of the source.
+    pub(crate) fn end_unstorable(mut self, problem: &CacheError) {
+        self.engine.count_load(&self.key, true);
+        let outcome = Outcome::unstorable(problem);
+        if let Some(lease) = &mut self.lease {
+            lease.release(outcome.clone());
+        }
+        self.tell(outcome);
     }
 
     /// Sends the outcome to the other callers on this node.

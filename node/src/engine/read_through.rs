@@ -89,10 +89,13 @@ impl Engine {
             };
             turn.end(outcome, lifetime.into()).await.0
         };
-        match self.load_once(key, found, load).await {
-            Err(CacheError::WrongType { .. }) => Ok(None),
-            loaded => loaded,
-        }
+        let outcome = match self.await_turn(key, found.is_some()).await {
+            Ok(Wanted::Loads(turn)) => load(turn).await,
+            Ok(Wanted::Ended(outcome)) => outcome,
+            Err(CacheError::WrongType { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        self.value_after_load(key, found, outcome)
     }
 
     /// Returns the value, or the deletion, that write-behind has not yet written to the source.
@@ -110,37 +113,36 @@ impl Engine {
         Ok(self.inner.journal_of(key).as_ref().and_then(journal::unwritten))
     }
 
-    /// Returns the value of a key, given the cached value `found`. If this reader gets the turn to load,
-    /// `load` is called and must end that turn.
-    pub(crate) async fn load_once<F: Future<Output = Outcome>>(
-        &self,
-        key: &Bytes,
-        found: Option<Bytes>,
-        load: impl FnOnce(Box<LoadTurn>) -> F,
-    ) -> Result<Option<Bytes>, CacheError> {
-        if let Some(value) = found {
-            let Some(turn) = self.turn_to_refresh(key).await else { return Ok(Some(value)) };
-            return Ok(match load(turn).await {
-                Outcome::Value(newer) => Some(newer),
-                Outcome::Nothing => None,
-                // The cached value is still valid, so a later read can retry the refresh.
-                Outcome::Failed(_) | Outcome::Stale(_) | Outcome::Lost => Some(value),
-            });
+    /// Waits for this reader's turn to load a key, or for the outcome of another reader's load. If the key
+    /// `is_cached`, the turn is for a refresh, and the outcome is [`Outcome::Lost`] if none is due.
+    pub(crate) async fn await_turn(&self, key: &Bytes, is_cached: bool) -> Result<Wanted, CacheError> {
+        if is_cached {
+            return Ok(self.turn_to_refresh(key).await.map_or(Wanted::Ended(Outcome::Lost), Wanted::Loads));
         }
-        let outcome = loop {
+        loop {
             match self.turn_to_load(key).await? {
-                Wanted::Loads(turn) => break load(turn).await,
                 Wanted::Ended(Outcome::Lost) => {}
-                Wanted::Ended(outcome) => break outcome,
+                wanted => return Ok(wanted),
             }
-        };
+        }
+    }
+
+    /// Returns the value for a reader that `found` this in the cache, and then got the outcome of a load.
+    pub(crate) fn value_after_load(
+        &self,
+        key: &[u8],
+        found: Option<Bytes>,
+        outcome: Outcome,
+    ) -> Result<Option<Bytes>, CacheError> {
         match outcome {
             Outcome::Value(value) => Ok(Some(value)),
+            Outcome::Nothing => Ok(None),
+            // The cached value is still valid, so a later read can retry the refresh.
+            _ if found.is_some() => Ok(found),
             Outcome::Stale(value) => {
                 self.count_stale(key);
                 Ok(Some(value))
             }
-            Outcome::Nothing => Ok(None),
             Outcome::Failed(reason) => Err(CacheError::LoadFailed { reason }),
             Outcome::Lost => Err(CacheError::Unanswered),
         }

@@ -176,8 +176,8 @@ impl Replica {
         let nothing_until =
             keep_ms.flatten().filter(|_| is_nothing).map(|ms| now + Duration::from_millis(ms));
         let Some(ended) = self.granted.end(number, loader, nothing_until) else { return Kept::No };
-        let (has_failed, rules) =
-            (matches!(outcome, Outcome::Failed(_)), self.namespaces.now().loading(&ended.key));
+        let has_failed = matches!(outcome, Outcome::Failed(_)) && !outcome.is_unstorable();
+        let rules = self.namespaces.now().loading(&ended.key);
         let namespace = self.namespaces.now().of(&ended.key);
         if outcome == Outcome::Lost {
             self.sources.cancel_probe(&namespace, now);
@@ -293,8 +293,8 @@ impl Replica {
         self.stale.drop_expired(self.clock.now_ms());
     }
 
-    /// Drops the leases of an incarnation that is gone.
-    pub(crate) fn drop_leases_of(&self, incarnation: u64) {
-        self.granted.gone(incarnation);
+    /// Drops the leases of an incarnation that is gone or suspect. Returns whether it had any.
+    pub(crate) fn drop_leases_of(&self, incarnation: u64) -> bool {
+        self.granted.gone(incarnation)
     }
 }

@@ -95,6 +95,9 @@ impl Runtime {
                     }
                     self.emit(Event::MemberChanged { node: node.clone(), from, to });
                     self.detect_failover(&node, from, to);
+                    if to == MemberState::Suspect {
+                        self.services.loading.revoke_leases_of(&node);
+                    }
                     self.apply_pending_forget(&node, to);
                 }
                 ViewEvent::Left { node, incarnation, for_good } => {

@@ -9,13 +9,14 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rumour_crdt::{Hlc, Stamp};
-use rumour_transport::{Peer, PeerInfo, RequestRefused};
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::invalidation::InvalidationService;
 use crate::caching::loads::{Keep, Kept, Known, Outcome, StaleUse, Turn};
+use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Peers, Rpc, Serve, VERSION_3, unavailable};
 use crate::replica::Replica;
@@ -28,6 +29,8 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 const SKIP_DURATION: Duration = Duration::from_secs(10);
 /// Timeout for sending a peer the loaded value, which may be large.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a loader that waits for the granter's reply checks whether the granter is suspect.
+const SUSPICION_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Delay before retrying a peer that has too many waiting requests.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum number of peer requests that wait on this node for another caller's load. Each occupies one of the
@@ -136,6 +139,26 @@ impl LoadingService {
     /// Renews the lease of a running load.
     pub(crate) async fn renew(&self, grant: Grant) {
         self.report_load(grant, LoadStep::Renew { number: grant.number }).await;
+    }
+
+    /// Ends the loads of a member that has become suspect, so that waiting callers take them over. A crashed
+    /// member's connection and leases take much longer to time out.
+    pub(crate) fn revoke_leases_of(&self, node: &NodeId) {
+        let loader = self.peers.view.lock().incarnation(node);
+        if loader.is_some_and(|loader| self.replica.drop_leases_of(loader)) {
+            self.peers.timer("loader-suspect");
+        }
+    }
+
+    /// Waits until the member that granted a lease is suspect.
+    pub(crate) async fn granter_suspected(&self, grant: Grant) {
+        loop {
+            sleep(SUSPICION_CHECK_INTERVAL).await;
+            let granter = self.peers.view.lock().peers().find(|member| member.incarnation == grant.by);
+            if granter.is_some_and(|granter| granter.state == MemberState::Suspect) {
+                return;
+            }
+        }
     }
 
     /// Waits until the key may be loaded or another caller has loaded it. Gives up once `asker` is dropped.

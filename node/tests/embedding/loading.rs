@@ -82,8 +82,9 @@ async fn load_errors_timeouts_panics_and_empty_results_are_handled() {
     assert_eq!(failed, Err(CacheError::LoadFailed { reason: "the database is away".into() }));
     let hangs = cache.get_with("user:1", std::future::pending::<Result<String, Infallible>>).await;
     assert!(matches!(hangs, Err(CacheError::LoadFailed { .. })), "{hangs:?}");
-    let long = cache.get_with("user:1", async || Ok::<_, Infallible>(vec![0; 100 << 20])).await;
-    assert!(matches!(long, Err(CacheError::LoadFailed { .. })), "{long:?}");
+    let long = cache.get_with("user:long", async || Ok::<_, Infallible>(vec![0; 100 << 20])).await;
+    assert_eq!(long.map(|value| value.map(|value| value.len())), Ok(Some(100 << 20)));
+    assert_eq!(cache.get("user:long").await, Ok(None), "it is too long to be cached");
 
     let panics = cache.clone();
     let panics = tokio::spawn(async move {

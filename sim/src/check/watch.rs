@@ -371,7 +371,7 @@ impl Observer for Watch {
 
     fn timer(&self, node: &NodeId, name: &'static str) {
         self.world.trace().timer(node.as_str(), name);
-        if name == "granter-silent" {
+        if matches!(name, "granter-silent" | "loader-suspect") {
             self.ledger.lock().granter_silent = Some(Instant::now());
         }
         self.change("a timer", |_, _| Ok(()));

@@ -2,6 +2,7 @@
 //! outdated value may remain, and only one caller may load a key at a time.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use parking_lot::Mutex;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rumour::{Cache, CacheError, Loaded};
+use rumour::{Cache, CacheError, Loaded, MemberState};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,6 +47,8 @@ const HEARD_AFTER: Duration = Duration::from_secs(3);
 const ANSWER_BOUND: Duration = Duration::from_secs(30);
 /// Maximum time until all nodes serve the same values.
 const SPREAD_BOUND: Duration = Duration::from_secs(60);
+/// Maximum time that a reader may wait for a crashed node once all nodes suspect it.
+const TAKEOVER_BOUND: Duration = Duration::from_secs(2);
 /// A TTL that does not expire during a run.
 const LASTING: Duration = Duration::from_secs(3_600);
 
@@ -126,6 +129,10 @@ async fn script(world: World, nodes: usize) -> Figures {
     let stale =
         |node: usize| cluster.cache(node).map_or(0, |cache| cache.namespace(LOADED_PREFIX).stats().stale);
     let stale_values = cluster.running().into_iter().map(stale).sum();
+    // With one owner, the keys of a crashed node cannot be read at all.
+    if cluster.owners() > 1 {
+        client.crash_during_loads().await;
+    }
     cluster.end().await;
     Figures { loads, loads_overtaken, stale_values, ..Figures::default() }
 }
@@ -277,6 +284,55 @@ impl Client {
         }
         reads.join_all().await;
         self.cluster.join_sides();
+    }
+
+    /// Crashes a node that runs some loads, and has granted the leases of others. No reader may wait for it once
+    /// it is suspect, although its connections and leases take much longer to time out.
+    async fn crash_during_loads(&self) {
+        const RULE: &str = "no reader waits for a suspect node";
+        sleep(SETTLED_AFTER).await;
+        let victim = self.cluster.len() - 1;
+        let (Some(doomed), Some(survivor)) = (self.cluster.cache(victim), self.cluster.cache(0)) else {
+            return;
+        };
+        let (abandoned, slow) = (3 * KEYS + 1..=5 * KEYS, 5 * KEYS + 1..=7 * KEYS);
+        let (mut endless, mut reads) = (JoinSet::new(), JoinSet::new());
+        for key in abandoned.clone() {
+            let cache = doomed.clone();
+            endless
+                .spawn(async move { cache.get_or_compute(name(key), std::future::pending::<Bytes>).await });
+        }
+        for key in slow {
+            let (cache, value) =
+                (survivor.clone(), issue(&self.cluster, name(key), format!("{} late", name(key))));
+            let load = async move || {
+                sleep(Duration::from_secs(2)).await;
+                value
+            };
+            reads.spawn(async move { cache.get_or_compute(name(key), load).await });
+        }
+        sleep(Duration::from_secs(1)).await;
+        self.cluster.crash(victim);
+        drop(endless);
+        let caches =
+            Vec::from_iter(self.cluster.running().into_iter().filter_map(|node| self.cluster.cache(node)));
+        for key in abandoned {
+            for cache in caches.iter().cloned() {
+                let client = self.clone();
+                reads.spawn(async move { client.get_lasting(&cache, key).await });
+            }
+        }
+        let trusts = |cache: &&Cache| {
+            let mut members = cache.engine().members().into_iter();
+            members
+                .any(|member| member.node == *doomed.engine().node() && member.state == MemberState::Healthy)
+        };
+        let trusting = || caches.iter().find(trusts).map(|cache| format!("not at {}", cache.engine().node()));
+        eventually(&self.cluster, "a crashed node is suspected", ANSWER_BOUND, || ready(trusting())).await;
+        match timeout(TAKEOVER_BOUND, reads.join_all()).await {
+            Ok(replies) if replies.iter().all(|reply| matches!(reply, Ok(Some(_)))) => {}
+            replies => self.cluster.world().violation(RULE, format!("{}: {replies:?}", node_name(victim))),
+        }
     }
 
     /// Describes a value that a node serves although it is older than the source.

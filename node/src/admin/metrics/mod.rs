@@ -326,7 +326,11 @@ pub(super) fn render(
         ("encoded_stored_bytes", "Size of the encoded values after compression, by namespace", |stats| {
             stats.stored_bytes
         }),
-        ("unencodable", "Values that typed caches could not encode, by namespace", |stats| stats.unencodable),
+        (
+            "unencodable",
+            "Values that could not be encoded or were loaded but too large, by namespace",
+            |stats| stats.unencodable,
+        ),
         ("migrated", "Values that typed caches read from an older schema, by namespace", |stats| {
             stats.migrated
         }),

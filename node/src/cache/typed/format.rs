@@ -28,13 +28,13 @@ impl<T> Clone for Migration<T> {
     }
 }
 
-impl<T, C> TypedCache<T, C> {
+impl<T, C, K> TypedCache<T, C, K> {
     /// Sets the [codec](crate::codec). Values of another codec count as undecodable, so give the new codec a new
     /// [version](Self::version) if they are in the cache.
     #[must_use]
-    pub fn codec<D>(self, codec: D) -> TypedCache<T, D> {
-        let Self { cache, prefix, options, migrations, .. } = self;
-        TypedCache { cache, prefix, options, migrations, codec: Arc::new(codec), values: self.values }
+    pub fn codec<D>(self, codec: D) -> TypedCache<T, D, K> {
+        let Self { cache, prefix, options, migrations, values, keys, .. } = self;
+        TypedCache { cache, prefix, options, migrations, codec: Arc::new(codec), values, keys }
     }
 
     /// Sets the compression of the values that this handle writes.
@@ -105,21 +105,43 @@ impl<T, C> TypedCache<T, C> {
     }
 }
 
-impl<T, C: Encode<T>> TypedCache<T, C> {
+impl<T, C: Encode<T>, K> TypedCache<T, C, K> {
+    /// Returns the stored form of a value, and counts it if that fails.
     pub(super) fn encode(&self, key: &[u8], value: &T) -> Result<Bytes, CacheError> {
-        let (engine, mut encoded) = (&self.cache.engine, Vec::with_capacity(128));
-        if let Err(error) = self.codec.encode(value, &mut encoded) {
-            engine.count(key, Counted::Unencodable);
-            return Err(CacheError::Unencodable { problem: error.to_string() });
+        let encoded =
+            self.payload(value).inspect_err(|_| self.cache.engine.count(key, Counted::Unencodable))?;
+        Ok(self.seal(key, encoded))
+    }
+
+    /// Returns the stored form of a value, unless the codec cannot decode what it has encoded.
+    pub(super) fn encode_readable(&self, key: &[u8], value: &T) -> Result<Bytes, CacheError>
+    where
+        C: Decode<T>,
+    {
+        let encoded = self.payload(value)?;
+        // The codec's error may quote the value, so it must not reach the log.
+        let problem = || format!("the codec cannot decode this `{}` again", std::any::type_name::<T>());
+        self.codec.decode(&encoded).map_err(|_| CacheError::Unencodable { problem: problem() })?;
+        Ok(self.seal(key, encoded))
+    }
+
+    fn payload(&self, value: &T) -> Result<Vec<u8>, CacheError> {
+        let mut encoded = Vec::with_capacity(128);
+        match self.codec.encode(value, &mut encoded) {
+            Ok(()) => Ok(encoded),
+            Err(error) => Err(CacheError::Unencodable { problem: error.to_string() }),
         }
+    }
+
+    fn seal(&self, key: &[u8], encoded: Vec<u8>) -> Bytes {
         let encoded_bytes = encoded.len();
-        let (stored, stored_bytes) = envelope::seal(C::ID, self.options, encoded);
-        engine.count_encoded(key, encoded_bytes, stored_bytes);
-        Ok(stored.into())
+        let (stored, stored_bytes) = envelope::seal(<C as Encode<T>>::ID, self.options, encoded);
+        self.cache.engine.count_encoded(key, encoded_bytes, stored_bytes);
+        stored.into()
     }
 }
 
-impl<T, C: Decode<T>> TypedCache<T, C> {
+impl<T, C: Decode<T>, K> TypedCache<T, C, K> {
     /// Decodes a stored value, and counts it if that fails.
     pub(super) fn decode(&self, key: &[u8], stored: &[u8]) -> Result<T, Unusable> {
         self.decode_uncounted(key, stored).inspect_err(|unusable| self.count_unusable(key, *unusable))

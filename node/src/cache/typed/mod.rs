@@ -1,29 +1,31 @@
 //! Values of one type under one prefix.
 
 mod format;
+mod keys;
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::future::Future;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 
-use super::loading::{keeping_error, load_directly};
+use super::loading::{Step, keeping_error, never_failing};
 use super::{Cache, Loaded, SetManyRequest, SetRequest, change};
 use crate::codec::envelope::{Options, Unusable};
 use crate::codec::{Decode, Encode, Json};
 use crate::engine::{Access, Engine, Levels};
 use crate::error::{CacheError, LoadError};
 use format::Migration;
+pub use keys::{ByteKeys, TypedKey};
 
 /// A typed view of the keys with one prefix, returned by [`Cache::typed`].
 ///
 /// By default, values are stored as plain JSON. [`codec`](Self::codec), [`compression`](Self::compression),
 /// [`checksum`](Self::checksum) and [`version`](Self::version) change that. A value that is damaged or does not
 /// decode as `T` is treated as missing. Such values are logged and counted in
-/// [`undecodable`](crate::status::NamespaceStats::undecodable).
+/// [`undecodable`](crate::status::NamespaceStats::undecodable). Keys are text or bytes, unless
+/// [`keyed_by`](Self::keyed_by) gives them a type.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -46,13 +48,14 @@ use format::Migration;
 /// # Ok(())
 /// # }
 /// ```
-pub struct TypedCache<T, C = Json> {
+pub struct TypedCache<T, C = Json, K = ByteKeys> {
     cache: Cache,
     prefix: Bytes,
     codec: Arc<C>,
     options: Options,
     migrations: Vec<Migration<T>>,
     values: PhantomData<fn(T) -> T>,
+    keys: PhantomData<fn(K)>,
 }
 
 impl Cache {
@@ -68,18 +71,29 @@ impl Cache {
             options,
             migrations,
             values: PhantomData,
+            keys: PhantomData,
         }
     }
 }
 
-impl<T, C> Clone for TypedCache<T, C> {
+impl<T, C, K> Clone for TypedCache<T, C, K> {
     fn clone(&self) -> Self {
         let (cache, prefix) = (self.cache.clone(), self.prefix.clone());
         Self { cache, prefix, codec: self.codec.clone(), migrations: self.migrations.clone(), ..*self }
     }
 }
 
-impl<T, C> TypedCache<T, C> {
+impl<T, C, K> fmt::Debug for TypedCache<T, C, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TypedCache")
+            .field("cache", &self.cache)
+            .field("prefix", &self.prefix)
+            .field("options", &self.options)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<T, C, K> TypedCache<T, C, K> {
     /// Returns a copy of this handle with a different consistency level. See [`Cache::with`].
     #[must_use]
     pub fn with(&self, levels: impl Into<Levels>) -> Self {
@@ -90,7 +104,7 @@ impl<T, C> TypedCache<T, C> {
     ///
     /// # Errors
     /// Fails like [`Cache::delete`].
-    pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, CacheError> {
+    pub async fn remove(&self, key: impl TypedKey<K>) -> Result<bool, CacheError> {
         self.cache.delete(self.full(key)).await
     }
 
@@ -98,26 +112,21 @@ impl<T, C> TypedCache<T, C> {
     ///
     /// # Errors
     /// Fails like [`Cache::remove_many`].
-    pub async fn remove_many<K: AsRef<[u8]>>(
+    pub async fn remove_many<Q: TypedKey<K>>(
         &self,
-        keys: impl IntoIterator<Item = K>,
+        keys: impl IntoIterator<Item = Q>,
     ) -> Result<usize, CacheError> {
         self.cache.remove_many(keys.into_iter().map(|key| self.full(key))).await
     }
-
-    fn full(&self, key: impl AsRef<[u8]>) -> Bytes {
-        [&self.prefix, key.as_ref()].concat().into()
-    }
 }
 
-impl<T, C: Decode<T>> TypedCache<T, C> {
+impl<T, C: Decode<T>, K> TypedCache<T, C, K> {
     /// Returns a value, or `None` if it is missing or does not decode as `T`.
     ///
     /// # Errors
     /// Fails like [`Cache::get`].
-    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<T>, CacheError> {
-        let mut full = SmallVec::<[u8; 64]>::from_slice(&self.prefix);
-        full.extend_from_slice(key.as_ref());
+    pub async fn get(&self, key: impl TypedKey<K>) -> Result<Option<T>, CacheError> {
+        let full = self.full_inline(key);
         if self.cache.engine.has_sources() {
             return Ok(Box::pin(self.decoded(&[Bytes::copy_from_slice(&full)])).await?.pop().flatten());
         }
@@ -130,9 +139,9 @@ impl<T, C: Decode<T>> TypedCache<T, C> {
     ///
     /// # Errors
     /// Fails like [`Cache::get_many`].
-    pub async fn get_many<K: AsRef<[u8]>>(
+    pub async fn get_many<Q: TypedKey<K>>(
         &self,
-        keys: impl IntoIterator<Item = K>,
+        keys: impl IntoIterator<Item = Q>,
     ) -> Result<Vec<Option<T>>, CacheError> {
         self.decoded(&keys.into_iter().map(|key| self.full(key)).collect::<Vec<_>>()).await
     }
@@ -157,16 +166,20 @@ enum BeforeLoad<T> {
     TooNew,
 }
 
-impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
+impl<T, C: Encode<T> + Decode<T>, K> TypedCache<T, C, K> {
     /// Returns a value, calling `load` if it is missing or does not decode as `T`:
     /// `users.get_with("42", || database.user(42)).await?`. `load` may return a `T` or an `Option<T>`. See
     /// [`Cache::get_with`].
+    ///
+    /// A value that cannot be stored, such as a NaN as JSON, is returned to the caller that loaded it, and each
+    /// waiting caller then loads for itself. Such values are logged and counted in
+    /// [`unencodable`](crate::status::NamespaceStats::unencodable).
     ///
     /// # Errors
     /// Fails like [`Cache::get_with`].
     pub async fn get_with<F, L, E>(
         &self,
-        key: impl AsRef<[u8]>,
+        key: impl TypedKey<K>,
         load: impl FnOnce() -> F,
     ) -> Result<Option<T>, CacheError>
     where
@@ -175,6 +188,19 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
         E: Display,
     {
         self.get_with_options(key, load, |loaded, _| loaded).await
+    }
+
+    /// Like [`get_with`](Self::get_with), for a loader that cannot fail:
+    /// `squares.get_or_compute("7", async || 7 * 7).await?`.
+    ///
+    /// # Errors
+    /// Fails like [`Cache::get_or_compute`].
+    pub async fn get_or_compute<F: Future<Output: Into<Option<T>>>>(
+        &self,
+        key: impl TypedKey<K>,
+        compute: impl FnOnce() -> F,
+    ) -> Result<Option<T>, CacheError> {
+        self.get_with(key, || never_failing(compute())).await
     }
 
     /// Like [`get_with`](Self::get_with), but returns the error of this caller's loader as it is.
@@ -190,7 +216,7 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
     /// Fails like [`Cache::try_get_with`].
     pub async fn try_get_with<F, L, E>(
         &self,
-        key: impl AsRef<[u8]>,
+        key: impl TypedKey<K>,
         load: impl FnOnce() -> F,
     ) -> Result<Option<T>, LoadError<E>>
     where
@@ -215,7 +241,7 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
     /// Fails like [`Cache::try_get_with`].
     pub async fn try_get_with_options<F, L, E>(
         &self,
-        key: impl AsRef<[u8]>,
+        key: impl TypedKey<K>,
         load: impl FnOnce() -> F,
         options: impl FnOnce(Loaded, Option<&T>) -> Loaded,
     ) -> Result<Option<T>, LoadError<E>>
@@ -236,7 +262,7 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
     /// Fails like [`Cache::get_with`].
     pub async fn get_with_options<F, L, E>(
         &self,
-        key: impl AsRef<[u8]>,
+        key: impl TypedKey<K>,
         load: impl FnOnce() -> F,
         options: impl FnOnce(Loaded, Option<&T>) -> Loaded,
     ) -> Result<Option<T>, CacheError>
@@ -246,11 +272,6 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
         E: Display,
     {
         let key = self.full(key);
-        let mut load = Some(async || {
-            let value: Option<T> = load().await.map_err(|error| error.to_string())?.into();
-            let encoded = value.as_ref().map(|value| self.encode(&key, value)).transpose();
-            Ok::<_, String>(options(encoded.map_err(|error| error.to_string())?.into(), value.as_ref()))
-        });
         let decode = |stored: Option<Bytes>| stored.map(|stored| self.decode(&key, &stored)).transpose();
         let shares = match self.before_load(&key).await {
             Ok(BeforeLoad::Hit(value)) => return Ok(Some(value)),
@@ -258,16 +279,29 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
             Err(error) if self.cache.bypasses(&error) => false,
             Err(error) => return Err(error),
         };
-        if shares {
-            match self.cache.share_load(&key, &mut load).await.map(decode) {
-                Ok(Ok(value)) => return Ok(value),
-                Err(error) if load.is_none() || !self.cache.bypasses(&error) => return Err(error),
-                // The cache is unavailable, or another release has loaded the value.
-                _ => {}
-            }
-        }
-        let undecodable = || CacheError::LoadFailed { reason: "the value cannot be decoded".to_owned() };
-        decode(load_directly(load.ok_or_else(undecodable)?).await?).map_err(|_| undecodable())
+        let unshared = || self.cache.unshared_load(&key);
+        let own = match if shares { self.cache.begin_load(&key).await? } else { Step::Load(unshared()) } {
+            Step::Load(own) => own,
+            Step::Found(stored) => match decode(stored) {
+                Ok(value) => return Ok(value),
+                // Another release has loaded the value.
+                Err(_) => unshared(),
+            },
+        };
+        // No `T` is held across an await, so the future is `Send` whether or not `T` is.
+        let loaded = match own.run(load()).await.map(Into::<Option<T>>::into) {
+            Ok(value) => match value.as_ref().map(|value| self.encode_readable(&key, value)).transpose() {
+                Ok(stored) => Ok(options(stored.into(), value.as_ref())),
+                Err(problem) => {
+                    own.discard(&problem);
+                    return Ok(value);
+                }
+            },
+            Err(reason) => Err(reason),
+        };
+        let stored = own.finish(loaded).await?;
+        decode(stored)
+            .map_err(|_| CacheError::LoadFailed { reason: "the value cannot be decoded".to_owned() })
     }
 
     /// Decides what `get_with` does about the cached value of a key.
@@ -302,13 +336,13 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
     }
 }
 
-impl<T, C: Encode<T>> TypedCache<T, C> {
+impl<T, C: Encode<T>, K> TypedCache<T, C, K> {
     /// Sets a value: `users.set("42", &user)?.ttl(ttl).await?`, with the options of [`Cache::set`].
     ///
     /// # Errors
-    /// [`CacheError::Unencodable`] if the value cannot be encoded, for instance a map with non-string
-    /// keys as JSON. Nothing is written in that case.
-    pub fn set(&self, key: impl AsRef<[u8]>, value: &T) -> Result<SetRequest<'_>, CacheError> {
+    /// [`CacheError::Unencodable`] if the value cannot be encoded or would be read back as another value, for
+    /// instance a NaN as JSON. Nothing is written in that case.
+    pub fn set(&self, key: impl TypedKey<K>, value: &T) -> Result<SetRequest<'_>, CacheError> {
         let key = self.full(key);
         let stored = self.encode(&key, value)?;
         Ok(self.cache.set(key, stored))
@@ -318,14 +352,14 @@ impl<T, C: Encode<T>> TypedCache<T, C> {
     ///
     /// # Errors
     /// Fails like [`set`](Self::set), in which case nothing is written.
-    pub fn set_many<'a, K: AsRef<[u8]>>(
+    pub fn set_many<'a, Q: TypedKey<K>>(
         &self,
-        entries: impl IntoIterator<Item = (K, &'a T)>,
+        entries: impl IntoIterator<Item = (Q, &'a T)>,
     ) -> Result<SetManyRequest<'_>, CacheError>
     where
         T: 'a,
     {
-        let entry = |(key, value): (K, &T)| {
+        let entry = |(key, value): (Q, &T)| {
             let key = self.full(key);
             self.encode(&key, value).map(|stored| (key, stored))
         };

@@ -8,6 +8,7 @@ mod shown;
 mod sources;
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst, fence};
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum number of concurrent loads, and of keys remembered as having no value.
 const KEYS_LIMIT: usize = 65_536;
+/// The start of the reason of an [unstorable](Outcome::unstorable) outcome. Nodes of all versions exchange it.
+const UNSTORABLE: &str = "the loaded value cannot be stored: ";
 
 /// The result of a load.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +46,19 @@ pub(crate) enum Outcome {
     Failed(String),
     /// No load is running any more. The caller should try again.
     Lost,
+}
+
+impl Outcome {
+    /// Returns the outcome of a load whose value can be neither cached nor sent to the waiters. It is a failure
+    /// with a fixed reason, because nodes of wire version 3 would refuse a new variant.
+    pub(crate) fn unstorable(problem: impl Display) -> Self {
+        Self::Failed(format!("{UNSTORABLE}{problem}"))
+    }
+
+    /// Returns whether the load was [unstorable](Self::unstorable), so that each waiter needs its own.
+    pub(crate) fn is_unstorable(&self) -> bool {
+        matches!(self, Self::Failed(reason) if reason.starts_with(UNSTORABLE))
+    }
 }
 
 /// The lifetime and dependencies with which a loaded value is cached.
@@ -325,11 +341,13 @@ impl<H> Loads<H> {
         }
     }
 
-    /// Ends the loads of an incarnation that is gone.
-    pub(crate) fn gone(&self, loader: u64) {
+    /// Ends the loads of an incarnation that is gone or suspect. Returns whether it had any.
+    pub(crate) fn gone(&self, loader: u64) -> bool {
         let mut table = self.table.lock();
+        let before = table.loads.len();
         table.end_all(|load| load.loader == loader);
         self.noted.store(table.noted(), SeqCst);
+        table.loads.len() < before
     }
 }
 

@@ -67,7 +67,7 @@ async fn dead_or_silent_loader_loses_its_lease() {
     let (loads, now) = (Loads::default(), Instant::now());
     loads_as(ask(&loads, 1, Stamp::ZERO, now, 10));
     let waiting = waits(ask(&loads, 2, Stamp::ZERO, now, 11));
-    loads.gone(1);
+    assert!(!loads.gone(2) && loads.gone(1));
     assert_eq!(*waiting.borrow(), Some(Outcome::Lost));
     let number = loads_as(ask(&loads, 2, Stamp::ZERO, now, 20));
     let later = now + LEASE_TIMEOUT;

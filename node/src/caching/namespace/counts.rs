@@ -65,7 +65,7 @@ pub struct NamespaceStats {
     pub encoded_bytes: u64,
     /// The size of those values after compression.
     pub stored_bytes: u64,
-    /// The number of values that a typed cache could not encode.
+    /// The number of values that a typed cache could not encode, or that were loaded but too large to store.
     pub unencodable: u64,
     /// The number of values that a typed cache has read from an older schema version.
     pub migrated: u64,

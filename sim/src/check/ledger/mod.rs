@@ -38,7 +38,8 @@ pub(crate) struct Ledger {
     removals: Removals,
     /// When a node last reported each slot as lost.
     lost_slots: BTreeMap<u16, Instant>,
-    /// When a node last skipped the member that grants loads because that member did not respond in time.
+    /// When a node last skipped the member that grants loads because that member did not respond in time, or
+    /// ended the loads of a suspect member.
     pub(crate) granter_silent: Option<Instant>,
 }
 
