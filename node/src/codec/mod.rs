@@ -33,6 +33,7 @@
 //! ```
 
 pub(crate) mod envelope;
+mod lossless;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -69,6 +70,9 @@ pub trait Decode<T> {
 /// JSON, the default. Redis clients and services in other languages can use the values, unless they are
 /// compressed or have a checksum or a schema version. Fields with a default can be added to a type at any time.
 ///
+/// Finite floats are read back exactly. NaN, the infinities and a `Some` around `None`, `()` or JSON's `null` are
+/// refused, because JSON would turn them into `null`.
+///
 /// ```
 /// # fn example(cache: &rumour::Cache) {
 /// let names: rumour::cache::TypedCache<String, rumour::codec::Json> = cache.typed("name:");
@@ -81,7 +85,12 @@ impl<T: Serialize> Encode<T> for Json {
     const ID: CodecId = CodecId::JSON;
 
     fn encode(&self, value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
-        Ok(serde_json::to_writer(bytes, value)?)
+        serde_json::to_writer(&mut *bytes, value)?;
+        // Everything that JSON loses is written as `null`, so most values need no second pass.
+        if memchr::memmem::find(bytes, b"null").is_some() {
+            lossless::check_json(value)?;
+        }
+        Ok(())
     }
 }
 
@@ -95,7 +104,8 @@ impl<T: DeserializeOwned> Decode<T> for Json {
 
 /// The format of bincode 2 in its standard configuration. It has no field names, so **every change of the type
 /// needs a new [schema version](crate::cache::TypedCache::version)**. It cannot hold types that need a
-/// self-describing format, such as `serde_json::Value` and untagged enums.
+/// self-describing format, such as `serde_json::Value` and untagged enums, and refuses a value with a field that
+/// `skip_serializing_if` omits. It keeps every float, including NaN.
 ///
 /// ```
 /// # fn example(cache: &rumour::Cache) {
@@ -109,6 +119,7 @@ impl<T: Serialize> Encode<T> for Bincode {
     const ID: CodecId = CodecId::BINCODE;
 
     fn encode(&self, value: &T, bytes: &mut Vec<u8>) -> Result<(), CodecError> {
+        lossless::check_bincode(value)?;
         Ok(rumour_transport::codec::encode_onto(bytes, value)?)
     }
 }
