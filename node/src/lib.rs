@@ -13,7 +13,7 @@
 //! let node = rumour::Node::local().await?;
 //! let cache = node.cache();
 //! cache.set("user:42", "ada").ttl(Duration::from_secs(300)).await?;
-//! let user = cache.get_with("user:43", async || Ok::<_, std::io::Error>("bob")).await?;
+//! let user = cache.get_or_compute("user:43", async || "bob").await?;
 //! assert_eq!(user, Some("bob".into()));
 //! # Ok(())
 //! # }
@@ -37,6 +37,9 @@
 //! - [`Cache::rate_limiter`] returns a rate limiter that all nodes share.
 //! - The modules contain the supporting types. The features `redis` and `admin` add a Redis port and an admin
 //!   port for operators, `tower` adds layers for HTTP services, and `sessions` a store for `tower-sessions`.
+//!
+//! rumour enables the `ring` provider of `rustls`. A service that also enables `aws-lc-rs`, the default, must call
+//! `CryptoProvider::install_default` at the start of `main`, or its own `ClientConfig::builder()` panics.
 //!
 //! A node needs a `tokio` runtime with timers and network enabled. `docs/internals/architecture.md` is the map of the code.
 
@@ -83,6 +86,7 @@ pub use base::consistency;
 #[doc(inline)]
 pub use base::keyspace_events::{KeyspaceEvents, UnknownEventClass};
 pub use base::route::{Route, UnknownRoute};
+pub use base::shutdown::shutdown_signal;
 #[cfg(feature = "redis")]
 #[doc(hidden)]
 pub use base::text;
@@ -90,8 +94,10 @@ pub use base::text;
 pub use base::traces;
 pub use base::version::{COMMIT, VERSION};
 pub use builder::NodeBuilder;
+#[doc(no_inline)]
+pub use bytes::Bytes;
 #[doc(inline)]
-pub use cache::{Cache, Counter, HyperLogLog, List, Loaded, Map, SetOf, SortedSet, Values};
+pub use cache::{Cache, Counter, HyperLogLog, List, Loaded, Map, SetOf, SortedSet, TypedCache, Values};
 #[doc(inline)]
 pub use config::{
     Credentials, EvictionPolicy, ExpiryPolicy, MemoryLimit, Namespace, NamespaceSettings, Tuning,

@@ -15,6 +15,7 @@ pub(crate) mod object_location;
 pub(crate) mod operations;
 pub(crate) mod process;
 pub(crate) mod route;
+pub(crate) mod shutdown;
 pub(crate) mod standstill;
 #[cfg(feature = "redis")]
 pub mod text;

@@ -7,16 +7,8 @@ use super::Failure;
 
 /// Waits for Ctrl-C or SIGTERM.
 pub(super) async fn shutdown_signal() -> Result<(), Failure> {
-    #[cfg(unix)]
-    {
-        let mut terminate = signal(SignalKind::terminate()).map_err(Failure::failed)?;
-        tokio::select! {
-            interrupted = tokio::signal::ctrl_c() => interrupted.map_err(Failure::failed),
-            _ = terminate.recv() => Ok(()),
-        }
-    }
-    #[cfg(not(unix))]
-    tokio::signal::ctrl_c().await.map_err(Failure::failed)
+    rumour::shutdown_signal().map_err(Failure::failed)?.await;
+    Ok(())
 }
 
 /// A stream of `SIGHUP` signals. Once it is created, `SIGHUP` no longer terminates the process.

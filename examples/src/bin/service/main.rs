@@ -29,9 +29,10 @@ async fn main() -> Result<()> {
         shop::router(&node.cache(), Quota::per_second(5_000)).merge(AdminRoutes::monitoring(node.engine()));
     let listener =
         TcpListener::bind(std::env::var("SHOP_LISTEN").as_deref().unwrap_or("127.0.0.1:8080")).await?;
+    let shutdown = rumour::shutdown_signal()?;
     println!("serving http://{} with the peer address {}", listener.local_addr()?, node.addr());
     axum::serve(listener, app.into_make_service_with_connect_info::<SocketAddr>())
-        .with_graceful_shutdown(async { _ = tokio::signal::ctrl_c().await })
+        .with_graceful_shutdown(shutdown)
         .await?;
     Ok(node.leave().await?)
 }
