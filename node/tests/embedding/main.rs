@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail anywhere")]
 
 mod caching;
+mod handles;
 #[cfg(all(feature = "admin", feature = "sessions", feature = "tower"))]
 mod layers;
 mod lists;
@@ -13,6 +14,9 @@ mod locks;
 mod module_layers;
 mod pubsub;
 mod released_api;
+mod round_trips;
+#[cfg(feature = "sessions")]
+mod sessions;
 #[path = "../support/mod.rs"]
 mod shared;
 mod typed;
