@@ -16,6 +16,7 @@ pub(crate) mod operations;
 pub(crate) mod prefix;
 pub(crate) mod process;
 pub(crate) mod route;
+pub(crate) mod shutdown;
 pub(crate) mod standstill;
 pub mod text;
 pub mod traces;
