@@ -11,7 +11,8 @@ use crate::error::CacheError;
 use crate::replica::outbox::AckTracker;
 
 impl Replica {
-    /// Waits until as many owners hold the tracked writes as the tracker's level requires.
+    /// Waits until as many owners hold the tracked writes as the tracker's level requires. Fails at once if
+    /// too many of them are down.
     pub(crate) async fn await_acks(&self, tracker: &AckTracker) -> Result<(), CacheError> {
         let (level, deadline) = (tracker.level(), Instant::now() + self.consistency_patience);
         loop {
@@ -31,12 +32,18 @@ impl Replica {
                     () = changed => {}
                 }
             };
-            if timeout_at(deadline, news).await.is_err() {
+            if !self.may_be_acknowledged(level, tracker) || timeout_at(deadline, news).await.is_err() {
                 self.confirms.store(false, Relaxed);
                 self.counters.unconfirmed.add(1);
                 return Err(CacheError::Unconfirmed { level, tally: self.tally_write(level, tracker) });
             }
         }
+    }
+
+    fn may_be_acknowledged(&self, level: Consistency, tracker: &AckTracker) -> bool {
+        let cluster = self.cluster.lock();
+        !cluster.has_silent_members()
+            || tracker.holders(&cluster).iter().all(|(slot, by)| cluster.may_acknowledge(level, *slot, by))
     }
 
     pub(crate) fn tally_write(&self, level: Consistency, tracker: &AckTracker) -> Tally {

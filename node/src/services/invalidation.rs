@@ -27,6 +27,8 @@ use crate::store::invalidations::{Invalidation, SendSchedule};
 /// Maximum number of invalidations per request. Few of them are patterns or prefixes.
 const INVALIDATIONS_PER_REQUEST: usize = 4096;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long answers are awaited if too many owners are down. They then only make the error's tally accurate.
+const TALLY_PATIENCE: Duration = Duration::from_millis(50);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before retrying a peer that did not acknowledge its invalidations.
 const RESEND_DELAY: Duration = Duration::from_secs(1);
@@ -202,7 +204,11 @@ impl InvalidationService {
         level: Consistency,
     ) -> BoxFuture<'a, Result<(), CacheError>> {
         Box::pin(async move {
-            let deadline = Instant::now() + self.replica.consistency_patience;
+            let patience = match self.may_reach(level, &BTreeMap::new()) {
+                true => self.replica.consistency_patience,
+                false => self.replica.consistency_patience.min(TALLY_PATIENCE),
+            };
+            let deadline = Instant::now() + patience;
             let peers = self.peers.connected();
             let peers = peers.iter().filter(|peer| self.peers.is_met(peer.node()));
             let mut asking: FuturesUnordered<_> = peers
@@ -245,7 +251,8 @@ impl InvalidationService {
                 // Register before checking the tally, so that no notification is missed.
                 told.as_mut().enable();
                 progress.as_mut().enable();
-                let tally = self.tally_acked(number, level);
+                let by = self.holders_of(number);
+                let tally = self.tally_slots(level, &by);
                 if tally.is_reached() {
                     return Ok(());
                 }
@@ -256,7 +263,7 @@ impl InvalidationService {
                         () = progress => {}
                     }
                 };
-                if timeout_at(deadline, news).await.is_err() {
+                if !self.may_reach(level, &by) || timeout_at(deadline, news).await.is_err() {
                     self.replica.counters.unconfirmed.add(1);
                     return Err(CacheError::Unconfirmed { level, tally });
                 }
@@ -264,12 +271,18 @@ impl InvalidationService {
         })
     }
 
-    fn tally_acked(&self, number: u64, level: Consistency) -> Tally {
+    /// Returns the incarnations that have acknowledged the invalidations up to `number`.
+    fn holders_of(&self, number: u64) -> BTreeMap<u64, ConfigProgress> {
         let told = self.told.lock();
         let heard = told.iter().filter(|(_, (heard, _))| *heard >= number);
-        let by = heard.map(|(incarnation, (_, progress))| (*incarnation, *progress)).collect();
-        drop(told);
-        self.tally_slots(level, &by)
+        heard.map(|(incarnation, (_, progress))| (*incarnation, *progress)).collect()
+    }
+
+    /// Returns whether these incarnations and the members that are not down may reach `level` in every slot.
+    fn may_reach(&self, level: Consistency, by: &BTreeMap<u64, ConfigProgress>) -> bool {
+        let cluster = self.replica.cluster.lock();
+        !cluster.has_silent_members()
+            || cluster.representative_slots().into_iter().all(|slot| cluster.may_acknowledge(level, slot, by))
     }
 
     /// Returns the tally of these incarnations for the slot that is furthest from reaching `level`.

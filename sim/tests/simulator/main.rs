@@ -10,6 +10,7 @@ mod determinism;
 mod evicted;
 mod explain;
 mod parts;
+mod quorums;
 mod runner;
 mod scenario_files;
 mod scenarios;

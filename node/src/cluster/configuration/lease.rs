@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::ClusterConfig;
-use crate::cluster::placement::{Configuration, Lineage, RingEpoch};
+use crate::cluster::placement::{Configuration, Lineage, RingEpoch, Share};
 
 /// The lease duration. It is counted from the request, on a clock that also runs while the machine is
 /// suspended.
@@ -72,6 +72,16 @@ impl ClusterConfig {
         });
         self.lease.asked_ms.extend(members.iter().map(|member| (*member, steady_ms)));
         members.into_iter().map(|member| (member, request)).collect()
+    }
+
+    /// Returns whether the lease has expired, and too many members are down to renew it.
+    pub(super) fn has_lost_lease(&self, steady_ms: u64) -> bool {
+        let members = || self.configuration().map(Configuration::members).unwrap_or_default().iter();
+        let may_grant = |member: &&Share| member.incarnation != self.me.incarnation && !self.is_down(member);
+        // A node that has had no lease yet may still be connecting to the members.
+        self.lease.until_ms > 0
+            && !self.has_lease(steady_ms)
+            && members().filter(may_grant).count() < self.grants_needed()
     }
 
     /// Answers a request for a lease.

@@ -21,6 +21,7 @@ mod history;
 mod lease;
 mod maintenance;
 mod proposals;
+mod reachability;
 mod slot_state;
 mod standing;
 mod suspension;

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::ClusterConfig;
-use crate::base::consistency::Consistency;
 use crate::cluster::placement::{Lineage, Owners, RingEpoch, Share};
 use crate::cluster::slot_set::SlotSet;
 
@@ -261,28 +260,8 @@ impl ClusterConfig {
         order.filter(is_here).map(|member| member.incarnation).collect()
     }
 
-    /// Returns whether enough owners of a slot may be up to satisfy `level`. Always `false` for a suspended
-    /// slot.
-    pub(crate) fn may_answer(&self, level: Consistency, slot: u16) -> bool {
-        // Be optimistic, because the configuration may arrive at any moment.
-        let Some(owners) = &self.owners else { return true };
-        let may = |members: &[Share], owners: &[u8], level: Consistency| {
-            let owners = owners.iter().map(|owner| &members[usize::from(*owner)]);
-            let (all, down) = (owners.len(), owners.filter(|member| self.is_down(member)).count());
-            all - down >= level.needed(all)
-        };
-        let former = owners.before(slot);
-        if owners.configuration().is_suspended(slot) {
-            return false;
-        }
-        may(owners.configuration().members(), owners.now(slot), level)
-            || level != Consistency::All
-                && !former.is_empty()
-                && may(owners.former_members(), former, Consistency::Quorum)
-    }
-
     /// Returns whether a member is considered down, and no incarnation of its name is connected.
-    fn is_down(&self, member: &Share) -> bool {
+    pub(super) fn is_down(&self, member: &Share) -> bool {
         self.away.contains_key(&member.incarnation) && !self.is_met(&member.node)
     }
 

@@ -105,8 +105,8 @@ impl ReadService {
     /// Returns whether enough owners of each key can still answer to reach `level`. Owners that are down
     /// cannot.
     fn can_reach_level(&self, keys: &[Bytes], level: Consistency) -> bool {
-        let cluster = self.replica.cluster.lock();
-        keys.iter().all(|key| cluster.may_answer(level, slot_of(key)))
+        let (steady_ms, cluster) = (self.replica.clock.steady_ms(), self.replica.cluster.lock());
+        keys.iter().all(|key| cluster.may_answer(level, slot_of(key), steady_ms))
     }
 
     /// Asks as many owners as are needed, and the others once an answer is late or does not count. After
@@ -130,7 +130,11 @@ impl ReadService {
         let mut awaited = Vec::from_iter(needed.iter().map(|(peer, _)| peer.node().clone()));
         let ask = |(peer, keys)| self.ask_owner(peer, keys, deadline);
         let mut asking: FuturesUnordered<_> = needed.into_iter().map(ask).collect();
-        let mut until = deadline;
+        // If the level is out of reach, the answers serve only read repair and the error's tally.
+        let mut until = match self.can_reach_level(keys, level) {
+            true => deadline,
+            false => deadline.min(Instant::now() + pause),
+        };
         loop {
             match timeout_at(if spare.is_empty() { until } else { late_at.min(until) }, asking.next()).await {
                 Ok(Some(Some(answer))) => {

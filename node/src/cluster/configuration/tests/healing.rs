@@ -157,3 +157,34 @@ async fn batch_removal_suspends_only_slots_shared_by_dead_members() {
     let status = world.cluster(0).membership_status(0).suspended.unwrap();
     assert_eq!((status.missing, status.accept_loss_at_ms), (vec![name(5), name(6)], None));
 }
+
+/// Two nodes join the founder in one configuration, so the founder alone is a majority of the former owners.
+#[tokio::test(start_paused = true)]
+async fn former_owner_that_has_moved_on_does_not_keep_a_quorum_possible() {
+    let (one, level) = (configuration(1), Consistency::Quorum);
+    let three = one.followed_by(configuration(3).members().to_vec()).unwrap();
+    let mut cluster = first_member_of(&one);
+    cluster.learn(&three, 1);
+    cluster.record_absences(&BTreeSet::new(), Instant::now());
+    assert!(cluster.may_answer(level, 0, 0));
+    assert!(!cluster.may_acknowledge(level, 0, &[].into()));
+    assert!(cluster.may_acknowledge(level, 0, &[(1, cluster.progress())].into()), "it answered in time");
+    cluster.progress.moved_on = Some(three.placed());
+    assert!(!cluster.may_answer(level, 0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_quorum_is_possible_once_the_lease_has_expired_and_most_members_are_down() {
+    let (three, replicas) = (configuration(3), Replicas::Count(NonZeroU16::MIN));
+    let known = Configuration::new(three.lineage(), RingEpoch::FIRST, replicas, three.members().to_vec());
+    let mut cluster = first_member_of(&known.unwrap());
+    for (member, request) in cluster.lease_requests(0) {
+        cluster.lease_granted(member, request, 0);
+    }
+    let (slot, expired_ms) = (cluster.slot_state().holds.iter().next().unwrap(), 60_000);
+    assert!(cluster.may_answer(Consistency::Quorum, slot, expired_ms), "the lease can be renewed");
+    (1..3).for_each(|node| cluster.lost(&name(node), node as u64));
+    cluster.record_absences(&BTreeSet::new(), Instant::now());
+    assert!(cluster.may_answer(Consistency::Quorum, slot, expired_ms - 1));
+    assert!(!cluster.may_answer(Consistency::Quorum, slot, expired_ms));
+}

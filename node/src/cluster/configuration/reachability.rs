@@ -1,0 +1,55 @@
+//! Decides whether a quorum is still possible, so that an operation does not wait for members that are down.
+//!
+//! These checks only end a wait early. Whether an operation succeeds is decided by its [tally](super::tally).
+
+use std::collections::BTreeMap;
+
+use super::{ClusterConfig, ConfigProgress};
+use crate::base::consistency::Consistency;
+use crate::cluster::placement::Share;
+
+impl ClusterConfig {
+    /// Returns whether enough owners of a slot may answer a read to satisfy `level`. Always `false` for a suspended
+    /// slot, and while the lease cannot be renewed.
+    pub(crate) fn may_answer(&self, level: Consistency, slot: u16, steady_ms: u64) -> bool {
+        // Be optimistic, because the configuration may arrive at any moment.
+        let Some(owners) = &self.owners else { return true };
+        if owners.configuration().is_suspended(slot) || self.has_lost_lease(steady_ms) {
+            return false;
+        }
+        let is_up = |member: &Share| !self.is_down(member);
+        // The configuration names the former owners long after the move, when their answers no longer count.
+        let is_left = |member: &Share| {
+            is_up(member) && self.stands(member.incarnation).moved_on < Some(owners.placed())
+        };
+        suffice(level, owners.configuration().members(), owners.now(slot), is_up)
+            || level != Consistency::All
+                && suffice(Consistency::Quorum, owners.former_members(), owners.before(slot), is_left)
+    }
+
+    /// Returns whether enough owners of a slot may acknowledge a write to satisfy `level`. `by` holds the
+    /// incarnations that have done so.
+    pub(crate) fn may_acknowledge(
+        &self,
+        level: Consistency,
+        slot: u16,
+        by: &BTreeMap<u64, ConfigProgress>,
+    ) -> bool {
+        let Some(owners) = &self.owners else { return true };
+        // A member that has ended may be removed at any moment, and the write then needs fewer owners.
+        let may_count = |member: &Share| {
+            by.contains_key(&member.incarnation) || !self.is_down(member) || self.is_dead(member)
+        };
+        suffice(level, owners.configuration().members(), owners.now(slot), may_count)
+    }
+
+    /// Returns whether any member may be down. This check is cheap.
+    pub(crate) fn has_silent_members(&self) -> bool {
+        !self.away.is_empty()
+    }
+}
+
+/// Returns whether the `owners` that satisfy `counts` are enough for `level`. They are indices into `members`.
+fn suffice(level: Consistency, members: &[Share], owners: &[u8], counts: impl Fn(&Share) -> bool) -> bool {
+    owners.iter().filter(|owner| counts(&members[usize::from(**owner)])).count() >= level.needed(owners.len())
+}
