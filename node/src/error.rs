@@ -160,11 +160,11 @@ pub enum CacheError {
     /// Delete keys, or raise [`max_memory`](crate::NodeBuilder::max_memory).
     #[error("command not allowed when used memory > 'maxmemory'.")]
     OutOfMemory,
-    /// This node has evicted the value, and an owner that may still hold it does not respond. The update was
-    /// refused because it could undo other nodes' writes. Setting or deleting the key still works.
+    /// This node has evicted the key or does not own it, and an owner that may hold it does not respond. The
+    /// update was refused because it could undo other nodes' writes. Setting or deleting the key still works.
     #[error(
-        "the value was evicted on this node, and a peer that may hold it does not answer; try again, or \
-         overwrite the key"
+        "this node lacks the key's current value, and an owner that may hold it does not answer; try again, \
+         or overwrite the key"
     )]
     Evicted,
     /// An owner of the key did not respond in time, or none is reachable, so the key's value is unknown.

@@ -103,6 +103,25 @@ impl Tally {
 
 impl std::fmt::Display for Tally {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} of {} owners answered and {} are needed", self.answered, self.owners, self.needed)
+        let Self { answered, needed, owners } = *self;
+        match owners {
+            0 => f.write_str("this node has not joined a cluster yet, so check its seeds"),
+            1 if answered == 0 => f.write_str("the only owner did not answer"),
+            1 => f.write_str("the only owner answered"),
+            _ => write!(f, "{answered} of {owners} owners answered and {needed} are needed"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tally_counts_owners_only_if_there_are_several() {
+        let shown = |answered, needed, owners| Tally { answered, needed, owners }.to_string();
+        assert_eq!(shown(0, 0, 0), "this node has not joined a cluster yet, so check its seeds");
+        assert_eq!(shown(0, 1, 1), "the only owner did not answer");
+        assert_eq!(shown(1, 2, 3), "1 of 3 owners answered and 2 are needed");
     }
 }

@@ -59,16 +59,18 @@ impl Engine {
             inner.counters.unconfirmed.add(1);
             CacheError::Unconfirmed { level, tally }
         };
+        // No owner has the writes with their later stamps yet.
+        let unwritten = Tally { answered: 0, ..self.inner.tally_write(level, overtaken) };
         let replaced = overtaken.take_replaced();
         self.inner.counters.overtaken.add(replaced.len() as u64);
         let keys = replaced.keys().map(|key| &key[..]);
         let _kept = self.prepare(keys, Access::Write, level).await.map_err(|error| match error {
             CacheError::NoQuorum { tally, .. } => unconfirmed(&self.inner, tally),
-            _ => unconfirmed(&self.inner, Tally::default()),
+            _ => unconfirmed(&self.inner, unwritten),
         })?;
         for (key, Replaced { value, expires_at_ms }) in &replaced {
             self.put(key, value, *expires_at_ms, || Bytes::clone(value))
-                .map_err(|_| unconfirmed(&self.inner, Tally::default()))?;
+                .map_err(|_| unconfirmed(&self.inner, unwritten))?;
         }
         let Some(tracker) = self.tracker.replace(overtaken.next()) else { return Ok(()) };
         self.inner.await_acks(&tracker).await

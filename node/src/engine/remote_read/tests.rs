@@ -195,3 +195,11 @@ fn fetched_tombstone_counts_as_an_answer_although_this_node_has_removed_those_of
     send(&owner, &here, b"key");
     assert!(!Engine::offline(here).is_state_uncertain(b"key"));
 }
+
+#[tokio::test]
+async fn refused_update_of_a_foreign_key_does_not_blame_eviction() {
+    let here = engine_at(1, 1_000_000);
+    here.store.hold(&SlotSet::none(), &SlotSet::none());
+    let error = Engine::offline(here).write(b"counted", |key| key.add(1)).unwrap_err();
+    assert!(!error.to_string().contains("evict"), "{error}");
+}
