@@ -400,20 +400,21 @@ impl<'a> IntoFuture for SetRequest<'a> {
                     .await
                     .map(|_| true);
             }
-            let set = |engine: &Engine| engine.set_with_dependencies(&key, self.value, options, &basis);
+            let set =
+                |engine: &Engine, value: Bytes| engine.set_with_dependencies(&key, value, options, &basis);
             if is_blind && engine.level(&key, Access::Write) == Consistency::One {
                 // An unconditional write at `One` does not depend on the current value, so skip the fetch.
-                return set(&engine);
+                return set(&engine, self.value);
             }
             if is_blind && !is_tagged && engine.goes_unread(&key) {
-                let written = set(&engine)?;
+                let written = set(&engine, self.value)?;
                 engine.confirm().await?;
                 return Ok(written);
             }
             // An owner would treat a key that it has evicted as absent, so the key must be fetched first.
             let is_local = options.condition != Condition::IfPresent && !engine.lacks(&key, Access::Read);
             let access = if is_local { Access::Read } else { Access::Write };
-            change(&engine, &key, access, set).await
+            change(&engine, &key, access, |engine| set(engine, self.value.clone())).await
         })
     }
 }
@@ -484,10 +485,12 @@ async fn write<R>(
     wanted: Kind,
     write: impl FnOnce(&mut Writer<'_>) -> Result<R, CacheError>,
 ) -> Result<R, CacheError> {
+    let mut write = Some(write);
     let write = |engine: &Engine| {
         engine.write(key, |key| {
             key.expect(wanted)?;
-            write(key)
+            // `change` repeats only an attempt that failed with this error.
+            write.take().ok_or(CacheError::Evicted)?(key)
         })?
     };
     change(engine, key, Access::Write, write).await
@@ -507,13 +510,13 @@ async fn change<R>(
     engine: &Engine,
     key: &[u8],
     access: Access,
-    change: impl FnOnce(&Engine) -> Result<R, CacheError>,
+    mut change: impl FnMut(&Engine) -> Result<R, CacheError>,
 ) -> Result<R, CacheError> {
     let _span = engine.span(key, Access::Write);
     // Use a separate handle, so that `confirm` does not wait for other tasks' writes through `engine`.
     let mut own = engine.at(engine.levels());
-    let _kept = own.prepare([key], access, own.level(key, Access::Write)).await?;
-    let outcome = change(&own)?;
+    let level = own.level(key, Access::Write);
+    let (outcome, _kept) = own.prepare_and_change(&[key], access, level, || change(&own)).await?;
     own.confirm().await?;
     Ok(outcome)
 }

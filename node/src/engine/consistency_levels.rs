@@ -150,6 +150,30 @@ impl Engine {
         Ok(kept)
     }
 
+    /// [Prepares](Self::prepare) `keys` and calls `change`. Returns its result, and the guard of the keys.
+    ///
+    /// The first eviction in a slot makes its absent keys doubtful, including those that needed no recall a moment
+    /// ago. `change` then fails with [`CacheError::Evicted`], in which case it must have changed nothing, and is
+    /// called again after a recall. That happens at most once for each key, because a slot keeps its horizon.
+    pub(crate) async fn prepare_and_change<R>(
+        &self,
+        keys: &[&[u8]],
+        access: Access,
+        level: Consistency,
+        mut change: impl FnMut() -> Result<R, CacheError>,
+    ) -> Result<(R, PinGuard), CacheError> {
+        let mut retries = keys.len();
+        loop {
+            let kept = self.prepare(keys.iter().copied(), access, level).await?;
+            match change() {
+                Err(CacheError::Evicted) if retries > 0 && keys.iter().all(|key| kept.check(key).is_ok()) => {
+                    retries -= 1;
+                }
+                outcome => return Ok((outcome?, kept)),
+            }
+        }
+    }
+
     /// Waits until enough owners hold the writes made with this handle since the last confirmation.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use rumour_transport::{NodeId, Peer, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::{Access, End, Engine, Levels, check_value};
+use super::{Access, End, Engine, Levels, PinGuard, check_value};
 use crate::base::consistency::{Consistency, Tally};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
@@ -131,7 +131,11 @@ impl Engine {
         let Some((value, selection)) = found else { return Ok(None) };
         if approve(&value) {
             self.write(destination, |key| key.list()?.push(to, once(&value[..])))??;
-            self.write(source, |key| key.list()?.remove(|_| selection))??;
+            // `Evicted` would have the move repeated, although the element has been pushed.
+            self.write(source, |key| key.list()?.remove(|_| selection)).map_err(|error| match error {
+                CacheError::Evicted => CacheError::Unanswered,
+                error => error,
+            })??;
         }
         Ok(Some(value))
     }
@@ -177,15 +181,15 @@ impl Engine {
         // A separate handle confirms only the writes of this operation.
         let mut own = self.at(self.levels);
         let level = operation.keys().map(|key| own.level(key, Access::Write)).max().unwrap_or_default();
-        let _pins = match own.prepare(operation.keys(), Access::Write, level).await {
-            Ok(pins) => pins,
-            Err(error) => return Some(Err(error)),
-        };
-        let result = {
+        let keys = Vec::from_iter(operation.keys());
+        // Nothing is pinned before the first eviction, which the push of a move could cause.
+        let _moved = (keys.len() > 1 && !self.has_evicted_keys())
+            .then(|| PinGuard::new(&self.inner, keys.iter().copied().map(Bytes::copy_from_slice).collect()));
+        let execute = || {
             let lock = self.execution_lock();
             let mut guard = lock.shared();
             // The primary may have changed during the fetch.
-            let _term = lead()?;
+            let Some(_term) = lead() else { return Ok(None) };
             let result = match operation.change {
                 ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
                 _ => own.apply_list_operation(operation),
@@ -194,7 +198,14 @@ impl Engine {
             if operation.keys().any(|key| self.has_unqueued_change(key)) {
                 guard.exclusive(|| ());
             }
-            result
+            match result {
+                Err(CacheError::Evicted) => Err(CacheError::Evicted),
+                result => Ok(Some(result)),
+            }
+        };
+        let (result, _pins) = match own.prepare_and_change(&keys, Access::Write, level, execute).await {
+            Ok((result, pins)) => (result?, pins),
+            Err(error) => return Some(Err(error)),
         };
         let confirmed = own.confirm().await;
         if self.has_peers() {

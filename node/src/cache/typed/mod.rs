@@ -294,7 +294,7 @@ impl<T, C: Encode<T> + Decode<T>> TypedCache<T, C> {
     async fn remove_undecodable(&self, key: &Bytes, present: Bytes) -> Result<(), CacheError> {
         let remove = |engine: &Engine| {
             engine.write(key, |key| {
-                let is_it = key.view().and_then(|view| view.text()) == Some(present);
+                let is_it = key.view().and_then(|view| view.text()).as_ref() == Some(&present);
                 is_it && key.delete()
             })
         };

@@ -203,3 +203,18 @@ async fn refused_update_of_a_foreign_key_does_not_blame_eviction() {
     let error = Engine::offline(here).write(b"counted", |key| key.add(1)).unwrap_err();
     assert!(!error.to_string().contains("evict"), "{error}");
 }
+
+/// The eviction stands for another thread's write between the preparation and the change.
+#[tokio::test]
+async fn change_is_repeated_if_its_slot_first_evicts_after_the_preparation() {
+    let here = Engine::offline(pair().0);
+    here.set(b"{slot}old", "v".into(), SetOptions::default()).expect("it serves");
+    let (key, mut attempts) = (&b"{slot}new"[..], 0);
+    let add = || {
+        attempts += 1;
+        evict(&here, b"{slot}old");
+        here.write(key, |key| key.add(1))
+    };
+    let added = here.prepare_and_change(&[key], Access::Write, crate::Consistency::One, add).await;
+    assert_eq!((added.map(|(sum, _)| sum), attempts), (Ok(Ok(1)), 2));
+}

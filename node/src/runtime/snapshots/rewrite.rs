@@ -134,9 +134,15 @@ impl Rewriter {
         for entries in entries.chunks(KEYS_PER_BATCH) {
             let needed: Vec<&[u8]> =
                 entries.iter().filter(|_| !self.overwrites).map(|(key, _)| &key[..]).collect();
-            let _kept = self.engine.recall(needed, Access::Write).await;
+            let kept = self.engine.recall(needed, Access::Write).await;
             for (key, entry) in entries {
-                match self.engine.write_as_new(key, entry, self.overwrites) {
+                let mut written = self.engine.write_as_new(key, entry, self.overwrites);
+                // An earlier key of the batch may have caused the first eviction in this key's slot.
+                if written == Err(CacheError::Evicted) && kept.check(key).is_ok() {
+                    let _recalled = self.engine.recall([&key[..]], Access::Write).await;
+                    written = self.engine.write_as_new(key, entry, self.overwrites);
+                }
+                match written {
                     Ok(true) => self.restored.written += 1,
                     Ok(false) => self.restored.skipped += 1,
                     Err(error) => return Err(self.failed(&error)),
