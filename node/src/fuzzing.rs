@@ -102,7 +102,7 @@ pub async fn gossip(me: &PeerInfo, messages: Vec<Bytes>) -> anyhow::Result<()> {
     let transport = membership::GossipTransport::new(me, Arc::new(|_, _| ()), incoming, Arc::default());
     let config = membership::gossip_config(me, "", Duration::from_secs(1));
     let facts = membership::facts(membership::Reported::Ready, me.started_ms);
-    let handle = chitchat::spawn_chitchat(config, facts, &transport).await?;
+    let handle = transport.spawn(config, facts).await?;
     // Gossip ends with an error after the last message, because the channel is closed.
     let _ = handle.termination_watcher().await;
     handle.with_chitchat(|chitchat| membership::read_members(chitchat)).await;

@@ -157,9 +157,8 @@ impl Runtime {
         let transport = GossipTransport::new(&self.me, send, incoming, self.replica.counters.clone());
         let config = gossip_config(&self.me, cluster, self.tuning.gossip_interval);
         let facts = facts(Reported::Joining, self.me.started_ms);
-        let handle = chitchat::spawn_chitchat(config, facts, &transport)
-            .await
-            .map_err(|error| NodeError::Gossip(error.to_string()))?;
+        let handle =
+            transport.spawn(config, facts).await.map_err(|error| NodeError::Gossip(error.to_string()))?;
         // Set once, here.
         let _ = self.gossip.set(handle);
         Ok(())

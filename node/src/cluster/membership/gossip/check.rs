@@ -1,14 +1,19 @@
 //! Rejects messages that would crash chitchat. It assumes that versions increase, and a small compressed
 //! message can expand a thousandfold.
 
-use chitchat::{ChitchatId, Deserializable};
+use std::borrow::Cow;
+
+use chitchat::{Chitchat, ChitchatId, Deserializable, Serializable};
+
+use super::digest_bytes;
 
 /// The maximum number of compressed blocks in a message. Each expands to at most 64 KiB, and legitimate ones
 /// hold 16 KiB.
 const BLOCKS_LIMIT: usize = 16;
 const BLOCK_BYTES_LIMIT: usize = 64 * 1024;
-/// The maximum size of a digest. New nodes are rejected before a legitimate digest grows this large.
-const DIGEST_BYTES_LIMIT: usize = 55_000;
+/// The maximum size of a digest, whether a peer's or this node's. New nodes are rejected before a legitimate digest
+/// grows this large.
+pub(super) const DIGEST_BYTES_LIMIT: usize = 55_000;
 /// An upper bound on versions. No node updates its gossip state this often.
 const VERSION_LIMIT: u64 = u64::MAX / 2;
 
@@ -26,8 +31,8 @@ const CHANGE_KEY_VALUE: u8 = 1;
 pub(super) fn check(message: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
     let Some((head, mut rest)) = message.split_at_checked(HEAD_BYTES + 1) else { anyhow::bail!("too short") };
     match head[HEAD_BYTES] {
-        TYPE_SYN => return skip_digest(&mut rest),
-        TYPE_SYN_ACK => skip_digest(&mut rest)?,
+        TYPE_SYN => return read_digest(&mut rest).map(drop),
+        TYPE_SYN_ACK => drop(read_digest(&mut rest)?),
         TYPE_ACK => {}
         _ => return Ok(()),
     }
@@ -39,16 +44,44 @@ pub(super) fn is_empty_ack(message: &[u8]) -> bool {
     message.get(HEAD_BYTES..) == Some(&[TYPE_ACK, BLOCK_END])
 }
 
-fn skip_digest(rest: &mut &[u8]) -> anyhow::Result<()> {
-    let length = rest.len();
+/// Returns a message without the unknown incarnations for which this node's digest has no room. chitchat adds every
+/// incarnation that a digest lists to its own, and panics once that exceeds one message. The rest of the message
+/// stays, because it has the heartbeats of the known members.
+pub(super) fn limit_incarnations<'a>(message: &'a [u8], known: &Chitchat) -> anyhow::Result<Cow<'a, [u8]>> {
+    let Some((head @ [.., TYPE_SYN | TYPE_SYN_ACK], mut rest)) = message.split_at_checked(HEAD_BYTES + 1)
+    else {
+        return Ok(Cow::Borrowed(message));
+    };
+    let mut entries = read_digest(&mut rest)?;
+    let is_known = |id: &ChitchatId| known.node_state(id).is_some();
+    if entries.iter().all(|(id, _)| is_known(id)) {
+        return Ok(Cow::Borrowed(message));
+    }
+    // A digest begins with the number of its entries.
+    let mut room = DIGEST_BYTES_LIMIT.saturating_sub(size_of::<u16>() + digest_bytes(known));
+    entries.retain(|(id, entry)| {
+        is_known(id) || room.checked_sub(entry.len()).inspect(|left| room = *left).is_some()
+    });
+    let mut limited = head.to_vec();
+    u16::try_from(entries.len())?.serialize(&mut limited);
+    entries.iter().for_each(|(_, entry)| limited.extend_from_slice(entry));
+    limited.extend_from_slice(rest);
+    Ok(Cow::Owned(limited))
+}
+
+/// Returns the incarnations that a digest lists, each with its whole entry.
+fn read_digest<'a>(rest: &mut &'a [u8]) -> anyhow::Result<Vec<(ChitchatId, &'a [u8])>> {
+    let (length, mut entries) = (rest.len(), Vec::new());
     for _ in 0..u16::deserialize(rest)? {
-        ChitchatId::deserialize(rest)?;
+        let entry = *rest;
+        let id = ChitchatId::deserialize(rest)?;
         for _heartbeat_and_versions in 0..3 {
             u64::deserialize(rest)?;
         }
+        anyhow::ensure!(length - rest.len() <= DIGEST_BYTES_LIMIT, "it lists too many node incarnations");
+        entries.push((id, &entry[..entry.len() - rest.len()]));
     }
-    anyhow::ensure!(length - rest.len() <= DIGEST_BYTES_LIMIT, "it lists too many node incarnations");
-    Ok(())
+    Ok(entries)
 }
 
 /// Decompresses the blocks that hold the sender's changes.
@@ -107,8 +140,6 @@ fn check_changes(mut changes: &[u8], me: &ChitchatId) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::net::SocketAddr;
-
-    use chitchat::Serializable;
 
     use super::*;
 

@@ -7,15 +7,15 @@ mod check;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{
-    Chitchat, ChitchatConfig, ChitchatId, ChitchatMessage, Deserializable, FailureDetectorConfig,
-    Serializable,
+    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, ChitchatMessage, Deserializable,
+    FailureDetectorConfig, Serializable,
 };
 use parking_lot::Mutex;
 use rumour_transport::{NodeId, PeerInfo};
@@ -118,13 +118,18 @@ pub(crate) fn read_members(chitchat: &Chitchat) -> Vec<Seen> {
 /// The chitchat transport, backed by a send callback and a channel of incoming messages.
 pub(crate) struct GossipTransport {
     parts: Mutex<Option<GossipSocket>>,
+    chitchat: SharedState,
 }
+
+/// The state of chitchat, which exists only after the socket has been opened.
+type SharedState = Arc<OnceLock<Arc<tokio::sync::Mutex<Chitchat>>>>;
 
 struct GossipSocket {
     send: SendGossip,
     incoming: mpsc::Receiver<(SocketAddr, Bytes)>,
     counters: Arc<Counters>,
     me: ChitchatId,
+    chitchat: SharedState,
 }
 
 impl GossipTransport {
@@ -134,7 +139,29 @@ impl GossipTransport {
         incoming: mpsc::Receiver<(SocketAddr, Bytes)>,
         counters: Arc<Counters>,
     ) -> Self {
-        Self { parts: Mutex::new(Some(GossipSocket { send, incoming, counters, me: id_of(me) })) }
+        let chitchat = SharedState::default();
+        let socket = GossipSocket { send, incoming, counters, me: id_of(me), chitchat: chitchat.clone() };
+        Self { parts: Mutex::new(Some(socket)), chitchat }
+    }
+
+    /// Starts chitchat on this transport.
+    pub(crate) async fn spawn(
+        self,
+        config: ChitchatConfig,
+        facts: Vec<(String, String)>,
+    ) -> anyhow::Result<ChitchatHandle> {
+        let handle = chitchat::spawn_chitchat(config, facts, &self).await?;
+        self.chitchat.get_or_init(|| handle.chitchat());
+        Ok(handle)
+    }
+}
+
+impl GossipSocket {
+    /// Decodes a message. chitchat handles it before it receives the next, so `known` is up to date.
+    fn decode(&self, body: &[u8], known: &Chitchat) -> anyhow::Result<ChitchatMessage> {
+        check::check(body, &self.me)?;
+        let limited = check::limit_incarnations(body, known)?;
+        ChitchatMessage::deserialize(&mut &limited[..])
     }
 }
 
@@ -161,7 +188,10 @@ impl Socket for GossipSocket {
         loop {
             let (from, body) =
                 self.incoming.recv().await.ok_or_else(|| anyhow::anyhow!("the node has stopped"))?;
-            match check::check(&body, &self.me).and_then(|()| ChitchatMessage::deserialize(&mut &body[..])) {
+            // Gossip tolerates the loss of a message that arrives while it starts.
+            let Some(chitchat) = self.chitchat.get() else { continue };
+            let known = chitchat.lock().await;
+            match self.decode(&body, &known) {
                 Ok(message) => return Ok((from, message)),
                 Err(error) => {
                     self.counters.refused_messages.add(1);
@@ -206,8 +236,7 @@ mod tests {
                 let transport = GossipTransport::new(me, send, incoming, Arc::default());
                 let config = gossip_config(me, "test", Duration::from_millis(20));
                 let facts = facts(Reported::Ready, me.started_ms);
-                let handle =
-                    chitchat::spawn_chitchat(config, facts, &transport).await.expect("gossip starts");
+                let handle = transport.spawn(config, facts).await.expect("gossip starts");
                 handle.with_chitchat(|chitchat| publish_redis_addr(chitchat, &redis_of(me))).await;
                 handle.gossip(peer.addr).expect("gossip runs");
                 handles.push(handle);
@@ -226,5 +255,39 @@ mod tests {
             };
             tokio::time::timeout(Duration::from_secs(10), ready).await.expect("a sees b alive and ready");
         });
+    }
+
+    #[tokio::test]
+    async fn digests_that_are_valid_one_by_one_do_not_overflow_together() {
+        let addr = SocketAddr::from(([10, 0, 0, 1], 1));
+        let me = PeerInfo { node: "me".parse().expect("a name"), incarnation: 0, started_ms: 1, addr };
+        let id = |number: u64| ChitchatId::new(format!("n{number:0>50}"), number, addr);
+        let (sender, incoming) = mpsc::channel(4);
+        for round in 1..=4_u64 {
+            // Each message lists 500 new incarnations, and then one that all of them list.
+            let mut syn = vec![0x53, 0xB0, 0, 0];
+            501_u16.serialize(&mut syn);
+            for number in (round * 500..(round + 1) * 500).chain([1]) {
+                id(number).serialize(&mut syn);
+                [round, 0, 0].iter().for_each(|number| number.serialize(&mut syn));
+            }
+            "test".to_owned().serialize(&mut syn);
+            sender.try_send((addr, Bytes::from(syn))).expect("there is room");
+        }
+        drop(sender);
+        let counters = Arc::<Counters>::default();
+        let transport = GossipTransport::new(&me, Arc::new(|_, _| ()), incoming, counters.clone());
+        let config = gossip_config(&me, "test", Duration::from_secs(1));
+        let handle = transport.spawn(config, Vec::new()).await.expect("gossip starts");
+        let ended = handle.termination_watcher().await.expect_err("the channel is closed");
+        assert_eq!(
+            (ended.to_string().as_str(), counters.refused_messages.get()),
+            ("the node has stopped", 0)
+        );
+        let (state, limit) = (handle.chitchat(), check::DIGEST_BYTES_LIMIT);
+        let state = state.lock().await;
+        assert!((limit - 100..limit).contains(&digest_bytes(&state)));
+        let heartbeat = state.node_state(&id(1)).map(|known| u64::from(known.heartbeat()));
+        assert_eq!(heartbeat, Some(4), "a known member is still heard");
     }
 }
