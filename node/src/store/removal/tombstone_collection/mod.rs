@@ -73,14 +73,19 @@ impl Store {
         hooks: Hooks<'_>,
     ) -> Collected {
         let (mut collected, mut left, mut kept) = (Collected::default(), limit, 0);
+        let mut has_shrunk = false;
         // Most queues are empty most of the time, and locking a shard for a change costs several times as much.
         for index in
             (0..SHARDS).filter(|index| self.lock_shard_for_read(*index).tombstone_queue.needs_attention())
         {
+            // Records that are put back must not be examined again, or they would use up the limit.
+            let mut unseen = usize::MAX;
             loop {
                 let mut shard = self.lock(index);
                 shard.tombstone_queue.date(&now);
-                let step = left.min(TOMBSTONES_PER_LOCK).min(shard.tombstone_queue.len());
+                let queued_before = shard.tombstone_queue.len();
+                unseen = unseen.min(queued_before);
+                let step = left.min(TOMBSTONES_PER_LOCK).min(unseen);
                 let mut popped = 0;
                 while popped < step
                     && let Some(queued) = shard.tombstone_queue.pop_covered(rule.until)
@@ -93,7 +98,8 @@ impl Store {
                         None => {}
                     }
                 }
-                left -= popped;
+                (left, unseen) = (left - popped, unseen - popped);
+                has_shrunk |= shard.tombstone_queue.len() < queued_before;
                 if popped < TOMBSTONES_PER_LOCK {
                     kept += shard.tombstone_queue.kept();
                     shard.shrink_tombstone_queue(&self.digest_key, PRUNE_LEN_MIN);
@@ -103,7 +109,7 @@ impl Store {
         }
         self.memory.kept.store(kept, Relaxed);
         // Records that are put back count as examined, so they alone must not ask for another call.
-        Collected { is_complete: left > 0 || collected == Collected::default(), ..collected }
+        Collected { is_complete: left > 0 || !has_shrunk, ..collected }
     }
 
     /// Removes the record of a queued tombstone if it is still dead and may go. Returns why it went.

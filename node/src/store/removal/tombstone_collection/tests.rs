@@ -194,3 +194,26 @@ fn collecting_releases_the_memory_of_long_queues() {
     assert_eq!(collect(&store, at(501), 10_000, at(900)), 5_000);
     assert!(store.memory_use().used_bytes < 1_000, "{:?}", store.memory_use());
 }
+
+#[test]
+fn outdated_queue_items_that_use_up_the_limit_ask_for_another_call() {
+    let (store, mut minter) = new();
+    let keys = Vec::from_iter((0..25).map(|number| format!("{{slot}}{number}")));
+    keys.iter().for_each(|key| write(&store, &mut minter, key.as_bytes(), None));
+    keys[..24].iter().for_each(|key| write(&store, &mut minter, key.as_bytes(), Some("again")));
+    let rule = Rule { complete: at(501), until: at(501), lacks_members: false, forces: false };
+    let call = |_| store.collect(rule, 10, || at(500), (&|| (), &|_| false)).is_complete;
+    assert_eq!(([1, 2, 3].map(call), store.tombstones()), ([false, false, true], 0));
+}
+
+#[test]
+fn records_that_are_put_back_leave_the_limit_to_other_shards() {
+    let (store, mut minter) = new();
+    // These expire by a clock that is ahead. Their slot is 3,300, and that of the tombstone is 15,495.
+    for number in 0..300 {
+        let entry = Entry::value(Bytes::from_static(b"v"), Some(2_000), minter.mint(1, None), None);
+        store.apply(format!("{{b}}{number}").as_bytes(), entry, 2_000, Delivery::AsHeld, |_, _| false);
+    }
+    write(&store, &mut minter, b"a", None);
+    assert_eq!(collect(&store, at(1_500), 1_000, at(1_000)), 1);
+}
