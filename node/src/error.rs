@@ -481,6 +481,15 @@ pub enum NodeError {
         /// The number of unwritten keys.
         keys: usize,
     },
+    /// The node stopped before it had compared slots that it gave up during a partition with their new owners.
+    #[error(
+        "the handover is incomplete: the node stopped before it had compared {slots} of its former slots with \
+         their owners, so keys that it deleted during a partition may return; delete them again"
+    )]
+    IncompleteHandover {
+        /// The number of slots that were not compared.
+        slots: usize,
+    },
     /// The folder of the disk tier cannot be used.
     #[error("{0}")]
     Disk(String),

@@ -248,8 +248,8 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// [`NodeError::Unacknowledged`] if no peer acknowledged some of the latest writes, or
-    /// [`NodeError::Unwritten`]. The node stops even on error.
+    /// [`NodeError::Unacknowledged`] if no peer acknowledged some of the latest writes,
+    /// [`NodeError::IncompleteHandover`] or [`NodeError::Unwritten`]. The node stops even on error.
     pub async fn leave(self) -> Result<(), NodeError> {
         self.leave_before(std::future::pending()).await
     }
@@ -276,7 +276,8 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError::Unacknowledged`] if no peer acknowledged some of the latest writes,
-    /// [`NodeError::Unwritten`] or [`NodeError::Snapshot`]. The node stops even on error.
+    /// [`NodeError::IncompleteHandover`], [`NodeError::Unwritten`] or [`NodeError::Snapshot`]. The node stops even
+    /// on error.
     pub async fn stop(self) -> Result<(), NodeError> {
         self.runtime.stop(None).await
     }

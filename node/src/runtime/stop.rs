@@ -159,8 +159,16 @@ impl Runtime {
         self.peers.stop.cancel();
         self.transport.close().await;
         self.abort();
+        let slots = self.replica.store.count_former_slots();
+        if slots > 0 {
+            tracing::warn!(
+                slots,
+                "stopping before former slots were compared with their owners: deleted keys may return"
+            );
+        }
         match stranded {
             _ if unwritten > 0 => Err(NodeError::Unwritten { keys: unwritten }),
+            0 if slots > 0 => Err(NodeError::IncompleteHandover { slots }),
             0 => Ok(()),
             keys => Err(NodeError::Unacknowledged { keys }),
         }
@@ -220,7 +228,11 @@ impl Runtime {
             self.sync_with(&peer, Thoroughness::Everything).await;
         });
         // A session that times out keeps the progress that it made.
-        let _ = timeout(DRAIN_STALL, join_all(sessions)).await;
+        if timeout(DRAIN_STALL, join_all(sessions)).await.is_err() {
+            tracing::warn!(
+                "stopping before the last sync has ended: peers may lack writes of an absent member"
+            );
+        }
     }
 
     async fn say_goodbye(&self, for_good: bool) {
@@ -285,5 +297,24 @@ impl Rpc for PausePops {
 impl Serve<PausePops> for Runtime {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: PausePops) -> Result<bool, RequestRefused> {
         Ok(self.replica.waiters.pause(Instant::now()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::slot_set::SlotSet;
+    use crate::{ClusterKey, Node};
+
+    /// The node has no peer, so the comparison makes no progress.
+    #[tokio::test]
+    async fn stop_reports_former_slots_that_were_not_compared() {
+        let key = ClusterKey::generate().expect("the system has random numbers");
+        let node = Node::builder().name("a").cluster_key(key).listen("127.0.0.1:0");
+        let (config, environment) = node.finish().expect("the settings are valid");
+        let runtime = Runtime::launch(config, environment).await.expect("it starts");
+        runtime.replica.store.set_former(&SlotSet::from_iter([1, 70]));
+        let stopped = runtime.stop(None).await;
+        assert!(matches!(stopped, Err(NodeError::IncompleteHandover { slots: 2 })), "{stopped:?}");
     }
 }

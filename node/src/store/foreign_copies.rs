@@ -81,6 +81,11 @@ impl Store {
         self.has_former.load(Relaxed)
     }
 
+    /// Returns the number of former slots.
+    pub(crate) fn count_former_slots(&self) -> usize {
+        self.former.words.iter().map(|word| word.load(Relaxed).count_ones() as usize).sum()
+    }
+
     pub(crate) fn is_former(&self, slot: usize) -> bool {
         self.former.contains(slot)
     }
