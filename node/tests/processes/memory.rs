@@ -1,6 +1,6 @@
 //! Tests of nodes with a small memory limit.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::slots::wait_settled;
 use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, wait_for};
@@ -37,8 +37,16 @@ fn evict(node: &Node) {
     }
 }
 
+/// A recall skips an owner that takes this long, and the key then starts empty.
+const OWNER_TIMEOUT: Duration = Duration::from_millis(250);
+
 #[test]
 fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
+    wait_for("the machine runs both nodes without a long pause", 3 * PATIENCE, check_misses_and_recalls);
+}
+
+/// Returns an error if a command took so long that its recall may have skipped the peer.
+fn check_misses_and_recalls() -> Result<(), String> {
     let dir = TempDir::new();
     let [small, large] = small_and_large(&dir);
     let (mut here, mut there) = (small.client(), large.client());
@@ -66,17 +74,40 @@ fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
         ("ZINCRBY sorted 1 b", "3"),
         ("SINTERSTORE both set other", "2"),
     ];
+    let mut say = |command: &str| {
+        let (began, reply) = (Instant::now(), here.say(command));
+        let took = began.elapsed();
+        if took < OWNER_TIMEOUT { Ok(text(&reply)) } else { Err(format!("{command} took {took:?}")) }
+    };
     for (command, answer) in answers {
-        assert_eq!(text(&here.say(command)), answer, "{command}");
+        assert_eq!(say(command)?, answer, "{command}");
     }
     // In a transaction, all keys are fetched before it runs.
     evict(&small);
     for command in ["MULTI", "APPEND greeting !", "SADD set d", "EXEC"] {
-        here.say(command);
+        say(command)?;
     }
     there.wait_reply("GET greeting", &Reply::bulk("hello!"));
     there.wait_reply("SCARD set", &Reply::Number(4));
     there.wait_reply("GET number", &Reply::bulk("41"));
+    Ok(())
+}
+
+/// An evicted collection reads as empty too, but only its next update shows whether it still has elements.
+#[test]
+fn collection_that_was_emptied_or_deleted_after_a_miss_regains_no_elements() {
+    let dir = TempDir::new();
+    let [small, large] = small_and_large(&dir);
+    let mut here = small.client();
+    here.say_all(&["SADD emptied a b", "SADD deleted a b", "WAIT 1 0", "SREM emptied a b", "WAIT 1 0"]);
+    evict(&small);
+    assert_eq!([here.say("SCARD emptied"), here.say("SCARD deleted")], [Reply::Number(0), Reply::Number(0)]);
+    here.say_all(&["DEL deleted", "SADD deleted new", "SADD emptied new", "WAIT 1 0"]);
+    for node in [&small, &large] {
+        for key in ["emptied", "deleted"] {
+            node.client().wait_reply(&format!("SMEMBERS {key}"), &Reply::Many(vec![Reply::bulk("new")]));
+        }
+    }
 }
 
 #[test]
