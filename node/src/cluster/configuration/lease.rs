@@ -77,11 +77,9 @@ impl ClusterConfig {
     /// Returns whether the lease has expired, and too many members are down to renew it.
     pub(super) fn has_lost_lease(&self, steady_ms: u64) -> bool {
         let members = || self.configuration().map(Configuration::members).unwrap_or_default().iter();
-        let may_grant = |member: &&Share| member.incarnation != self.me.incarnation && !self.is_down(member);
-        // A node that has had no lease yet may still be connecting to the members.
-        self.lease.until_ms > 0
-            && !self.has_lease(steady_ms)
-            && members().filter(may_grant).count() < self.grants_needed()
+        let may_grant =
+            |member: &&Share| member.incarnation != self.me.incarnation && !self.is_known_down(member);
+        !self.has_lease(steady_ms) && members().filter(may_grant).count() < self.grants_needed()
     }
 
     /// Answers a request for a lease.

@@ -128,6 +128,8 @@ pub(crate) struct ClusterConfig {
     ended: Ended,
     /// When each unreachable member or former member became unreachable.
     away: BTreeMap<u64, Instant>,
+    /// The members in `away` that this node has not met, and has only just learned of.
+    connecting: BTreeSet<u64>,
     pub(crate) maintenance: Maintenance,
     /// When each connected non-member may be admitted.
     admission_due: BTreeMap<u64, Instant>,
@@ -192,6 +194,7 @@ impl ClusterConfig {
             peers: BTreeMap::new(),
             ended: Ended::default(),
             away: BTreeMap::new(),
+            connecting: BTreeSet::new(),
             maintenance: Maintenance::default(),
             admission_due: BTreeMap::new(),
             wished: None,
@@ -503,6 +506,7 @@ impl ClusterConfig {
         for member in silent {
             self.away.entry(member).or_insert(now);
         }
+        self.note_connecting(now);
     }
 }
 

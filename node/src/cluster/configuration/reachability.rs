@@ -3,10 +3,16 @@
 //! These checks only end a wait early. Whether an operation succeeds is decided by its [tally](super::tally).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::{ClusterConfig, ConfigProgress};
 use crate::base::consistency::Consistency;
 use crate::cluster::placement::Share;
+
+/// How long a node may take to connect to a member that it knows only from the configuration.
+const CONNECTING_LIMIT: Duration = Duration::from_secs(5);
 
 impl ClusterConfig {
     /// Returns whether enough owners of a slot may answer a read to satisfy `level`. Always `false` for a suspended
@@ -17,7 +23,7 @@ impl ClusterConfig {
         if owners.configuration().is_suspended(slot) || self.has_lost_lease(steady_ms) {
             return false;
         }
-        let is_up = |member: &Share| !self.is_down(member);
+        let is_up = |member: &Share| !self.is_known_down(member);
         // The configuration names the former owners long after the move, when their answers no longer count.
         let is_left = |member: &Share| {
             is_up(member) && self.stands(member.incarnation).moved_on < Some(owners.placed())
@@ -38,7 +44,7 @@ impl ClusterConfig {
         let Some(owners) = &self.owners else { return true };
         // A member that has ended may be removed at any moment, and the write then needs fewer owners.
         let may_count = |member: &Share| {
-            by.contains_key(&member.incarnation) || !self.is_down(member) || self.is_dead(member)
+            by.contains_key(&member.incarnation) || !self.is_known_down(member) || self.is_dead(member)
         };
         suffice(level, owners.configuration().members(), owners.now(slot), may_count)
     }
@@ -46,6 +52,18 @@ impl ClusterConfig {
     /// Returns whether any member may be down. This check is cheap.
     pub(crate) fn has_silent_members(&self) -> bool {
         !self.away.is_empty()
+    }
+
+    /// Returns whether a member is down, and not merely new to this node.
+    pub(super) fn is_known_down(&self, member: &Share) -> bool {
+        self.is_down(member) && (!self.connecting.contains(&member.incarnation) || self.is_dead(member))
+    }
+
+    /// Records which of the silent members are new to this node.
+    pub(super) fn note_connecting(&mut self, now: Instant) {
+        let was_met = |member: u64| self.peers.values().any(|peer| peer.share.incarnation == member);
+        let recent = self.away.iter().filter(|(_, since)| now < **since + CONNECTING_LIMIT);
+        self.connecting = recent.map(|(member, _)| *member).filter(|member| !was_met(*member)).collect();
     }
 }
 

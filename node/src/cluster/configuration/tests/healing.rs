@@ -166,6 +166,8 @@ async fn former_owner_that_has_moved_on_does_not_keep_a_quorum_possible() {
     let mut cluster = first_member_of(&one);
     cluster.learn(&three, 1);
     cluster.record_absences(&BTreeSet::new(), Instant::now());
+    assert!(cluster.may_acknowledge(level, 0, &[].into()), "the new members may be about to connect");
+    cluster.record_absences(&BTreeSet::new(), Instant::now() + SOON);
     assert!(cluster.may_answer(level, 0, 0));
     assert!(!cluster.may_acknowledge(level, 0, &[].into()));
     assert!(cluster.may_acknowledge(level, 0, &[(1, cluster.progress())].into()), "it answered in time");
