@@ -164,6 +164,8 @@ async fn former_owner_that_has_moved_on_does_not_keep_a_quorum_possible() {
     let (one, level) = (configuration(1), Consistency::Quorum);
     let three = one.followed_by(configuration(3).members().to_vec()).unwrap();
     let mut cluster = first_member_of(&one);
+    cluster.settings.accept_loss_after = None;
+    cluster.announced.insert(0, None);
     cluster.learn(&three, 1);
     cluster.record_absences(&BTreeSet::new(), Instant::now());
     assert!(cluster.may_acknowledge(level, 0, &[].into()), "the new members may be about to connect");
