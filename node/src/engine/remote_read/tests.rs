@@ -185,3 +185,26 @@ fn fetched_tombstone_counts_as_an_answer_although_this_node_has_removed_those_of
     send(&owner, &here, b"key");
     assert!(!here.engine().is_state_uncertain(b"key"));
 }
+
+#[tokio::test]
+async fn refused_update_of_a_foreign_key_does_not_blame_eviction() {
+    let here = engine_at(1, 1_000_000);
+    here.store.hold(&SlotSet::none(), &SlotSet::none());
+    let error = Engine::offline(here).write(b"counted", |key| key.add(1)).unwrap_err();
+    assert!(!error.to_string().contains("evict"), "{error}");
+}
+
+/// The eviction stands for another thread's write between the preparation and the change.
+#[tokio::test]
+async fn change_is_repeated_if_its_slot_first_evicts_after_the_preparation() {
+    let here = Engine::offline(pair().0);
+    here.set(b"{slot}old", "v".into(), SetOptions::default()).expect("it serves");
+    let (key, mut attempts) = (&b"{slot}new"[..], 0);
+    let add = || {
+        attempts += 1;
+        evict(&here, b"{slot}old");
+        here.write(key, |key| key.add(1))
+    };
+    let added = here.prepare_and_change(&[key], Access::Write, crate::Consistency::One, add).await;
+    assert_eq!((added.map(|(sum, _)| sum), attempts), (Ok(Ok(1)), 2));
+}
