@@ -118,6 +118,12 @@ impl Engine {
         self.services().invalidation.await_acked(self.inner.store.invalidations().last(), level).await
     }
 
+    /// Waits up to a second until the connected members have received all invalidations that this node knows.
+    #[cfg(feature = "tower")]
+    pub(crate) async fn await_invalidations_at_peers(&self) {
+        self.services().invalidation.await_connected().await;
+    }
+
     /// Removes the keys of one database, or of all databases except 0. They are removed here immediately, and
     /// on other members when the invalidation arrives.
     pub(super) fn drop_databases(&self, only: Option<u8>) {

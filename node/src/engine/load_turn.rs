@@ -79,6 +79,15 @@ impl Engine {
     /// # Errors
     /// [`CacheError::NotLoading`], or any error of a read.
     pub(crate) async fn turn_to_load(&self, key: &Bytes) -> Result<Wanted, CacheError> {
+        self.turn_to_replace(key, None).await
+    }
+
+    /// Like [`turn_to_load`](Self::turn_to_load), but also loads the key if its value is `outdated`.
+    pub(crate) async fn turn_to_replace(
+        &self,
+        key: &Bytes,
+        outdated: Option<&Bytes>,
+    ) -> Result<Wanted, CacheError> {
         let within = self.load_within(key)?;
         if key.len() > KEY_BYTES_LIMIT {
             return Err(CacheError::KeyTooLarge { bytes: key.len(), limit: KEY_BYTES_LIMIT });
@@ -107,6 +116,13 @@ impl Engine {
         // read here.
         let known = self.latest_known_write(key, number);
         let asked = match self.read(key, |view| view.map(|view| (view.kind(), view.text()))) {
+            Some((Kind::String, Some(value))) if Some(&value) == outdated => {
+                match self.request_lease(key, Known { refreshes: true, ..known }).await? {
+                    // Another member is loading the key, and only an ordinary request waits for its result.
+                    Err(Outcome::Lost) => self.request_lease(key, known).await?,
+                    asked => asked,
+                }
+            }
             Some((Kind::String, value)) => Err(Outcome::Value(value.unwrap_or_default())),
             Some(_) => return Err(CacheError::WrongType { wanted: Kind::String }),
             None => self.request_lease(key, known).await?,

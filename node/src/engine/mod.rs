@@ -37,6 +37,8 @@ mod routing;
 mod scripts;
 mod slots;
 mod snapshots;
+#[cfg(feature = "tower")]
+mod solo_load;
 mod source_writes;
 mod spans;
 mod stream_writer;
@@ -89,6 +91,8 @@ pub(crate) use operator::Place;
 pub use remote_read::PinGuard;
 pub(crate) use routed_lists::{ListChange, ListOperation};
 pub use slots::SlotRange;
+#[cfg(feature = "tower")]
+pub(crate) use solo_load::SoloLoad;
 #[cfg(feature = "redis")]
 pub(crate) use source_writes::KeyChange;
 pub use stream_writer::StreamWriter;

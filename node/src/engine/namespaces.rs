@@ -58,6 +58,44 @@ impl Engine {
         self.change_namespaces(|all| crate::caching::namespace::enable_loading(all, name, prefix))
     }
 
+    /// Limits the keys with this prefix to one part in `parts` of the node's memory limit, unless they have a limit
+    /// of their own. If necessary they get a namespace, which is named like the prefix and keeps their other rules.
+    #[cfg(feature = "tower")]
+    pub(crate) fn limit_share(&self, prefix: &str, parts: u64) -> Result<(), CacheError> {
+        let bytes = self.inner.store.memory_use().max_bytes / parts;
+        if bytes == 0 || prefix.is_empty() || self.inner.namespaces.now().limit(prefix.as_bytes()).is_some() {
+            return Ok(());
+        }
+        self.check_no_source(prefix, prefix)?;
+        self.change_namespaces(|all| {
+            let enclosing = all.iter_mut().filter(|one| prefix.starts_with(&one.prefix));
+            match enclosing.max_by_key(|one| one.prefix.len()) {
+                Some(own) if own.prefix == prefix => own.max_memory = Some(bytes),
+                outer => {
+                    let own = NamespaceSettings::new(prefix, prefix);
+                    let rules = outer.map_or_else(|| own.clone(), |outer| outer.clone());
+                    all.push(
+                        NamespaceSettings { name: own.name, prefix: own.prefix, ..rules }.max_memory(bytes),
+                    );
+                }
+            }
+        })?;
+        self.inner.apply_namespace_limits();
+        Ok(())
+    }
+
+    /// Returns whether a loaded value of this size may be cached, and counts it if so. The memory limit of a
+    /// namespace is enforced once a second, so the whole cluster adds at most that much to it in a second.
+    #[cfg(feature = "tower")]
+    pub(crate) fn admits_load(&self, key: &[u8], value_bytes: usize) -> bool {
+        use crate::caching::rate_limits::{KeyId, Quota};
+
+        let Some((namespace, limit)) = self.inner.namespaces.now().limit(key) else { return true };
+        let quota = Quota::per_second(limit);
+        let id = KeyId::of(b"\xffloaded bytes", quota, &namespace.to_be_bytes());
+        self.rate_limits().check_internal(id, quota, (key.len() + value_bytes) as u64)
+    }
+
     /// Removes a namespace, so that its keys follow the same rules as other keys. Returns whether it existed.
     ///
     /// # Errors

@@ -20,8 +20,10 @@
 //! # }
 //! ```
 
+mod proxies;
 mod rate_limit;
 mod response_cache;
 
+pub use proxies::{InvalidNetwork, TrustedProxies};
 pub use rate_limit::{RateLimit, RateLimitLayer};
 pub use response_cache::{ResponseCache, ResponseCacheLayer};

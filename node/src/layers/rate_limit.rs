@@ -1,25 +1,30 @@
 //! Refuses HTTP requests beyond a quota.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, Request, Response, StatusCode, header};
+use axum::http::{HeaderName, Request, Response, StatusCode, header};
 use futures_util::future::BoxFuture;
 use tower_layer::Layer;
 use tower_service::Service;
 
+use super::proxies::TrustedProxies;
 use crate::cache::rate_limiter::RateLimiter;
 use crate::caching::rate_limits::Decision;
+
+const LIMIT: HeaderName = HeaderName::from_static("ratelimit-limit");
+const REMAINING: HeaderName = HeaderName::from_static("ratelimit-remaining");
+const RESET: HeaderName = HeaderName::from_static("ratelimit-reset");
 
 type Check = dyn Fn(&Parts) -> Decision + Send + Sync;
 
 /// Answers requests beyond the quota of a [`RateLimiter`] with status 429 and `Retry-After`. All responses get
-/// `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset`. Requires the feature `tower`.
+/// `RateLimit-Limit`, `RateLimit-Remaining` and `RateLimit-Reset`. With several layers, these describe the one that
+/// refused the request, or else the one with the fewest requests left. Requires the feature `tower`.
 ///
 /// ```
 /// # fn example(limiter: rumour::rate_limit::RateLimiter) {
@@ -45,12 +50,19 @@ impl RateLimitLayer {
 
     /// Limits the requests from each IPv4 address and each IPv6 network of 64 bits. Serve the router with
     /// `into_make_service_with_connect_info::<SocketAddr>()`; otherwise all clients share one quota. Behind a
-    /// proxy, use [`new`](Self::new) with the header that the proxy sets.
+    /// proxy, use [`per_address_behind`](Self::per_address_behind).
     #[must_use]
     pub fn per_address(limiter: RateLimiter) -> Self {
+        Self::per_address_behind(limiter, TrustedProxies::default())
+    }
+
+    /// Like [`per_address`](Self::per_address), with the client's address as trusted proxies report it.
+    /// [`TrustedProxies`] has an example.
+    #[must_use]
+    pub fn per_address_behind(limiter: RateLimiter, proxies: TrustedProxies) -> Self {
         let warning = Once::new();
         Self::new(limiter, move |request| {
-            let client = request.extensions.get::<ConnectInfo<SocketAddr>>();
+            let client = proxies.client_address(request);
             if client.is_none() {
                 warning.call_once(|| {
                     tracing::warn!(
@@ -59,7 +71,7 @@ impl RateLimitLayer {
                     );
                 });
             }
-            client.map(|ConnectInfo(client)| network_of(client.ip()).octets())
+            client.map(|client| network_of(client).octets())
         })
     }
 }
@@ -118,19 +130,29 @@ where
                     refusal
                 }
             };
-            describe(decision, response.headers_mut());
+            describe(decision, &mut response);
             Ok(response)
         })
     }
 }
 
-fn describe(decision: Decision, headers: &mut HeaderMap) {
+/// Sets the headers of a decision, unless those of an inner limit matter more to the client.
+fn describe<B>(decision: Decision, response: &mut Response<B>) {
     let seconds = |time: Duration| time.as_secs() + u64::from(time.subsec_nanos() > 0);
-    let figures = [
-        (const { HeaderName::from_static("ratelimit-limit") }, decision.limit),
-        (const { HeaderName::from_static("ratelimit-remaining") }, decision.remaining),
-        (const { HeaderName::from_static("ratelimit-reset") }, seconds(decision.reset_after)),
-    ];
+    let inner = |name| response.headers().get(name)?.to_str().ok()?.parse::<u64>().ok();
+    let (remaining, reset) = (decision.remaining, seconds(decision.reset_after));
+    let is_inner_tighter = inner(REMAINING).is_some_and(|left| {
+        response.status() == StatusCode::TOO_MANY_REQUESTS
+            || left < remaining
+            || left == remaining && inner(RESET) > Some(reset)
+    });
+    if is_inner_tighter {
+        return;
+    }
     let retry = decision.retry_after.map(|time| (header::RETRY_AFTER, seconds(time)));
-    headers.extend(figures.into_iter().chain(retry).map(|(name, figure)| (name, figure.into())));
+    for (name, figure) in
+        [(LIMIT, decision.limit), (REMAINING, remaining), (RESET, reset)].into_iter().chain(retry)
+    {
+        response.headers_mut().insert(name, figure.into());
+    }
 }

@@ -138,22 +138,47 @@ impl Replica {
                 Some(outcome) => Err(Turn::Ended(outcome)),
                 None => {
                     let _open = self.store.open_writes().begin();
-                    let (after, stamp) = (newest.max(known.write), self.clock.mint_lower_bound());
-                    let early_ms = (after.time.millis() + 1).saturating_sub(stamp.time.millis());
-                    if stamp <= after && early_ms <= LOAD_DELAY_MS_MAX {
-                        return Err(Turn::Later(Duration::from_millis(early_ms)));
-                    }
+                    let after = newest.max(known.write);
+                    let stamp = self.stamp_for_load(after).map_err(Turn::Later)?;
                     if let Some(turn) = self.throttle_failing_source(key, known, now) {
                         return Err(turn);
                     }
-                    // Tombstones created since the load's stamp must be kept until the value arrives.
-                    let back = Duration::from_millis(now_ms.saturating_sub(stamp.time.millis()));
-                    let began = now.checked_sub(back).unwrap_or(now);
                     let begun = LoadStart { after, stamp: Some(stamp).filter(|stamp| *stamp > after) };
-                    Ok((begun, Transfer::begin(&self.watermarks, began)))
+                    Ok((begun, self.keep_tombstones_since(stamp, now_ms, now)))
                 }
             }
         })
+    }
+
+    /// Begins a load that needs no lease, and returns the stamp for its value if it can be cached. Fails with the
+    /// delay after which to try again.
+    #[cfg(feature = "tower")]
+    pub(crate) fn begin_load_without_lease(
+        &self,
+        key: &[u8],
+        now: Instant,
+    ) -> Result<Option<(Stamp, Transfer)>, Duration> {
+        let (after, now_ms) = (self.newest(key), self.clock.now_ms());
+        let _open = self.store.open_writes().begin();
+        let stamp = self.stamp_for_load(after)?;
+        Ok((stamp > after).then(|| (stamp, self.keep_tombstones_since(stamp, now_ms, now))))
+    }
+
+    /// Returns the stamp of a load that begins now, or the short delay after which it would be later than `after`.
+    fn stamp_for_load(&self, after: Stamp) -> Result<Stamp, Duration> {
+        let stamp = self.clock.mint_lower_bound();
+        let early_ms = (after.time.millis() + 1).saturating_sub(stamp.time.millis());
+        if stamp <= after && early_ms <= LOAD_DELAY_MS_MAX {
+            Err(Duration::from_millis(early_ms))
+        } else {
+            Ok(stamp)
+        }
+    }
+
+    /// Tombstones created since a load's stamp must be kept until its value arrives.
+    fn keep_tombstones_since(&self, stamp: Stamp, now_ms: u64, now: Instant) -> Transfer {
+        let back = Duration::from_millis(now_ms.saturating_sub(stamp.time.millis()));
+        Transfer::begin(&self.watermarks, now.checked_sub(back).unwrap_or(now))
     }
 
     /// Handles the end of a load by the incarnation `loader`. Caches the value unless the key has changed
@@ -212,7 +237,7 @@ impl Replica {
 
     /// Writes a loaded value with the stamp of the load's start, so that any write since then wins on every
     /// replica.
-    fn store_loaded(
+    pub(crate) fn store_loaded(
         &self,
         key: &Bytes,
         value: &Bytes,

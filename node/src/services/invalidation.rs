@@ -140,6 +140,23 @@ impl InvalidationService {
         join_all(peers.iter().map(|peer| self.bring_up_to_date(peer, deadline))).await;
     }
 
+    /// Waits until the connected members have acknowledged the invalidations so far, or until the time is up.
+    /// Concurrent callers share the requests.
+    #[cfg(feature = "tower")]
+    pub(crate) async fn await_connected(&self) {
+        let (last, deadline) = (self.replica.store.invalidations().last(), Instant::now() + FLUSH_TIMEOUT);
+        self.replica.store.invalidations().mark_awaited(last);
+        self.replica.invalidated.notify_waiters();
+        loop {
+            // The future receives notifications from the moment it is created.
+            let acked = self.told_changed.notified();
+            let is_done = self.peers.met().iter().all(|peer| !self.lacks(peer, last));
+            if is_done || timeout_at(deadline, acked).await.is_err() {
+                return;
+            }
+        }
+    }
+
     /// Returns whether a peer has acknowledged all invalidations that this node knows.
     pub(crate) fn has_acked_all(&self, peer: &Peer) -> bool {
         !self.lacks(peer, self.replica.store.invalidations().last())

@@ -58,6 +58,15 @@ impl RateLimitService {
         decision
     }
 
+    /// Like [`check`](Self::check), for a limit of the node's own, which the statistics of requests omit.
+    #[cfg(feature = "tower")]
+    pub(crate) fn check_internal(&self, key: KeyId, quota: Quota, cost: u64) -> bool {
+        let now_ms = self.now_ms();
+        let is_allowed = self.table.lock().check_internal(key, quota, cost, now_ms);
+        self.changed.notify_waiters();
+        is_allowed
+    }
+
     pub(crate) fn status(&self) -> Option<RateLimitStatus> {
         Some(self.table.lock().status()).filter(|status| *status != RateLimitStatus::default())
     }

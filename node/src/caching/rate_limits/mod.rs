@@ -179,6 +179,15 @@ impl RateTable {
         Decision { is_allowed: true, limit, remaining: remaining - cost, retry_after: None, reset_after }
     }
 
+    /// Like [`check`](Self::check), but leaves the numbers of allowed and refused requests as they are.
+    #[cfg(feature = "tower")]
+    pub(crate) fn check_internal(&mut self, key: KeyId, quota: Quota, cost: u64, now_ms: u64) -> bool {
+        let before = (self.status.allowed, self.status.refused);
+        let is_allowed = self.check(key, quota, cost, now_ms).is_allowed;
+        (self.status.allowed, self.status.refused) = before;
+        is_allowed
+    }
+
     fn count(&mut self, key: KeyId, ends_ms: u64, cost: u64, now_ms: u64) {
         self.status.allowed += 1;
         self.last_change += 1;
