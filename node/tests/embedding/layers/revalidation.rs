@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use rumour::Node;
 use rumour::layers::ResponseCacheLayer;
+use tokio::time::timeout;
 
 use super::client::{FRESH, body, cached, origin, send};
 use crate::{cluster, eventually};
@@ -89,7 +91,12 @@ async fn replicas_that_do_not_own_a_response_renew_and_replace_it() {
         assert_eq!(body(app, &path, &[UNCHANGED]).await, first);
         all_serve(&path, &first).await;
         for app in &apps {
-            all_serve(&path, &body(app, &path, &[FRESH, ("cache-control", "no-cache")]).await).await;
+            // A reload is not stored if it follows the last write within the uncertainty of the clocks.
+            eventually(async || {
+                let reloaded = body(app, &path, &[FRESH, ("cache-control", "no-cache")]).await;
+                timeout(Duration::from_secs(1), all_serve(&path, &reloaded)).await.is_ok()
+            })
+            .await;
         }
     }
 }
