@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::base::operations::OperationGroup;
 use crate::engine::Access;
-use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
+use crate::redis::protocol::{Args, CommandResult, OwnedArgs, Reply};
 use crate::redis::session::Session;
 
 pub(crate) use keys::{KeyUse, Keys, counted_keys};
@@ -20,10 +20,10 @@ pub(crate) use rules::{Channels, Repeatable, SourceUse, StrongUse, TargetDatabas
 pub(crate) use table::CommandTable;
 
 /// Executes a command whose arity has been checked.
-pub(crate) type Handler = fn(&mut Session, Args<'_>, &mut Reply<'_>) -> Result<(), CommandError>;
+pub(crate) type Handler = fn(&mut Session, Args<'_>, &mut Reply<'_>) -> CommandResult;
 
 /// A handler that replies using only the command table.
-pub(crate) type Introspection = fn(&CommandTable, Args<'_>, &mut Reply<'_>) -> Result<(), CommandError>;
+pub(crate) type Introspection = fn(&CommandTable, Args<'_>, &mut Reply<'_>) -> CommandResult;
 
 /// Returns how long a request may wait for an element, where `Some(None)` means without a limit. Returns `None`
 /// if the request does not block, or is invalid.

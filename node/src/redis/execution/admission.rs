@@ -8,7 +8,7 @@ use crate::base::route::Route;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::COMMANDS;
-use crate::redis::protocol::{Args, CommandError};
+use crate::redis::protocol::{Args, CommandError, CommandResult};
 use crate::redis::server_state::RedisStats;
 
 impl Executor {
@@ -53,13 +53,13 @@ impl Executor {
     }
 
     #[inline]
-    pub(super) fn check_user(&self, command: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
+    pub(super) fn check_user(&self, command: &'static Command, args: Args<'_>) -> CommandResult {
         if self.session.user.allows_all() { Ok(()) } else { authorize(&self.session, command, args) }
     }
 
     /// Refuses commands whose replies the client could mistake for the messages or monitor lines that it receives.
     #[inline]
-    fn check_mode(&self, command: &Command) -> Result<(), CommandError> {
+    fn check_mode(&self, command: &Command) -> CommandResult {
         if self.session.expects_messages() && !command.has(flag::WHILE_SUBSCRIBED) {
             return Err(CommandError::WhileSubscribed { command: command.name });
         }
@@ -72,7 +72,7 @@ impl Executor {
     /// Refuses commands that read data while the node is still loading, because keys would appear to be
     /// missing.
     #[inline]
-    pub(super) fn check_loading(&self, command: &Command) -> Result<(), CommandError> {
+    pub(super) fn check_loading(&self, command: &Command) -> CommandResult {
         if !command.has(flag::LOADING) && !command.has(flag::STALE) {
             self.session.engine.check_serving()?;
         }
@@ -108,7 +108,7 @@ impl Executor {
         error
     }
 
-    fn refuse_unknown(&mut self, args: Args<'_>) -> Result<(), CommandError> {
+    fn refuse_unknown(&mut self, args: Args<'_>) -> CommandResult {
         let name = args.at(0);
         if name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:") {
             // A hostile web page may have pointed a browser at this port. Nothing that it sends may be

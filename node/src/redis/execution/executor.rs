@@ -17,7 +17,7 @@ use crate::engine::{Engine, QueryAnswer};
 use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
-use crate::redis::protocol::{Args, BufferShare, CommandError, Reply, UNCOUNTED_BYTES};
+use crate::redis::protocol::{Args, BufferShare, CommandError, CommandResult, Reply, UNCOUNTED_BYTES};
 use crate::redis::server_state::{Client, RedisStats, ServerState, TransactionDetails};
 use crate::redis::session::Session;
 
@@ -111,7 +111,7 @@ impl Executor {
         args: Args<'_>,
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         self.session.last_command = command.name;
         if !command.never_queued && self.transaction.queue(command, args)? {
             reply.simple("QUEUED");
@@ -139,7 +139,7 @@ impl Executor {
         args: Args<'_>,
         reply: &mut Reply<'_>,
         guard: &mut ExecutionGuard<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         guard.exclusive(|| self.take_snapshots(command, args));
         let Some(prepare) = command.prepare else {
             let result = self.run(command, args, reply);
@@ -161,7 +161,7 @@ impl Executor {
         command: &'static Command,
         args: Args<'_>,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         let before = self.session.engine.notifies().then(|| Before::of(&mut self.session, command, args));
         let result = self.run_silently(command, args, reply);
         if let Some(before) = before {
@@ -179,7 +179,7 @@ impl Executor {
         command: &'static Command,
         args: Args<'_>,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         self.session.last_executed = command.name;
         let answer = self.answer.take();
         let takes_long = answer.is_none() && self.takes_long(command, args);
@@ -243,7 +243,7 @@ impl Executor {
         takes_long: bool,
         args: Args<'_>,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         if !takes_long {
             return self.call(command, args, reply);
         }
@@ -258,7 +258,7 @@ impl Executor {
     }
 
     #[inline]
-    fn call(&mut self, command: &Command, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    fn call(&mut self, command: &Command, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
         match command.action {
             Some(Action::Handler(run)) => run(&mut self.session, args, reply),
             Some(Action::Introspection(introspect)) => introspect(&COMMANDS, args, reply),
@@ -295,7 +295,7 @@ impl Executor {
         QueryAnswer { reply: answer, is_hit }: &QueryAnswer,
         key: Option<&[u8]>,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         key.into_iter().for_each(|key| self.session.engine.record_remote_read(key));
         if self.stats.lookups().looked(|| *is_hit).is_some()
             && let Some(key) = key
@@ -312,12 +312,7 @@ impl Executor {
     }
 
     /// Executes a command that changes how later requests are executed.
-    fn control(
-        &mut self,
-        control: Control,
-        args: Args<'_>,
-        reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    fn control(&mut self, control: Control, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
         match control {
             Control::Multi => self.transaction.multi()?,
             Control::Exec if strong::is_strong_transaction(&self.session, &self.transaction) => {
@@ -353,7 +348,7 @@ impl Executor {
 
     /// Executes the queued commands. `EXEC` holds the execution lock exclusively, so that no other
     /// connection's command runs in between.
-    fn exec(&mut self, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    fn exec(&mut self, reply: &mut Reply<'_>) -> CommandResult {
         self.show_executing_transaction();
         let Some(commands) = self.transaction.exec(&self.session.engine)? else {
             reply.null_array();

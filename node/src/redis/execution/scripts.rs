@@ -14,7 +14,7 @@ use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::scripts::{cached, compiled, key_count, script_id};
 use crate::redis::config::ScriptLimits;
-use crate::redis::protocol::{Args, CommandError, OwnedArgs, Protocol, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, Protocol, Reply};
 use crate::redis::scripting::{Flags, Host};
 use crate::redis::session::Session;
 use crate::services::scripts::Origin;
@@ -30,7 +30,7 @@ pub(super) trait Target {
         args: Args<'_>,
         declared: Args<'_>,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError>;
+    ) -> CommandResult;
 }
 
 /// Executes a request like `EVAL`.
@@ -39,7 +39,7 @@ pub(super) fn eval(
     command: &Command,
     args: Args<'_>,
     reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let (session, keys) = (target.session(), key_count(args)?);
     let script = match command.has(flag::BY_SHA) {
         true => cached(session, args.at(1))?,
@@ -101,7 +101,7 @@ impl<T: Target> Calls<'_, T> {
         Ok((command, in_database(args, self.target.session().database)?))
     }
 
-    fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+    fn execute(&mut self, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
         let (command, rewritten) = self.resolve(args)?;
         let (args, session) = (rewritten.as_ref().map_or(args, OwnedArgs::args), self.target.session());
         if command.has(flag::NOSCRIPT | flag::NO_MULTI) {
@@ -169,7 +169,7 @@ impl Target for Executor {
         args: Args<'_>,
         declared: Args<'_>,
         reply: &mut Reply<'_>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         let engine = &self.session.engine;
         let may_lack = engine.has_evicted_keys() || !engine.serves_all();
         let mut pins = Vec::new();

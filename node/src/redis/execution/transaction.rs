@@ -8,7 +8,7 @@ use crate::engine::{Engine, Version};
 use crate::error::CacheError;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::database_index;
-use crate::redis::protocol::{Args, CommandError, OwnedArgs, REQUEST_BYTES_LIMIT};
+use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, REQUEST_BYTES_LIMIT};
 use crate::redis::server_state::TransactionDetails;
 
 /// The maximum size in bytes of a transaction's commands and, separately, of its watched keys.
@@ -78,7 +78,7 @@ impl TransactionState {
         *self = Self::default();
     }
 
-    pub(crate) fn multi(&mut self) -> Result<(), CommandError> {
+    pub(crate) fn multi(&mut self) -> CommandResult {
         if self.open.is_some() {
             return Err(CommandError::NestedMulti);
         }
@@ -101,7 +101,7 @@ impl TransactionState {
         transaction.commands().ok_or(CommandError::ExecAborted)
     }
 
-    pub(crate) fn discard(&mut self) -> Result<(), CommandError> {
+    pub(crate) fn discard(&mut self) -> CommandResult {
         if self.open.is_none() {
             return Err(CommandError::WithoutMulti { command: "DISCARD" });
         }
@@ -114,7 +114,7 @@ impl TransactionState {
         &mut self,
         engine: &Engine,
         mut keys: impl Iterator<Item = &'a [u8]>,
-    ) -> Result<(), CommandError> {
+    ) -> CommandResult {
         if self.open.is_some() {
             return Err(CommandError::WatchInsideMulti);
         }
@@ -145,7 +145,7 @@ pub(crate) struct Queued {
 
 impl Transaction {
     /// Queues a command. After a failure commands are dropped, because `EXEC` will refuse the transaction.
-    fn queue(&mut self, command: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
+    fn queue(&mut self, command: &'static Command, args: Args<'_>) -> CommandResult {
         if self.failed {
             return Ok(());
         }
@@ -191,11 +191,7 @@ struct Watched {
 }
 
 impl Watched {
-    fn watch(
-        &mut self,
-        key: &[u8],
-        version: impl FnOnce() -> Result<Version, CacheError>,
-    ) -> Result<(), CommandError> {
+    fn watch(&mut self, key: &[u8], version: impl FnOnce() -> Result<Version, CacheError>) -> CommandResult {
         if self.versions.contains_key(key) {
             return Ok(());
         }

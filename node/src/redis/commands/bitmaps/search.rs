@@ -5,14 +5,10 @@ use std::ops::Range;
 use super::bits;
 use crate::redis::commands::arguments::{integer, string};
 use crate::redis::commands::strings::range::clamped;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn bitcount(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bitcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     if args.len() > 5 {
         return Err(CommandError::Syntax);
     }
@@ -25,11 +21,7 @@ pub(crate) fn bitcount(
     Ok(())
 }
 
-pub(crate) fn bitpos(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn bitpos(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let bit = match integer(args.at(2))? {
         0 => false,
         1 => true,

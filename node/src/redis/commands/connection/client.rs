@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use crate::redis::commands::arguments::{integer, text};
-use crate::redis::protocol::{Args, CommandError, Reply, parse_i64};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::server_state::{Client, Unblock};
 use crate::redis::session::Session;
 
@@ -20,42 +20,30 @@ fn printable(name: &[u8]) -> Option<String> {
 }
 
 /// Sets the connection's name. An empty name removes the current name.
-pub(crate) fn name_connection(session: &Session, name: &[u8]) -> Result<(), CommandError> {
+pub(crate) fn name_connection(session: &Session, name: &[u8]) -> CommandResult {
     let name = printable(name).ok_or(CommandError::ClientName)?;
     session.client.update(|details| details.name = name);
     Ok(())
 }
 
-pub(crate) fn id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn id(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.integer(session.client.number());
     Ok(())
 }
 
-pub(crate) fn get_name(
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn get_name(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let name = session.client.update(|details| details.name.clone());
     reply.bulk_or_null(Some(name).filter(|name| !name.is_empty()));
     Ok(())
 }
 
-pub(crate) fn set_name(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn set_name(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     name_connection(session, args.at(2))?;
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn set_info(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn set_info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let value = printable(args.at(3));
     match args.at(2) {
         name if name.eq_ignore_ascii_case(b"lib-name") => {
@@ -80,34 +68,26 @@ fn on_or_off(argument: &[u8]) -> Result<bool, CommandError> {
     }
 }
 
-pub(crate) fn no_evict(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn no_evict(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let on = on_or_off(args.at(2))?;
     session.client.update(|details| details.no_evict = on);
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn no_touch(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn no_touch(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let on = on_or_off(args.at(2))?;
     session.client.update(|details| details.no_touch = on);
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     describe(session, &[Arc::clone(&session.client)], reply);
     Ok(())
 }
 
-pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn list(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let clients = &session.server.clients;
     let chosen = match (args.get(2), args.get(3)) {
         (None, _) => clients.list(),
@@ -140,11 +120,7 @@ fn of_type(mut clients: Vec<Arc<Client>>, kind: &[u8]) -> Result<Vec<Arc<Client>
     Ok(clients)
 }
 
-pub(crate) fn unblock(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn unblock(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let how = match args.get(3).map(<[u8]>::to_ascii_lowercase).as_deref() {
         _ if args.len() > 4 => return Err(CommandError::Syntax),
         None | Some(b"timeout") => Unblock::Timeout,
@@ -161,7 +137,7 @@ pub(crate) fn unblock(
 
 /// Handles `CLIENT KILL address` and `CLIENT KILL filter value ...`. The second form replies with the number
 /// of closed connections.
-pub(crate) fn kill(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn kill(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let mut chosen = session.server.clients.list();
     let is_by_address = args.len() == 3;
     let mut skips_me = !is_by_address;

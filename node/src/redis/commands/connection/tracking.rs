@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::redis::commands::arguments::{integer, owned, text};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::server_state::Redirect;
 use crate::redis::session::{Session, TrackingMode};
 
@@ -89,7 +89,7 @@ impl Options {
 }
 
 /// Fails if a new prefix overlaps a present or another new prefix, that is, if one starts with the other.
-fn check_prefixes(present: &[Bytes], new: &[Bytes]) -> Result<(), CommandError> {
+fn check_prefixes(present: &[Bytes], new: &[Bytes]) -> CommandResult {
     let overlap = |one: &Bytes, other: &Bytes| one.starts_with(other) || other.starts_with(one);
     for (at, prefix) in new.iter().enumerate() {
         let existing = present.iter().map(|other| (other, "an existing"));
@@ -101,11 +101,7 @@ fn check_prefixes(present: &[Bytes], new: &[Bytes]) -> Result<(), CommandError> 
     Ok(())
 }
 
-pub(crate) fn tracking(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn tracking(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let mut options = Options::parse(session, args)?;
     if args.at(2).eq_ignore_ascii_case(b"on") {
         let present = session.tracking.as_ref();
@@ -128,11 +124,7 @@ pub(crate) fn tracking(
 }
 
 /// Handles `CLIENT CACHING`, which says whether the client caches the keys that its next request reads.
-pub(crate) fn caching(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn caching(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let Some(tracking) = &mut session.tracking else {
         return Err(CommandError::Tracking(
             "CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
@@ -155,7 +147,7 @@ pub(crate) fn caching(
     Ok(())
 }
 
-pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (mut flags, mut prefixes) = (vec!["off"], &[][..]);
     if let Some(tracking) = &session.tracking {
         let is_broken = tracking.redirect().is_some_and(Redirect::is_broken);
@@ -186,11 +178,7 @@ pub(crate) fn info(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) ->
     Ok(())
 }
 
-pub(crate) fn get_redirection(
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn get_redirection(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.integer(redirection(session));
     Ok(())
 }

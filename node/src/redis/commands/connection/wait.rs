@@ -8,13 +8,13 @@ use futures_util::future::{Either, join, join_all, select};
 use tokio::time::{Instant, sleep};
 
 use crate::redis::commands::arguments::{integer, positive_count, timeout_ms};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::server_state::Unblock;
 use crate::redis::session::{DeferredReply, Session};
 
 /// Defers the reply until enough members have the writes. In a transaction or a script, replies immediately
 /// with the number of members that have them now.
-pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let members = integer(args.at(1))?;
     let timeout = timeout_ms(args.at(2))?;
     if session.in_transaction {
@@ -41,11 +41,7 @@ fn write_up_to_date(session: &Session, reply: &mut Reply<'_>) {
 }
 
 /// Answers as a Redis server without an append-only file does, whose replicas have none either.
-pub(crate) fn waitaof(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn waitaof(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let refuse = |problem: &str| Err(CommandError::Other(problem.to_owned()));
     let local = integer(args.at(1))?;
     if !(0..=1).contains(&local) {

@@ -4,7 +4,7 @@ use crate::engine::Writer;
 use crate::redis::commands::arguments::integer;
 use crate::redis::commands::expiry_options::{ExpireCondition, TimeUnit};
 use crate::redis::commands::hashes::fields::fields;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// The latest time at which a field may expire, in milliseconds since the Unix epoch, as in Redis.
@@ -45,7 +45,7 @@ fn change_each(
     first: usize,
     reply: &mut Reply<'_>,
     change: impl Fn(&mut Writer<'_>, &[u8], Option<u64>) -> Result<i64, CommandError>,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let codes = session.engine.write(args.at(1), |key| {
         key.expect(rumour_crdt::Kind::Map)?;
         let mut codes = Vec::with_capacity(args.len() - first);
@@ -69,7 +69,7 @@ fn expire(
     reply: &mut Reply<'_>,
     unit: TimeUnit,
     command: &'static str,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let engine = &session.engine;
     let value = integer(args.at(2))?;
     if value < 0 {
@@ -101,43 +101,23 @@ fn expire(
     })
 }
 
-pub(crate) fn hexpire(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hexpire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     expire(session, args, reply, TimeUnit::SECONDS, "hexpire")
 }
 
-pub(crate) fn hpexpire(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hpexpire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     expire(session, args, reply, TimeUnit::MILLISECONDS, "hpexpire")
 }
 
-pub(crate) fn hexpireat(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hexpireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     expire(session, args, reply, TimeUnit::UNIX_SECONDS, "hexpireat")
 }
 
-pub(crate) fn hpexpireat(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hpexpireat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     expire(session, args, reply, TimeUnit::UNIX_MILLISECONDS, "hpexpireat")
 }
 
-pub(crate) fn hpersist(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hpersist(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let first = fields_start(args, 2, CommandError::FieldCount)?;
     change_each(session, args, first, reply, |key, field, present| {
         if present.is_none() {
@@ -155,7 +135,7 @@ fn reply_expiry(
     args: Args<'_>,
     reply: &mut Reply<'_>,
     convert: impl Fn(u64, u64) -> u64,
-) -> Result<(), CommandError> {
+) -> CommandResult {
     let first = fields_start(args, 2, CommandError::FieldCount)?;
     session.engine.read(args.at(1), |view| {
         let found = fields(view)?;
@@ -172,30 +152,18 @@ fn reply_expiry(
     })
 }
 
-pub(crate) fn httl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn httl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, |at_ms, now_ms| at_ms.saturating_sub(now_ms).div_ceil(1000))
 }
 
-pub(crate) fn hpttl(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hpttl(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, u64::saturating_sub)
 }
 
-pub(crate) fn hexpiretime(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hexpiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, |at_ms, _| at_ms.div_ceil(1000))
 }
 
-pub(crate) fn hpexpiretime(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn hpexpiretime(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply_expiry(session, args, reply, |at_ms, _| at_ms)
 }

@@ -4,10 +4,10 @@ use rumour_crdt::List;
 
 use super::elements::{directed, from_end, rank, ranks};
 use crate::redis::commands::arguments::{element_count, integer};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn lset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.write(args.at(1), |key| {
         let mut list = key.list()?;
         let len = list.get().ok_or(CommandError::NoSuchKey)?.len();
@@ -20,11 +20,7 @@ pub(crate) fn lset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn linsert(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn linsert(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let is_after = args.at(2).eq_ignore_ascii_case(b"after");
     if !is_after && !args.at(2).eq_ignore_ascii_case(b"before") {
         return Err(CommandError::Syntax);
@@ -44,7 +40,7 @@ pub(crate) fn linsert(
     })?
 }
 
-pub(crate) fn lrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn lrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (end, count) = directed(element_count(args.at(2))?);
     let count = if count == 0 { usize::MAX } else { count };
     reply.count(session.engine.write(args.at(1), |key| {
@@ -55,11 +51,7 @@ pub(crate) fn lrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-pub(crate) fn ltrim(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn ltrim(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (start, stop) = (integer(args.at(2))?, integer(args.at(3))?);
     session.engine.write(args.at(1), |key| {
         let mut list = key.list()?;

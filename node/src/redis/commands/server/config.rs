@@ -11,7 +11,9 @@ use crate::base::process::{self, RESERVED_FILES};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::value_encoding::{COMPACT_BYTES_LIMIT, COMPACT_ELEMENTS_LIMIT, INTEGERS_LIMIT};
 use crate::redis::config::{OutputBufferLimit, parse_size};
-use crate::redis::protocol::{Args, BULK_BYTES_LIMIT, CommandError, REQUEST_BYTES_LIMIT, Reply};
+use crate::redis::protocol::{
+    Args, BULK_BYTES_LIMIT, CommandError, CommandResult, REQUEST_BYTES_LIMIT, Reply,
+};
 use crate::redis::server_state::{ENTRIES_LIMIT, TCP_KEEPALIVE};
 use crate::redis::session::Session;
 
@@ -62,7 +64,7 @@ fn buffer_limit(session: &Session) -> OutputBufferLimit {
 
 /// `CONFIG SET name value ...` applies all changes or none. They affect only this node, until it stops or
 /// reloads its settings. The exception is `notify-keyspace-events`, which spreads to all nodes.
-pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let words: Vec<String> = args.from(2).map(|word| text(word).to_ascii_lowercase()).collect();
     let (pairs, []) = words.as_chunks() else { return Err(CommandError::Syntax) };
     let failed = |name: &str, why: &str| {
@@ -149,17 +151,13 @@ fn level_of(level: &str) -> &str {
     }
 }
 
-pub(crate) fn reset_stat(
-    session: &mut Session,
-    _: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn reset_stat(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.server.reset_totals(&session.engine.status());
     reply.ok();
     Ok(())
 }
 
-pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let asked = |name: &str| args.from(2).any(|pattern| glob::matches(pattern, name.as_bytes(), true));
     let chosen: Vec<_> = settings(session).into_iter().filter(|(name, _)| asked(name)).collect();
     reply.map(chosen.len());

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::base::process::{ProcessorTime, memory_limit_bytes};
 use crate::redis::commands::cluster::topology::id_of;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::server_state::{Calls, Details, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
 use crate::report::status::{NamespaceStats, Status, resident_bytes};
@@ -72,7 +72,7 @@ const SECTIONS: [(&str, Section); 14] = [
 /// This section is long: it is included only if the client asks for it or for everything.
 const COMMANDS: &str = "Commandstats";
 
-pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let asked = |title: &str| {
         let by_default = title != COMMANDS;
         let names = |wanted: &[u8]| {

@@ -12,7 +12,7 @@ use super::id;
 use crate::base::database::name_of;
 use crate::engine::StreamMetadata;
 use crate::redis::commands::arguments::{integer, timeout_ms};
-use crate::redis::protocol::{Args, CommandError, OwnedArgs, Protocol, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, Protocol, Reply};
 use crate::redis::session::Session;
 
 /// The options that precede `STREAMS`.
@@ -101,11 +101,7 @@ pub(crate) fn resolve_last_ids(session: &Session, args: Args<'_>) -> OwnedArgs {
     OwnedArgs::of(&words)
 }
 
-pub(crate) fn xread(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn xread(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let count = Options::parse(args)?.count;
     loop {
         let ready = ready_streams(session, args)?;

@@ -6,14 +6,10 @@ use super::error::StreamError;
 use super::id;
 use crate::engine::StreamMetadata;
 use crate::redis::commands::arguments::integer;
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn xsetid(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn xsetid(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let last_id = id::parse(args.at(2))?;
     let (mut entries_added, mut max_deleted_id) = (None, None);
     for at in (3..args.len()).step_by(2) {

@@ -3,10 +3,10 @@
 use crate::engine::{SetExpiry, View};
 use crate::redis::commands::arguments::{owned, string};
 use crate::redis::commands::strings::set_options::{Options, Verb};
-use crate::redis::protocol::{Args, CommandError, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     // A short value is written to the reply without an intermediate copy.
     let other = session.engine.read(args.at(1), |view| match view.as_ref().and_then(View::short_text) {
         Some(text) => {
@@ -21,11 +21,7 @@ pub(crate) fn get(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
     Ok(())
 }
 
-pub(crate) fn getdel(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn getdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let removed = session.engine.write(args.at(1), |key| {
         let removed = string(key.view())?;
         key.delete();
@@ -35,11 +31,7 @@ pub(crate) fn getdel(
     Ok(())
 }
 
-pub(crate) fn getset(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn getset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let replaced = session.engine.write(args.at(1), |key| {
         let replaced = string(key.view())?;
         key.set(owned(args.at(2)), SetExpiry::Clear);
@@ -49,11 +41,7 @@ pub(crate) fn getset(
     Ok(())
 }
 
-pub(crate) fn getex(
-    session: &mut Session,
-    args: Args<'_>,
-    reply: &mut Reply<'_>,
-) -> Result<(), CommandError> {
+pub(crate) fn getex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let options = Options::parse(args, 2, Verb::Get)?;
     let value = session.engine.write(args.at(1), |key| {
         let expiry = options.expiry(key.now_ms(), "getex")?;
@@ -69,7 +57,7 @@ pub(crate) fn getex(
     Ok(())
 }
 
-pub(crate) fn mget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> Result<(), CommandError> {
+pub(crate) fn mget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     reply.array(args.len() - 1);
     for key in args.from(1) {
         reply.bulk_or_null(session.engine.get(key));
