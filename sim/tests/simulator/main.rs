@@ -14,6 +14,7 @@ mod runner;
 mod scenario_files;
 mod scenarios;
 mod service_tests;
+mod stop;
 mod sweep;
 mod sync;
 

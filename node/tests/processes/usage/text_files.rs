@@ -108,7 +108,7 @@ fn pasted_users_tokens_and_keys_work() {
         .with("--metrics", "OFF")
         .start();
     let ask = |line: &str| request(node.spec.admin(), line, "Host: localhost\r\nAuthorization: Bearer token");
-    wait_value("it is ready", || ask("GET /readyz"), |answer| matches!(answer, Ok((200, _))));
+    wait_value("it is ready", || ask("GET /readyz").ok(), |answer| matches!(answer, Some((200, _))));
     assert_eq!(ask("GET /api/v1/status").unwrap().0, 200);
     let mut client = node.client();
     assert_eq!((client.say("AUTH app s\u{201C}é"), client.say("SET app:1 v")), (Reply::ok(), Reply::ok()));

@@ -542,9 +542,14 @@ async fn new_nodes_are_admitted_after_the_trial_period() {
     assert_eq!(world.members(0).len(), 3);
     world.pass(SOON);
     assert_eq!(world.members(0).len(), 4);
-    // A node that restarts under a member's name has no trial period.
-    world.restart(3);
-    world.pass(Duration::from_secs(5));
-    let incarnation = world.incarnation(3).expect("it runs");
-    assert!(world.cluster(0).configuration().expect("there is one").names(incarnation));
+    // A node that restarts under a member's name has no trial period, even if no majority is left.
+    for restarted in [&[3][..], &[2, 3]] {
+        restarted.iter().for_each(|&node| world.restart(node));
+        world.pass(Duration::from_secs(5 * restarted.len() as u64));
+        let is_member = |&node| {
+            let incarnation = world.incarnation(node).expect("it runs");
+            world.cluster(0).configuration().expect("there is one").names(incarnation)
+        };
+        assert!(restarted.iter().all(is_member), "{restarted:?}");
+    }
 }
