@@ -15,6 +15,7 @@ mod runner;
 mod scenario_files;
 mod scenarios;
 mod service_tests;
+mod stop;
 mod sweep;
 mod sync;
 
