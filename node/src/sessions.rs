@@ -112,7 +112,9 @@ impl CacheStore {
                 _ => 0,
             });
         let ttl = Duration::from_millis(lifetime_ms) + MARKER_MARGIN;
-        self.cache.set(self.marker_key(id), "").ttl(ttl).await.map(drop)
+        let marker = self.cache.set(self.marker_key(id), "").ttl(ttl);
+        // A repeated logout finds no session, and must not shorten the marker of the first.
+        if lifetime_ms == 0 { marker.if_absent() } else { marker }.await.map(drop)
     }
 }
 

@@ -68,7 +68,10 @@ async fn interrupted_save_does_not_undo_a_logout() {
     let (cache, store) = (node.cache(), CacheStore::new(&node.cache()));
     let mut session = record(&cache, 1, DAY);
     store.create(&mut session).await.unwrap();
-    store.delete(&session.id).await.unwrap();
+    // The second logout finds no session, so it cannot tell how long the marker must last.
+    for _ in 0..2 {
+        store.delete(&session.id).await.unwrap();
+    }
     save_unchecked(&cache, &session).await;
     let ends = [cache.ttl(KEY_OF_ID_1).await, cache.ttl(format!("{KEY_OF_ID_1}:ended")).await];
     assert!(matches!(ends, [Ok(Ttl::At(session)), Ok(Ttl::At(marker))] if session < marker), "{ends:?}");
