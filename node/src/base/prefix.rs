@@ -49,12 +49,15 @@ fn retyped(text: &str) -> String {
 }
 
 fn before_pattern(text: &str) -> String {
-    let text = text.strip_prefix('^').unwrap_or(text);
+    let (is_anchored, text) = (text.starts_with('^'), text.strip_prefix('^').unwrap_or(text));
     let text = text.strip_suffix(['%', '$']).unwrap_or(text);
     // After a path, a question mark begins a query.
     let patterns = PATTERNS.iter().filter(|pattern| **pattern != "?" || !text.contains('/'));
     let end = patterns.filter_map(|pattern| text.find(pattern)).min().unwrap_or(text.len());
-    text[..end].trim_end().to_owned()
+    // The dot in `lock.*` is a separator. Without it, the advice would also match `locker`.
+    let keeps_dot =
+        !is_anchored && text[end..].starts_with(".*") && text[..end].ends_with(char::is_alphanumeric);
+    text[..end + usize::from(keeps_dot)].trim_end().to_owned()
 }
 
 #[cfg(test)]
@@ -83,6 +86,9 @@ mod tests {
         ] {
             let said = warning("it", prefix).expect(prefix);
             assert!(said.contains(problem) && said.ends_with("did you mean \"lock:\"?"), "{said}");
+        }
+        for (prefix, likely) in [("lock.*", "lock."), ("^lock.*", "lock"), ("lock:.*", "lock:")] {
+            assert_eq!(before_pattern(prefix), likely);
         }
         assert!(warning("it", "*").is_some_and(|said| said.ends_with("the keys begin")));
     }
