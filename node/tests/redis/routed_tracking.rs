@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 
-use rumour::Route;
+use bytes::Bytes;
 use rumour::placement::Replicas;
+use rumour::source::{BackingStore, Source, SourceError, async_trait};
+use rumour::{NamespaceSettings, Route};
 
 use crate::support::cluster::Nodes;
 use crate::support::{Client, Reply, eventually, line};
@@ -106,5 +108,25 @@ fn forwarded_read_of_a_foreign_key_stays_cached() {
     }
     for key in (0..10).map(|n| format!("own{n}")) {
         assert_eq!(invalidated(&mut reader, &[&format!("GET {key}"), &format!("SET {key} v")]), "");
+    }
+}
+
+struct EmptyTable;
+
+#[async_trait]
+impl BackingStore for EmptyTable {
+    async fn load(&self, _key: &[u8]) -> Result<Option<Bytes>, SourceError> {
+        Ok(None)
+    }
+}
+
+#[test]
+fn read_that_a_source_answers_is_invalidated_at_once() {
+    let nodes = Nodes::start(2, |node| {
+        let rows = NamespaceSettings::new("rows", "row:");
+        node.route(Route::All).namespace(rows).source("rows", Source::new(EmptyTable))
+    });
+    for door in nodes.iter() {
+        assert_eq!(invalidated(&mut listening(door, ""), &["GET row:1"]), "row:1");
     }
 }

@@ -62,10 +62,10 @@ fn read_through(found: Vec<(Bytes, Option<Bytes>)>, is_array: bool) -> DeferredR
     DeferredReply::new(move |session, reply| {
         Box::pin(async move {
             // A loaded value may not be cached, and then no change of it would be reported.
-            found
-                .iter()
-                .filter(|(_, value)| value.is_none())
-                .for_each(|(key, _)| session.invalidate_now(key));
+            for (key, _) in found.iter().filter(|(_, value)| value.is_none()) {
+                session.invalidate_now(key);
+                session.key_log.iter_mut().for_each(|log| log.mark_unsteady(key));
+            }
             let values = session.engine.read_through(found).await?;
             if is_array {
                 reply.array(values.len());

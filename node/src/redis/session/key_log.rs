@@ -25,7 +25,7 @@ pub(super) struct KeyUses {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct KeyUse {
     first_read: Option<ShownVersion>,
-    /// Whether the key changed during a read, whose reply may then show either version.
+    /// Whether a reply may show something other than the recorded version, as after a change during a read.
     is_unsteady: bool,
     pub(super) is_read_by_script: bool,
     /// The job's writes, if the client has chosen `NOLOOP` and nothing else has changed the key meanwhile.
@@ -94,6 +94,11 @@ impl KeyLog {
         used.is_unsteady |= version != used.latest;
         used.is_read_by_script |= in_script;
         used.own_change.iter_mut().for_each(|change| change.is_read_again = true);
+    }
+
+    /// Records that a reply shows a value from the key's source, which may not be stored.
+    pub(crate) fn mark_unsteady(&mut self, key: &[u8]) {
+        self.uses.keys.get_mut(key).into_iter().for_each(|used| used.is_unsteady = true);
     }
 
     pub(crate) fn end_write(&mut self, key: &[u8], after: ShownVersion) {
