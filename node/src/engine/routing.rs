@@ -33,18 +33,31 @@ impl Engine {
         self.inner.store.has_unqueued_change(key)
     }
 
-    /// Drops the near copies and pending fetches of keys that a primary may just have changed.
+    /// Drops the near copies and pending fetches of keys that a primary may just have changed, and notifies the
+    /// clients that track them.
     pub(crate) fn forget_copies<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
-        let foreign = keys.filter(|key| !self.inner.store.serves(key));
-        let keys = Vec::from_iter(foreign.map(|key| (Bytes::copy_from_slice(key), Reason::default())));
+        let keys = self.notices_for_foreign(keys);
         if !keys.is_empty() {
             self.services().tracking.receive_changes(Notices::Keys(keys));
         }
+    }
+
+    fn notices_for_foreign<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<(Bytes, Reason)> {
+        let foreign = keys.filter(|key| !self.inner.store.serves(key));
+        foreign.map(|key| (Bytes::copy_from_slice(key), Reason::default())).collect()
     }
 }
 
 #[cfg(feature = "redis")]
 impl Engine {
+    /// Like [`forget_copies`](Self::forget_copies), but clients are notified only when an owner reports a change.
+    pub(crate) fn forget_near_copies<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let keys = self.notices_for_foreign(keys);
+        if !keys.is_empty() {
+            self.services().tracking.drop_near_copies(keys);
+        }
+    }
+
     /// Returns the number of cached scripts, and their size in bytes.
     pub(crate) fn script_usage(&self) -> (usize, usize) {
         self.services().scripts.usage()

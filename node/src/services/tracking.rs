@@ -122,6 +122,19 @@ impl TrackingService {
         self.reads.mark_fetches_stale(&changed);
         self.replica.tracked.hear(&changed);
     }
+
+    /// Drops the near copies and pending fetches of foreign keys, but notifies no client.
+    #[cfg(feature = "redis")]
+    pub(crate) fn drop_near_copies(&self, keys: Vec<(Bytes, Reason)>) {
+        for (key, _) in &keys {
+            self.replica.tracked.outdate_fetches(key);
+        }
+        let changed = Notices::Keys(keys);
+        self.reads.mark_fetches_stale(&changed);
+        if let Some(near) = &self.replica.near {
+            near.copies().drop_changed(changed.into());
+        }
+    }
 }
 
 /// Answers a poll once something has changed.

@@ -99,12 +99,21 @@ fn forwarded_read_of_a_foreign_key_stays_cached() {
     let nodes = Nodes::start(2, |node| node.route(Route::All).replicas(Replicas::Count(NonZeroU16::MIN)));
     eventually("both own some keys", || (4_000..16_000).contains(&nodes[1].node.status().slots.served));
     let (mut reader, mut writer) = (listening(&nodes[0], "NOLOOP"), nodes[1].client());
+    let mut neighbour = nodes[0].client();
     assert!(dropped(&mut reader).is_empty(), "the subscription begins");
     for key in (0..10).map(|n| format!("k{n}")) {
         let get = format!("GET {key}");
         assert_eq!(invalidated(&mut reader, &[&get]), "");
         assert_eq!(writer.say(&format!("SET {key} v")), line("+OK"));
         assert_eq!(dropped(&mut reader), [key.as_str()]);
+
+        // Neither a write that changes nothing nor the client's own write is reported.
+        assert_eq!(invalidated(&mut reader, &[&get]), "");
+        for request in [format!("SET {key} w NX"), format!(r#"EVAL "return 1" 1 {key}"#)] {
+            assert_eq!(invalidated(&mut neighbour, &[&request]), "");
+            assert_eq!(invalidated(&mut reader, &[&request]), "", "{request}");
+        }
+        assert_eq!(invalidated(&mut reader, &[&format!("SET {key} w")]), "");
     }
     for key in (0..10).map(|n| format!("own{n}")) {
         assert_eq!(invalidated(&mut reader, &[&format!("GET {key}"), &format!("SET {key} v")]), "");

@@ -209,6 +209,12 @@ impl ListenerGuard {
         }
     }
 
+    /// Returns whether the next change to `key` is still awaited.
+    #[cfg(feature = "redis")]
+    pub(crate) fn tracks(&self, key: &[u8]) -> bool {
+        self.keys.part(key).lock().keys.get(key).is_some_and(|ids| ids.contains(&self.id))
+    }
+
     /// Stops tracking `key`.
     pub(crate) fn untrack(&self, key: &[u8]) {
         let mut part = self.keys.part(key).lock();
@@ -386,6 +392,12 @@ impl TrackedKeys {
                 clients.for_each(|listener| listener.inbox.push_everything(*reason));
             }
         }
+    }
+
+    /// Keeps the running fetches of `key` from being cached, as a notice does, but notifies no listener.
+    #[cfg(feature = "redis")]
+    pub(crate) fn outdate_fetches(&self, key: &[u8]) {
+        self.noticed(key).fetch_max(self.notices.fetch_add(1, SeqCst) + 1, SeqCst);
     }
 
     /// Handles a peer that has so far reported only the prefixes in `told`. Clients with other prefixes may

@@ -47,18 +47,22 @@ impl Executor {
     #[cold]
     pub(super) fn log_keys_before(&mut self, command: &Command, args: Args<'_>) {
         let Session { key_log: Some(log), engine, .. } = &mut self.session else { return };
-        if command.reads_keys() || command.has(flag::WRITE) && log.records_writes() {
+        if command.reads_keys() || command.has(flag::WRITE) {
             command.key_args(args).for_each(|key| log.begin(key, engine.shown_version(key)));
         }
     }
 
     #[cold]
     pub(super) fn log_keys_after(&mut self, command: &Command, args: Args<'_>) {
-        let Session { key_log: Some(log), engine, in_script, .. } = &mut self.session else { return };
+        let Session { key_log: Some(log), engine, in_script, deferred, .. } = &mut self.session else {
+            return;
+        };
         if command.reads_keys() {
             command.key_args(args).for_each(|key| log.end_read(key, engine.shown_version(key), *in_script));
-        } else if command.has(flag::WRITE) && log.records_writes() {
-            command.key_args(args).for_each(|key| log.end_write(key, engine.shown_version(key)));
+        } else if command.has(flag::WRITE) {
+            for key in command.key_args(args) {
+                log.end_write(key, engine.shown_version(key), deferred.is_some());
+            }
         }
     }
 }

@@ -26,6 +26,8 @@ pub(crate) struct ForwardedTracking {
     /// For the keys that the job may write, the versions whose changes the client has been notified of.
     known: BTreeMap<Bytes, ShownVersion>,
     read: BTreeSet<Bytes>,
+    /// The keys of the executed commands that may write.
+    written: BTreeSet<Bytes>,
     /// The declared keys of the scripts whose replies the client caches, if there are such scripts.
     declared: Option<BTreeSet<Bytes>>,
 }
@@ -34,6 +36,11 @@ impl ForwardedTracking {
     /// Records the keys of a command whose reply the client caches.
     pub(crate) fn note_read<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
         self.read.extend(keys.map(Bytes::copy_from_slice));
+    }
+
+    /// Records the keys of a command that may have changed them.
+    pub(crate) fn note_write<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
+        self.written.extend(keys.map(Bytes::copy_from_slice));
     }
 
     /// Records a script whose reply the client caches.
@@ -61,12 +68,17 @@ impl Session {
     /// Tracks what a job has read, and delivers the invalidations that it has delayed. `record` is what follows the
     /// job's replies. It is empty if the primary runs release 0.3.0, or was lost.
     pub(crate) async fn finish_forwarded(&mut self, job: ForwardedTracking, record: &[u8]) {
-        let (Some(tracking), ForwardedTracking { hold, known, mut read, declared }) =
+        let (Some(tracking), ForwardedTracking { hold, known, mut read, mut written, declared }) =
             (&mut self.tracking, job)
         else {
             return;
         };
         let uses = codec::decode::<KeyUses>(record).ok();
+        if let Some(uses) = &uses {
+            written.retain(|key| uses.keys.get(key).is_some_and(|used| used.is_written));
+        }
+        // The owner of a foreign key reports the change too, but the client could read its old copy until then.
+        self.engine.forget_copies(written.iter().map(|key| &key[..]));
         let own_change = |key: &[u8]| uses.as_ref()?.keys.get(key)?.own_change;
         if let Some(hold) = hold {
             // Other modes stop tracking a key at the client's own write, so that later changes do not matter.
@@ -77,7 +89,7 @@ impl Session {
                         && (!is_broadcast || self.engine.shown_version(key) == change.after)
                 })
             });
-            known.keys().for_each(|key| _ = tracking.foreign_reads.remove(key));
+            written.iter().for_each(|key| _ = tracking.foreign_reads.remove(key));
         }
         match (declared, &uses) {
             (None, _) => {}
@@ -108,6 +120,10 @@ impl Session {
         let (notices, keys) = (engine.notices(), Vec::from_iter(cached.iter().map(|(key, _)| &key[..])));
         let pins = engine.recall(keys, Access::Read).await;
         for (key, version) in cached {
+            if tracking.foreign_reads.contains_key(&key) && !tracking.listening.tracks(&key) {
+                // The client has been notified of a change since it read that version.
+                tracking.foreign_reads.remove(&key);
+            }
             // Track the key before the comparison, so that no change is missed.
             let is_watched =
                 engine.track(&key, Some(notices), &tracking.listening) && pins.check(&key).is_ok();

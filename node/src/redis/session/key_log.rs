@@ -28,6 +28,8 @@ pub(super) struct KeyUse {
     /// Whether a reply may show something other than the recorded version, as after a change during a read.
     is_unsteady: bool,
     pub(super) is_read_by_script: bool,
+    /// Whether a write of the job may have changed the key.
+    pub(super) is_written: bool,
     /// The job's writes, if the client has chosen `NOLOOP` and nothing else has changed the key meanwhile.
     pub(super) own_change: Option<OwnChange>,
     /// The version before the current command.
@@ -60,17 +62,13 @@ pub(crate) struct KeyLog {
 }
 
 impl KeyLog {
-    /// Starts a record for the job that uses `engine`. Its writes are recorded only if `skips_own` is set.
+    /// Starts a record for the job that uses `engine`. Its own changes are identified only if `skips_own` is set.
     pub(crate) fn new(engine: &mut Engine, skips_own: bool) -> Self {
         let others = skips_own.then(Arc::<Inbox>::default);
         Self {
             others: others.map(|inbox| (engine.listen_to_others(Arc::clone(&inbox)), inbox)),
             ..Self::default()
         }
-    }
-
-    pub(crate) fn records_writes(&self) -> bool {
-        self.others.is_some()
     }
 
     /// Must be called for each key before its command runs.
@@ -101,8 +99,12 @@ impl KeyLog {
         self.uses.keys.get_mut(key).into_iter().for_each(|used| used.is_unsteady = true);
     }
 
-    pub(crate) fn end_write(&mut self, key: &[u8], after: ShownVersion) {
-        if let Some(used) = self.uses.keys.get_mut(key).filter(|used| used.latest != after) {
+    /// `is_deferred` says that the write has yet to happen, as for a key with a source.
+    pub(crate) fn end_write(&mut self, key: &[u8], after: ShownVersion, is_deferred: bool) {
+        let Some(used) = self.uses.keys.get_mut(key) else { return };
+        let has_changed = used.latest != after;
+        used.is_written |= has_changed || is_deferred;
+        if has_changed && self.others.is_some() {
             let before = used.own_change.map_or(used.latest, |change| change.before);
             used.own_change = Some(OwnChange { before, after, is_read_again: false });
         }
@@ -144,7 +146,7 @@ mod tests {
         for key in [b"a", b"b"] {
             log.begin(key, engine.shown_version(key));
             engine.set(key, "own".into(), SetOptions::default()).unwrap();
-            log.end_write(key, engine.shown_version(key));
+            log.end_write(key, engine.shown_version(key), false);
         }
         other.set(b"b", "other".into(), SetOptions::default()).unwrap();
         let uses: KeyUses = codec::decode(&log.finish(&engine)).unwrap();
