@@ -68,7 +68,7 @@ impl TrustedProxies {
     pub fn client_address(&self, request: &Parts) -> Option<IpAddr> {
         let ConnectInfo(peer) = request.extensions.get::<ConnectInfo<SocketAddr>>()?;
         let lines = request.headers.get_all(&self.header).into_iter().rev();
-        let mut hops = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
+        let mut hops = lines.flat_map(|line| rsplit_outside_quotes(line.as_bytes(), b','));
         let mut sender = peer.ip().to_canonical();
         while self.networks.iter().any(|network| network.contains(&sender))
             && let Some(before) = hops.next().and_then(|hop| self.parse_hop(hop))
@@ -81,10 +81,24 @@ impl TrustedProxies {
     fn parse_hop(&self, hop: &[u8]) -> Option<IpAddr> {
         let mut text = str::from_utf8(hop).ok()?.trim();
         if self.header == header::FORWARDED {
-            let mut pairs = text.split(';').filter_map(|pair| pair.trim().split_once('='));
+            // After an escaped quote, the splitting may have taken a part of a quoted value for a parameter.
+            if hop.contains(&b'\\') {
+                return None;
+            }
+            let mut pairs = rsplit_outside_quotes(hop, b';')
+                .filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
             text = pairs.find(|(name, _)| name.eq_ignore_ascii_case("for"))?.1.trim_matches('"');
         }
         let with_port = text.parse::<SocketAddr>().map(|address| address.ip());
         with_port.or_else(|_| text.trim_matches(['[', ']']).parse()).ok()
     }
+}
+
+/// Splits a header from its end. A quoted value stays whole, because a proxy may copy it from the client's `Host`.
+fn rsplit_outside_quotes(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+    let mut is_quoted = false;
+    text.rsplit(move |byte| {
+        is_quoted ^= *byte == b'"';
+        !is_quoted && *byte == separator
+    })
 }

@@ -95,6 +95,20 @@ fn client_address_comes_only_from_trusted_proxies() {
     assert!(TrustedProxies::new(["10.0.0.0/33"]).unwrap_err().to_string().contains("10.0.0.0/33"));
 }
 
+#[test]
+fn quoted_host_cannot_supply_the_client_address() {
+    let proxies = TrustedProxies::new(["10.0.0.1"]).unwrap().header("forwarded".parse().unwrap());
+    for (line, client) in [
+        (r#"for=192.0.2.1;host="a,for=198.51.100.1""#, "192.0.2.1"),
+        (r#"host="a;for=198.51.100.1";for=192.0.2.1"#, "192.0.2.1"),
+        (r#"for="198.51.100.1, for=192.0.2.1"#, "192.0.2.1"),
+        (r#"for=192.0.2.1;host="a,for=198.51.100.1;\"""#, "10.0.0.1"),
+    ] {
+        let request = sent_by("10.0.0.1", &[("forwarded", line)]).into_parts().0;
+        assert_eq!(proxies.client_address(&request), client.parse().ok(), "{line}");
+    }
+}
+
 #[tokio::test]
 async fn client_behind_a_proxy_cannot_invent_a_new_quota() {
     let node = Node::local().await.unwrap();
