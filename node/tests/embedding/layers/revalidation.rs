@@ -1,11 +1,13 @@
 //! What the response cache does with an expired response. `Age` makes one expire without waiting.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use rumour::Node;
+use rumour::consistency::Consistency;
+use rumour::internals::{Environment, SystemClock, WallClock};
 use rumour::layers::ResponseCacheLayer;
 use tokio::time::timeout;
 
@@ -91,13 +93,47 @@ async fn replicas_that_do_not_own_a_response_renew_and_replace_it() {
         assert_eq!(body(app, &path, &[UNCHANGED]).await, first);
         all_serve(&path, &first).await;
         for app in &apps {
-            // A reload is not stored if it follows the last write within the uncertainty of the clocks.
+            // A reload is not stored if it follows the last write while the clocks are uncertain by over 100 ms.
             eventually(async || {
                 let reloaded = body(app, &path, &[FRESH, ("cache-control", "no-cache")]).await;
                 timeout(Duration::from_secs(1), all_serve(&path, &reloaded)).await.is_ok()
             })
             .await;
         }
+    }
+}
+
+struct FastClock;
+
+impl WallClock for FastClock {
+    fn now_ms(&self) -> u64 {
+        SystemClock.now_ms() + 60
+    }
+}
+
+#[tokio::test]
+async fn reload_replaces_a_response_that_a_faster_clock_has_just_written() {
+    let is_first = AtomicBool::new(true);
+    let nodes = cluster(2, 1, |node| match is_first.swap(false, SeqCst) {
+        true => node.environment(Environment { wall: Arc::new(FastClock), ..Environment::default() }),
+        false => node,
+    })
+    .await;
+    let (calls, writer) = (Arc::<AtomicU32>::default(), nodes[0].cache().with(Consistency::Quorum));
+    let apps = [0, 1].map(|node| origin(&calls).layer(ResponseCacheLayer::new(&nodes[node].cache())));
+    for number in 0..6 {
+        let (path, key) = (format!("/{number}"), format!("http:/{number} "));
+        // A busy machine can add to the uncertainty of the clocks for a moment.
+        eventually(async || {
+            body(&apps[0], &path, &[FRESH]).await;
+            let Some(value) = writer.get(&key).await.unwrap() else { return false };
+            writer.set(key.clone(), value).await.unwrap();
+            let reloaded = body(&apps[1], &path, &[FRESH, ("cache-control", "no-cache")]).await;
+            let is_served =
+                async || body(&apps[0], &path, &[("cache-control", "only-if-cached")]).await == reloaded;
+            timeout(Duration::from_secs(1), eventually(is_served)).await.is_ok()
+        })
+        .await;
     }
 }
 

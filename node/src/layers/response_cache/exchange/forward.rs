@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout_at;
 
 use super::{Answer, CACHE_TAG, Entry, Exchange, Handler, Loading, MISS, is_always_revalidated};
-use crate::engine::{LoadTurn, tags_of};
+use crate::engine::{Access, LoadTurn, tags_of};
 use crate::layers::response_cache::answer::is_unmodified;
 use crate::layers::response_cache::claim::Claim;
 use crate::layers::response_cache::key::Target;
@@ -29,7 +29,14 @@ impl Exchange {
         turn: Option<Box<LoadTurn>>,
         handler: Handler<E>,
     ) -> Result<Answer, E> {
+        // The claim must be later than the response that it replaces, whose stamp a replica that does not own the
+        // key knows only while it holds a copy.
+        let copy = match turn.is_none() && entry.response.is_some() {
+            true => Some(self.engine().recall([&entry.key[..]], Access::Read).await),
+            false => None,
+        };
         let mut claim = Claim::begin(self.engine(), entry.key.clone(), turn, entry.marker()).await;
+        drop(copy);
         // A response that was purged before the claim began must not be confirmed and stored again.
         let is_present = entry.response.is_some() && self.cached(&entry.key).await == entry.value;
         let offered = entry.response.filter(|stored| is_present && revalidation::has_validator(stored));
