@@ -103,7 +103,7 @@ fn script_has_the_limits_of_its_clients_node() {
     for mut client in nodes.iter().map(Door::client) {
         for (name, low, high, script) in [
             ("lua-step-limit", "1000", "50000000", "for i = 1, 2000 do end return 1"),
-            ("lua-time-limit", "20", "0", "while os.clock() < 0.05 do string.rep('x', 1e5) end return 1"),
+            ("lua-time-limit", "20", "0", "while os.clock() < 0.05 do end for i = 1, 2000 do end return 1"),
             ("lua-memory-limit", "4mb", "268435456", "return #string.rep('x', 2^26) / 2^26"),
         ] {
             assert_eq!(client.call(&["CONFIG", "SET", name, low]), line("+OK"));
