@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU16;
 
-use rumour::Route;
+use bytes::Bytes;
 use rumour::placement::Replicas;
+use rumour::source::{BackingStore, Source, SourceError, async_trait};
+use rumour::{NamespaceSettings, Route};
 
 use crate::support::cluster::Nodes;
 use crate::support::{Client, Reply, eventually, line};
@@ -97,14 +99,43 @@ fn forwarded_read_of_a_foreign_key_stays_cached() {
     let nodes = Nodes::start(2, |node| node.route(Route::All).replicas(Replicas::Count(NonZeroU16::MIN)));
     eventually("both own some keys", || (4_000..16_000).contains(&nodes[1].node.status().slots.served));
     let (mut reader, mut writer) = (listening(&nodes[0], "NOLOOP"), nodes[1].client());
+    let mut neighbour = nodes[0].client();
     assert!(dropped(&mut reader).is_empty(), "the subscription begins");
     for key in (0..10).map(|n| format!("k{n}")) {
         let get = format!("GET {key}");
         assert_eq!(invalidated(&mut reader, &[&get]), "");
         assert_eq!(writer.say(&format!("SET {key} v")), line("+OK"));
         assert_eq!(dropped(&mut reader), [key.as_str()]);
+
+        // Neither a write that changes nothing nor the client's own write is reported.
+        assert_eq!(invalidated(&mut reader, &[&get]), "");
+        for request in [format!("SET {key} w NX"), format!(r#"EVAL "return 1" 1 {key}"#)] {
+            assert_eq!(invalidated(&mut neighbour, &[&request]), "");
+            assert_eq!(invalidated(&mut reader, &[&request]), "", "{request}");
+        }
+        assert_eq!(invalidated(&mut reader, &[&format!("SET {key} w")]), "");
     }
     for key in (0..10).map(|n| format!("own{n}")) {
         assert_eq!(invalidated(&mut reader, &[&format!("GET {key}"), &format!("SET {key} v")]), "");
+    }
+}
+
+struct EmptyTable;
+
+#[async_trait]
+impl BackingStore for EmptyTable {
+    async fn load(&self, _key: &[u8]) -> Result<Option<Bytes>, SourceError> {
+        Ok(None)
+    }
+}
+
+#[test]
+fn read_that_a_source_answers_is_invalidated_at_once() {
+    let nodes = Nodes::start(2, |node| {
+        let rows = NamespaceSettings::new("rows", "row:");
+        node.route(Route::All).namespace(rows).source("rows", Source::new(EmptyTable))
+    });
+    for door in nodes.iter() {
+        assert_eq!(invalidated(&mut listening(door, ""), &["GET row:1"]), "row:1");
     }
 }
