@@ -179,7 +179,7 @@ impl<'a> IntoFuture for SetManyRequest<'a> {
                 let keys = entries.iter().map(|(key, _)| &key[..]);
                 let _kept = match goes_unread {
                     true => None,
-                    false => Some(own.prepare(keys, Access::Write, level).await?),
+                    false => Some(own.prepare(keys, Access::Read, level).await?),
                 };
                 for (key, value) in &entries {
                     own.set_with_dependencies(key, value.clone(), options, &basis)?;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rumour_crdt::{Lattice, Registers};
 
 use super::{change, prepare};
-use crate::engine::{Access, Engine, registers_of};
+use crate::engine::{Access, Engine, Intent, registers_of};
 use crate::error::CacheError;
 
 /// An estimate of the number of distinct elements that were added under one key.
@@ -91,7 +91,7 @@ impl<'a> HyperLogLog<'a> {
     async fn registers(&self, key: &[u8]) -> Result<Registers, CacheError> {
         let _span = self.engine.span(key, Access::Read);
         self.engine.check_serving()?;
-        let _kept = prepare(self.engine, key).await?;
+        let _kept = prepare(self.engine, key, Intent::ReadCollection).await?;
         Ok(self.engine.read(key, |view| {
             self.engine.count_lookup(key, view.is_some());
             registers_of(view)

@@ -35,7 +35,7 @@ use crate::base::consistency::Consistency;
 use crate::base::traces::TraceParent;
 pub use crate::caching::tracked_keys::Cause;
 use crate::engine::{
-    Access, Condition, Engine, Levels, PinGuard, SetExpiry, SetOptions, Ttl, View, Writer, tags_of,
+    Access, Condition, Engine, Intent, Levels, PinGuard, SetExpiry, SetOptions, Ttl, View, Writer, tags_of,
 };
 use crate::error::CacheError;
 use crate::store::invalidations::Basis;
@@ -170,7 +170,7 @@ impl Cache {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
         let _span = self.engine.span(key.as_ref(), Access::Read);
         self.engine.check_serving()?;
-        let _kept = prepare(&self.engine, key.as_ref()).await?;
+        let _kept = prepare(&self.engine, key.as_ref(), Intent::Read).await?;
         let value = self.engine.get(key.as_ref());
         self.engine.count_lookup(key.as_ref(), value.is_some());
         if self.engine.needs_source(key.as_ref(), value.is_some()) {
@@ -188,7 +188,7 @@ impl Cache {
     pub(crate) async fn cached(&self, key: &[u8]) -> Result<Option<Bytes>, CacheError> {
         let _span = self.engine.span(key, Access::Read);
         self.engine.check_serving()?;
-        let _kept = prepare(&self.engine, key).await?;
+        let _kept = prepare(&self.engine, key, Intent::Read).await?;
         Ok(self.engine.get(key))
     }
 
@@ -249,7 +249,7 @@ impl Cache {
     pub async fn ttl(&self, key: impl AsRef<[u8]>) -> Result<Ttl, CacheError> {
         let _span = self.engine.span(key.as_ref(), Access::Read);
         self.engine.check_serving()?;
-        let _kept = prepare(&self.engine, key.as_ref()).await?;
+        let _kept = prepare(&self.engine, key.as_ref(), Intent::Read).await?;
         Ok(self.engine.expiry(key.as_ref()))
     }
 
@@ -424,7 +424,7 @@ impl<'a> IntoFuture for SetRequest<'a> {
             }
             // An owner would treat a key that it has evicted as absent, so the key must be fetched first.
             let is_local = options.condition != Condition::IfPresent && !engine.lacks(&key, Access::Read);
-            let access = if is_local { Access::Read } else { Access::Write };
+            let access = if is_blind || is_local { Access::Read } else { Access::Write };
             change(&engine, &key, access, |engine| set(engine, self.value.clone())).await
         })
     }
@@ -464,7 +464,7 @@ async fn read<R>(
     let wanted = wanted.into();
     let _span = engine.span(key, Access::Read);
     engine.check_serving()?;
-    let _kept = prepare(engine, key).await?;
+    let _kept = prepare(engine, key, Intent::ReadCollection).await?;
     engine.read(key, |view| {
         engine.count_lookup(key, view.is_some());
         match view {
@@ -508,9 +508,9 @@ async fn write<R>(
 }
 
 /// Fetches the state that a read of `key` needs from other nodes, and pins it.
-async fn prepare(engine: &Engine, key: &[u8]) -> Result<PinGuard, CacheError> {
+async fn prepare(engine: &Engine, key: &[u8], intent: Intent) -> Result<PinGuard, CacheError> {
     engine.check_ordinary(key)?;
-    let kept = engine.prepare([key], Access::Read, engine.level(key, Access::Read)).await?;
+    let kept = engine.prepare_for([key], intent, engine.level(key, Access::Read)).await?;
     kept.check(key)?;
     Ok(kept)
 }

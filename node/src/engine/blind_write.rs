@@ -64,7 +64,8 @@ impl Engine {
         let replaced = overtaken.take_replaced();
         self.inner.counters.overtaken.add(replaced.len() as u64);
         let keys = replaced.keys().map(|key| &key[..]);
-        let _kept = self.prepare(keys, Access::Write, level).await.map_err(|error| match error {
+        // The writes need later stamps, but no evicted state.
+        let _kept = self.prepare(keys, Access::Read, level).await.map_err(|error| match error {
             CacheError::NoQuorum { tally, .. } => unconfirmed(&self.inner, tally),
             _ => unconfirmed(&self.inner, unwritten),
         })?;

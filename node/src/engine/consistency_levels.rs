@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Access, Engine, PinGuard};
+use super::{Access, Engine, Intent, PinGuard};
 use crate::base::consistency::Consistency;
 use crate::error::CacheError;
 use crate::replica::outbox::AckTracker;
+use crate::services::reads::Wanted;
 
 /// The consistency levels that a handle or a connection requests. `None` uses the level of the key's
 /// [namespace](crate::Namespace).
@@ -117,8 +118,18 @@ impl Engine {
         access: Access,
         level: Consistency,
     ) -> Result<PinGuard, CacheError> {
+        self.prepare_for(keys, access.into(), level).await
+    }
+
+    /// Like [`prepare`](Self::prepare), for any intent.
+    pub(crate) async fn prepare_for(
+        &self,
+        keys: impl IntoIterator<Item = &[u8]>,
+        intent: Intent,
+        level: Consistency,
+    ) -> Result<PinGuard, CacheError> {
         if level == Consistency::One {
-            return Ok(self.recall(keys, access).await);
+            return Ok(self.fetch(keys, intent, Wanted::Latest).await);
         }
         self.check_serving()?;
         let keys: Vec<Bytes> = keys.into_iter().map(Bytes::copy_from_slice).collect();
@@ -127,7 +138,7 @@ impl Engine {
         }
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
-        let answered = self.services().reads.read_quorum(keys.clone(), level, access).await;
+        let answered = self.services().reads.read_quorum(keys.clone(), level, intent).await;
         let (differing, mut fetched) = answered.map_err(|tally| {
             self.inner.counters.no_quorum.add(1);
             CacheError::NoQuorum { level, tally }
@@ -146,7 +157,10 @@ impl Engine {
             tracker.set_blind_write(None);
             tracker.doubt(differing);
         }
-        self.apply_fetched(&mut kept, fetched, access);
+        self.apply_fetched(&mut kept, fetched, intent);
+        if intent == Intent::Write {
+            self.note_absent_keys(&keys);
+        }
         Ok(kept)
     }
 

@@ -72,6 +72,7 @@ pub use crate::replica::limits::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYT
 pub(crate) use crate::replica::limits::{check_name, check_value};
 pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
 pub use crate::services::reads::Access;
+pub(crate) use crate::services::reads::Intent;
 #[cfg(feature = "redis")]
 pub(crate) use crate::services::reads::{Outcome, Query, QueryAnswer};
 pub use consistency_levels::Levels;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use super::{Access, Engine, PinGuard};
+use super::{Engine, Intent, PinGuard};
 use crate::base::traces::Tracer;
 use crate::services::reads::{Query, QueryAnswer, Wanted};
 
 impl Engine {
-    /// Returns whether this node holds the complete state of a key, and can serve it.
-    pub(crate) fn has_full_state(&self, key: &[u8]) -> bool {
-        self.inner.store.serves(key) && !self.lacks(key, Access::Read)
+    /// Returns whether this node holds the complete state of a key, and can serve a read of it.
+    pub(crate) fn has_full_state(&self, key: &[u8], intent: Intent) -> bool {
+        self.inner.store.serves(key) && !self.lacks(key, intent.search())
     }
 
     /// Returns whether reads of small keys may be forwarded. Near copies, sources and traces all need the key
@@ -25,6 +25,7 @@ impl Engine {
     pub(crate) async fn forward(
         &self,
         queries: &[&Query],
+        intent: Intent,
         resp3: bool,
         forwards: bool,
     ) -> (PinGuard, Vec<Option<QueryAnswer>>) {
@@ -35,7 +36,7 @@ impl Engine {
         };
         let open = Vec::from_iter((0..queries.len()).filter(|at| answers[*at].is_none()));
         let keys = open.iter().map(|at| &queries[*at].key[..]);
-        let mut kept = self.fetch(keys, Access::Read, Wanted::Small).await;
+        let mut kept = self.fetch(keys, intent, Wanted::Small).await;
         let large = Vec::from_iter(open.into_iter().filter(|at| kept.large.contains(&queries[*at].key)));
         if !large.is_empty() {
             let replies =
@@ -46,7 +47,7 @@ impl Engine {
             }
             let unanswered = large.into_iter().filter(|at| answers[*at].is_none());
             let unanswered = BTreeSet::from_iter(unanswered.map(|at| &queries[at].key[..]));
-            kept.join(self.recall(unanswered, Access::Read).await);
+            kept.join(self.fetch(unanswered, intent, Wanted::Latest).await);
         }
         self.inner
             .counters

@@ -1,9 +1,9 @@
 //! Tests of nodes with a small memory limit.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::slots::wait_settled;
-use crate::support::{Node, PATIENCE, Reply, Spec, TempDir, wait_for, wait_value};
+use crate::support::{Node, Reply, Spec, TempDir, wait_value};
 
 /// Starts a node that evicts and a node that holds everything.
 fn small_and_large() -> [Node; 2] {
@@ -37,16 +37,8 @@ fn evict(node: &Node) {
     }
 }
 
-/// A recall skips an owner that takes this long, and the key then starts empty.
-const OWNER_TIMEOUT: Duration = Duration::from_millis(250);
-
 #[test]
-fn evicted_key_is_a_miss_for_reads_and_is_recalled_for_updates() {
-    wait_for("the machine runs both nodes without a long pause", 3 * PATIENCE, check_misses_and_recalls);
-}
-
-/// Returns an error if a command took so long that its recall may have skipped the peer.
-fn check_misses_and_recalls() -> Result<(), String> {
+fn evicted_key_is_a_miss_for_plain_reads_and_is_recalled_for_updates() {
     let [small, large] = small_and_large();
     let (mut here, mut there) = (small.client(), large.client());
     let written = [
@@ -65,7 +57,6 @@ fn check_misses_and_recalls() -> Result<(), String> {
     assert!(status["memory"]["evicted"].as_u64() > Some(1_000), "{status}");
     let answers = [
         ("GET greeting", "nil"),
-        ("SCARD set", "0"),
         ("INCR number", "41"),
         ("SADD set c", "0"),
         ("SCARD set", "3"),
@@ -73,38 +64,44 @@ fn check_misses_and_recalls() -> Result<(), String> {
         ("ZINCRBY sorted 1 b", "3"),
         ("SINTERSTORE both set other", "2"),
     ];
-    let mut say = |command: &str| {
-        let (began, reply) = (Instant::now(), here.say(command));
-        let took = began.elapsed();
-        if took < OWNER_TIMEOUT { Ok(text(&reply)) } else { Err(format!("{command} took {took:?}")) }
-    };
     for (command, answer) in answers {
-        assert_eq!(say(command)?, answer, "{command}");
+        assert_eq!(text(&here.say(command)), answer, "{command}");
     }
     // In a transaction, all keys are fetched before it runs.
     evict(&small);
     for command in ["MULTI", "APPEND greeting !", "SADD set d", "EXEC"] {
-        say(command)?;
+        here.say(command);
     }
     there.wait_reply("GET greeting", &Reply::bulk("hello!"));
     there.wait_reply("SCARD set", &Reply::Number(4));
     there.wait_reply("GET number", &Reply::bulk("41"));
-    Ok(())
 }
 
-/// An evicted collection reads as empty too, but only its next update shows whether it still has elements.
 #[test]
-fn collection_that_was_emptied_or_deleted_after_a_miss_regains_no_elements() {
-    let [small, large] = small_and_large();
+fn reads_of_collections_recall_them_unless_they_were_emptied_or_deleted() {
+    let [small, _large] = small_and_large();
     let mut here = small.client();
-    here.say_all(&["SADD emptied a b", "SADD deleted a b", "WAIT 1 0", "SREM emptied a b", "WAIT 1 0"]);
+    let steps = [
+        ("SADD set a b", "SCARD set", "2"),
+        ("HSET hash field value", "HGET hash field", "value"),
+        ("ZADD sorted 1 a", "ZRANGE sorted 0 -1", "a"),
+        ("RPUSH list a b", "LRANGE list 0 -1", "a b"),
+        ("XADD stream 1-1 field value", "XLEN stream", "1"),
+        ("PFADD distinct a b", "PFCOUNT distinct", "2"),
+        ("SET plain value", "GET plain", "nil"),
+    ];
+    here.say_all(&steps.map(|(write, _, _)| write));
+    here.say_all(&["SADD emptied a b", "SADD deleted a b", "SADD queued a", "WAIT 1 0", "SREM emptied a b"]);
+    assert_eq!(here.say("WAIT 1 0"), Reply::Number(1));
     evict(&small);
-    assert_eq!([here.say("SCARD emptied"), here.say("SCARD deleted")], [Reply::Number(0), Reply::Number(0)]);
-    here.say_all(&["DEL deleted", "SADD deleted new", "SADD emptied new", "WAIT 1 0"]);
-    for node in [&small, &large] {
-        for key in ["emptied", "deleted"] {
-            node.client().wait_reply(&format!("SMEMBERS {key}"), &Reply::Many(vec![Reply::bulk("new")]));
-        }
+    let replies = here.say_all(&steps.map(|(_, read, _)| read));
+    assert_eq!(Vec::from_iter(replies.iter().map(text)), steps.map(|(_, _, answer)| answer));
+    assert_eq!(text(&here.say_all(&["MULTI", "SCARD queued", "EXEC"])[2]), "1");
+    here.say("DEL deleted");
+    for key in ["emptied", "deleted"] {
+        assert_eq!(here.say(&format!("SCARD {key}")), Reply::Number(0));
+        here.say(&format!("SADD {key} new"));
+        assert_eq!(text(&here.say(&format!("SMEMBERS {key}"))), "new");
     }
 }
 
@@ -130,7 +127,7 @@ fn evicted_counter_restarts_without_its_holder_and_merges_later() {
 }
 
 #[test]
-fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
+fn evicted_hash_that_changes_elsewhere_is_read_whole() {
     let [small, large] = small_and_large();
     (0..10).for_each(|field| _ = small.say(&format!("HSET hash field{field} value")));
     large.client().wait_reply("HLEN hash", &Reply::Number(10));
@@ -140,12 +137,7 @@ fn evicted_hash_that_changes_elsewhere_is_missing_or_whole() {
         [there.say("HSET hash last value"), there.say("WAIT 1 0")],
         [Reply::Number(1), Reply::Number(1)]
     );
-    // The first miss starts a recall in the background.
-    wait_for("the hash is back", PATIENCE, || {
-        let fields = text(&small.say("HLEN hash"));
-        assert!(fields == "0" || fields == "11", "{fields} fields");
-        if fields == "11" { Ok(()) } else { Err(fields) }
-    });
+    assert_eq!(small.say("HLEN hash"), Reply::Number(11));
 }
 
 /// The first eviction in a slot makes its absent keys doubtful, including those of requests that were already
@@ -161,6 +153,23 @@ fn pipelined_updates_succeed_while_a_node_starts_evicting() {
         (0..32).for_each(|_| assert_eq!(client.reply(), Reply::Number(1)));
     }
     assert!(small.status()["memory"]["evicted"].as_u64() > Some(1_000));
+}
+
+/// The transaction itself causes the node's first eviction, in the slot of the keys that it updates afterwards.
+#[test]
+fn transaction_succeeds_while_its_slot_first_evicts() {
+    let [small, _large] = small_and_large();
+    let mut client = small.client();
+    assert_eq!(client.say("INCRBY {slot}old 40"), Reply::Number(40));
+    assert_eq!(client.say("WAIT 1 0"), Reply::Number(1));
+    assert_eq!(client.say("MULTI"), Reply::ok());
+    for number in 0..400 {
+        client.say(&format!("SET {{slot}}filler:{number} {:01000}", 0));
+    }
+    client.say_all(&["INCR {slot}old", "SADD {slot}new a", "RENAME {slot}new {slot}renamed"]);
+    let replies = text(&client.say("EXEC"));
+    assert!(replies.ends_with("41 1 OK"), "{replies}");
+    assert!(small.status()["memory"]["evicted"].as_u64() > Some(0));
 }
 
 /// The values that survive are spread over all pages, so none is free until they are moved.

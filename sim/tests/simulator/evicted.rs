@@ -1,14 +1,14 @@
-//! Tests access to evicted keys through nodes that do not own them.
+//! Tests access to evicted keys.
 
 use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rumour::internals::{Access, SetOptions};
-use rumour::{EvictionPolicy, MemoryLimit, Tuning};
+use rumour::{Cache, EvictionPolicy, MemoryLimit, Tuning};
 use rumour_sim::cluster::{Cluster, Writers};
 use rumour_sim::ownership::Ownership;
 use rumour_sim::runner::{Settings, run};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::output_of;
 
@@ -53,4 +53,84 @@ fn absent_key_starts_afresh_on_non_owners_too() {
         added
     });
     assert_eq!(output_of(outcome), vec![Ok(Ok(1)); NODES * 20]);
+}
+
+const COUNTERS: [&str; 2] = ["+counted-0", "+counted-1"];
+const SET: &str = "+set";
+
+/// Runs `steps` at node 0, which has evicted `COUNTERS` of 40 and a `SET` of one member. Node 1 still holds them.
+fn after_eviction<T: Send + 'static>(steps: impl AsyncFnOnce(&Cluster, &Cache) -> T + Send + 'static) -> T {
+    output_of(run(Settings::new(1), move |world| async move {
+        let cluster = Cluster::new(world, 2, Tuning::default(), Writers::Anyone);
+        cluster.limit_memory(0, MemoryLimit { bytes: Some(100_000), policy: EvictionPolicy::AllKeysLru });
+        cluster.start_all().await;
+        sleep(Duration::from_secs(10)).await;
+        let cache = cluster.cache(0).unwrap();
+        for key in COUNTERS {
+            cache.counter(key).add(40).await.unwrap();
+        }
+        cache.set_of(SET).insert("member").await.unwrap();
+        for number in 0..1_000 {
+            sleep(Duration::from_millis(10)).await;
+            cache.set(format!("filler-{number}"), vec![b'v'; 1_000]).await.unwrap();
+        }
+        sleep(Duration::from_secs(5)).await;
+        assert!(COUNTERS.iter().chain([&SET]).all(|key| cache.engine().lacks(key.as_bytes(), Access::Write)));
+        let output = steps(&cluster, &cache).await;
+        cluster.heal();
+        cluster.end().await;
+        output
+    }))
+}
+
+#[test]
+fn handles_recall_what_a_plain_read_misses() {
+    let read = after_eviction(async |_, cache| {
+        let plain = cache.get(COUNTERS[0]).await;
+        (plain, cache.counter(COUNTERS[0]).get().await, cache.set_of(SET).len().await)
+    });
+    assert_eq!(read, (Ok(None), Ok(40), Ok(1)));
+}
+
+#[test]
+fn recall_waits_for_an_owner_that_pauses_briefly() {
+    let total = after_eviction(async |cluster, cache| {
+        cluster.stall(1);
+        let resume = async {
+            sleep(Duration::from_millis(700)).await;
+            cluster.resume(1);
+        };
+        let counter = cache.counter(COUNTERS[0]);
+        tokio::join!(counter.add(1), resume).0
+    });
+    assert_eq!(total, Ok(41));
+}
+
+#[test]
+fn only_the_first_recall_waits_for_a_silent_owner() {
+    let waits = after_eviction(async |cluster, cache| {
+        cluster.stall(1);
+        let mut waits = Vec::new();
+        for key in COUNTERS {
+            let began = Instant::now();
+            assert_eq!(cache.counter(key).get().await, Ok(0));
+            waits.push(began.elapsed());
+        }
+        waits
+    });
+    assert!(waits[0] < Duration::from_secs(3) && waits[1].is_zero(), "{waits:?}");
+}
+
+#[test]
+fn recall_continues_when_the_request_that_it_shares_is_cancelled() {
+    let total = after_eviction(async |cluster, cache| {
+        cluster.stall(1);
+        let counter = cache.counter(COUNTERS[0]);
+        let cancelled = async {
+            assert!(timeout(Duration::from_millis(50), counter.add(100)).await.is_err());
+            cluster.resume(1);
+        };
+        tokio::join!(cancelled, counter.add(1)).1
+    });
+    assert_eq!(total, Ok(41));
 }

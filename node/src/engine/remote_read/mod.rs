@@ -1,8 +1,8 @@
 //! Fetches keys before they are used: from disk, from their owners, or from the other owners after an
 //! eviction.
 //!
-//! A read of a key that this owner has evicted is a miss, and contacts no peer. A write that depends on the
-//! key recalls it first, because the other owners still have its state.
+//! A plain read of a key that this owner has evicted is a miss, and contacts no peer. A write that depends on the
+//! key recalls it first, because the other owners still have its state. So does a read of a collection.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -14,7 +14,7 @@ use rumour_crdt::Kind;
 use super::Engine;
 use crate::error::CacheError;
 use crate::replica::Replica;
-use crate::services::reads::{Access, Fetched, Listed, Wanted};
+use crate::services::reads::{Access, Fetched, Intent, Listed, Wanted};
 
 impl Engine {
     /// Like [`scan`](Self::scan), over one database of the whole cluster. Keys in slots that this node does
@@ -94,14 +94,14 @@ impl Engine {
     ///
     /// The keys are not evicted until the returned guard is dropped, so use them before dropping it.
     pub async fn recall(&self, keys: impl IntoIterator<Item = &[u8]>, access: Access) -> PinGuard {
-        self.fetch(keys, access, Wanted::Latest).await
+        self.fetch(keys, access.into(), Wanted::Latest).await
     }
 
     /// Like `recall`, but `wanted` can restrict foreign keys to [small](Wanted::Small) ones.
     pub(super) async fn fetch(
         &self,
         keys: impl IntoIterator<Item = &[u8]>,
-        access: Access,
+        intent: Intent,
         wanted: Wanted,
     ) -> PinGuard {
         // This is the fast path of nearly every command: nothing needs to be pinned.
@@ -109,8 +109,9 @@ impl Engine {
             return PinGuard::none();
         }
         let keys: Vec<&[u8]> = keys.into_iter().collect();
+        let (is_read, search) = (intent != Intent::Write, intent.search());
         // A write pins present keys too, because it fails if one is evicted before its turn.
-        if keys.is_empty() || access == Access::Read && !keys.iter().any(|key| self.lacks(key, access)) {
+        if keys.is_empty() || is_read && !keys.iter().any(|key| self.lacks(key, search)) {
             return PinGuard::none();
         }
         // Pin the keys that are present too, because the fetched keys could evict them.
@@ -118,10 +119,13 @@ impl Engine {
         // Create the guard before the first await, so that the keys are unpinned if this future is dropped.
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
-        let mut lacking: Vec<Bytes> = keys.into_iter().filter(|key| self.lacks(key, access)).collect();
-        if access == Access::Read {
-            // An owned key that the disk did not return is a miss.
-            lacking.retain(|key| !self.inner.store.serves(key));
+        if !is_read {
+            self.note_absent_keys(&keys);
+        }
+        let mut lacking: Vec<Bytes> = keys.into_iter().filter(|key| self.lacks(key, search)).collect();
+        if is_read {
+            // For a plain read, an owned key that the disk did not return is a miss.
+            lacking.retain(|key| intent == Intent::ReadCollection || !self.inner.store.serves(key));
             lacking.retain(|key| {
                 self.inner.read_near(key).map(|version| kept.copies.push((key.clone(), version))).is_none()
             });
@@ -130,13 +134,33 @@ impl Engine {
             return kept;
         }
         let notices = self.inner.tracked.notices();
-        let fetched = self.services().reads.fetch(lacking.clone(), wanted, access).await;
-        if access == Access::Read {
+        let fetched = self.services().reads.fetch(lacking.clone(), wanted, intent).await;
+        if is_read {
             fetched.copies.iter().for_each(|(key, version)| self.inner.keep_near(key, *version, notices));
         }
         self.count_fetched(&lacking, &fetched);
-        self.apply_fetched(&mut kept, fetched, access);
+        self.apply_fetched(&mut kept, fetched, intent);
         kept
+    }
+
+    /// Pins the keys of a change that has several steps, so that an eviction cannot fail a later step. Returns the
+    /// guard, and whether a key must be recalled first.
+    #[cfg(feature = "redis")]
+    pub(crate) fn pin_for_steps<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> (PinGuard, bool) {
+        let evictable = keys.filter(|key| self.inner.store.is_evictable(key));
+        let keys: Vec<Bytes> = evictable.map(Bytes::copy_from_slice).collect();
+        if keys.is_empty() {
+            return (PinGuard::none(), false);
+        }
+        let kept = PinGuard::new(&self.inner, keys.clone());
+        self.note_absent_keys(&keys);
+        (kept, keys.iter().any(|key| self.is_state_uncertain(key)))
+    }
+
+    /// Keeps the pinned keys that are certainly absent from becoming doubtful when their slot first evicts.
+    pub(super) fn note_absent_keys(&self, keys: &[Bytes]) {
+        let now = self.inner.clock.send_time();
+        keys.iter().for_each(|key| self.inner.store.note_if_absent(key, now));
     }
 
     /// Recalls evicted keys that another owner holds. Unlike a recall for a write, this changes nothing if no
@@ -146,7 +170,7 @@ impl Engine {
         self.inner.read_keys_from_disk(&keys).await;
         keys.retain(|key| self.inner.store.serves(key) && self.inner.store.may_be_evicted(key));
         if !keys.is_empty() {
-            let fetched = self.services().reads.fetch(keys.clone(), Wanted::Latest, Access::Write).await;
+            let fetched = self.services().reads.fetch(keys.clone(), Wanted::Latest, Intent::Write).await;
             self.count_fetched(&keys, &fetched);
         }
         kept
@@ -167,14 +191,14 @@ impl Engine {
     }
 
     /// Applies the result of a fetch to `kept`, and prepares the pinned keys that no owner returned for use.
-    pub(super) fn apply_fetched(&self, kept: &mut PinGuard, fetched: Fetched, access: Access) {
+    pub(super) fn apply_fetched(&self, kept: &mut PinGuard, fetched: Fetched, intent: Intent) {
         let store = &self.inner.store;
-        for key in fetched.stale.iter().filter(|_| access == Access::Write) {
+        for key in fetched.stale.iter().filter(|_| intent == Intent::Write) {
             // If this fails, so does the write.
             let _ = self.change(key, |key, lacks| lacks.then(|| key.replace()));
         }
         for key in fetched.absent.iter().chain(&fetched.stale) {
-            if access == Access::Write || !store.serves(key) {
+            if intent == Intent::Write || !store.serves(key) {
                 store.note_absent(key, fetched.asked, self.inner.clock.due_ms());
             }
         }

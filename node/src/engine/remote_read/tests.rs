@@ -41,7 +41,7 @@ fn recall_from(from: &Replica, to: &Arc<Replica>, key: &[u8]) {
     if to.store.conclude(key, &evidence, 0) != Verdict::Held {
         let absent = [Bytes::copy_from_slice(key)].into_iter().collect();
         let recalled = Fetched { absent, ..Fetched::default() };
-        to.engine().apply_fetched(&mut pinned, recalled, Access::Write);
+        to.engine().apply_fetched(&mut pinned, recalled, Intent::Write);
     }
 }
 
@@ -119,7 +119,7 @@ async fn failed_recall_refuses_an_increment_but_allows_set() {
     let (small, here) = with_evicted_counter();
     let key = Bytes::from("counted");
     let mut pinned = PinGuard::new(&small, vec![key.clone()]);
-    here.apply_fetched(&mut pinned, Fetched { unsure: [key].into(), ..Fetched::default() }, Access::Write);
+    here.apply_fetched(&mut pinned, Fetched { unsure: [key].into(), ..Fetched::default() }, Intent::Write);
     assert_eq!(pinned.check(b"counted"), Err(CacheError::Unanswered));
     assert_eq!(here.write(b"counted", |key| key.add(1)), Err(CacheError::Evicted));
     here.set(b"counted", "7".into(), SetOptions::default()).expect("nothing of what was there matters");
@@ -142,10 +142,10 @@ async fn dropping_one_guard_keeps_the_recall_result_for_another() {
     let (small, _) = pair();
     small.store.hold(&SlotSet::none(), &SlotSet::none());
     let here = small.engine();
-    let [reads, writes] = [Access::Read, Access::Write].map(|access| {
+    let [reads, writes] = [Intent::Read, Intent::Write].map(|intent| {
         let key = Bytes::from("counted");
         let mut pinned = PinGuard::new(&here.inner, vec![key.clone()]);
-        here.apply_fetched(&mut pinned, Fetched { absent: [key].into(), ..Fetched::default() }, access);
+        here.apply_fetched(&mut pinned, Fetched { absent: [key].into(), ..Fetched::default() }, intent);
         pinned
     });
     drop(reads);
@@ -207,4 +207,16 @@ async fn change_is_repeated_if_its_slot_first_evicts_after_the_preparation() {
     };
     let added = here.prepare_and_change(&[key], Access::Write, crate::Consistency::One, add).await;
     assert_eq!((added.map(|(sum, _)| sum), attempts), (Ok(Ok(1)), 2));
+}
+
+/// The eviction stands for another client's write while other keys are recalled.
+#[tokio::test]
+async fn key_that_was_absent_at_its_recall_can_be_created_after_its_slot_first_evicts() {
+    let here = pair().0.engine();
+    here.inner.store.note_evictions();
+    here.set_plain("{slot}old", "v");
+    let _kept = here.recall([&b"{slot}new"[..]], Access::Write).await;
+    evict(&here, b"{slot}old");
+    assert_eq!(here.write(b"{slot}new", |key| key.add(1)), Ok(Ok(1)));
+    assert_eq!(here.write(b"{slot}other", |key| key.add(1)), Err(CacheError::Evicted));
 }

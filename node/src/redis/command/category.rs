@@ -15,3 +15,6 @@ pub(crate) const BITMAP: u16 = 1 << 11;
 pub(crate) const GEO: u16 = 1 << 12;
 pub(crate) const HYPERLOGLOG: u16 = 1 << 13;
 pub(crate) const SCRIPTING: u16 = 1 << 14;
+
+/// The categories of the types that have elements.
+pub(crate) const COLLECTIONS: u16 = SET | SORTED_SET | HASH | LIST | GEO | STREAM;

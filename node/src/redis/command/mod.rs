@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::base::operations::OperationGroup;
-use crate::engine::Access;
+use crate::engine::{Access, Intent};
 use crate::redis::protocol::{Args, CommandResult, OwnedArgs, Reply};
 use crate::redis::session::Session;
 
@@ -205,6 +205,13 @@ impl Command {
         if self.may_write() { Access::Write } else { Access::Read }
     }
 
+    /// Returns how the keys of a request that is no [update](Self::is_update) are fetched.
+    pub(crate) fn read_intent(&self) -> Intent {
+        // A script may read any type.
+        const RECALLED: u16 = category::COLLECTIONS | category::HYPERLOGLOG | category::SCRIPTING;
+        if self.categories & RECALLED != 0 { Intent::ReadCollection } else { Intent::Read }
+    }
+
     /// Returns whether the arguments may contain a password or other data that other clients must not see.
     pub(crate) fn is_confidential(&self) -> bool {
         self.has(flag::NO_AUTH | flag::CONFIDENTIAL)
@@ -221,16 +228,10 @@ impl Command {
 
     /// Returns whether the command may read every element of its keys.
     pub(crate) fn may_read_all_elements(&self) -> bool {
-        const COLLECTIONS: u16 = category::SET
-            | category::SORTED_SET
-            | category::HASH
-            | category::LIST
-            | category::GEO
-            | category::STREAM;
         // Blocking commands touch one end of a collection.
         let by_default = || {
             !self.has(flag::BLOCKING)
-                && (self.exclusive || !self.has(flag::FAST) && self.categories & COLLECTIONS != 0)
+                && (self.exclusive || !self.has(flag::FAST) && self.categories & category::COLLECTIONS != 0)
         };
         self.reads_all.unwrap_or_else(by_default)
     }

@@ -143,7 +143,10 @@ fn execute(
     let (command, key) = single_key_read(args)?;
     let takes_long = executor.takes_long(command, args);
     let engine = &executor.session.engine;
-    if !engine.is_serving() || !engine.has_full_state(key) || takes_long && patience == Patience::Short {
+    if !engine.is_serving()
+        || !engine.has_full_state(key, command.read_intent())
+        || takes_long && patience == Patience::Short
+    {
         return None;
     }
     let start = output.len();
@@ -258,14 +261,14 @@ mod tests {
     }
 
     #[test]
-    fn owner_answers_a_miss_for_an_evicted_key_and_limits_the_length_of_replies() {
-        let engine = Engine::offline(engine_within(1, 1_000_000, 60_000));
+    fn owner_answers_only_plain_reads_of_an_evicted_key_and_limits_the_length_of_replies() {
+        let replica = engine_within(1, 1_000_000, 60_000);
+        replica.store.set_alone(false);
+        let engine = Engine::offline(replica);
         put(&engine, b"a");
         evict(&engine, b"set");
-        assert_eq!(
-            answer(&QueryExecutor::new(engine), commands(&["SCARD set"]), false)[0].as_deref(),
-            Some(r":0\r\n")
-        );
+        let replies = answer(&QueryExecutor::new(engine), commands(&["GET set", "SCARD set"]), false);
+        assert_eq!(replies, [Some(r"$-1\r\n".to_owned()), None]);
 
         let engine = Engine::offline(engine_at(1, 1_000_000));
         engine.set(b"k", vec![b'x'; VALUE_BYTES_LIMIT].into(), SetOptions::default()).expect("it serves");

@@ -13,7 +13,7 @@ use super::transaction::{Queued, TransactionState};
 use super::{sources, strong};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
-use crate::engine::{Engine, QueryAnswer};
+use crate::engine::{Engine, Intent, PinGuard, QueryAnswer};
 use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
@@ -58,7 +58,7 @@ impl Executor {
         }
     }
 
-    /// Answers one request, and returns whether it did. If `may_postpone` is set, an update of one key that
+    /// Answers one request, and returns whether it did. If `may_postpone` is set, an update that
     /// turns out to need a recall changes nothing and gets no reply.
     #[inline]
     pub(crate) fn execute(
@@ -71,10 +71,20 @@ impl Executor {
         let (start, mut needs_recall) = (output.len(), false);
         let reply = Reply::new(output, self.session.protocol);
         let error = reply.complete(|reply| match self.admit(args) {
-            Ok(Some(command)) => self.dispatch(command, args, reply, guard).inspect_err(|error| {
-                needs_recall =
-                    matches!(error, CommandError::Write(CacheError::Evicted)) && command.keys == Keys::ONE;
-            }),
+            Ok(Some(command)) => {
+                // These commands may change one key before they use another, and cannot be repeated after that.
+                let has_steps = command.exclusive || command.has(flag::BLOCKING | flag::MOVABLE_KEYS);
+                let pinned = has_steps.then(|| self.pin_keys(command, args));
+                if matches!(pinned, Some((_, true))) && may_postpone && !self.session.engine.is_unconfirmed()
+                {
+                    needs_recall = true;
+                    return Err(CacheError::Evicted.into());
+                }
+                self.dispatch(command, args, reply, guard).inspect_err(|error| {
+                    needs_recall = matches!(error, CommandError::Write(CacheError::Evicted))
+                        && command.keys == Keys::ONE;
+                })
+            }
             Ok(None) => Ok(()),
             Err(error) => Err(self.refuse(args, error)),
         });
@@ -102,6 +112,25 @@ impl Executor {
             self.reply_error(&CommandError::NoRoomForReply.to_string(), output);
         }
         true
+    }
+
+    /// Pins the keys that an update or a transaction depends on. Returns the guard, and whether one of them must be
+    /// recalled first.
+    #[inline(never)]
+    fn pin_keys(&self, command: &Command, args: Args<'_>) -> (PinGuard, bool) {
+        let engine = &self.session.engine;
+        let depends =
+            |command: &Command, args: Args<'_>| command.is_update(args) && !command.is_if_absent(args);
+        match self.transaction.open() {
+            Some(open) if command.is(Control::Exec) => {
+                let queued = open.queued().filter(|Queued { command, args }| {
+                    depends(command, args.args()) || command.read_intent() == Intent::ReadCollection
+                });
+                engine.pin_for_steps(queued.flat_map(|queued| queued.command.key_args(queued.args.args())))
+            }
+            None if depends(command, args) => engine.pin_for_steps(command.key_args(args)),
+            _ => engine.pin_for_steps(std::iter::empty()),
+        }
     }
 
     #[inline]

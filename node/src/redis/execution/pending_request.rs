@@ -9,7 +9,7 @@ use super::remote_read::query_for_owner;
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use crate::base::consistency::Consistency;
-use crate::engine::{Access, Engine, Query};
+use crate::engine::{Access, Engine, Intent, Query};
 use crate::redis::command::{Command, Control, Keys, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
@@ -28,7 +28,7 @@ pub(crate) struct PendingRequest {
     queries: Vec<Option<Query>>,
     /// The spare room for further queries.
     buffer: BytesMut,
-    access: Access,
+    intent: Intent,
     /// The consistency level, which sets how many owners are asked.
     level: Consistency,
     /// The keys that the result of a write depends on.
@@ -65,7 +65,9 @@ impl PendingRequest {
             !command.is_blind_write(args) || level_of(command, args) > Consistency::One
         };
         let (mut keys, mut depending, mut level) = (KeyList::new(), KeyList::new(), Consistency::One);
+        let mut read_intent = Intent::Read;
         let mut add = |command: &Command, args: Args<'a>| {
+            read_intent = read_intent.max(command.read_intent());
             if matters(command, args) {
                 keys.extend(command.key_args(args));
                 level = level.max(level_of(command, args));
@@ -89,12 +91,12 @@ impl PendingRequest {
             }
             _ => add(command, args),
         }
-        let access = if depending.is_empty() { Access::Read } else { Access::Write };
-        let lacks = |key: &&[u8]| engine.lacks(key, access);
-        let is_ready = || match (access, &keys[..]) {
-            (Access::Write, [key]) if transaction.open().is_none() => engine.reserve(key),
+        let intent = if depending.is_empty() { read_intent } else { Intent::Write };
+        let lacks = |key: &&[u8]| engine.lacks(key, intent.search());
+        let is_ready = || match (intent, &keys[..]) {
+            (Intent::Write, [key]) if transaction.open().is_none() => engine.reserve(key),
             // One command's write may evict the key of the next.
-            (Access::Write, _) if engine.has_evicted_keys() => false,
+            (Intent::Write, _) if engine.has_evicted_keys() => false,
             _ => !keys.iter().any(lacks),
         };
         if keys.is_empty() || level == Consistency::One && is_ready() {
@@ -107,7 +109,7 @@ impl PendingRequest {
             keys,
             queries: Vec::new(),
             buffer: BytesMut::new(),
-            access,
+            intent,
             level,
             depends,
             fetched: FetchedKeys::default(),
@@ -135,6 +137,13 @@ impl PendingRequest {
             {
                 return;
             }
+            if kind == Batchable::Read && command.read_intent() != self.intent {
+                // The miss of a plain read must stay local. The intents differ only after an eviction.
+                if engine.has_evicted_keys() {
+                    return;
+                }
+                self.intent = Intent::ReadCollection;
+            }
             let query = self.query_of(args, engine);
             if query.is_none() {
                 self.keys.extend(keys.into_iter().map(Bytes::copy_from_slice));
@@ -158,8 +167,8 @@ impl PendingRequest {
         let keys = self.keys.iter().map(|key| &key[..]);
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
         let (pins, (answered, answers)) = tokio::join!(
-            engine.prepare(keys, self.access, self.level),
-            engine.forward(&queries, protocol == Protocol::Resp3, forwards),
+            engine.prepare_for(keys, self.intent, self.level),
+            engine.forward(&queries, self.intent, protocol == Protocol::Resp3, forwards),
         );
         let mut answers = answers.into_iter();
         self.fetched.answers =

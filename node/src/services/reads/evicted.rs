@@ -10,14 +10,15 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::Peer;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Fetched, Given, KeyAnswer, RECHECK_INTERVAL, ReadService, Wanted};
+use super::{Fetched, Given, Intent, KeyAnswer, RECHECK_INTERVAL, ReadService, Wanted};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Probe, Rpc, actor_of};
 use crate::replica::Replica;
 use crate::store::{Copy, Evidence, Verdict};
 
-/// How long an owner may take to answer, in addition to three round trips.
+/// How long a suspect owner may take to answer, in addition to three round trips. A plain read waits no longer for
+/// any owner, because a miss does no harm.
 const OWNER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long confirmations may take to show that a copy is current, in addition to six round trips.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
@@ -93,10 +94,17 @@ impl RecallState {
 
 impl ReadService {
     /// Queries the owners until each key is held or it is clear that no current copy is reachable.
-    pub(super) async fn recall(self: &Arc<Self>, mut state: RecallState, deadline: Instant) -> Fetched {
-        let began = Instant::now();
+    pub(super) async fn recall(
+        self: &Arc<Self>,
+        mut state: RecallState,
+        intent: Intent,
+        deadline: Instant,
+    ) -> Fetched {
+        let mut first_round_ended = None;
         while !state.open.is_empty() {
-            let rtt = self.recall_round(&mut state, deadline).await;
+            let rtt = self.recall_round(&mut state, intent, deadline).await;
+            // A slow first answer must not use up the time for confirmations.
+            let began = *first_round_ended.get_or_insert_with(Instant::now);
             let is_last = Instant::now() >= deadline.min(began + CONFIRMATION_TIMEOUT + 6 * rtt);
             for (key, verdict, answered) in
                 state.conclude(&self.replica, |verdict| is_last || verdict != Verdict::Stale)
@@ -106,7 +114,11 @@ impl ReadService {
                     self.replica.store.drop_stale(&key);
                 }
                 match verdict {
-                    Verdict::Stale if self.is_any_silent(&key, &answered) => _ = fetched.unsure.insert(key),
+                    Verdict::Stale
+                        if intent != Intent::ReadCollection && self.is_any_silent(&key, &answered) =>
+                    {
+                        fetched.unsure.insert(key);
+                    }
                     Verdict::Stale | Verdict::StaleElsewhere => _ = fetched.stale.insert(key),
                     Verdict::Absent | Verdict::Held => _ = fetched.absent.insert(key),
                 }
@@ -118,8 +130,14 @@ impl ReadService {
         state.fetched
     }
 
-    /// Asks every connected holder once, and waits until all keys are held or all have answered or are late. Returns the longest round trip.
-    async fn recall_round(self: &Arc<Self>, state: &mut RecallState, deadline: Instant) -> Duration {
+    /// Asks every connected holder once, and waits until all keys are held, or each holder has answered, is suspect
+    /// or has let the request time out. Returns the longest round trip.
+    async fn recall_round(
+        self: &Arc<Self>,
+        state: &mut RecallState,
+        intent: Intent,
+        deadline: Instant,
+    ) -> Duration {
         let mut holders = self.connected_holders(&Vec::from_iter(state.open.keys().cloned()));
         holders.retain(|(peer, _)| !self.probes.is_running(actor_of(peer)));
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
@@ -130,8 +148,8 @@ impl ReadService {
             (index, self.fetch_batched(peer, keys, Wanted::Latest, deadline).await)
         };
         let mut asking: FuturesUnordered<_> = (0..holders.len()).map(ask).collect();
-        let (parts, mut until) =
-            (&self.replica.counters.replication_parts_received, Instant::now() + patience);
+        let late_at = Instant::now() + patience;
+        let (parts, mut until) = (&self.replica.counters.replication_parts_received, late_at);
         let mut parts_before = parts.get();
         while !state.open.is_empty() {
             match timeout_at(until.min(deadline), asking.next()).await {
@@ -140,6 +158,8 @@ impl ReadService {
                     if let Ok(given) = given {
                         state.take(actor_of(&holders[index].0), &holders[index].1, &given);
                         state.conclude(&self.replica, |_| false);
+                    } else if Instant::now() >= late_at {
+                        self.probe(&holders[index].0);
                     }
                 }
                 Ok(None) => break,
@@ -150,6 +170,14 @@ impl ReadService {
                 {
                     until += patience;
                 }
+                // An owner that is merely busy may hold the only copy, and the key would start empty without it.
+                Err(_)
+                    if intent != Intent::Read
+                        && until < deadline
+                        && late.iter().any(|index| !self.is_suspect(&holders[*index].0)) =>
+                {
+                    until = Instant::now() + RECHECK_INTERVAL;
+                }
                 Err(_) => {
                     late.iter().for_each(|index| self.probe(&holders[*index].0));
                     break;
@@ -157,6 +185,10 @@ impl ReadService {
             }
         }
         rtt
+    }
+
+    fn is_suspect(&self, peer: &Peer) -> bool {
+        matches!(self.peers.view.lock().state(peer.node()), Some(MemberState::Suspect | MemberState::Down))
     }
 
     /// Probes an owner until it answers. Recalls skip the owner until then.

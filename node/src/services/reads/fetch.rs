@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Access, Fetched, RECHECK_INTERVAL, ReadService, Wanted};
+use super::{Fetched, Intent, RECHECK_INTERVAL, ReadService, Wanted};
 use crate::caching::tracked_keys::Notices;
 
 /// How long a fetch may take, over all peers.
@@ -19,7 +19,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// cluster.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The purpose of a fetch.
-type Need = (Wanted, Access);
+type Need = (Wanted, Intent);
 /// Fetches in flight. Requests with the same key and need wait for the same answer.
 pub(super) type Fetches = BTreeMap<(Bytes, Need), watch::Receiver<Option<Fetched>>>;
 
@@ -66,12 +66,10 @@ impl ReadService {
         let mut fetches = self.fetches.lock();
         let Notices::Keys(keys) = changed else { return fetches.clear() };
         for (key, _) in keys {
-            for need in [
-                (Wanted::Latest, Access::Read),
-                (Wanted::Latest, Access::Write),
-                (Wanted::Small, Access::Read),
-            ] {
-                fetches.remove(&(key.clone(), need));
+            for intent in [Intent::Read, Intent::ReadCollection, Intent::Write] {
+                for wanted in [Wanted::Latest, Wanted::Small] {
+                    fetches.remove(&(key.clone(), (wanted, intent)));
+                }
             }
         }
     }
@@ -82,38 +80,51 @@ impl ReadService {
         self: &'a Arc<Self>,
         keys: Vec<Bytes>,
         wanted: Wanted,
-        access: Access,
+        intent: Intent,
+    ) -> BoxFuture<'a, Fetched> {
+        self.fetch_until(keys, (wanted, intent), Instant::now() + FETCH_TIMEOUT)
+    }
+
+    fn fetch_until<'a>(
+        self: &'a Arc<Self>,
+        keys: Vec<Bytes>,
+        (wanted, intent): Need,
+        deadline: Instant,
     ) -> BoxFuture<'a, Fetched> {
         Box::pin(async move {
-            let deadline = Instant::now() + FETCH_TIMEOUT;
-            let mut asking = Asking::begin(self, keys, (wanted, access));
+            let mut asking = Asking::begin(self, keys, (wanted, intent));
             let asked = self.replica.clock.send_time();
             let (served, others): (BTreeSet<Bytes>, BTreeSet<Bytes>) =
                 asking.keys.iter().cloned().partition(|key| self.replica.store.serves(key));
             let foreign = async {
                 let (mut fetched, evicted) = self.fetch_from_owners(others, wanted, deadline).await;
-                // One owner's miss is enough for a read, unless a copy here still waits for another owner and may have been replaced.
+                // One owner's miss is enough for a plain read, unless a copy here still waits for another owner and may have been replaced.
                 let is_open =
-                    |key: &Bytes| access == Access::Write || self.replica.store.version(key).is_some();
+                    |key: &Bytes| intent != Intent::Read || self.replica.store.version(key).is_some();
                 let (open, missing): (BTreeSet<Bytes>, _) = evicted.into_iter().partition(is_open);
                 fetched.absent.extend(missing);
-                fetched.join(self.recall(RecallState::new(open, asked), deadline).await);
+                fetched.join(self.recall(RecallState::new(open, asked), intent, deadline).await);
                 self.wait_until_serving(&fetched.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT))
                     .await;
                 fetched
             };
             let (foreign, mut fetched) =
-                tokio::join!(foreign, self.recall(RecallState::new(served, asked), deadline));
+                tokio::join!(foreign, self.recall(RecallState::new(served, asked), intent, deadline));
             fetched.join(foreign);
             // There may be no waiters.
             let _ = asking.answer.send(Some(fetched.clone()));
             let others = std::mem::take(&mut asking.others);
             // Unregister first, so that other requests do not wait while this one waits for other fetches.
             drop(asking);
+            let mut abandoned = Vec::new();
             for (key, mut answered) in others {
-                // There is no answer if the other fetch was cancelled.
                 let answer = match timeout_at(deadline, answered.wait_for(Option::is_some)).await {
                     Ok(Ok(answer)) => answer.clone(),
+                    // The other fetch was cancelled, which says nothing about the owners.
+                    Ok(Err(_)) if Instant::now() < deadline => {
+                        abandoned.push(key);
+                        continue;
+                    }
                     Ok(Err(_)) | Err(_) => None,
                 };
                 let unanswered = || Fetched { unsure: BTreeSet::from([key.clone()]), ..Fetched::default() };
@@ -128,6 +139,9 @@ impl ReadService {
                 } else if answer.large.contains(&key) {
                     fetched.large.insert(key);
                 }
+            }
+            if !abandoned.is_empty() {
+                fetched.join(self.fetch_until(abandoned, (wanted, intent), deadline).await);
             }
             fetched
         })

@@ -53,7 +53,7 @@ pub(crate) use messages::{
     ReadRequest, RequestedKey, Wanted,
 };
 pub use outcome::Access;
-pub(crate) use outcome::{Fetched, Listed, QuorumRead};
+pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
 #[cfg(feature = "redis")]
 pub(crate) use {
     messages::Outcome,

@@ -14,6 +14,32 @@ pub enum Access {
     Write,
 }
 
+/// Like [`Access`], but it distinguishes the reads that recall an evicted key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Intent {
+    Read,
+    /// A read of a counter or collection. An evicted one must not read as empty, because the next write would
+    /// recall its contents. If no current copy is found, the read misses and changes nothing.
+    ReadCollection,
+    Write,
+}
+
+impl Intent {
+    /// Returns the access whose search for a key this intent needs.
+    pub(crate) fn search(self) -> Access {
+        if self == Self::Read { Access::Read } else { Access::Write }
+    }
+}
+
+impl From<Access> for Intent {
+    fn from(access: Access) -> Self {
+        match access {
+            Access::Read => Self::Read,
+            Access::Write => Self::Write,
+        }
+    }
+}
+
 /// The result of requesting keys from peers.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Fetched {

@@ -12,7 +12,7 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Access, Fetched, Given, QuorumRead, ReadService, Wanted};
+use super::{Fetched, Given, Intent, QuorumRead, ReadService, Wanted};
 use crate::base::consistency::{Consistency, Tally};
 use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
 use crate::cluster::slot::slot_of;
@@ -43,7 +43,7 @@ impl ReadService {
         self: &'a Arc<Self>,
         keys: Vec<Bytes>,
         level: Consistency,
-        access: Access,
+        intent: Intent,
     ) -> BoxFuture<'a, Result<QuorumRead, Tally>> {
         Box::pin(async move {
             let deadline = Instant::now() + self.replica.consistency_patience;
@@ -52,7 +52,7 @@ impl ReadService {
             loop {
                 let (tally, answers) = self.ask_owners(&keys, level, deadline, pause).await;
                 if tally.is_reached() {
-                    let fetched = self.check_copies_current(&keys, &answers, (asked, access), deadline).await;
+                    let fetched = self.check_copies_current(&keys, &answers, (asked, intent), deadline).await;
                     return Ok((self.repair(&answers), fetched));
                 }
                 self.repair(&answers);
@@ -74,13 +74,13 @@ impl ReadService {
     }
 
     /// Checks that the copies are current when keys may have been evicted. An owner that lacks a key still
-    /// counts, so the other owners' copies must contain the writes that it evicted. A write also asks the
-    /// remaining owners before it recreates a key from empty.
+    /// counts, so the other owners' copies must contain the writes that it evicted. A write, or a read of a
+    /// collection, also asks the remaining owners before it treats a key as empty.
     async fn check_copies_current(
         self: &Arc<Self>,
         keys: &[Bytes],
         answers: &[Answer],
-        (asked, access): (Hlc, Access),
+        (asked, intent): (Hlc, Intent),
         deadline: Instant,
     ) -> Fetched {
         if !self.replica.store.has_evicted_keys() {
@@ -92,10 +92,10 @@ impl ReadService {
             .for_each(|answer| state.take(ActorId::new(answer.incarnation), &answer.keys, &answer.given));
         state.close(
             &self.replica,
-            access == Access::Read || answers.len() == self.connected_holders(keys).len(),
+            intent == Intent::Read || answers.len() == self.connected_holders(keys).len(),
         );
-        let mut fetched = self.recall(state, deadline).await;
-        if access == Access::Read {
+        let mut fetched = self.recall(state, intent, deadline).await;
+        if intent == Intent::Read {
             // A cache miss is always a valid answer to a read.
             fetched.stale.append(&mut fetched.unsure);
         }

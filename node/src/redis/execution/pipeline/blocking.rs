@@ -9,9 +9,10 @@ use futures_util::future::{Either, select};
 use tokio::time::Instant;
 
 use super::Pipeline;
+use crate::base::consistency::Consistency;
 use crate::caching::waiters::{Interest, Waiter};
 use crate::cluster::slot::slot_of;
-use crate::engine::Access;
+use crate::engine::Intent;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::owned;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
@@ -105,8 +106,8 @@ impl Pipeline {
         if blocked.rounds == 0
             && let Some(rewrite) = blocked.command.before_blocking
         {
-            let _pins =
-                session.engine.recall(blocked.command.key_args(blocked.request.args()), Access::Read).await;
+            let keys = blocked.command.key_args(blocked.request.args());
+            let _pins = session.engine.prepare_for(keys, Intent::ReadCollection, Consistency::One).await;
             blocked.request = rewrite(session, blocked.request.args());
         }
         // A node that is about to stop lets the request wait. Once it has stopped, an attempt sends the client away.

@@ -221,6 +221,23 @@ impl Store {
         self.pins.with(hash, |pin| pin.absent_since = Some(asked));
     }
 
+    /// Records that a pinned key is absent at `now`, if that is certain without a recall. A write may then create
+    /// the key even if its slot first evicts meanwhile.
+    pub(crate) fn note_if_absent(&self, key: &[u8], now: Hlc) {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        let is_absent = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none();
+        if is_absent && !self.may_be_elsewhere(&shard, slot, hash, key) {
+            self.pins.with(hash, |pin| pin.absent_since = pin.absent_since.or(Some(now)));
+        }
+    }
+
+    /// Returns whether this node's limits and policy could ever make it evict a key.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_evictable(&self, key: &[u8]) -> bool {
+        self.may_evict(key, || true)
+    }
+
     /// Evicts this node's copy of a key, which a recall has found to be stale.
     pub(crate) fn drop_stale(&self, key: &[u8]) {
         let (slot, hash) = self.locate(key);

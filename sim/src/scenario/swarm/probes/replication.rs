@@ -134,7 +134,7 @@ pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
     stage.cluster.stall(silent);
     let (cache, mut written) = (stage.cache(writer)?, Vec::new());
     let owed = stage.write(writer, keys[0].clone(), 100)?;
-    // A full node waits a while for every owner before it treats a key as new.
+    // A full node waits a while for every owner if a copy may be stale.
     let bound = stage.trips(6) + Duration::from_millis(if stage.is_full() { 350 } else { 40 });
     for key in &keys[1..] {
         let (began, quorum) = (Instant::now(), cache.with(Consistency::Quorum));

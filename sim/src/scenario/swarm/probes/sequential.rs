@@ -44,12 +44,18 @@ struct Compared {
     /// A description of the two answers, if they differ.
     difference: Option<String>,
     is_write: bool,
+    /// Whether the operation reads a counter or a set, which a full node may have to recall.
+    reads_collection: bool,
 }
 
 impl Compared {
     fn read<T: PartialEq + Debug>(keys: &[String], answer: &T, expected: &T) -> Self {
         let difference = (answer != expected).then(|| format!("{answer:?}, expected {expected:?}"));
-        Self { keys: keys.to_vec(), difference, is_write: false }
+        Self { keys: keys.to_vec(), difference, is_write: false, reads_collection: false }
+    }
+
+    fn collection<T: PartialEq + Debug>(key: String, answer: &T, expected: &T) -> Self {
+        Self { reads_collection: true, ..Self::read(&[key], answer, expected) }
     }
 
     fn write<T: PartialEq + Debug>(key: String, answer: &T, expected: &T) -> Self {
@@ -77,7 +83,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         let mut session = Session::draw(&stage.cache(node)?, level, &mut stage.rng);
         let began = Instant::now();
         let expires = stage.rng.random_ratio(1, 25);
-        let Compared { keys, difference, is_write } = match expires {
+        let Compared { keys, difference, is_write, reads_collection } = match expires {
             true => model.expire(&mut session, &mut stage.rng).await?,
             false => model.operate(&mut session, &mut stage.rng).await?,
         };
@@ -87,6 +93,10 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         })?;
         let is_local = level == Consistency::One && keys.iter().all(|key| stage.owners(key).contains(&node));
         let (rule, bound) = match (is_write, is_local) {
+            // A node that does not own the key first learns that one owner lacks it.
+            (false, _) if reads_collection && stage.is_full() => {
+                ("a read of a collection recalls it promptly", stage.trips(trips * 3))
+            }
             (false, true) => ("an owner reads without waiting", Duration::ZERO),
             (false, false) => ("a read takes one exchange", stage.trips(trips)),
             (true, true) if !stage.is_full() => ("an owner writes without waiting", Duration::ZERO),
@@ -162,7 +172,7 @@ impl Model {
             }
             11..13 => {
                 let expected = self.counters.get(&counter).copied().unwrap_or(0);
-                Compared::read(std::slice::from_ref(&counter), &session.total(&counter).await?, &expected)
+                Compared::collection(counter.clone(), &session.total(&counter).await?, &expected)
             }
             13..15 => {
                 let expected = self.sets.entry(set.clone()).or_default().insert(member.clone().into());
@@ -174,7 +184,7 @@ impl Model {
             }
             16..19 => {
                 let expected = self.sets.get(&set).cloned().unwrap_or_default();
-                Compared::read(std::slice::from_ref(&set), &session.members(&set).await?, &expected)
+                Compared::collection(set.clone(), &session.members(&set).await?, &expected)
             }
             _ => self.invalidate(session, rng).await?,
         })
@@ -191,6 +201,6 @@ impl Model {
         self.values.retain(|key, (_, tags)| !scope.covers(key, tags));
         self.counters.retain(|key, _| !scope.covers(key, &[]));
         self.sets.retain(|key, _| !scope.covers(key, &[]));
-        Ok(Compared { keys: Vec::new(), difference: None, is_write: true })
+        Ok(Compared { keys: Vec::new(), difference: None, is_write: true, reads_collection: false })
     }
 }
