@@ -58,7 +58,7 @@ async fn script(world: World, nodes: usize) -> Figures {
     let history = History::new(&cluster, nodes, KEYS, VALUE_BYTES);
     count_at(&cluster, 1).await;
     history.change_some(3 * KEYS, 10, &mut rng).await;
-    // A key that a disk has lost is a miss for reads. Only a write recalls it from a peer.
+    // A key that a disk has lost is a miss for plain reads. A write recalls it from a peer.
     let disks_lose_keys = matches!(trial, "only copy" | "faults");
     let older = async |node, now: &[usize]| match disks_lose_keys {
         true => history.older_after_recall(node, now).await,
