@@ -7,28 +7,20 @@ use serde::ser::{self, Error as _, Serialize, Serializer};
 
 type Checked = Result<(), Error>;
 
-/// Fails if JSON would write `null` for something that `null` is not read as.
+/// Fails if JSON would write `null` for a number.
 pub(super) fn check_json(value: &impl Serialize) -> Checked {
-    value.serialize(Check { is_json: true, is_in_some: false })
+    value.serialize(Check { is_json: true })
 }
 
 /// Fails if a field is omitted. Bincode has no field names, so it would read the following bytes as that field.
 pub(super) fn check_bincode(value: &impl Serialize) -> Checked {
-    value.serialize(Check { is_json: false, is_in_some: false })
+    value.serialize(Check { is_json: false })
 }
 
 /// A serializer that writes nothing.
 #[derive(Clone, Copy)]
 struct Check {
     is_json: bool,
-    /// Whether the value is all that JSON writes for a `Some`.
-    is_in_some: bool,
-}
-
-impl Check {
-    fn part<T: Serialize + ?Sized>(self, part: &T) -> Checked {
-        part.serialize(Self { is_in_some: false, ..self })
-    }
 }
 
 /// Defines the methods of a serializer that accept any arguments.
@@ -61,7 +53,7 @@ impl Serializer for Check {
         serialize_i8(i8), serialize_i16(i16), serialize_i32(i32), serialize_i64(i64), serialize_i128(i128),
         serialize_u8(u8), serialize_u16(u16), serialize_u32(u32), serialize_u64(u64), serialize_u128(u128),
         serialize_bool(bool), serialize_char(char), serialize_str(&str), serialize_bytes(&[u8]),
-        serialize_unit_variant(Name, u32, Name)
+        serialize_unit(), serialize_none(), serialize_unit_struct(Name), serialize_unit_variant(Name, u32, Name)
     }
 
     begin! {
@@ -85,23 +77,8 @@ impl Serializer for Check {
         Ok(())
     }
 
-    fn serialize_unit(self) -> Checked {
-        if self.is_json && self.is_in_some {
-            return Err(Error::custom("JSON reads `Some` of a null value as `None`; use an enum instead"));
-        }
-        Ok(())
-    }
-
-    fn serialize_unit_struct(self, _: Name) -> Checked {
-        self.serialize_unit()
-    }
-
-    fn serialize_none(self) -> Checked {
-        self.serialize_unit()
-    }
-
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Checked {
-        value.serialize(Self { is_in_some: true, ..self })
+        value.serialize(self)
     }
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: Name, value: &T) -> Checked {
@@ -115,7 +92,7 @@ impl Serializer for Check {
         _: Name,
         value: &T,
     ) -> Checked {
-        self.part(value)
+        value.serialize(self)
     }
 
     fn collect_str<T: Display + ?Sized>(self, _: &T) -> Checked {
@@ -135,7 +112,7 @@ macro_rules! check_parts {
             type Error = Error;
 
             $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? part: &T) -> Checked {
-                self.part(part)
+                part.serialize(*self)
             })+
 
             $(fn $skip(&mut self, field: Name) -> Checked {

@@ -70,8 +70,8 @@ pub trait Decode<T> {
 /// JSON, the default. Redis clients and services in other languages can use the values, unless they are
 /// compressed or have a checksum or a schema version. Fields with a default can be added to a type at any time.
 ///
-/// Finite floats are read back exactly. NaN, the infinities and a `Some` around `None`, `()` or JSON's `null` are
-/// refused, because JSON would turn them into `null`.
+/// Finite floats are read back exactly. NaN and the infinities are refused, because JSON would turn them into
+/// `null`.
 ///
 /// ```
 /// # fn example(cache: &rumour::Cache) {

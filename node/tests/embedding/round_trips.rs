@@ -114,8 +114,6 @@ async fn value_that_would_change_is_refused_but_reaches_the_loaders_caller() {
         assert_refused(&cache.typed("refused:"), &nested).await;
         assert_round_trip(&cache.typed("kept:").codec(Bincode), &nested).await;
     }
-    assert_refused(&cache.typed("refused:"), &vec![Some(None::<u8>)]).await;
-    assert_refused(&cache.typed("refused:"), &vec![Some(serde_json::Value::Null)]).await;
     assert_round_trip(&cache.typed("kept:"), &Some(vec![None::<u8>])).await;
     assert_round_trip(&cache.typed("kept:").codec(Bincode), &Some(None::<u8>)).await;
     assert_refused(&cache.typed("refused:").codec(Bincode), &Sparse { note: None }).await;

@@ -312,8 +312,8 @@ impl Client {
         let caches =
             Vec::from_iter(self.cluster.running().into_iter().filter_map(|node| self.cluster.cache(node)));
         for key in abandoned {
-            for cache in caches.iter().cloned() {
-                let client = self.clone();
+            for cache in &caches {
+                let (client, cache) = (self.clone(), cache.clone());
                 reads.spawn(async move { client.get_lasting(&cache, key).await });
             }
         }

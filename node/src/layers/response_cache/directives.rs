@@ -69,7 +69,7 @@ impl Directives {
             b"s-maxage" => self.shared_max_age_ms = time(self.shared_max_age_ms)?,
             b"min-fresh" => self.min_fresh_ms = time(self.min_fresh_ms)?,
             b"stale-while-revalidate" => {
-                self.stale_while_revalidate_ms = time(self.stale_while_revalidate_ms)?
+                self.stale_while_revalidate_ms = time(self.stale_while_revalidate_ms)?;
             }
             b"stale-if-error" => self.stale_if_error_ms = time(self.stale_if_error_ms)?,
             b"private" => self.private = true,

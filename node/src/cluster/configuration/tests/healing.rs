@@ -5,6 +5,7 @@ use super::*;
 use crate::base::consistency::Consistency;
 use crate::cluster::agreement::{Ask, Proposal};
 use crate::cluster::placement::Suspension;
+use crate::cluster::placement::testing::copies;
 
 fn configuration(count: u64) -> Configuration {
     founded(Replicas::All, members(0..count))
@@ -175,7 +176,7 @@ async fn former_owner_that_has_moved_on_does_not_keep_a_quorum_possible() {
 
 #[tokio::test(start_paused = true)]
 async fn no_quorum_is_possible_once_the_lease_has_expired_and_most_members_are_down() {
-    let (three, replicas) = (configuration(3), Replicas::Count(NonZeroU16::MIN));
+    let (three, replicas) = (configuration(3), copies(1));
     let known = Configuration::new(three.lineage(), RingEpoch::FIRST, replicas, three.members().to_vec());
     let mut cluster = first_member_of(&known.unwrap());
     for (member, request) in cluster.lease_requests(0) {
