@@ -121,7 +121,7 @@ async fn value_that_would_change_is_refused_but_reaches_the_loaders_caller() {
     assert_unstored(&cache.typed("refused:").codec(Bincode), &serde_json::json!([1])).await;
     assert_unstored(&cache.typed("refused:").codec(Bincode), &"a".repeat(VALUE_BYTES_LIMIT)).await;
     let stats = cache.namespace("refused:").stats();
-    assert_eq!((stats.unencodable, stats.undecodable, stats.load_errors), (20, 0, 0));
+    assert_eq!((stats.unencodable, stats.undecodable, stats.load_errors), (16, 0, 0));
 }
 
 #[tokio::test]

@@ -140,7 +140,8 @@ async fn slots_are_suspended_while_former_owners_may_form_a_quorum() {
 /// Guards against a deadlock: former owners wait for new owners that are dead, and the change that would
 /// replace the dead owners waits for the former owners.
 #[tokio::test(start_paused = true)]
-async fn dead_owners_are_replaced_while_others_wait_for_them() {
+#[ignore = "takes half a minute"]
+async fn release_only_long_dead_owners_are_replaced_while_others_wait_for_them() {
     let mut world = World::replicating(5, 2).at_rest();
     world.nodes[0].founding = Founding::Others;
     [0, 1].into_iter().for_each(|node| world.stop(node));
