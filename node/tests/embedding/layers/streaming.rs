@@ -61,8 +61,7 @@ async fn long_bodies_slow_handlers_and_a_stopped_cache_still_give_whole_response
     let slow = origin(&Arc::default()).layer(ResponseCacheLayer::with_prefix(&node.cache(), "hasty:"));
     assert_eq!(body(&slow, "/a", &[FRESH]).await, "1");
 
-    let chunks =
-        async || Body::from_stream(stream::iter(["ab", "cd", "ef"].map(Ok::<_, String>)));
+    let chunks = async || Body::from_stream(stream::iter(["ab", "cd", "ef"].map(Ok::<_, String>)));
     for (limit, status) in [(3, "rumour; fwd=miss"), (6, "rumour; hit")] {
         let layer =
             ResponseCacheLayer::new(&node.cache()).default_ttl(Duration::from_secs(60)).body_limit(limit);
