@@ -27,7 +27,7 @@ use crate::store::invalidations::{Invalidation, SendSchedule};
 /// Maximum number of invalidations per request. Few of them are patterns or prefixes.
 const INVALIDATIONS_PER_REQUEST: usize = 4096;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long answers are awaited if too many owners are down. They then only make the error's tally accurate.
+/// How long an invalidation that cannot succeed still waits, so that its error counts the owners that answer.
 const TALLY_PATIENCE: Duration = Duration::from_millis(50);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before retrying a peer that did not acknowledge its invalidations.

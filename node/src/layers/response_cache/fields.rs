@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use axum::http::header::AsHeaderName;
 use axum::http::{HeaderMap, HeaderValue};
 
-/// Longer times count as this one, as HTTP recommends.
+/// The longest time that a header can give. A larger number is reduced to it, as RFC 9111 recommends.
 pub(super) const SECONDS_LIMIT: u64 = 1 << 31;
 /// The end of the year 9999, which is the last one that an HTTP date can express.
 const DATE_MS_MAX: u64 = 253_402_300_799_000;

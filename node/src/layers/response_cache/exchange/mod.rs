@@ -32,7 +32,7 @@ const STALE_HIT: &str = "rumour; hit; detail=stale-while-revalidate";
 const MISS: &str = "rumour; fwd=miss";
 const BYPASS: &str = "rumour; fwd=bypass";
 
-/// The number of loads that a request waits for. The first may be for another variant, and the next be purged.
+/// The most loads that one request waits for. A load may store another variant, or its response may be purged.
 const WAITS_LIMIT: usize = 3;
 /// The number of revalidations that a layer runs in the background.
 const BACKGROUND_LIMIT: usize = 1024;
