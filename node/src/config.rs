@@ -87,8 +87,8 @@ pub struct Tuning {
     /// How long a member must be down before the majority removes it from the configuration and reassigns its
     /// keys. Default 30 s.
     pub rebalance_after: Duration,
-    /// Maximum number of changed keys queued for one peer, not counting [`HANDED_KEYS_LIMIT`]. Further keys
-    /// reach the peer through sync, which is slower. Default 100,000.
+    /// Maximum number of different keys whose changes are queued for one peer, not counting [`HANDED_KEYS_LIMIT`].
+    /// Further keys reach the peer through sync, which is slower. Default 100,000.
     pub outbox_keys_limit: usize,
     /// Maximum number of tombstones (records of deleted and expired keys) kept while a member has not
     /// acknowledged them. Each uses about 130 bytes plus its key, and together they use at most a quarter of

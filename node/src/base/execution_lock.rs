@@ -3,36 +3,76 @@
 //! A batch of requests takes the lock once, in shared mode. `EXEC` and commands that change several keys
 //! atomically take it exclusively, so that no other connection's command runs meanwhile. Replication does
 //! not take this lock, and the embedding API takes it only to change lists.
+//!
+//! A thread buffers the records of its writes while it holds the lock, and appends them to the peers' logs before it
+//! releases it. The writes made under the exclusive lock are one unit.
+
+use std::sync::Arc;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::base::worker;
 
+/// How long a thread keeps the records of its writes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Buffering {
+    /// Each is appended at once.
+    #[default]
+    Off,
+    /// They are appended when there are many.
+    Batch,
+    /// They are appended together, and each peer applies them together.
+    Unit,
+}
+
+/// The buffers in which threads collect the records of a node's writes.
+pub(crate) trait WriteBuffers: Send + Sync {
+    /// Appends this thread's records, and sets the buffering of later ones. Returns the previous setting.
+    fn set_buffering(&self, buffering: Buffering) -> Buffering;
+}
+
 /// The lock of one node.
-#[derive(Debug, Default)]
-pub(crate) struct ExecutionLock(RwLock<()>);
+pub(crate) struct ExecutionLock {
+    lock: RwLock<()>,
+    buffers: Arc<dyn WriteBuffers>,
+}
 
 /// A guard that holds the lock in shared mode for one connection.
-#[derive(Debug)]
 pub(crate) struct ExecutionGuard<'a> {
     lock: &'a ExecutionLock,
     /// The read guard. It is `None` only while the lock is held exclusively.
     shared: Option<RwLockReadGuard<'a, ()>>,
+    /// The thread's buffering before it took the lock.
+    before: Buffering,
 }
 
 impl ExecutionLock {
+    pub(crate) fn new(buffers: Arc<dyn WriteBuffers>) -> Self {
+        Self { lock: RwLock::default(), buffers }
+    }
+
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
-        ExecutionGuard { lock: self, shared: Some(worker::read(&self.0)) }
+        let shared = Some(worker::read(&self.lock));
+        ExecutionGuard { lock: self, shared, before: self.buffers.set_buffering(Buffering::Batch) }
     }
 }
 
 impl ExecutionGuard<'_> {
     /// Calls `run` with the lock held exclusively, after other connections have stopped executing commands.
     pub(crate) fn exclusive<R>(&mut self, run: impl FnOnce() -> R) -> R {
+        let ExecutionLock { lock, buffers } = self.lock;
+        buffers.set_buffering(Buffering::Unit);
         self.shared = None;
-        let exclusive = worker::write(&self.lock.0);
+        let exclusive = worker::write(lock);
         let result = run();
+        buffers.set_buffering(Buffering::Batch);
         self.shared = Some(RwLockWriteGuard::downgrade(exclusive));
         result
+    }
+}
+
+impl Drop for ExecutionGuard<'_> {
+    fn drop(&mut self) {
+        self.lock.buffers.set_buffering(self.before);
     }
 }

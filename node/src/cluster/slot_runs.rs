@@ -37,6 +37,11 @@ impl SlotRuns {
         has_ended
     }
 
+    /// Returns the sequence number after which the run of a slot began.
+    pub(crate) fn start_of(&self, slot: u16) -> Option<u64> {
+        self.0.iter().take(GROUPS_LIMIT).find(|(running, _)| running.contains(slot)).map(|(_, since)| *since)
+    }
+
     /// Returns the groups of slots that have a run both here and in `other`, each with the later start.
     pub(crate) fn shared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (SlotSet, u64)> + 'a {
         let pairs = self

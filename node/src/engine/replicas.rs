@@ -30,6 +30,9 @@ impl Engine {
     /// written key count, and the minimum is returned.
     #[must_use]
     pub fn up_to_date(&self) -> usize {
+        if !self.inner.append_buffered() {
+            return 0;
+        }
         let mut others = Others::of(&self.inner);
         others.ask();
         self.holders(&others)

@@ -30,7 +30,10 @@ impl Engine {
 
     /// Returns whether a key may show a write that its writer has not queued for the other owners yet.
     pub(crate) fn has_unqueued_change(&self, key: &[u8]) -> bool {
+        let is_buffered = || self.inner.fanout.is_buffered(key);
+        // The record is often this thread's own.
         self.inner.store.has_unqueued_change(key)
+            || is_buffered() && (!self.inner.append_buffered() || is_buffered())
     }
 
     /// Drops the near copies and pending fetches of keys that a primary may just have changed, and notifies the
@@ -56,6 +59,11 @@ impl Engine {
         if !keys.is_empty() {
             self.services().tracking.drop_near_copies(keys);
         }
+    }
+
+    /// Calls `run`, whose writes each peer applies together.
+    pub(crate) fn as_unit<R>(&self, run: impl FnOnce() -> R) -> R {
+        self.inner.as_unit(run)
     }
 
     /// Returns the number of cached scripts, and their size in bytes.

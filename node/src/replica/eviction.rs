@@ -12,7 +12,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::replica::watermarks::later;
 use crate::store::{Capacity, Confirmed, Hooks, OwnerSlots, OwnerView};
 
-/// A write is queued a moment after its stamp was minted, so confirmations stay this far behind the clock.
+/// A stamp may be a moment older than the clock when its write begins, so confirmations stay this far behind.
 const QUEUEING_MS: u64 = 20;
 
 /// For this long after a copy, a writer may not know yet that this node holds its slot.
@@ -68,8 +68,8 @@ impl Replica {
         let [in_transit, clock, evicted, ended] = [(); 4].map(|()| Arc::downgrade(self));
         let limits = Arc::clone(&self.namespaces);
         self.store.set_hooks(Hooks {
-            is_in_transit: Box::new(move |key| {
-                in_transit.upgrade().is_some_and(|replica| replica.is_in_transit(key))
+            is_in_transit: Box::new(move |key, newest| {
+                in_transit.upgrade().is_some_and(|replica| replica.is_in_transit(key, newest))
             }),
             has_share: Box::new(move |key| limits.now().has_had_limit(key)),
             clock: Box::new(move || clock.upgrade().map_or(Hlc::ZERO, |replica| replica.clock.latest())),
@@ -108,9 +108,8 @@ impl Replica {
         let owners = Vec::from_iter(
             actors.iter().map(|&actor| OwnerView { actor, is_connected: is_connected(actor) }),
         );
-        let before = self.clock.send_time();
-        let confirmed =
-            self.fanout.confirmed(Hlc::from_parts(before.millis().saturating_sub(QUEUEING_MS), 0));
+        let before = Hlc::from_parts(self.clock.send_time().millis().saturating_sub(QUEUEING_MS), 0);
+        let confirmed = self.fanout.confirmed(before.min(self.logged_until()));
         let (mut filling, clock) = (self.filling.lock(), self.clock.send_time());
         if filling.started == Hlc::ZERO {
             filling.started = clock;

@@ -21,6 +21,7 @@ mod state;
 mod status;
 mod view;
 pub(crate) mod watermarks;
+mod write_scope;
 
 pub(crate) use eviction::Filling;
 pub(crate) use loading::LATEST;

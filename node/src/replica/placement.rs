@@ -156,7 +156,9 @@ impl Replica {
         if self.store.holds_all() {
             return clock;
         }
-        let is_foreign = |key: &Bytes| self.store.is_foreign(key);
+        let is_foreign = |key: &[u8]| self.store.is_foreign(key);
+        // Buffered records are not in the queues yet.
+        let clock = clock.min(self.store.open_writes().open_after());
         let Some(mut waiting) = self.fanout.waiting_for_owners(WAITING_LIMIT, is_foreign) else {
             return Hlc::ZERO;
         };
@@ -245,11 +247,11 @@ impl Replica {
         }
     }
 
-    /// Returns whether the latest change of a key is in flight to a connected owner, or has reached no owner.
-    /// Does not block, and returns `true` if it cannot take a lock.
-    pub(crate) fn is_in_transit(&self, key: &[u8]) -> bool {
+    /// Returns whether the latest change of a key, at the time `newest`, is in flight to a connected owner, or has
+    /// reached no owner. Does not block, and returns `true` if it cannot take a lock.
+    pub(crate) fn is_in_transit(&self, key: &[u8], newest: Hlc) -> bool {
         let is_unsent = || self.departing.try_lock().is_none_or(|departing| departing.unsent.contains(key));
-        self.fanout.is_in_transit(key, self.store.spared_limit())
+        self.fanout.is_in_transit(key, newest, self.store.spared_limit())
             || !self.store.holds_all()
                 && (is_unsent() || self.store.is_foreign(key) && self.fanout.holds(key))
     }
@@ -479,7 +481,7 @@ mod tests {
         engine.store.hold(&SlotSet::none(), &SlotSet::none());
         let keys = (0..FOREIGN_COPIES_PER_PASS + 1).map(|key| Bytes::from(format!("{key}")));
         engine.departing.lock().unsent.extend(keys);
-        assert!(engine.is_in_transit(b"0") && !engine.is_in_transit(b"another"));
+        assert!(engine.is_in_transit(b"0", Hlc::MAX) && !engine.is_in_transit(b"another", Hlc::MAX));
         engine.clear_foreign();
         assert_eq!(engine.unsent_foreign(), 1, "a bounded number at a time");
         engine.clear_foreign();

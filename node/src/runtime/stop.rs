@@ -182,7 +182,12 @@ impl Runtime {
         let mut stalls = Instant::now() + DRAIN_STALL;
         let mut least = usize::MAX;
         let counters = &self.replica.counters;
-        let progress = || counters.replication_parts_sent.get() + counters.former_slots_compared.get();
+        // The number of queued keys does not fall while the many records of a few keys are sent.
+        let progress = || {
+            counters.replication_sent.get()
+                + counters.replication_parts_sent.get()
+                + counters.former_slots_compared.get()
+        };
         let mut sent = progress();
         loop {
             if !hurried && hurry.clone().now_or_never().is_some() {

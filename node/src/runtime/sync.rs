@@ -32,7 +32,7 @@ impl Runtime {
             let mut before = arrived.get();
             while queue.outbox.lock().is_all_queued() && Instant::now() < latest {
                 sleep(QUIET).await;
-                if std::mem::replace(&mut before, arrived.get()) == before && queue.outbox.lock().len() == 0 {
+                if std::mem::replace(&mut before, arrived.get()) == before && queue.outbox.lock().is_empty() {
                     break;
                 }
             }

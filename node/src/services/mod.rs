@@ -72,7 +72,7 @@ impl Services {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             scripts: Arc::new(ScriptService::new(&peers)),
             routing,
-            execution_lock: Arc::default(),
+            execution_lock: Arc::new(ExecutionLock::new(peers.replica.clone())),
             #[cfg(feature = "redis")]
             has_suggested_routing: Arc::default(),
             loading: Arc::new(LoadingService::new(&peers, invalidation.clone())),

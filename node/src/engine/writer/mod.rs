@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
         match self.delta {
             _ if self.whole => Some(Change::Whole),
             Some(_) if self.omits_delta => Some(Change::Whole),
-            Some(contents) => Some(Change::contributed(entry.with_contents(contents), entry.payload_bytes())),
+            Some(contents) => Some(Change::contributed(entry.with_contents(contents))),
             None => None,
         }
     }

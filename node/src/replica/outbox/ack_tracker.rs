@@ -153,15 +153,23 @@ impl AckTracker {
         self.state.lock().overtaken
     }
 
-    /// Records that `incarnation` has applied one change in `slot`. `overtaken` means that it already held a
-    /// later write.
-    pub(crate) fn acknowledge(&self, slot: u16, incarnation: u64, progress: ConfigProgress, overtaken: bool) {
+    /// Records that `incarnation` has applied one change in each of `slots`. `overtaken` means that it already held
+    /// a later write.
+    pub(crate) fn acknowledge(
+        &self,
+        slots: impl IntoIterator<Item = u16>,
+        incarnation: u64,
+        progress: ConfigProgress,
+        overtaken: bool,
+    ) {
         let mut state = self.state.lock();
         state.overtaken |= overtaken;
-        let acknowledged = &mut state.changes.entry(slot).or_default().acknowledged;
-        match acknowledged.iter_mut().find(|by| by.incarnation == incarnation) {
-            Some(by) => (by.changes, by.progress) = (by.changes + 1, progress),
-            None => acknowledged.push(Acknowledged { incarnation, changes: 1, progress }),
+        for slot in slots {
+            let acknowledged = &mut state.changes.entry(slot).or_default().acknowledged;
+            match acknowledged.iter_mut().find(|by| by.incarnation == incarnation) {
+                Some(by) => (by.changes, by.progress) = (by.changes + 1, progress),
+                None => acknowledged.push(Acknowledged { incarnation, changes: 1, progress }),
+            }
         }
         drop(state);
         self.news.notify_one();

@@ -5,7 +5,7 @@
 
 use rumour_crdt::Hlc;
 
-use super::confirmed::{ConfirmedTime, Mark};
+use super::marks::{ConfirmedTime, Mark};
 use crate::cluster::slot_runs::SlotRuns;
 use crate::cluster::slot_set::SlotSet;
 
@@ -37,9 +37,9 @@ impl Delivery {
         self.is_broken = true;
     }
 
-    /// Offers a settled mark, and starts the missing runs after the write `minted`. `pending` is the number of
-    /// unacknowledged keys, or `None` while keys are out of order.
-    pub(super) fn advance(&mut self, pending: Option<usize>, mark: Mark, minted: u64, clock: Hlc) {
+    /// Offers a settled mark, and starts the missing runs after the write `minted`. `end` is the end of the
+    /// log, or `None` while refused keys wait outside it.
+    pub(super) fn advance(&mut self, end: Option<u64>, mark: Mark, minted: u64, clock: Hlc) {
         if std::mem::take(&mut self.is_broken) {
             (self.runs, self.broken_at, self.version) = (SlotRuns::default(), clock, self.version + 1);
         }
@@ -47,7 +47,12 @@ impl Delivery {
             // An earlier queue for the same peer must not have used this version.
             self.version = clock.bits().max(self.version + 1);
         }
-        self.acknowledged.advance(pending, mark);
+        self.acknowledged.advance(end, mark);
+    }
+
+    /// Returns the version of the runs, unless a write was dropped since they were started.
+    pub(super) fn version(&self) -> Option<u64> {
+        (!self.is_broken).then_some(self.version)
     }
 
     /// Returns the mark through which this incarnation has acknowledged the runs, and the runs with their version

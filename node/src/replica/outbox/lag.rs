@@ -1,5 +1,5 @@
-//! Tracks how long the oldest key in a queue has waited. Keys are acknowledged in order, so no per-key
-//! timestamp is needed.
+//! Tracks how long the oldest record in a log has waited. Bytes are acknowledged in order, so records need no
+//! timestamps for this.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,14 +12,14 @@ const MARKS_LIMIT: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Lag {
     acknowledged: u64,
-    /// Sample times, each with the value that `acknowledged` must reach to cover the keys queued at that
+    /// Sample times, each with the value that `acknowledged` must reach to cover the bytes queued at that
     /// time.
     marks: VecDeque<(Instant, u64)>,
 }
 
 impl Lag {
-    pub(super) fn acknowledge(&mut self, keys: usize) {
-        self.acknowledged += keys as u64;
+    pub(super) fn acknowledge(&mut self, bytes: u64) {
+        self.acknowledged += bytes;
     }
 
     /// Samples the queue. Must be called regularly, as the interval sets the precision of the lag. While
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lag_is_the_age_of_the_oldest_key() {
+    fn lag_is_the_age_of_the_oldest_record() {
         let (mut lag, start) = (Lag::default(), Instant::now());
         let at = |second: u64| start + Duration::from_secs(second);
         for second in 0..100 {

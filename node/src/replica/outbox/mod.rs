@@ -1,24 +1,27 @@
-//! Outgoing replication queues. Each local write is queued for every other owner until that owner
+//! Outgoing replication. Each local write is encoded once, and stays in a log for every other owner until that owner
 //! acknowledges it.
 //!
-//! [`Outbox`] is one peer's queue and decides what to send or resend next. [`Fanout`] holds an outbox for
-//! each peer, and `routing` selects the outboxes for a write. An [`AckTracker`] reports to a writer which
-//! peers have acknowledged its change.
+//! A thread collects its [records](Record) in a [`Buffer`]. [`Fanout`] appends them to the outboxes that `routing`
+//! selects. An [`Outbox`] has one peer's log, and decides what to send or resend next. An [`AckTracker`] reports to a
+//! writer which peers have acknowledged its change.
 
 mod ack_tracker;
-mod change;
-mod changes;
-mod confirmed;
+mod awaited;
+mod buffer;
 mod delivery;
 mod fanout;
-mod flight;
+mod key_index;
 mod lag;
-mod resend_queue;
+mod log;
+mod marks;
+mod peer;
+mod record;
 mod routing;
-mod waiters;
 
 pub(crate) use ack_tracker::{AckTracker, Replaced};
-pub(crate) use change::{Change, Delta};
-pub(crate) use confirmed::Mark;
+pub(crate) use buffer::{Buffer, Change, INLINE_BYTES_LIMIT, KeyWrite, Payload};
 pub(crate) use fanout::{Fanout, PeerQueue};
-pub(crate) use resend_queue::{Acknowledged, BATCH_KEYS_LIMIT, Behind, HandoffStatus, Priority};
+pub(crate) use log::Segment;
+pub(crate) use marks::Mark;
+pub(crate) use peer::{Answer, Behind, FrameEnd, FrameStart, HandoffStatus, Next, Priority, Taken, Window};
+pub(crate) use record::{Form, Record, Records};

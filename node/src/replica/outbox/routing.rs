@@ -49,6 +49,11 @@ impl Routing {
         &self.routes
     }
 
+    /// Returns the number of owners of `slot`, which may include this node.
+    pub(super) fn copies(&self, slot: u16) -> usize {
+        self.routes.owners.now(slot).len()
+    }
+
     /// Returns the slots that the member of this name owns.
     pub(super) fn slots_of(&self, node: &NodeId) -> SlotSet {
         let member = self.routes.owners.configuration().incarnation_of(node);

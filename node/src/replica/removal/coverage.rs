@@ -87,6 +87,11 @@ impl Coverage {
         shared.map(|(slots, since)| run(slots, writer, since, until)).collect()
     }
 
+    /// Returns the write after which a writer has sent all its writes to a slot while this node held it.
+    pub(super) fn run_start(&self, writer: ActorId, sent: &SlotRuns, slot: u16) -> Option<u64> {
+        Some(self.held.get(&writer)?.start_of(slot)?.max(sent.start_of(slot)?))
+    }
+
     /// Records the merged writes that a peer had at its time `clock`, in the slots of a session that has succeeded.
     /// Returns those that count, now that this node has pulled all that the peer had at its time `pulled`.
     pub(super) fn pulled(&mut self, peer: ActorId, offer: (Hlc, Vec<Layer>), pulled: Hlc) -> Vec<Layer> {

@@ -22,9 +22,9 @@ impl Marks {
         writes: &OpenWrites,
         oldest_transfer: impl Fn() -> Option<Instant>,
     ) -> Mark {
-        let latest = (Mark { at: clock, seq: minted }, now, EarlierWrites::ALL);
-        for (mark, taken, mut earlier) in self.next.take().into_iter().chain([latest]) {
-            if !writes.have_ended(&mut earlier) || oldest_transfer().is_some_and(|began| began <= taken) {
+        let latest = (Mark { at: clock, seq: minted }, now, writes.earlier());
+        for (mark, taken, earlier) in self.next.take().into_iter().chain([latest]) {
+            if !writes.have_ended(earlier) || oldest_transfer().is_some_and(|began| began <= taken) {
                 self.next = Some((mark, taken, earlier));
                 break;
             }

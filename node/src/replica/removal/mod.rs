@@ -12,6 +12,7 @@ mod marks;
 mod messages;
 mod reports;
 mod round;
+mod streams;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -34,6 +35,7 @@ use marks::Marks;
 pub(crate) use messages::{DeliveryReport, DeliveryRequest};
 use reports::Report;
 pub(crate) use round::{Members, Round};
+pub(crate) use streams::LoggedTime;
 
 /// A node's state for removing dead records.
 #[derive(Default)]
@@ -51,6 +53,8 @@ pub(crate) struct Removals {
     pub(crate) wanted: Notify,
     /// Notified after each round.
     pub(crate) ended: Notify,
+    /// Notified when a frame or a report may have advanced [`Replica::merged_through`].
+    merged_more: Notify,
 }
 
 #[derive(Default)]
@@ -63,6 +67,8 @@ struct State {
     floor: Floor,
     former: Option<FormerSlots>,
     reports: BTreeMap<ActorId, Report>,
+    /// For each writer, the latest time in its frames through which this node has merged its log.
+    logged: BTreeMap<ActorId, LoggedTime>,
     /// For each owner, the latest overflow of a writer's queue for which this node has requested a repair.
     overflows: BTreeMap<ActorId, Hlc>,
     /// Every member has the dead records from before this time, and sends no older copies.

@@ -27,6 +27,13 @@ pub(super) struct Report {
     changes: u64,
 }
 
+impl Report {
+    /// Returns the writer's runs, if they have this version.
+    pub(super) fn runs_at(&self, version: u64) -> Option<&SlotRuns> {
+        (self.runs.0 == version).then_some(&self.runs.1)
+    }
+}
+
 impl Replica {
     /// Advances this node's own mark and offers it to the peers' queues.
     pub(super) fn settle_mark(&self, state: &mut State) -> Mark {
@@ -49,8 +56,12 @@ impl Replica {
         let (left_behind, changes, report) =
             (state.unawaited.clone(), state.coverage.changes, state.reports.get(&writer));
         let received = self.store.peers().confirmations.received_at(writer);
+        let framed = state.logged.get(&writer).map_or(0, |logged| logged.runs_version);
         let is_current = |report: &Report| {
-            report.knows == left_behind && report.changes == changes && received <= report.delivered.at
+            report.knows == left_behind
+                && report.changes == changes
+                && received <= report.delivered.at
+                && framed <= report.runs.0
         };
         let runs_version = report.map_or(0, |report| report.runs.0);
         let (clock, is_pressed) = (self.clock.send_time(), state.is_pressed);
@@ -124,5 +135,6 @@ impl Replica {
         for layer in coverage.delivered(writer, &report.runs.1, report.delivered.seq) {
             self.store.merged().add(layer, clock);
         }
+        self.removals.merged_more.notify_waiters();
     }
 }

@@ -152,6 +152,7 @@ impl Replica {
             (!confirmations.needs_repair(member)).then(|| confirmations.own_until(member))
         });
         state.reports.retain(|writer, _| is_owner(writer));
+        state.logged.retain(|writer, _| is_owner(writer));
         state.overflows.retain(|owner, _| is_owner(owner));
         state.coverage.retain(|writer| *writer == me || is_owner(writer));
         self.removals.apart.lock().retain(|node, _| *node == me || is_owner(node));

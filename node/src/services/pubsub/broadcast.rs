@@ -121,6 +121,7 @@ impl PubSubService {
 
     async fn broadcast_until(self: &Arc<Self>, end: u64) {
         // A subscriber must be able to read what was written before a message, at any node.
+        self.peers.replica.await_logged().await;
         self.routing.barrier().await;
         let peers = self.peers.met();
         peers.iter().for_each(|peer| self.link_to(peer));

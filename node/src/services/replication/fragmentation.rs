@@ -1,4 +1,5 @@
-//! Splits large batches into pieces at the sender, and reassembles them at the receiver. Performs no I/O.
+//! Encodes and decodes frames. Splits large batches into pieces at the sender, and reassembles them at the receiver.
+//! Performs no I/O.
 //!
 //! All pieces but the last are sent in `PART` frames, and the last in a `BATCH` frame. If there are several
 //! pieces, the last one ends with a 16-byte trailer: the sender's clock at send time, because the clock
@@ -9,14 +10,15 @@ use std::sync::Arc;
 use std::vec;
 
 use bytes::{Buf, Bytes};
-use rumour_crdt::{Entry, EntryRef, Hlc, Stamp};
+use rumour_crdt::{ActorId, Entry, EntryRef, Hlc, Stamp};
 use rumour_transport::codec;
 use rumour_transport::codec::{CodecError, Pieces};
 
+use super::log_frame::LogHeader;
 use super::messages::Batch;
 use crate::base::worker;
 use crate::replica::limits::PAYLOAD_BYTES_LIMIT;
-use crate::replica::outbox::Delta;
+use crate::replica::outbox::{Form, Record, Records};
 
 /// The maximum size of a piece in bytes. It is about one ordinary batch, so that responses on a slow link are
 /// frequent enough.
@@ -27,8 +29,8 @@ pub(super) const TRANSFER_BYTES_LIMIT: usize = 4 * PAYLOAD_BYTES_LIMIT;
 /// The maximum number of pieces per batch, because even a short piece uses some memory.
 const PIECES_LIMIT: usize = TRANSFER_BYTES_LIMIT / 4096;
 
-/// The maximum size of a batch header in bytes: five numbers and the entry count.
-const HEAD_BYTES: usize = 6 * 9;
+/// The maximum size of a frame's header in bytes.
+const HEAD_BYTES: usize = 11 * 9;
 
 /// Encodes, decodes or merges a batch of `bytes`. A large one takes so long that the thread's other tasks, such as
 /// failure detection, must move to another thread.
@@ -37,24 +39,23 @@ pub(super) fn process<R>(bytes: usize, work: impl FnOnce() -> R) -> R {
     if bytes > LARGE_BYTES { worker::occupy(work) } else { work() }
 }
 
-/// A [`Batch`] that is to be sent.
+/// The content of a frame that is to be sent.
 #[derive(Debug)]
 pub(super) struct Outgoing {
-    pub(super) number: u64,
-    pub(super) clock: Hlc,
-    pub(super) flushed: Stamp,
+    pub(super) header: LogHeader,
+    pub(super) writer: ActorId,
     pub(super) items: Vec<Item>,
     /// The approximate encoded size of the items, in bytes.
     pub(super) bytes: usize,
 }
 
-/// A key with its entry.
+/// A part of a frame.
 #[derive(Debug)]
 pub(super) enum Item {
-    Entry(Bytes, Entry),
-    Delta(Bytes, Arc<Delta>),
-    /// A key and entry already encoded with [`codec::encode`].
-    Encoded(Bytes),
+    /// A key with its entry.
+    Entry(Bytes, Arc<Entry>),
+    /// Inline records of a log.
+    Logged(Bytes),
 }
 
 impl Item {
@@ -63,9 +64,43 @@ impl Item {
         const STAMPS_BYTES: usize = 64;
         match self {
             Self::Entry(key, entry) => key.len() + entry.payload_bytes() + STAMPS_BYTES,
-            Self::Delta(key, delta) => key.len() + delta.entry.payload_bytes() + STAMPS_BYTES,
-            Self::Encoded(bytes) => bytes.len(),
+            Self::Logged(bytes) => bytes.len(),
         }
+    }
+}
+
+impl Outgoing {
+    /// Returns the key of each entry and record.
+    pub(super) fn keys(&self) -> Vec<Bytes> {
+        let mut keys = Vec::new();
+        for item in &self.items {
+            match item {
+                Item::Entry(key, _) => keys.push(key.clone()),
+                Item::Logged(bytes) => {
+                    keys.extend(Records::new(0, bytes).map(|(_, it)| bytes.slice_ref(it.key)))
+                }
+            }
+        }
+        keys
+    }
+
+    /// Returns the body of a log frame, or `None` if the items need more than one piece of `piece_bytes`.
+    pub(super) fn to_log_frame(&self, piece_bytes: usize) -> Option<Bytes> {
+        let piece_bytes = piece_bytes.min(PIECE_BYTES_LIMIT);
+        if self.bytes > piece_bytes {
+            return None;
+        }
+        let (mut body, mut payload) = (Vec::with_capacity(HEAD_BYTES + self.bytes), Vec::new());
+        codec::encode_onto(&mut body, &self.header).ok()?;
+        for item in &self.items {
+            match item {
+                Item::Entry(key, entry) => {
+                    Record::of_entry(key, entry, self.writer, &mut payload)?.put(&mut body)
+                }
+                Item::Logged(bytes) => body.extend_from_slice(bytes),
+            }
+        }
+        (self.items.is_empty() || body.len() <= piece_bytes).then(|| body.into())
     }
 }
 
@@ -109,12 +144,24 @@ impl Cut {
     pub(super) fn new(batch: &Outgoing, piece_bytes: usize, bytes_limit: usize) -> Result<Self, CodecError> {
         let piece_bytes = piece_bytes.clamp(1, PIECE_BYTES_LIMIT);
         let mut pieces = Pieces::new(piece_bytes, bytes_limit, HEAD_BYTES + batch.bytes);
-        pieces.encode(&(batch.number, batch.clock, batch.flushed, batch.items.len() as u64))?;
+        let entries = batch.items.iter().map(|item| match item {
+            Item::Entry(..) => 1,
+            Item::Logged(bytes) => Records::new(0, bytes).count() as u64,
+        });
+        let LogHeader { end, clock, flushed, .. } = batch.header;
+        pieces.encode(&(end, clock, flushed, entries.sum::<u64>()))?;
         for item in &batch.items {
             match item {
-                Item::Entry(key, entry) => pieces.encode(&(key, entry))?,
-                Item::Delta(key, delta) => pieces.encode(&(key, &delta.entry))?,
-                Item::Encoded(bytes) => pieces.append(bytes)?,
+                Item::Entry(key, entry) => pieces.encode(&(key, &**entry))?,
+                Item::Logged(bytes) => {
+                    for (_, record) in Records::new(0, bytes) {
+                        pieces.encode(&bytes.slice_ref(record.key))?;
+                        match record.form() {
+                            Form::Entry => pieces.append(record.payload)?,
+                            _ => pieces.encode(&record.to_entry(batch.writer)?)?,
+                        }
+                    }
+                }
             }
         }
         let pieces = pieces.finish();
@@ -181,7 +228,7 @@ impl Reassembler {
                 return Err(CodecError::Trailing { extra: piece.len() }.into());
             }
             let entries = Entries::Encoded { left, bytes: piece };
-            return Ok(Incoming { number, clock, read: clock, flushed, entries });
+            return Ok(Incoming { number, clock, read: clock, flushed, header: None, entries });
         }
         let at = piece.len().checked_sub(2 * size_of::<u64>()).ok_or(JoinError::Incomplete)?;
         let mut trailer = piece.split_off(at);
@@ -194,11 +241,11 @@ impl Reassembler {
         let batch: Batch = codec::decode_pieces::<_, TRANSFER_BYTES_LIMIT>(pieces)?;
         let Batch { number, clock: read, flushed, entries } = batch;
         let entries = Entries::Decoded(entries.into_iter());
-        Ok(Incoming { number, clock: Hlc::from_bits(clock), read, flushed, entries })
+        Ok(Incoming { number, clock: Hlc::from_bits(clock), read, flushed, header: None, entries })
     }
 }
 
-/// A completely received batch. Its entries are decoded as they are taken, so that their memory can be
+/// A completely received batch or log frame. Its entries are decoded as they are taken, so that their memory can be
 /// reused.
 pub(crate) struct Incoming {
     pub(super) number: u64,
@@ -206,21 +253,42 @@ pub(crate) struct Incoming {
     /// The sender's clock before it read the entries.
     pub(super) read: Hlc,
     pub(super) flushed: Stamp,
+    pub(super) header: Option<LogHeader>,
     entries: Entries,
 }
 
 enum Entries {
     /// The `left` remaining entries of a single frame, still encoded.
     Encoded { left: u64, bytes: Bytes },
+    /// The remaining records of a log frame.
+    Logged { writer: ActorId, bytes: Bytes },
     /// Decoded entries, such as those of a batch that arrived in parts.
     Decoded(vec::IntoIter<(Bytes, Entry)>),
 }
 
 impl Incoming {
+    /// Decodes the header of a log frame from `writer`.
+    pub(crate) fn of_log(mut bytes: Bytes, writer: ActorId) -> Result<Self, JoinError> {
+        let mut rest = &bytes[..];
+        let header: LogHeader = codec::decode_next(&mut rest)?;
+        bytes.advance(bytes.len() - rest.len());
+        let (LogHeader { end, clock, flushed, .. }, entries) = (header, Entries::Logged { writer, bytes });
+        Ok(Self { number: end, clock, read: clock, flushed, header: Some(header), entries })
+    }
+
+    /// Returns the records of a log frame, unless they were [decoded](Self::peek).
+    pub(super) fn records(&self) -> Option<&[u8]> {
+        match &self.entries {
+            Entries::Logged { bytes, .. } => Some(bytes),
+            Entries::Encoded { .. } | Entries::Decoded(_) => None,
+        }
+    }
+
     /// Returns whether no entries are left.
     pub(super) fn is_empty(&self) -> bool {
         match &self.entries {
             Entries::Encoded { left, .. } => *left == 0,
+            Entries::Logged { bytes, .. } => bytes.is_empty(),
             Entries::Decoded(entries) => entries.as_slice().is_empty(),
         }
     }
@@ -232,7 +300,7 @@ impl Incoming {
         self.entries = Entries::Decoded(entries.into_iter());
         Ok(match &self.entries {
             Entries::Decoded(entries) => entries.as_slice(),
-            Entries::Encoded { .. } => &[],
+            Entries::Encoded { .. } | Entries::Logged { .. } => &[],
         })
     }
 
@@ -258,6 +326,20 @@ impl Incoming {
                     _ => Ok(()),
                 }
             }
+            Entries::Logged { writer, bytes } => {
+                let mut records = Records::new(0, bytes);
+                let mut taken = 0;
+                for (_, record) in records.by_ref().take(limit) {
+                    to.push((bytes.slice_ref(record.key), record.to_entry(*writer)?));
+                    taken += 1;
+                }
+                let read = records.offset() as usize;
+                if taken < limit {
+                    records.finish()?;
+                }
+                bytes.advance(read);
+                Ok(())
+            }
             Entries::Decoded(entries) => {
                 to.extend(entries.take(limit));
                 Ok(())
@@ -269,9 +351,10 @@ impl Incoming {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use rumour_crdt::{ActorId, Minter};
+    use rumour_crdt::Minter;
 
     use super::*;
+    use crate::replica::outbox::FrameEnd;
 
     fn batch(values: &[Vec<u8>]) -> Batch {
         let mut minter = Minter::new(ActorId::new(1));
@@ -285,18 +368,19 @@ mod tests {
 
     fn outgoing(batch: &Batch) -> Outgoing {
         let Batch { number, clock, flushed, entries } = batch.clone();
-        // Every second item is pre-encoded.
-        let item = |(at, item): (usize, (Bytes, Entry))| match at % 2 {
-            0 => Item::Entry(item.0, item.1),
-            _ => Item::Encoded(codec::encode(&item).unwrap()),
+        let writer = ActorId::new(1);
+        // Every second item is a record of the log.
+        let item = |(at, (key, entry)): (usize, (Bytes, Entry))| match at % 2 {
+            0 => Item::Entry(key, Arc::new(entry)),
+            _ => {
+                let mut bytes = Vec::new();
+                Record::of_entry(&key, &entry, writer, &mut Vec::new()).unwrap().put(&mut bytes);
+                Item::Logged(bytes.into())
+            }
         };
-        Outgoing {
-            number,
-            clock,
-            flushed,
-            items: entries.into_iter().enumerate().map(item).collect(),
-            bytes: 0,
-        }
+        let header =
+            LogHeader::new(FrameEnd { end: number, ..FrameEnd::default() }, (clock, flushed), (clock, 0));
+        Outgoing { header, writer, items: entries.into_iter().enumerate().map(item).collect(), bytes: 0 }
     }
 
     fn later() -> Hlc {
@@ -345,6 +429,21 @@ mod tests {
                 let clock = if frames > 1 { later() } else { sent.clock };
                 prop_assert_eq!(&arrived, &Batch { clock, ..sent.clone() });
             }
+        }
+
+        #[test]
+        fn log_frame_has_the_entries_of_the_batch_and_survives_no_truncation(
+            values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..8),
+            (at, flip) in (any::<prop::sample::Index>(), 1_u8..),
+        ) {
+            let sent = batch(&values);
+            let body = outgoing(&sent).to_log_frame(PIECE_BYTES_LIMIT).unwrap();
+            let decode = |body: Bytes| whole(Incoming::of_log(body, ActorId::new(1))?);
+            prop_assert_eq!(decode(body.clone()), Ok(sent));
+            prop_assert!(decode(body.slice(..body.len() - 1)).is_err());
+            let mut corrupt = body.to_vec();
+            corrupt[at.index(body.len())] ^= flip;
+            let _ = decode(corrupt.into());
         }
 
         #[test]

@@ -27,18 +27,21 @@ pub(super) mod kind {
     pub(crate) const TRACE: u8 = 25;
     /// Frame on a replication channel, before an [`ACK`]: the keys of that batch whose deltas were not merged, and must be sent whole.
     pub(crate) const SEND_WHOLE: u8 = 31;
+    /// Frame on a replication channel, since wire version 4: a header and the records of a part of a log.
+    pub(crate) const LOG: u8 = 80;
 }
 
 /// Entries that changed at the sender.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Batch {
+    /// The number that the receiver acknowledges. Since wire version 4 it is the offset at which the batch ends.
     pub(crate) number: u64,
     pub(crate) clock: Hlc,
     pub(crate) flushed: Stamp,
     pub(crate) entries: Vec<(Bytes, Entry)>,
 }
 
-/// The acknowledgement of a [`Batch`]. All of its writes were applied, except those listed here.
+/// The acknowledgement of a [`Batch`] or a log frame. All of its writes were applied, except those listed here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ack {
     pub(crate) number: u64,

@@ -1,10 +1,14 @@
-//! Replication: the changes in a peer's [outbox](crate::replica::outbox) are sent in batches and merged by the peer.
+//! Replication: the changes in a peer's [outbox](crate::replica::outbox) are sent in frames and merged by the peer.
 //!
-//! `link` sends the batches, `fragmentation` splits and reassembles them, and `receiver` merges them.
+//! `link` sends the frames, `fragmentation` encodes, splits and reassembles them, and `receiver` passes them to `merge`.
+//! Most frames carry the bytes of the log. Large entries, and everything for a peer of wire version 3, travel in
+//! *batches* of entries instead.
 
 mod ack_timeout;
 mod fragmentation;
 mod link;
+mod log_frame;
+mod merge;
 mod messages;
 mod receiver;
 

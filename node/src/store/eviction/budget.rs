@@ -22,8 +22,8 @@ const DEAD_SLACK_BYTES: usize = 64;
 /// Callbacks from the store into the rest of the node. All are called under a shard's lock, so they must not
 /// block or call the store.
 pub(crate) struct Hooks {
-    /// Whether the latest change of a key is still in flight to a connected peer. Such keys are evicted last.
-    pub(crate) is_in_transit: KeyHook<bool>,
+    /// Whether the latest change of a key, at this time, is still in flight to a connected peer. Such keys are evicted last.
+    pub(crate) is_in_transit: TransitHook,
     /// Whether the namespace of a key has had a memory limit of its own.
     pub(crate) has_share: KeyHook<bool>,
     /// The latest time that this node has stamped, sent or received.
@@ -31,6 +31,7 @@ pub(crate) struct Hooks {
     pub(crate) evicted: KeyHook<()>,
 }
 
+type TransitHook = Box<dyn Fn(&[u8], Hlc) -> bool + Send + Sync>;
 type KeyHook<R> = Box<dyn Fn(&[u8]) -> R + Send + Sync>;
 /// Callback for a key whose value has expired or was invalidated. If the old entry may be served as a stale
 /// value, it is passed with the key's latest known stamp.

@@ -144,14 +144,18 @@ impl Store {
     /// Marks that a key is about to be changed and queued for peers, until the returned guard is dropped.
     #[inline]
     pub(crate) fn changing(&self, key: &[u8]) -> Changing<'_> {
-        // Shards need no count if nothing is ever evicted or released, and no command is routed.
-        let is_counted = !self.keeps_all() || self.memory.counts_unqueued.load(Relaxed);
-        let in_shard = is_counted.then(|| {
+        let in_shard = self.counts_changes().then(|| {
             let changes = &self.memory.unqueued[usize::from(slot_of(key)) / SLOTS_PER_SHARD];
             changes.fetch_add(1, SeqCst);
             changes
         });
         Changing { in_shard, _open: self.open_writes.begin() }
+    }
+
+    /// Returns whether it matters which keys have unqueued changes: keys are evicted or released, or commands routed.
+    #[inline]
+    pub(crate) fn counts_changes(&self) -> bool {
+        !self.keeps_all() || self.memory.counts_unqueued.load(Relaxed)
     }
 
     pub(crate) fn open_writes(&self) -> &OpenWrites {
@@ -340,7 +344,11 @@ impl Store {
         let is_relayed = matches!(held, Held::Register(register) if register.stamp.actor != self.actor);
         !is_relayed
             && (self.memory.is_changing(shard)
-                || self.memory.hooks.get().is_some_and(|hooks| (hooks.is_in_transit)(key)))
+                || self
+                    .memory
+                    .hooks
+                    .get()
+                    .is_some_and(|hooks| (hooks.is_in_transit)(key, held.newest().time)))
     }
 
     pub(super) fn evict(&self, candidate: Candidate, unacknowledged: bool) -> bool {

@@ -7,7 +7,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::{Mutex, RwLock};
-use rumour_crdt::{Dot, DotSet, Hlc, Stamp};
+use rumour_crdt::{ActorId, Dot, DotSet, Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -108,6 +108,15 @@ impl MergedWrites {
         })
     }
 
+    /// Returns whether the first `count` writes of a writer are merged in a slot.
+    pub(crate) fn contains_first(&self, slot: u16, writer: ActorId, count: u64) -> bool {
+        let has_all = |layer: &Layer| {
+            layer.slots.contains(slot)
+                && layer.dots.runs_of(writer).any(|(first, last)| first <= 1 && last >= count)
+        };
+        count == 0 || self.layers.read().iter().any(has_all)
+    }
+
     pub(crate) fn layers(&self) -> Vec<Layer> {
         self.layers.read().clone()
     }
@@ -127,8 +136,6 @@ impl MergedWrites {
 
 #[cfg(test)]
 mod tests {
-    use rumour_crdt::ActorId;
-
     use super::*;
 
     fn add(merged: &MergedWrites, slots: &[u16], first: u64, last: u64) {

@@ -1,61 +1,135 @@
-//! Counts the local writes that may have a stamp but are not in the peers' queues yet.
+//! Tracks the local writes that may have a stamp but are not in the peers' logs yet.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::Release, Ordering::SeqCst};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use crossbeam_utils::CachePadded;
+use rumour_crdt::Hlc;
 
-/// Number of counters. Threads have one each, so that every counter is often zero even under load.
-const STRIPES: usize = u64::BITS as usize;
-/// Number of times that a counter is read before its write is left to the next check.
-const READS: usize = 256;
+/// Number of stripes. Threads have one each, so that every stripe is often without open writes even under load.
+const STRIPES: usize = 64;
 
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    static STRIPE: usize = THREADS.fetch_add(1, Relaxed) % STRIPES;
+    static STRIPE: usize = THREADS.fetch_add(1, SeqCst) % STRIPES;
 }
 
-pub(crate) struct OpenWrites(Box<[CachePadded<AtomicUsize>; STRIPES]>);
+pub(crate) struct OpenWrites {
+    stripes: Box<[CachePadded<Stripe>; STRIPES]>,
+    latest: CachePadded<Check>,
+}
 
-/// A guard that must be held from before a write's stamp is minted until the write is queued or abandoned.
+#[derive(Default)]
+struct Stripe {
+    count: AtomicUsize,
+    /// A check that preceded all of the stripe's open writes.
+    after: Check,
+}
+
+/// The number of a call of [`OpenWrites::earlier`], and the bits of a time passed to [`OpenWrites::ended_until`].
+#[derive(Default)]
+struct Check {
+    number: AtomicU64,
+    time: AtomicU64,
+}
+
+/// A guard that must be held from before a write's stamp is minted until the write is logged or abandoned.
 pub(crate) struct OpenWrite<'a>(&'a AtomicUsize);
 
-/// The counters that may still include a write that was open when this was created.
+/// The writes that had begun when this was created.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EarlierWrites(u64);
 
 impl Default for OpenWrites {
     fn default() -> Self {
-        Self(Box::new(std::array::from_fn(|_| CachePadded::default())))
+        Self {
+            stripes: Box::new(std::array::from_fn(|_| CachePadded::default())),
+            latest: CachePadded::default(),
+        }
     }
 }
 
 impl OpenWrites {
     #[inline]
     pub(crate) fn begin(&self) -> OpenWrite<'_> {
-        let count = &self.0[STRIPE.with(|stripe| *stripe) % STRIPES];
-        count.fetch_add(1, SeqCst);
-        OpenWrite(count)
-    }
-
-    /// Returns whether all of the `earlier` writes have ended. Remembers those that have.
-    pub(crate) fn have_ended(&self, earlier: &mut EarlierWrites) -> bool {
-        for (stripe, count) in self.0.iter().enumerate() {
-            if earlier.0 >> stripe & 1 == 1 && (0..READS).any(|_| count.load(SeqCst) == 0) {
-                earlier.0 &= !(1 << stripe);
-            }
+        // Read before the count rises, because another thread may then join the stripe.
+        let (number, time) = (self.latest.number.load(Acquire), self.latest.time.load(Acquire));
+        let stripe = self.own_stripe();
+        if stripe.count.fetch_add(1, SeqCst) == 0 {
+            stripe.after.number.store(number, Release);
+            stripe.after.time.store(time, Release);
         }
-        earlier.0 == 0
+        OpenWrite(&stripe.count)
     }
-}
 
-impl EarlierWrites {
-    pub(crate) const ALL: Self = Self(u64::MAX);
+    /// Keeps this thread's present write open beyond its guard, until the thread calls [`end_kept`](Self::end_kept).
+    pub(crate) fn keep_open(&self) {
+        std::mem::forget(self.begin());
+    }
+
+    pub(crate) fn end_kept(&self) {
+        drop(OpenWrite(&self.own_stripe().count));
+    }
+
+    #[inline]
+    fn own_stripe(&self) -> &Stripe {
+        &self.stripes[STRIPE.with(|stripe| *stripe) % STRIPES]
+    }
+
+    fn open(&self) -> impl Iterator<Item = &Check> {
+        let used = self.stripes.iter().take(THREADS.load(SeqCst));
+        used.filter(|stripe| stripe.count.load(SeqCst) > 0).map(|stripe| &stripe.after)
+    }
+
+    pub(crate) fn earlier(&self) -> EarlierWrites {
+        EarlierWrites(self.latest.number.fetch_add(1, SeqCst))
+    }
+
+    /// Returns whether all of the `earlier` writes have ended.
+    pub(crate) fn have_ended(&self, earlier: EarlierWrites) -> bool {
+        self.open().all(|after| after.number.load(Acquire) > earlier.0)
+    }
+
+    /// Returns a time that all open writes exceed. `clock` is the node's clock, and the result if none is open.
+    pub(crate) fn ended_until(&self, clock: Hlc) -> Hlc {
+        if self.latest.time.load(Relaxed) < clock.bits() {
+            self.latest.time.fetch_max(clock.bits(), SeqCst);
+        }
+        clock.min(self.open_after())
+    }
+
+    /// Returns a time that all writes exceed that are open now, or [`Hlc::MAX`] if there are none.
+    pub(crate) fn open_after(&self) -> Hlc {
+        self.open().map(|after| Hlc::from_bits(after.time.load(Acquire))).min().unwrap_or(Hlc::MAX)
+    }
 }
 
 impl Drop for OpenWrite<'_> {
     #[inline]
     fn drop(&mut self) {
         self.0.fetch_sub(1, Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_waits_for_an_open_write_but_not_for_a_moment_without_any() {
+        let writes = OpenWrites::default();
+        let until = |clock| writes.ended_until(Hlc::from_bits(clock)).bits();
+        assert_eq!(until(10), 10);
+        let first = writes.begin();
+        writes.keep_open();
+        drop(first);
+        let earlier = writes.earlier();
+        assert_eq!([until(20), until(30)], [10, 10]);
+        assert!(!writes.have_ended(earlier));
+        writes.end_kept();
+        let _second = writes.begin();
+        assert_eq!(until(40), 30);
+        assert!(writes.have_ended(earlier));
     }
 }

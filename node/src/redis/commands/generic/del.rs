@@ -7,11 +7,10 @@ use crate::redis::session::Session;
 
 /// Deletes the keys in order. If one deletion fails, the earlier keys stay deleted.
 pub(crate) fn del(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let mut deleted = 0;
-    for key in args.from(1) {
-        deleted += usize::from(session.engine.delete(key)?);
-    }
-    reply.count(deleted);
+    let engine = &session.engine;
+    let delete =
+        || args.from(1).try_fold(0, |deleted, key| engine.delete(key).map(|was| deleted + usize::from(was)));
+    reply.count(if args.len() > 2 { engine.as_unit(delete) } else { delete() }?);
     Ok(())
 }
 

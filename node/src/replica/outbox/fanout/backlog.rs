@@ -36,10 +36,10 @@ impl Fanout {
         is_up_to_date
     }
 
-    /// Returns whether `key` is queued or in flight for a connected peer that keeps up. Does not block: a
-    /// locked queue counts as holding the key.
-    pub(crate) fn is_in_transit(&self, key: &[u8], keys_limit: usize) -> bool {
-        self.any(key, |outbox| outbox.is_in_transit(key, keys_limit))
+    /// Returns whether `key`, whose latest write has the time `newest`, is queued or in flight for a connected peer
+    /// that keeps up. Does not block: a locked queue counts as holding the key.
+    pub(crate) fn is_in_transit(&self, key: &[u8], newest: Hlc, records_limit: usize) -> bool {
+        self.any(key, |outbox| outbox.is_in_transit(key, newest, records_limit))
     }
 
     /// Returns, for each peer, the timestamp through which it has acknowledged all writes; see
@@ -59,28 +59,31 @@ impl Fanout {
     /// Returns whether a connected owner has all changes of `key`, and only disconnected peers still wait for
     /// them. Does not block, and returns `false` if it cannot take a lock.
     pub(crate) fn waits_only_for_absent(&self, key: &[u8]) -> bool {
-        let Some(queues) = self.queues.try_read() else { return false };
+        let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return false };
         let (mut is_delivered, mut is_awaited, mut is_hinted) = (false, false, false);
-        queues.of(key, |queue, is_owners| match queue.outbox.try_lock() {
-            Some(outbox) if outbox.linked().is_none() => is_hinted |= outbox.holds(key),
-            Some(outbox) if !outbox.holds(key) => is_delivered |= is_owners && !outbox.overflowed(),
-            _ => is_awaited = true,
+        queues.of(key, |queue, is_owners| {
+            match queue.outbox.try_lock().map(|mut outbox| (outbox.holds(key), outbox)) {
+                Some((holds, outbox)) if outbox.linked().is_none() => is_hinted |= holds,
+                Some((false, outbox)) => is_delivered |= is_owners && !outbox.overflowed(),
+                _ => is_awaited = true,
+            }
         });
         is_delivered && is_hinted && !is_awaited
     }
 
     /// Returns whether `test` passes for the outbox of any peer that holds `key`. Outboxes of nodes that no
     /// longer hold the key are ignored.
-    fn any(&self, key: &[u8], test: impl Fn(&Outbox) -> bool) -> bool {
-        let Some(queues) = self.queues.try_read() else { return true };
+    fn any(&self, key: &[u8], test: impl Fn(&mut Outbox) -> bool) -> bool {
+        let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return true };
         let mut found = false;
-        queues.of(key, |queue, _| found |= queue.outbox.try_lock().is_none_or(|outbox| test(&outbox)));
+        queues
+            .of(key, |queue, _| found |= queue.outbox.try_lock().is_none_or(|mut outbox| test(&mut outbox)));
         found
     }
 
     /// Samples the queues for [`lag`](Self::lag). Must be called regularly.
     pub(crate) fn sample_lag(&self, now: Instant) {
-        self.queues.read().by_node.values().for_each(|queue| queue.outbox.lock().sample_lag(now));
+        self.queues.read().by_node.values().for_each(|queue| queue.sample(now));
     }
 
     /// Returns how long the oldest key that a connected peer lacks has waited.
@@ -146,7 +149,7 @@ impl Fanout {
     pub(crate) fn waiting_for_owners(
         &self,
         limit: usize,
-        which: impl Fn(&Bytes) -> bool,
+        which: impl Fn(&[u8]) -> bool,
     ) -> Option<BTreeSet<Bytes>> {
         // Release the lock before scanning, because writes need it and the queues may be long.
         let queues: Vec<_> = {
@@ -160,7 +163,7 @@ impl Fanout {
                 return None;
             }
             for key in outbox.keys().filter(|key| which(key)) {
-                waiting.insert(key.clone());
+                waiting.insert(Bytes::copy_from_slice(key));
                 if waiting.len() > limit {
                     return None;
                 }

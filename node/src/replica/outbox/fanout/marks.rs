@@ -5,7 +5,7 @@ use rumour_transport::NodeId;
 
 use super::Fanout;
 use crate::cluster::slot_runs::SlotRuns;
-use crate::replica::outbox::confirmed::Mark;
+use crate::replica::outbox::marks::Mark;
 use crate::replica::outbox::routing::Routing;
 
 impl Fanout {
@@ -42,7 +42,7 @@ impl Fanout {
         let waiting = queues.routing.iter().flat_map(Routing::queues).filter_map(|queue| {
             let outbox = queue.outbox.lock();
             let until = outbox.delivery.acknowledged.until().map_or(Hlc::ZERO, |(_, mark)| mark.at);
-            (outbox.len() > 0 && (counts_absent || outbox.linked().is_some())).then_some(until)
+            (!outbox.is_empty() && (counts_absent || outbox.linked().is_some())).then_some(until)
         });
         waiting.min().unwrap_or(Hlc::MAX)
     }
@@ -74,6 +74,6 @@ impl Fanout {
 
     /// Returns whether more keys are queued for `peer` than a link that keeps up would have.
     pub(crate) fn has_backlog(&self, peer: &NodeId) -> bool {
-        self.queued_for(peer) > crate::replica::outbox::resend_queue::BATCH_KEYS_LIMIT
+        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().has_backlog())
     }
 }

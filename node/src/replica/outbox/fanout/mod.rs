@@ -1,37 +1,44 @@
 //! One outbox per peer, and the signal that wakes its link.
 
+mod append;
 mod backlog;
 mod marks;
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rumour_crdt::ValueRef;
-use rumour_transport::{NodeId, codec};
-use serde::Serialize;
+use rumour_transport::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::ack_tracker::AckTracker;
-use super::change::Change;
-use super::resend_queue::{Behind, Outbox, Priority, Pushed, Written};
+use super::peer::{Behind, Outbox, Priority};
 use super::routing::Routing;
 use crate::base::counters::Counters;
-use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::lock_order::{self, Ranked, RankedMutex};
 use crate::cluster::configuration::Routes;
 use crate::cluster::slot::slot_of;
 
-thread_local! {
-    /// The encoding of the write that this thread is queueing.
-    static ENCODED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
-}
+/// The number of counters of buffered records. Slots share them.
+const BUFFERED_COUNTERS: usize = 4096;
+/// The number of recently replaced keys that are remembered.
+const REPLACED_KEYS: usize = 1024;
 
 /// Distributes each local write to the outbox of every other node that holds the key.
 pub(crate) struct Fanout {
     queues: RwLock<PeerQueues>,
+    /// Copies of facts about `queues`, which every write needs.
+    has_peers: AtomicBool,
+    is_alone: AtomicBool,
+    /// By slot, the number of records that threads have buffered.
+    buffered: Box<[AtomicU32]>,
+    /// Fingerprints of keys that were recently replaced.
+    replaced: Box<[AtomicU32]>,
     keys_limit: usize,
     whole_entry_bytes: usize,
     counters: Arc<Counters>,
@@ -42,17 +49,58 @@ struct PeerQueues {
     by_node: BTreeMap<NodeId, Arc<PeerQueue>>,
     /// The slot routing, or `None` if every node holds every key.
     routing: Option<Routing>,
+    created: u32,
 }
 
 /// One peer's outbox with the signal for its link.
 pub(crate) struct PeerQueue {
     pub(crate) outbox: RankedMutex<Outbox>,
     pub(crate) wake: Notify,
+    /// Distinguishes the queue from the node's others.
+    number: u32,
+    /// The latest sample of the time that an acknowledgement takes.
+    delay_us: AtomicU32,
+}
+
+/// The order in which peers are chosen for a quorum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    delay_us: u32,
+    number: u32,
+}
+
+impl Rank {
+    const LAST: Self = Self { delay_us: u32::MAX, number: u32::MAX };
 }
 
 impl PeerQueue {
+    /// Changes the outbox, and wakes its link if necessary.
+    #[inline]
+    pub(crate) fn change<R>(&self, change: impl FnOnce(&mut Outbox) -> R) -> R {
+        let mut outbox = self.outbox.lock();
+        let (result, wakes) = (change(&mut outbox), outbox.wakes());
+        drop(outbox);
+        if wakes {
+            self.wake.notify_one();
+        }
+        result
+    }
+
+    /// Samples the lag, and ranks the peer by it. Must be called regularly.
+    pub(crate) fn sample(&self, now: Instant) {
+        let mut outbox = self.outbox.lock();
+        outbox.sample_lag(now);
+        let delay_us = outbox.delay(now).and_then(|delay| u32::try_from(delay.as_micros()).ok());
+        self.delay_us.store(delay_us.unwrap_or(u32::MAX), Relaxed);
+    }
+
+    #[inline]
+    fn rank(&self) -> Rank {
+        Rank { delay_us: self.delay_us.load(Relaxed), number: self.number }
+    }
+
     fn lacking(&self) -> usize {
-        let outbox = self.outbox.lock();
+        let mut outbox = self.outbox.lock();
         outbox.len() + usize::from(outbox.overflowed())
     }
 }
@@ -60,7 +108,17 @@ impl PeerQueue {
 impl Fanout {
     /// `keys_limit` bounds each queue; see [`whole_entry_bytes`](Self::whole_entry_bytes).
     pub(crate) fn new(keys_limit: usize, whole_entry_bytes: usize, counters: Arc<Counters>) -> Self {
-        Self { queues: RwLock::default(), keys_limit, whole_entry_bytes, counters }
+        let zeros = |count| (0..count).map(|_| AtomicU32::new(0)).collect();
+        Self {
+            queues: RwLock::default(),
+            has_peers: AtomicBool::new(false),
+            is_alone: AtomicBool::new(true),
+            buffered: zeros(BUFFERED_COUNTERS),
+            replaced: zeros(REPLACED_KEYS),
+            keys_limit,
+            whole_entry_bytes,
+            counters,
+        }
     }
 
     /// Returns the size of the largest entry that a message carries whole. Larger entries reach a peer only
@@ -75,25 +133,41 @@ impl Fanout {
             return queue.clone();
         }
         let mut queues = self.queues.write();
-        let queue = queues.by_node.entry(peer.clone()).or_insert_with(|| self.fresh_queue()).clone();
-        queues.connect();
+        let queue = queues.add(peer, self.keys_limit);
+        self.connect(&mut queues);
         queue
     }
 
-    fn fresh_queue(&self) -> Arc<PeerQueue> {
-        Arc::new(PeerQueue { outbox: RankedMutex::new(Outbox::new(self.keys_limit)), wake: Notify::new() })
+    /// Updates the routing after the set of queues has changed.
+    fn connect(&self, queues: &mut PeerQueues) {
+        let PeerQueues { by_node, routing, .. } = queues;
+        self.has_peers.store(!by_node.is_empty(), SeqCst);
+        self.is_alone.store(by_node.is_empty() && routing.as_ref().is_none_or(Routing::is_alone), SeqCst);
+        if let Some(routing) = routing {
+            routing.connect(by_node);
+        }
+        for (node, queue) in &*by_node {
+            queue.outbox.lock().delivery.route(routing.as_ref().map(|routing| routing.slots_of(node)));
+        }
     }
 
     /// Returns whether any peer has a queue.
+    #[inline]
     pub(crate) fn has_peers(&self) -> bool {
-        !self.queues.read().by_node.is_empty()
+        self.has_peers.load(SeqCst)
+    }
+
+    /// Returns whether no other node needs this node's writes.
+    #[inline]
+    pub(crate) fn is_alone(&self) -> bool {
+        self.is_alone.load(SeqCst)
     }
 
     /// Drops the queue of a peer that has left.
     pub(crate) fn forget(&self, peer: &NodeId) {
         let mut queues = self.queues.write();
         queues.by_node.remove(peer);
-        queues.connect();
+        self.connect(&mut queues);
     }
 
     /// Sets the routes for future writes. With `None`, writes go to every peer. `me` is this node.
@@ -107,107 +181,54 @@ impl Fanout {
         // as all peers with a queue have acknowledged it.
         let members = routes.iter().flat_map(|routes| routes.owners.configuration().members());
         for member in members.filter(|member| member.node != *me) {
-            queues.by_node.entry(member.node.clone()).or_insert_with(|| self.fresh_queue());
+            queues.add(&member.node, self.keys_limit);
         }
         queues.routing = routes.map(|routes| Routing::new(me.clone(), routes));
-        queues.connect();
+        self.connect(&mut queues);
         has_changed
     }
 
-    /// Queues a change for every peer that holds `key`. `tracker` is notified of their acknowledgements.
-    ///
-    /// Returns whether the queues of all connected owners, and of at least one owner, had room. Sync cannot
-    /// be relied on otherwise: it does not copy a key that the receiving owner has since evicted, or that
-    /// only reached a former owner that is dropping the slot.
-    pub(crate) fn enqueue(
-        &self,
-        key: &[u8],
-        change: &Change,
-        priority: Priority,
-        tracker: Option<&Arc<AckTracker>>,
-    ) -> bool {
-        if let Some(tracker) = tracker {
-            tracker.add(slot_of(key));
-        }
-        let push = |outbox: &mut Outbox| enqueue_awaited(outbox, key, change, priority, tracker);
-        match change {
-            Change::Delta(delta) if delta.is_small() => {
-                self.spread_encoded(key, (Written::Delta(delta), &delta.entry), push)
-            }
-            _ => self.spread(key, push),
-        }
+    /// Makes the keys of a slot count as queued, until a record of it has been appended and
+    /// [unmarked](Self::unmark_buffered).
+    #[inline]
+    pub(crate) fn mark_buffered(&self, slot: u16) {
+        self.buffered[usize::from(slot) % BUFFERED_COUNTERS].fetch_add(1, SeqCst);
     }
 
-    /// Like `enqueue`, for a value that replaces the key's whole content and whose acknowledgement is not
-    /// awaited.
-    pub(crate) fn enqueue_value(&self, key: &[u8], value: &ValueRef<'_>) -> bool {
-        let push = |outbox: &mut Outbox| outbox.enqueue(key, &Change::Whole, Priority::Normal);
-        self.spread_encoded(key, (Written::Value(value.stamp.time), value), push)
+    #[inline]
+    pub(crate) fn unmark_buffered(&self, slot: u16) {
+        self.buffered[usize::from(slot) % BUFFERED_COUNTERS].fetch_sub(1, SeqCst);
     }
 
-    /// Queues a change for every peer that holds `key`. An outbox that did not list the key yet may keep the
-    /// encoded `entry`, which is encoded at most once for all of them.
-    fn spread_encoded(
-        &self,
-        key: &[u8],
-        (written, entry): (Written<'_>, &impl Serialize),
-        push: impl Fn(&mut Outbox) -> Pushed,
-    ) -> bool {
-        ENCODED.with_borrow_mut(|encoded| {
-            let mut is_encoded = None;
-            encoded.clear();
-            self.spread(key, |outbox| {
-                let pushed = push(outbox);
-                if pushed == Pushed::Queued
-                    && *is_encoded.get_or_insert_with(|| codec::encode_onto(encoded, &(key, entry)).is_ok())
-                {
-                    outbox.encode_last(written, encoded);
-                }
-                pushed
-            })
-        })
+    /// Returns whether a thread may have buffered a record of `key`. Ask this before searching the logs, to which the
+    /// record moves.
+    pub(crate) fn is_buffered(&self, key: &[u8]) -> bool {
+        self.buffered[usize::from(slot_of(key)) % BUFFERED_COUNTERS].load(SeqCst) > 0
     }
 
-    fn spread(&self, key: &[u8], mut push: impl FnMut(&mut Outbox) -> Pushed) -> bool {
-        let queues = self.queues.read();
-        if queues.by_node.is_empty() {
-            return queues.routing.as_ref().is_none_or(Routing::is_alone);
-        }
-        let (mut queued, mut left_out) = (false, false);
-        queues.of(key, |queue, is_owners| {
-            let mut is_linked = false;
-            let pushed = self.push(queue, |outbox| {
-                is_linked = outbox.linked().is_some();
-                push(outbox)
-            });
-            let had_room = pushed != Pushed::Overflowed;
-            queued |= is_owners && had_room;
-            left_out |= is_owners && is_linked && !had_room;
-        });
-        queued && !left_out
+    /// Records that `key` was replaced, and returns whether it had been replaced recently.
+    pub(crate) fn is_rewritten(&self, key: &[u8]) -> bool {
+        let hash = xxh3_64(key);
+        let fingerprint = (hash >> 32) as u32;
+        self.replaced[hash as usize % REPLACED_KEYS].swap(fingerprint, Relaxed) == fingerprint
     }
 
     /// Registers `tracker` to be acknowledged once `peer` has acknowledged everything now queued for it.
     pub(crate) fn await_all(&self, peer: &NodeId, tracker: &Arc<AckTracker>) -> Behind {
         let queues = self.queues.read();
-        let Some(queue) = queues.by_node.get(peer) else { return Behind::Unknown };
-        let behind = queue.outbox.lock().await_all(tracker);
-        if behind == Behind::Awaited {
-            // Wake the link so that it stops delaying the queued keys for batching.
-            queue.wake.notify_one();
-        }
-        behind
+        queues
+            .by_node
+            .get(peer)
+            .map_or(Behind::Unknown, |queue| queue.change(|outbox| outbox.await_all(tracker)))
     }
 
-    /// Returns a tracker for everything that is now queued for `peer`, or `None` if nothing is.
+    /// Returns a tracker for the present end of the log of `peer`, or `None` if it has acknowledged all of it.
     pub(crate) fn track_queued(&self, peer: &NodeId) -> Option<Arc<AckTracker>> {
         let queues = self.queues.read();
-        let queue = queues.by_node.get(peer).filter(|queue| queue.outbox.lock().len() > 0)?;
+        let queue = queues.by_node.get(peer).filter(|queue| !queue.outbox.lock().is_empty())?;
         let tracker = Arc::new(AckTracker::default());
         tracker.add(AckTracker::EVERYTHING);
-        let behind = queue.outbox.lock().await_queued(&tracker);
-        queue.wake.notify_one();
-        (behind == Behind::Awaited).then_some(tracker)
+        (queue.change(|outbox| outbox.await_queued(&tracker)) == Behind::Awaited).then_some(tracker)
     }
 
     /// Queues a whole key for one peer that lacks it and cannot get it through sync. Returns whether the
@@ -219,35 +240,27 @@ impl Fanout {
         if let Some(tracker) = tracker {
             tracker.add(slot_of(key));
         }
-        let pushed =
-            self.push(&self.queue(peer), |outbox| match tracker.is_none() && outbox.is_sent_whole(key) {
-                true => Pushed::Waiting,
-                false => enqueue_awaited(outbox, key, &Change::Whole, Priority::Awaited, tracker),
-            });
-        pushed != Pushed::Overflowed
+        let had_room = self.queue(peer).change(|outbox| {
+            if tracker.is_none() && outbox.is_sent_whole(key) {
+                return true;
+            }
+            let offset = outbox.push_key(key, Priority::Awaited);
+            if let Some((offset, tracker)) = offset.zip(tracker) {
+                outbox.await_change(offset, slot_of(key), key, tracker);
+                outbox.hurry();
+            }
+            offset.is_some()
+        });
+        self.counters.replication_overflowed.add(u64::from(!had_room));
+        had_room
     }
 
     /// Queues a whole key for one peer that requested it, unless the queue space is needed for client writes.
     pub(crate) fn offer_to(&self, peer: &NodeId, key: &[u8]) {
-        self.push(&self.queue(peer), |outbox| match outbox.len() < self.keys_limit / 8 {
-            true => outbox.enqueue(key, &Change::Whole, Priority::Normal),
-            false => Pushed::Waiting,
+        let has_overflowed = self.queue(peer).change(|outbox| {
+            outbox.len() < self.keys_limit / 8 && outbox.push_key(key, Priority::Normal).is_none()
         });
-    }
-
-    /// Applies `push` to a peer's outbox and wakes the peer's link if necessary.
-    fn push(&self, queue: &PeerQueue, push: impl FnOnce(&mut Outbox) -> Pushed) -> Pushed {
-        let mut outbox = queue.outbox.lock();
-        let pushed = push(&mut outbox);
-        let wakes = outbox.wakes(pushed);
-        drop(outbox);
-        if wakes {
-            queue.wake.notify_one();
-        }
-        if pushed == Pushed::Overflowed {
-            self.counters.replication_overflowed.add(1);
-        }
-        pushed
+        self.counters.replication_overflowed.add(u64::from(has_overflowed));
     }
 
     /// Returns the incarnations that hold `key` and currently have a replication link.
@@ -267,21 +280,15 @@ impl Fanout {
         });
     }
 
-    /// Makes every link send a batch header, which carries the flush watermark.
+    /// Makes every link send a frame, which carries the flush watermark and a time no earlier than the present.
     pub(crate) fn announce(&self) {
-        for queue in self.queues.read().by_node.values() {
-            queue.outbox.lock().announce();
-            queue.wake.notify_one();
-        }
+        self.queues.read().by_node.values().for_each(|queue| queue.change(Outbox::announce));
     }
 
     /// Requeues the keys that peers refused for having future timestamps, if their retry time has come.
     pub(crate) fn requeue_refused(&self, now: Instant) {
         for queue in self.queues.read().by_node.values() {
-            let offers = queue.outbox.lock().requeue_refused(now);
-            if offers {
-                queue.wake.notify_one();
-            }
+            queue.change(|outbox| outbox.requeue_refused(now));
         }
     }
 
@@ -300,29 +307,15 @@ impl Fanout {
     }
 }
 
-fn enqueue_awaited(
-    outbox: &mut Outbox,
-    key: &[u8],
-    change: &Change,
-    priority: Priority,
-    tracker: Option<&Arc<AckTracker>>,
-) -> Pushed {
-    let pushed = outbox.enqueue(key, change, priority);
-    if let Some(tracker) = tracker.filter(|_| pushed != Pushed::Overflowed) {
-        outbox.await_ack(key, tracker);
-    }
-    pushed
-}
-
 impl PeerQueues {
-    /// Updates the routing after the set of queues has changed.
-    fn connect(&mut self) {
-        if let Some(routing) = &mut self.routing {
-            routing.connect(&self.by_node);
-        }
-        for (node, queue) in &self.by_node {
-            queue.outbox.lock().delivery.route(self.routing.as_ref().map(|routing| routing.slots_of(node)));
-        }
+    /// Returns the queue of `peer`, which is created if it has none.
+    fn add(&mut self, peer: &NodeId, keys_limit: usize) -> Arc<PeerQueue> {
+        let queue = self.by_node.entry(peer.clone()).or_insert_with(|| {
+            self.created += 1;
+            let (outbox, delay_us) = (RankedMutex::new(Outbox::new(keys_limit)), AtomicU32::new(u32::MAX));
+            Arc::new(PeerQueue { outbox, wake: Notify::new(), number: self.created, delay_us })
+        });
+        queue.clone()
     }
 
     /// Returns the number of keys that `peer` lacks. This is a lower bound if its queue has overflowed.
@@ -338,7 +331,7 @@ impl PeerQueues {
     fn waiting(&self) -> BTreeSet<Bytes> {
         let mut waiting = BTreeSet::new();
         for queue in self.by_node.values() {
-            waiting.extend(queue.outbox.lock().keys().cloned());
+            waiting.extend(queue.outbox.lock().keys().map(Bytes::copy_from_slice));
         }
         waiting
     }
@@ -354,7 +347,7 @@ impl PeerQueues {
 }
 
 impl Ranked for Outbox {
-    const RANK: Rank = Rank::Outbox;
+    const RANK: lock_order::Rank = lock_order::Rank::Outbox;
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
-use rumour_crdt::{ActorId, Hlc, Stamp};
-
 use super::*;
 use crate::cluster::placement::Owners;
 use crate::cluster::placement::testing::{copies, founded, members, name};
+use crate::replica::outbox::Change;
 
 /// Returns a fanout of node 3 with room for one key per peer, and its queues for nodes 1 and 2.
 fn routed(routes: Routes) -> (Fanout, [Arc<PeerQueue>; 2]) {
@@ -24,7 +23,7 @@ fn enqueue_requires_room_for_every_connected_owner() {
     let (fanout, [_, b]) = routed(Routes { owners, former: vec![false; 3] });
     let enqueue = || fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None);
     assert_eq!(fanout.stranded(&[]), 0);
-    b.outbox.lock().enqueue(b"other", &Change::Whole, Priority::Normal);
+    b.outbox.lock().push_key(b"other", Priority::Normal);
     assert!(enqueue(), "it gets this from the other when it is back");
     b.outbox.lock().connected(2);
     assert!(!enqueue());
@@ -38,10 +37,8 @@ fn room_in_the_queue_of_a_former_owner_is_not_enough() {
     let key = key_where(|slot| (owners.before(slot), owners.now(slot)) == (&[0], &[1]));
     let (fanout, [a, b]) = routed(Routes { owners, former: vec![true; 2] });
     let enqueue = || fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None);
-    b.outbox.lock().enqueue(&Bytes::from_static(b"other"), &Change::Whole, Priority::Normal);
+    b.outbox.lock().push_key(b"other", Priority::Normal);
     assert!(!enqueue());
-    let stamp = Stamp { time: Hlc::default(), actor: ActorId::new(3), seq: 1 };
-    assert!(!fanout.enqueue_value(key.as_bytes(), &ValueRef { value: b"v", expires_at_ms: None, stamp }));
     assert!(a.outbox.lock().holds(key.as_bytes()), "the former owner gets it all the same");
     b.outbox.lock().clear(|_| false);
     assert!(enqueue());
@@ -53,9 +50,9 @@ fn in_flight_key_is_resent_only_when_awaited() {
     let (peer, key) = ("a".parse().expect("a name"), Bytes::from_static(b"k"));
     assert!(fanout.enqueue_for(&peer, &key, None));
     let queue = fanout.queue(&peer);
-    assert!(queue.outbox.lock().next_batch(0, 10).is_some());
+    assert!(queue.outbox.lock().begin_frame(0).is_some());
     assert!(fanout.enqueue_for(&peer, &key, None));
-    assert_eq!(queue.outbox.lock().next_batch(0, 10), None);
+    assert!(queue.outbox.lock().begin_frame(0).is_none());
     assert!(fanout.enqueue_for(&peer, &key, Some(&Arc::default())));
-    assert!(queue.outbox.lock().next_batch(0, 10).is_some());
+    assert!(queue.outbox.lock().begin_frame(0).is_some());
 }

@@ -1,11 +1,13 @@
 use std::sync::Arc;
 
-use super::testing::carry;
+use super::testing::{Wire, carry};
 use super::*;
 use crate::base::consistency::Consistency;
+use crate::cluster::slot::slot_of;
 use crate::engine::Engine;
 use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evict};
-use crate::replica::outbox::{AckTracker, Priority};
+use crate::peers::VERSION_3;
+use crate::replica::outbox::{AckTracker, Change, Priority};
 use crate::services::replication::fragmentation::Reassembler;
 use crate::store::{ExpiryCursor, OwnerView};
 
@@ -154,26 +156,26 @@ fn delta_of_an_evicted_key_still_reaches_a_peer_that_evicts_nothing() {
     }
 }
 
-/// Returns a node with a set whose first members never reached `b`, and the tracker of a delta that is queued
-/// for `b`.
-fn delta_without_base(b: &Replica) -> (Arc<Replica>, Arc<AckTracker>) {
+/// Returns a node with a set whose first members never reached `b`, and the engine that awaits a delta that is
+/// queued for `b`.
+fn delta_without_base(b: &Replica) -> (Arc<Replica>, Engine) {
     let a = engine_within(1, 1_000_000, 60_000);
     a.engine().add_members(KEY, 0..2);
     track_with_capacity(&a, b);
     track_with_capacity(b, &a);
-    let (queue, tracker) = (a.fanout.queue(&b.node), Arc::<AckTracker>::default());
-    tracker.add(slot_of(KEY));
-    a.engine().add_members(KEY, 2..3);
-    queue.outbox.lock().await_ack(KEY, &tracker);
-    (a, tracker)
+    a.fanout.queue(&b.node);
+    let writer = a.engine().at(Consistency::Quorum.into());
+    writer.add_members(KEY, 2..3);
+    assert!(writer.is_unconfirmed());
+    (a, writer)
 }
 
 #[test]
 fn peer_that_lacks_the_base_of_a_delta_gets_the_whole_key() {
     for b in [engine_at(2, 1_000_000), engine_within(2, 1_000_000, 60_000)] {
-        let (a, tracker) = delta_without_base(&b);
+        let (a, writer) = delta_without_base(&b);
         carry(&a, &b);
-        assert!(tracker.is_held_by(b.incarnation));
+        assert!(writer.held_by().contains(&b.incarnation));
         assert_eq!(b.engine().member_count(KEY), Some(3));
     }
 }
@@ -181,10 +183,10 @@ fn peer_that_lacks_the_base_of_a_delta_gets_the_whole_key() {
 #[test]
 fn delta_whose_base_was_evicted_is_neither_shown_nor_acknowledged() {
     let b = engine_at(2, 1_000_000);
-    let (a, tracker) = delta_without_base(&b);
+    let (a, writer) = delta_without_base(&b);
     evict(&a.engine(), KEY);
     carry(&a, &b);
-    assert!(!tracker.is_held_by(b.incarnation));
+    assert!(writer.held_by().is_empty());
     assert_eq!(b.engine().member_count(KEY), None);
 }
 
@@ -205,25 +207,25 @@ fn write_evicted_before_sending_is_not_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pre_encoded_value_sets_batch_clock_until_too_old() {
+async fn record_sets_the_clock_of_its_frame_until_it_is_too_old() {
     let [a, b] = engines();
     let (here, there, queue) = (a.engine(), b.engine(), a.fanout.queue(&b.node));
-    here.set_plain(KEY, "first");
-    carry(&a, &b);
     let link = queue.outbox.lock().connected(b.incarnation);
     a.clock.settle();
-    for (age, is_written) in [(ENCODED_AGE_MAX, true), (ENCODED_AGE_MAX + Duration::from_millis(1), false)] {
-        here.set_plain(KEY, "second");
-        let written = a.export()[0].1.stamp().time;
+    for (key, age, is_fresh) in
+        [("a", FRESH_AGE_MAX, true), ("b", FRESH_AGE_MAX + Duration::from_millis(1), false)]
+    {
+        here.set_plain(key, "first");
+        let written = a.clock.latest();
         tokio::time::advance(age).await;
-        let batch = next_batch(&a, &queue, link, BATCHES_IN_FLIGHT).expect("it waits");
-        assert_eq!(matches!(batch.items[..], [Item::Encoded(_)]), is_written);
-        assert_eq!(batch.clock == written, is_written);
+        let batch = next_frame(&a, &queue, (link, ActorId::new(b.incarnation))).expect("it waits").batch;
+        assert_eq!(matches!(batch.items[..], [Item::Logged(_)]), is_fresh);
+        assert_eq!(batch.header.clock == written, is_fresh);
     }
-    here.set_plain(KEY, "third");
+    here.set_plain("a", "second");
     queue.outbox.lock().disconnected(link);
     carry(&a, &b);
-    assert_eq!(there.get(KEY), Some("third".into()));
+    assert_eq!([b"a", b"b"].map(|key| there.get(key)), [Some("second".into()), Some("first".into())]);
 }
 
 #[test]
@@ -319,9 +321,9 @@ fn oversized_entry_is_counted_and_does_not_block_batch() {
     for (key, bytes) in [("small", 10), ("large", 5_000), ("another", 10)] {
         here.set_plain(key, vec![b'v'; bytes]);
     }
-    let batch = next_batch(&a, &queue, 0, 1).expect("three keys wait");
+    let batch = next_frame(&a, &queue, (0, ActorId::new(b.incarnation))).expect("three keys wait").batch;
     assert_eq!(batch.items.len(), 3);
-    let mut cut = cut(&a, batch, 1_000).expect("the rest encodes");
+    let Ok(Encoded::Batch(mut cut)) = encode(&a, batch, VERSION_4, 1_000) else { panic!("the rest encodes") };
     assert_eq!(a.counters.replication_too_large.get(), 1);
     let mut joiner = Reassembler::default();
     let mut arrived = loop {
@@ -334,4 +336,126 @@ fn oversized_entry_is_counted_and_does_not_block_batch() {
     arrived.take(3, &mut entries).expect("own bytes");
     let keys: Vec<_> = entries.into_iter().map(|(key, _)| key).collect();
     assert_eq!(keys, ["small", "another"]);
+}
+
+fn increment(engine: &Engine, key: &[u8]) {
+    engine.write(key, |key| key.add(1)).expect("it serves").expect("a number");
+}
+
+fn versions(replica: &Replica) -> Vec<(Bytes, u64)> {
+    replica.export().into_iter().map(|(key, entry)| (key, entry.version())).collect()
+}
+
+#[test]
+fn fresh_records_of_every_form_reach_peers_of_both_versions() {
+    for version in [VERSION_3, VERSION_4] {
+        let [a, b] = engines();
+        let (here, mut wire) = (a.engine(), Wire::connect(&a, &b));
+        wire.version = version;
+        for round in 0..3 {
+            here.set_plain("small", [round as u8; 10]);
+            here.set_plain("large", vec![round as u8; 20_000]);
+            increment(&here, b"counter");
+            here.add_members("set", round..round + 1);
+            here.add_members("large set", 1_000 * round..1_000 * (round + 1));
+            here.set_plain("deleted", "v");
+            assert_eq!(here.delete(b"deleted"), Ok(true));
+            assert_eq!(here.expire_at(b"small", Some(2_000_000)), Ok(true));
+            wire.carry();
+            assert_eq!(versions(&a), versions(&b), "version {version}, round {round}");
+        }
+    }
+}
+
+#[test]
+fn rewritten_large_values_are_sent_once() {
+    let [a, b] = engines();
+    let mut wire = Wire::connect(&a, &b);
+    (0..30).for_each(|round| a.engine().set_plain([round % 2], vec![round; 20_000]));
+    let (bytes, _) = wire.carry();
+    assert!(bytes < 41_000, "{bytes}");
+    assert_eq!(versions(&a), versions(&b));
+}
+
+#[test]
+fn large_deltas_stay_deltas_whether_or_not_the_link_breaks() {
+    for breaks in [false, true] {
+        let [a, b] = engines();
+        let (here, mut wire) = (a.engine(), Wire::connect(&a, &b));
+        here.add_members(KEY, 0..MEMBERS / 4);
+        let (whole, _) = wire.carry();
+        (10..22).for_each(|part| here.add_members(KEY, 1_000 * part..1_000 * (part + 1)));
+        let (deltas, _) = if breaks { carry(&a, &b) } else { wire.carry() };
+        assert!(deltas < whole * 3 / 2, "{deltas} bytes for 12,000 members, {whole} for 10,000");
+        assert_eq!(versions(&a), versions(&b));
+    }
+}
+
+#[test]
+fn batch_of_commands_is_logged_when_it_releases_the_lock() {
+    let (a, b) = (engine_within(1, 1_000_000, 1 << 20), engine_at(2, 1_000_000));
+    let (here, mut wire) = (a.engine(), Wire::connect(&a, &b));
+    let (lock, before) = (here.execution_lock(), a.logged_until());
+    let guard = lock.shared();
+    here.set_plain(KEY, "v");
+    assert_eq!((a.fanout.queued_for(&b.node), a.logged_until()), (0, before));
+    assert!(a.fanout.holds(KEY), "it must be neither evicted nor released");
+    drop(guard);
+    assert_eq!((a.fanout.queued_for(&b.node), a.logged_until()), (1, a.clock.latest()));
+    wire.carry();
+    assert!(!a.fanout.holds(KEY));
+    assert_eq!(b.engine().get(KEY), Some("v".into()));
+}
+
+#[test]
+fn peer_never_shows_a_part_of_a_unit() {
+    let large = |byte| vec![byte; 300_000];
+    for breaks in [false, true] {
+        let [a, b] = engines();
+        let (here, there, mut wire) = (a.engine(), b.engine(), Wire::connect(&a, &b));
+        // This record is read when it is sent, and then shows the last unit.
+        here.set_plain("a", large(0));
+        for round in 1..4 {
+            a.as_unit(|| ["a", "b", "a", "c"].iter().for_each(|key| here.set_plain(key, large(round))));
+        }
+        if breaks {
+            wire = Wire::connect(&a, &b);
+        }
+        while wire.step().is_some() {
+            let shown = [b"a", b"b", b"c"].map(|key| there.get(key).map(|value| value[0]));
+            assert_eq!(shown, [shown[0]; 3]);
+        }
+        assert_eq!(versions(&a), versions(&b));
+    }
+}
+
+#[test]
+fn unit_holds_large_values_as_they_were() {
+    let [a, b] = engines();
+    let (here, there, mut wire) = (a.engine(), b.engine(), Wire::connect(&a, &b));
+    for round in 0..2 {
+        a.as_unit(|| ["a", "b"].iter().for_each(|key| here.set_plain(key, vec![round; 300_000])));
+    }
+    for round in 0..2 {
+        wire.step();
+        assert_eq!([b"a", b"b"].map(|key| there.get(key).map(|value| value[0])), [Some(round); 2]);
+    }
+}
+
+#[test]
+fn frames_state_the_time_of_the_writes_that_they_complete() {
+    let [a, b] = linked(engines());
+    let (here, writer, mut wire) = (a.engine(), ActorId::new(a.incarnation), Wire::connect(&a, &b));
+    let asked = b.delivery_request(writer, true).expect("it waits");
+    let report = a.delivery_report((&b.node, ActorId::new(b.incarnation)), asked.0.clone());
+    b.handle_delivery_report(writer, asked, report, b.clock.send_time());
+    let merged = || b.merged_through(writer, slot_of(KEY));
+    here.set_plain(KEY, "v");
+    let written = a.clock.latest();
+    assert!(merged() < written);
+    wire.carry();
+    assert_eq!(merged(), written);
+    (0..20).for_each(|key| here.set_plain([key], "overflows"));
+    wire.carry();
+    assert_eq!(merged(), written);
 }

@@ -1,5 +1,4 @@
-//! Tracks the timestamp through which a peer has acknowledged all writes. Keys are acknowledged in order, so
-//! no per-key timestamp is needed.
+//! Turns the offset up to which a peer has its log into the time through which it has all writes.
 
 use std::collections::VecDeque;
 
@@ -8,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The maximum number of marks that await acknowledgement.
 const MARKS_LIMIT: usize = 64;
-/// A peer is stalled when a key has waited this long for its acknowledgement.
+/// A peer is stalled when a record has waited this long for its acknowledgement.
 const STALL_MS: u64 = 1_000;
 
 /// A point in a node's writes: a time, and the sequence number of the last write that had begun by then.
@@ -22,8 +21,8 @@ pub(crate) struct Mark {
 pub(super) struct ConfirmedTime {
     incarnation: Option<u64>,
     until: Mark,
-    acknowledged: u64,
-    /// Timestamps, each with the value that `acknowledged` must reach to confirm it.
+    delivered: u64,
+    /// Marks, each with the end of the log at that time.
     marks: VecDeque<(Mark, u64)>,
     is_stalled: bool,
 }
@@ -33,33 +32,23 @@ impl ConfirmedTime {
     pub(super) fn link(&mut self, incarnation: u64) -> bool {
         let is_other = self.incarnation.is_some_and(|before| before != incarnation);
         if is_other {
-            *self = Self::default();
+            *self = Self { delivered: self.delivered, ..Self::default() };
         }
         self.incarnation = Some(incarnation);
         is_other
     }
 
-    pub(super) fn acknowledge(&mut self, keys: usize) {
-        self.acknowledged += keys as u64;
-        while let Some((mark, _)) = self.marks.pop_front_if(|(_, due)| *due <= self.acknowledged) {
+    /// Records that the peer has all records before the offset `delivered`.
+    pub(super) fn deliver(&mut self, delivered: u64) {
+        self.delivered = delivered;
+        while let Some((mark, _)) = self.marks.pop_front_if(|(_, due)| *due <= delivered) {
             self.until = self.until.max(mark);
         }
     }
 
-    /// Returns the number of keys acknowledged over all links to this incarnation.
-    pub(super) fn acknowledged(&self) -> u64 {
-        self.acknowledged
-    }
-
-    /// Discards the marks after the queue was reordered, because their counts no longer refer to the right
-    /// keys.
-    pub(super) fn reorder(&mut self) {
+    /// Discards the waiting marks, because the peer may lack a write that precedes them.
+    pub(super) fn interrupt(&mut self) {
         self.marks.clear();
-    }
-
-    /// Makes all marks wait for the `pending` keys, after earlier writes were queued behind later ones.
-    pub(super) fn postpone(&mut self, pending: usize) {
-        self.marks.iter_mut().for_each(|(_, due)| *due = self.acknowledged + pending as u64);
     }
 
     /// Returns the confirmed mark with the peer's incarnation.
@@ -67,18 +56,18 @@ impl ConfirmedTime {
         Some((self.incarnation?, self.until))
     }
 
-    /// Advances the confirmed timestamp and returns it with the peer's incarnation. `pending` is the number
-    /// of unacknowledged keys, or `None` while the peer lacks writes that are not queued.
-    pub(super) fn advance(&mut self, pending: Option<usize>, queued: Mark) -> Option<(u64, Mark)> {
-        match pending {
+    /// Advances the confirmed timestamp and returns it with the peer's incarnation. `end` is the end of the log,
+    /// or `None` while the peer lacks writes that are not in it.
+    pub(super) fn advance(&mut self, end: Option<u64>, queued: Mark) -> Option<(u64, Mark)> {
+        match end {
             None => self.marks.clear(),
-            Some(0) => {
+            Some(end) if end <= self.delivered => {
                 self.marks.clear();
                 self.until = self.until.max(queued);
             }
-            Some(pending) => {
+            Some(end) => {
                 if self.marks.len() < MARKS_LIMIT {
-                    self.marks.push_back((queued, self.acknowledged + pending as u64));
+                    self.marks.push_back((queued, end));
                 }
             }
         }
@@ -102,13 +91,13 @@ mod tests {
     fn time_advances_with_acknowledgements_and_stalls_while_writes_are_missing() {
         let mut confirmed = ConfirmedTime::default();
         confirmed.link(7);
-        let mut step = |acknowledged, pending, time| {
-            confirmed.acknowledge(acknowledged);
-            confirmed.advance(pending, Mark { at: Hlc::from_bits(time), seq: 0 }).unwrap().1.at.bits()
+        let mut step = |delivered, end, time| {
+            confirmed.deliver(delivered);
+            confirmed.advance(end, Mark { at: Hlc::from_bits(time), seq: 0 }).unwrap().1.at.bits()
         };
-        assert_eq!([step(0, Some(0), 1), step(0, Some(10), 2), step(9, Some(10), 3)], [1, 1, 1]);
+        assert_eq!([step(0, Some(0), 1), step(0, Some(10), 2), step(9, Some(19), 3)], [1, 1, 1]);
         assert_eq!(
-            [step(1, Some(10), 4), step(0, None, 5), step(10, Some(1), 6), step(1, Some(0), 7)],
+            [step(10, Some(20), 4), step(10, None, 5), step(20, Some(21), 6), step(21, Some(21), 7)],
             [2, 2, 2, 7]
         );
         assert!(confirmed.link(8));

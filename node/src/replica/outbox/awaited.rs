@@ -1,0 +1,122 @@
+//! The trackers that wait until a peer has its log up to some offset.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::ack_tracker::AckTracker;
+use super::peer::Answer;
+use crate::cluster::configuration::ConfigProgress;
+
+/// Abandoned waiters are searched for only among more than this many.
+const PRUNED_ABOVE: usize = 64;
+
+/// Waiters, ordered by the offsets that they wait for.
+#[derive(Default)]
+pub(super) struct Awaited {
+    waiters: VecDeque<Waiter>,
+    /// The number of waiters that remained after the last search for abandoned ones.
+    kept: usize,
+}
+
+/// A tracker's changes in one log.
+pub(crate) struct Waiter {
+    /// The part of the log that has the changes.
+    offsets: Range<u64>,
+    /// A weak reference, because the caller may stop waiting.
+    tracker: Weak<AckTracker>,
+    /// The slot under which the tracker counts each change, and the hash of its key.
+    changes: SmallVec<[(u16, u64); 1]>,
+    /// Whether the peer held a later write than one of the changes.
+    is_overtaken: bool,
+    /// The peer's progress when it merged the first of them.
+    first_progress: Option<ConfigProgress>,
+}
+
+impl Waiter {
+    fn is_abandoned(&self) -> bool {
+        self.tracker.strong_count() == 0
+    }
+
+    /// Tells the tracker that `incarnation` has all the changes, and has reached `progress`.
+    pub(crate) fn notify(self, incarnation: u64, progress: ConfigProgress) {
+        if let Some(tracker) = self.tracker.upgrade() {
+            // The peer compared the first change with the data that it had then.
+            let progress =
+                ConfigProgress { caught_up: self.first_progress.unwrap_or(progress).caught_up, ..progress };
+            let slots = self.changes.iter().map(|(slot, _)| *slot);
+            tracker.acknowledge(slots, incarnation, progress, self.is_overtaken);
+        }
+    }
+}
+
+impl Awaited {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiters.is_empty()
+    }
+
+    /// Returns whether a caller still waits for the acknowledgement of `key`.
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        let hash = xxh3_64(key);
+        let mut waiting = self.waiters.iter().filter(|waiter| !waiter.is_abandoned());
+        waiting.any(|waiter| waiter.changes.iter().any(|(_, other)| *other == hash))
+    }
+
+    /// Adds a change that lies within `offsets`, which must reach to the end of the log. `key` is `None` if the
+    /// tracker waits for all those records.
+    pub(super) fn add(
+        &mut self,
+        offsets: Range<u64>,
+        slot: u16,
+        key: Option<&[u8]>,
+        tracker: &Arc<AckTracker>,
+    ) {
+        let change = (slot, key.map_or(0, xxh3_64));
+        if let Some(last) =
+            self.waiters.back_mut().filter(|last| last.tracker.as_ptr() == Arc::as_ptr(tracker))
+        {
+            last.offsets = last.offsets.start.min(offsets.start)..offsets.end;
+            last.changes.push(change);
+            return;
+        }
+        // A quorum is reached without this peer, which may stay silent for a long time.
+        if self.waiters.len() > PRUNED_ABOVE.max(2 * self.kept) {
+            self.waiters.retain(|waiter| !waiter.is_abandoned());
+            self.kept = self.waiters.len();
+        }
+        let (tracker, changes) = (Arc::downgrade(tracker), [change].into());
+        self.waiters.push_back(Waiter {
+            offsets,
+            tracker,
+            changes,
+            is_overtaken: false,
+            first_progress: None,
+        });
+    }
+
+    /// Drops the changes of `key` before the offset `sent`, which will never be delivered.
+    pub(super) fn lose(&mut self, key: &[u8], sent: u64) {
+        let hash = xxh3_64(key);
+        for waiter in self.waiters.iter_mut().filter(|waiter| waiter.offsets.start < sent) {
+            waiter.changes.retain(|(_, other)| *other != hash);
+        }
+    }
+
+    /// Handles the answer to a frame, and returns the waiters whose changes lie before the offset `delivered`.
+    pub(super) fn acknowledge(&mut self, answer: &Answer<'_>, delivered: u64) -> Vec<Waiter> {
+        if !answer.is_complete {
+            // It is not always known which change the peer lacks.
+            self.waiters.retain(|waiter| waiter.offsets.start >= answer.end);
+        }
+        for waiter in self.waiters.iter_mut().filter(|waiter| waiter.offsets.start < answer.end) {
+            waiter.first_progress.get_or_insert(answer.progress);
+            waiter.is_overtaken |= !answer.overtaken.is_empty()
+                && waiter.changes.iter().any(|(slot, _)| answer.overtaken.contains(slot));
+        }
+        let done = self.waiters.partition_point(|waiter| waiter.offsets.end <= delivered);
+        self.waiters.drain(..done).collect()
+    }
+}

@@ -1,0 +1,198 @@
+//! The records that one thread has encoded and not yet appended to the logs.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use rumour_crdt::{ActorId, Entry, Hlc, WriteRecord};
+
+use super::ack_tracker::AckTracker;
+use super::log::{Pending, Shared};
+use super::peer::Priority;
+use super::record::{DELTA, FOREIGN, Form, Record};
+
+/// The maximum size of an entry that is copied into the logs.
+pub(crate) const INLINE_BYTES_LIMIT: usize = 4096;
+/// The capacity above which an empty buffer is freed.
+const IDLE_BYTES: usize = 256 * 1024;
+
+/// A change of a key that peers must be sent.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Change {
+    /// The whole entry, which is read from the store.
+    Whole,
+    /// The key's header with only some contributions to its counter or collection.
+    Delta(Arc<Entry>),
+}
+
+impl Change {
+    /// Creates a change from the contributions of one operation.
+    pub(crate) fn contributed(entry: Entry) -> Self {
+        Self::Delta(Arc::new(entry))
+    }
+}
+
+/// A change in one of the forms in which writers have it.
+#[derive(Clone, Copy)]
+pub(crate) enum Payload<'a> {
+    Record(WriteRecord<'a>),
+    Change(&'a Change),
+}
+
+/// The key of a change, and how it must be delivered.
+#[derive(Clone, Copy)]
+pub(crate) struct KeyWrite<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) slot: u16,
+    pub(crate) is_foreign: bool,
+    pub(crate) priority: Priority,
+    /// It must have [counted](AckTracker::add) the change.
+    pub(crate) tracker: Option<&'a Arc<AckTracker>>,
+}
+
+/// Encoded records, with the information that is needed to append them.
+#[derive(Default)]
+pub(crate) struct Buffer {
+    bytes: Vec<u8>,
+    pub(super) items: Vec<Item>,
+    pub(super) trackers: Vec<Arc<AckTracker>>,
+    /// The payload that is being encoded.
+    scratch: Vec<u8>,
+    shared_bytes: usize,
+    has_keys: bool,
+}
+
+/// One record of a [`Buffer`].
+pub(super) struct Item {
+    encoded: Encoded,
+    pub(super) slot: u16,
+    pub(super) priority: Priority,
+    /// An index into the buffer's trackers.
+    pub(super) tracker: Option<usize>,
+    /// Whether an earlier record of the same unit already has this change.
+    pub(super) is_repeat: bool,
+    /// Whether an owner's log had room, and whether that of a connected owner had none.
+    pub(super) is_logged: Cell<bool>,
+    pub(super) is_left_out: Cell<bool>,
+}
+
+struct Encoded {
+    bytes: Range<usize>,
+    time: Hlc,
+    shared: Option<Shared>,
+}
+
+impl Buffer {
+    pub(crate) fn len(&self) -> usize {
+        self.items.len()
+    }
+
+    /// Returns the approximate memory that the records take.
+    #[inline]
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.len() + self.shared_bytes + self.items.len() * size_of::<Item>()
+    }
+
+    /// Encodes a change that `writer` has made.
+    #[inline]
+    pub(crate) fn push(&mut self, write: KeyWrite<'_>, payload: Payload<'_>, writer: ActorId) {
+        let (key, flags) = (write.key, if write.is_foreign { FOREIGN } else { 0 });
+        let encoded = match payload {
+            Payload::Record(record) => {
+                let tag = Form::Write as u8 | flags | if record.is_delta() { DELTA } else { 0 };
+                self.encode(Record { tag, key, payload: record.as_bytes() }, record.newest().time)
+            }
+            Payload::Change(Change::Delta(delta)) => self.encode_entry(key, flags | DELTA, delta, writer),
+            Payload::Change(Change::Whole) => {
+                self.has_keys = true;
+                self.encode(Record { tag: Form::Key as u8 | flags, key, payload: &[] }, Hlc::MAX)
+            }
+        };
+        let tracker = write.tracker.map(|tracker| {
+            if !self.trackers.last().is_some_and(|last| Arc::ptr_eq(last, tracker)) {
+                self.trackers.push(tracker.clone());
+            }
+            self.trackers.len() - 1
+        });
+        let (KeyWrite { slot, priority, .. }, (is_logged, is_left_out)) = (write, Default::default());
+        self.items.push(Item { encoded, slot, priority, tracker, is_repeat: false, is_logged, is_left_out });
+    }
+
+    #[inline]
+    fn encode(&mut self, record: Record<'_>, time: Hlc) -> Encoded {
+        let start = self.bytes.len();
+        record.put(&mut self.bytes);
+        Encoded { bytes: start..self.bytes.len(), time, shared: None }
+    }
+
+    fn encode_entry(&mut self, key: &[u8], flags: u8, entry: &Arc<Entry>, writer: ActorId) -> Encoded {
+        let (heap_bytes, mut payload) = (entry.heap_bytes(), std::mem::take(&mut self.scratch));
+        let inline = match heap_bytes <= INLINE_BYTES_LIMIT {
+            true => Record::of_entry(key, entry, writer, &mut payload),
+            false => None,
+        };
+        let record = inline.unwrap_or(Record { tag: Form::Shared as u8, key, payload: &[] });
+        let mut encoded = self.encode(Record { tag: record.tag | flags, ..record }, entry.newest().time);
+        if inline.is_none() {
+            self.shared_bytes += heap_bytes;
+            encoded.shared = Some(Shared { entry: entry.clone(), heap_bytes });
+        }
+        self.scratch = payload;
+        encoded
+    }
+
+    /// Replaces the records by key with the entries that `read` returns for them. A unit needs each key only once.
+    pub(crate) fn resolve_keys(
+        &mut self,
+        is_unit: bool,
+        writer: ActorId,
+        read: &dyn Fn(&[u8]) -> Option<Entry>,
+    ) {
+        if !self.has_keys {
+            return;
+        }
+        let (mut resolved, mut key) = (BTreeSet::new(), Vec::new());
+        for index in 0..self.items.len() {
+            let record = self.pending(&self.items[index]).record();
+            if record.form() != Form::Key {
+                continue;
+            }
+            let flags = record.tag & FOREIGN;
+            record.key.clone_into(&mut key);
+            if is_unit && !resolved.insert((key.clone(), self.items[index].tracker)) {
+                self.items[index].is_repeat = true;
+            } else if let Some(entry) = read(&key) {
+                self.items[index].encoded = self.encode_entry(&key, flags, &Arc::new(entry), writer);
+            }
+        }
+    }
+
+    #[inline]
+    pub(super) fn pending<'a>(&'a self, item: &'a Item) -> Pending<'a> {
+        let Encoded { bytes, time, shared } = &item.encoded;
+        Pending { bytes: &self.bytes[bytes.clone()], time: *time, shared: shared.as_ref() }
+    }
+
+    pub(crate) fn slots(&self) -> impl Iterator<Item = u16> {
+        self.items.iter().map(|item| item.slot)
+    }
+
+    /// Returns the keys for which the log of a connected owner, or of every owner, had no room. Sync cannot be relied
+    /// on for them: it does not copy a key that the receiving owner has since evicted, or that only reached a former
+    /// owner that is dropping the slot.
+    pub(crate) fn unlogged(&self) -> impl Iterator<Item = &[u8]> {
+        let unlogged = self.items.iter().filter(|item| !item.is_logged.get() || item.is_left_out.get());
+        unlogged.map(|item| self.pending(item).record().key)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        if self.bytes.capacity() + self.items.capacity() * size_of::<Item>() > IDLE_BYTES {
+            *self = Self::default();
+        }
+        self.bytes.clear();
+        self.items.clear();
+        self.trackers.clear();
+        (self.shared_bytes, self.has_keys) = (0, false);
+    }
+}

@@ -1,0 +1,216 @@
+//! The way of a local write into the peers' logs.
+//!
+//! While a thread executes a batch of commands, it collects their records and appends them together. Until then they
+//! count as [open writes](crate::store::OpenWrites), and their keys as queued.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour_crdt::{ActorId, Entry, Hlc, WriteRecord};
+
+use super::Replica;
+use crate::base::execution_lock::{Buffering, WriteBuffers};
+use crate::cluster::slot::slot_of;
+use crate::replica::outbox::{AckTracker, Buffer, Change, INLINE_BYTES_LIMIT, KeyWrite, Payload, Priority};
+
+/// The size at which the records of a batch are appended before it ends.
+const BATCH_BYTES_LIMIT: usize = 32 * 1024;
+/// The size at which a unit is split. It would not fit into a log anyway.
+const UNIT_BYTES_LIMIT: usize = 64 * 1024 * 1024;
+/// The maximum size of a changed key that is encoded once for all peers, outside a unit.
+const CAPTURED_BYTES_LIMIT: usize = 1024;
+/// A key whose latest write is older than this is logged by key. Its record would keep others from being sent as they
+/// are.
+const CAPTURED_AGE_MS_MAX: u64 = 500;
+/// The number of times that a task yields to an open write before it sleeps.
+const YIELDS: usize = 32;
+
+thread_local! {
+    static SCOPE: RefCell<Scope> = RefCell::default();
+}
+
+#[derive(Default)]
+struct Scope {
+    /// The address of the replica whose writes are buffered. A process may have several.
+    replica: usize,
+    buffering: Buffering,
+    buffer: Buffer,
+    /// The number of records at the end of the buffer whose slots are [marked](super::outbox::Fanout::mark_buffered).
+    marked: usize,
+}
+
+/// Restores a thread's buffering when it is dropped.
+struct Unit<'a>(&'a Replica, Buffering);
+
+impl Drop for Unit<'_> {
+    fn drop(&mut self) {
+        self.0.set_buffering(self.1);
+    }
+}
+
+impl WriteBuffers for Replica {
+    fn set_buffering(&self, buffering: Buffering) -> Buffering {
+        self.with_scope(|scope| {
+            self.append(scope);
+            scope.replica = self.address();
+            std::mem::replace(&mut scope.buffering, buffering)
+        })
+    }
+}
+
+impl Replica {
+    /// Logs a local write for the other owners. Call it under the write's [guard](crate::store::Store::changing), and
+    /// not under a shard's lock. `tracker` is notified of their acknowledgements.
+    #[inline]
+    pub(crate) fn log_record(
+        &self,
+        key: &[u8],
+        slot: u16,
+        record: WriteRecord<'_>,
+        priority: Priority,
+        tracker: Option<&Arc<AckTracker>>,
+    ) {
+        self.log(key, slot, Payload::Record(record), priority, tracker);
+    }
+
+    /// Like [`log_record`](Self::log_record), for a change that is not encoded yet.
+    pub(crate) fn log_change(
+        &self,
+        key: &[u8],
+        change: &Change,
+        priority: Priority,
+        tracker: Option<&Arc<AckTracker>>,
+    ) {
+        self.log(key, slot_of(key), Payload::Change(change), priority, tracker);
+    }
+
+    fn log(
+        &self,
+        key: &[u8],
+        slot: u16,
+        payload: Payload<'_>,
+        priority: Priority,
+        tracker: Option<&Arc<AckTracker>>,
+    ) {
+        if let Some(tracker) = tracker {
+            tracker.add(slot);
+        }
+        if self.fanout.is_alone() {
+            return;
+        }
+        let write = KeyWrite { key, slot, is_foreign: self.store.is_foreign(key), priority, tracker };
+        self.with_scope(|scope| {
+            let is_large =
+                |record: WriteRecord<'_>| !record.is_delta() && record.as_bytes().len() > INLINE_BYTES_LIMIT;
+            let payload = match payload {
+                Payload::Record(record) if is_large(record) => Payload::Change(&Change::Whole),
+                payload => payload,
+            };
+            if scope.buffering != Buffering::Off {
+                if scope.buffer.len() == 0 {
+                    self.store.open_writes().keep_open();
+                }
+                if scope.marked > 0 || self.store.counts_changes() {
+                    self.fanout.mark_buffered(slot);
+                    scope.marked += 1;
+                }
+            }
+            scope.buffer.push(write, payload, ActorId::new(self.incarnation));
+            let bytes_limit = match scope.buffering {
+                Buffering::Off => 0,
+                Buffering::Batch => BATCH_BYTES_LIMIT,
+                Buffering::Unit => UNIT_BYTES_LIMIT,
+            };
+            if scope.buffer.bytes() > bytes_limit {
+                self.append(scope);
+            }
+        });
+    }
+
+    /// Calls `run`, whose writes each peer applies together.
+    #[cfg(any(test, feature = "redis"))]
+    pub(crate) fn as_unit<R>(&self, run: impl FnOnce() -> R) -> R {
+        let is_nested = self.with_scope(|scope| scope.buffering == Buffering::Unit);
+        let _unit = (!is_nested).then(|| Unit(self, self.set_buffering(Buffering::Unit)));
+        run()
+    }
+
+    /// Appends the records that this thread has buffered. Returns `false` if they must wait for the end of their unit.
+    pub(crate) fn append_buffered(&self) -> bool {
+        self.with_scope(|scope| {
+            if scope.buffering != Buffering::Unit {
+                self.append(scope);
+            }
+            scope.buffer.len() == 0
+        })
+    }
+
+    /// Returns a time through which all of this node's writes are in the logs, or were left to sync. It does not
+    /// cover [stamps in the past](super::clock::NodeClock::mint_lower_bound).
+    pub(crate) fn logged_until(&self) -> Hlc {
+        self.store.open_writes().ended_until(self.clock.latest())
+    }
+
+    /// Waits until the writes that other threads have made so far are in the logs.
+    pub(crate) async fn await_logged(&self) {
+        let writes = self.store.open_writes();
+        let earlier = writes.earlier();
+        for _ in 0..YIELDS {
+            if writes.have_ended(earlier) {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+        while !writes.have_ended(earlier) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    fn address(&self) -> usize {
+        std::ptr::from_ref(self).addr()
+    }
+
+    /// Calls `run` with this thread's scope, or with a temporary one if that is in use.
+    #[inline]
+    fn with_scope<R>(&self, run: impl FnOnce(&mut Scope) -> R) -> R {
+        SCOPE.with(|scope| {
+            let is_usable =
+                |scope: &Scope| scope.buffering == Buffering::Off || scope.replica == self.address();
+            let (mut own, mut temporary) =
+                (scope.try_borrow_mut().ok().filter(|scope| is_usable(scope)), None);
+            run(own.as_deref_mut().unwrap_or_else(|| temporary.insert(Scope::default())))
+        })
+    }
+
+    fn append(&self, Scope { buffering, buffer, marked, .. }: &mut Scope) {
+        if buffer.len() == 0 {
+            return;
+        }
+        let is_unit = *buffering == Buffering::Unit && buffer.len() > 1;
+        buffer.resolve_keys(is_unit, ActorId::new(self.incarnation), &|key| self.capture(key, is_unit));
+        self.fanout.append(buffer, is_unit);
+        buffer.unlogged().for_each(|key| self.keep_unsent(key));
+        let unmarked = buffer.len() - std::mem::take(marked);
+        buffer.slots().skip(unmarked).for_each(|slot| self.fanout.unmark_buffered(slot));
+        buffer.clear();
+        if *buffering != Buffering::Off {
+            self.store.open_writes().end_kept();
+        }
+    }
+
+    /// Returns the entry of a key that was just replaced, unless the links should read it when they send it. A unit
+    /// needs it as it is now. Otherwise reading it later saves bandwidth if it is large or often written.
+    fn capture(&self, key: &[u8], is_unit: bool) -> Option<Entry> {
+        if !is_unit && self.fanout.is_rewritten(key) {
+            return None;
+        }
+        let oldest_ms = self.clock.latest().millis().saturating_sub(CAPTURED_AGE_MS_MAX);
+        let is_wanted = |entry: &Entry| {
+            (is_unit || entry.heap_bytes() <= CAPTURED_BYTES_LIMIT)
+                && entry.newest().time.millis() >= oldest_ms
+        };
+        // The peers apply a due expiry themselves.
+        self.store.peek(key, 0, |entry| is_wanted(entry).then(|| entry.clone())).flatten()
+    }
+}

@@ -1,0 +1,88 @@
+//! Handles a peer's acknowledgement of a frame.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Dot, Entry, Stamp};
+use tokio::time::Instant;
+
+use crate::cluster::slot::slot_of;
+use crate::replica::Replica;
+use crate::replica::outbox::{Answer, PeerQueue, Segment};
+use crate::services::replication::messages::{Ack, ChannelError};
+
+/// The minimum delay before a refused write is retried. The delay is longer if the write's stamp is further
+/// in the future.
+const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+/// Removes a frame from the log. The peer has asked for the `wanted` keys to be sent whole.
+pub(super) fn acknowledge(
+    replica: &Replica,
+    queue: &PeerQueue,
+    (link, peer): (u64, ActorId),
+    ack: &Ack,
+    wanted: &BTreeSet<Bytes>,
+) -> Result<(), ChannelError> {
+    replica.follow(ack.clock, Stamp::ZERO);
+    let is_complete = ack.complete && ack.refused.is_empty();
+    let answer =
+        Answer { end: ack.number, is_complete, wanted, overtaken: &ack.overtaken, progress: ack.progress };
+    let frame = queue.outbox.lock().acknowledge(link, &answer).ok_or(ChannelError::OutOfOrder)?;
+    replica.reported(peer.get(), ack.progress, ack.clock);
+    replica.remove_reported_dead(&ack.gone);
+    let refused = ack.refused.len().min(frame.records);
+    replica.counters.replication_sent.add((frame.records - refused) as u64);
+    if !ack.refused.is_empty() {
+        replica.counters.replication_refused.add(refused as u64);
+        tracing::warn!(refused, first = ?ack.refused.first(), "a peer refused writes whose timestamps are ahead of its clock: check both clocks");
+        schedule_refused_retry(replica, queue, &frame.segments, &ack.refused);
+    } else if !replica.store.holds_all() {
+        release_copies(replica, peer, &frame.segments, wanted);
+    }
+    frame.waiters.into_iter().for_each(|waiter| waiter.notify(peer.get(), ack.progress));
+    Ok(())
+}
+
+/// Drops the foreign copies that were kept only until their owners had these records.
+fn release_copies(replica: &Replica, peer: ActorId, segments: &[Segment], wanted: &BTreeSet<Bytes>) {
+    let records = segments.iter().filter(|segment| segment.summary.may_release).flat_map(Segment::records);
+    let keys = records.filter(|(_, record)| record.may_release()).map(|(_, record)| record.key);
+    let mut keys = Vec::from_iter(keys.filter(|key| replica.store.is_foreign(key) && !wanted.contains(*key)));
+    if keys.is_empty() {
+        return;
+    }
+    {
+        // A former owner may drop the key too.
+        let cluster = replica.cluster.lock();
+        keys.retain(|key| cluster.owns(peer.get(), slot_of(key)));
+    }
+    keys.into_iter().for_each(|key| replica.release(key, None));
+}
+
+/// Schedules the keys of refused writes for a retry once their stamps are no longer in the future.
+fn schedule_refused_retry(replica: &Replica, queue: &PeerQueue, segments: &[Segment], refused: &[Dot]) {
+    let refused: BTreeSet<Dot> = refused.iter().copied().collect();
+    let newest = |key: &[u8]| replica.store.peek(key, replica.clock.due_ms(), Entry::newest);
+    let (mut all_keys, mut keys, mut found) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
+    for segment in segments {
+        for (offset, record) in segment.records() {
+            let decoded = || Some(record.to_entry(ActorId::new(replica.incarnation)).ok()?.newest());
+            let logged = segment.shared(offset).map(|entry| entry.newest()).or_else(decoded);
+            let dots = logged.into_iter().chain(newest(record.key)).map(|stamp| stamp.dot());
+            for dot in dots.filter(|dot| refused.contains(dot)) {
+                keys.insert(record.key);
+                found.insert(dot);
+            }
+            all_keys.insert(record.key);
+        }
+    }
+    // A refused entry that was read from the store and has since been overwritten cannot be matched to its key. In
+    // that case retry all keys, which is harmless.
+    let now_ms = replica.clock.now_ms();
+    for key in if found.len() < refused.len() { all_keys } else { keys } {
+        let stamped_ms = newest(key).map_or(0, |stamp| stamp.time.millis());
+        let ahead = Duration::from_millis(stamped_ms.saturating_sub(now_ms));
+        queue.outbox.lock().refuse(key, Instant::now() + ahead.max(REFUSED_RETRY_DELAY));
+    }
+}

@@ -1,0 +1,299 @@
+//! Builds the next frame from a peer's log.
+//!
+//! A *fresh* record was written moments ago, while this link was connected. It is sent as it is, in a frame that is as
+//! old as its write, so the peer cannot tell it from a message that the network has delayed. Any other record may
+//! have outlived its key, and is checked against the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour_crdt::{ActorId, Entry, Hlc};
+
+use crate::base::fault_points::Limit;
+use crate::replica::Replica;
+use crate::replica::outbox::{Form, FrameStart, INLINE_BYTES_LIMIT, PeerQueue, Record, Segment, Taken};
+use crate::services::replication::fragmentation::{Item, Outgoing};
+use crate::services::replication::log_frame::LogHeader;
+use crate::store::{Copies, PREFETCH_LIMIT};
+
+/// The size at which a frame is closed. Its last entry or unit may exceed it.
+pub(super) const FRAME_BYTES_LIMIT: usize = 224 * 1024;
+/// The size up to which a frame grows in order to include the units whose keys it has read.
+const EXTENDED_BYTES_LIMIT: usize = 16 * 1024 * 1024;
+/// The size at which a frame is closed even within a unit.
+const UNIT_BYTES_LIMIT: usize = 64 * 1024 * 1024;
+/// The size of the chunks in which the values of a frame share memory.
+const VALUES_CHUNK_BYTES: usize = 16 * 1024;
+/// The age up to which a record is fresh. It is far below the maximum message age.
+pub(super) const FRESH_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// A frame that is ready to be encoded.
+pub(super) struct Frame {
+    pub(super) batch: Outgoing,
+    /// The time that the frame states.
+    pub(super) logged_until: Hlc,
+    /// The time that the peer must be told in order to rely on this frame's writes.
+    pub(super) due: Option<Hlc>,
+}
+
+/// Builds a frame if there is something to send.
+pub(super) fn next_frame(
+    replica: &Replica,
+    queue: &PeerQueue,
+    (link, peer): (u64, ActorId),
+) -> Option<Frame> {
+    // In this order, all writes through the time lie before the end of the log.
+    let logged_until = replica.logged_until();
+    let FrameStart { log_end, is_requested, mut taken } = queue.outbox.lock().begin_frame(link)?;
+    let due = (is_requested || taken.is_some()).then(|| replica.clock.latest());
+    // Read the clock before the entries, so that they do not appear newer than they are.
+    let began = replica.clock.send_time();
+    let mut builder = Builder {
+        replica,
+        queue,
+        link,
+        peer,
+        began,
+        now_ms: replica.clock.due_ms(),
+        bytes_limit: replica.store.fault_points().limit(Limit::BatchBytes, FRAME_BYTES_LIMIT),
+        clock: began,
+        items: Vec::new(),
+        bytes: 0,
+        reads: 0,
+        copies: Copies::new(VALUES_CHUNK_BYTES),
+    };
+    // The outbox is not locked while entries are read, so that writers do not wait.
+    while let Some(next) = taken.take() {
+        let reads = builder.reads;
+        builder.add(&next);
+        if builder.reads > 0 && builder.bytes < EXTENDED_BYTES_LIMIT {
+            taken = queue.outbox.lock().extend_frame(link, builder.reads > reads);
+        }
+    }
+    let Builder { clock, items, bytes, .. } = builder;
+    let end = queue.outbox.lock().finish_frame(link)?;
+    let header = LogHeader::new(end, (clock, replica.store.flushed()), (logged_until, log_end));
+    let batch = Outgoing { header, writer: ActorId::new(replica.incarnation), items, bytes };
+    Some(Frame { batch, logged_until, due })
+}
+
+struct Builder<'a> {
+    replica: &'a Replica,
+    queue: &'a PeerQueue,
+    link: u64,
+    peer: ActorId,
+    began: Hlc,
+    now_ms: u64,
+    bytes_limit: usize,
+    /// The clock before any of the items was read or written.
+    clock: Hlc,
+    items: Vec<Item>,
+    bytes: usize,
+    /// The number of items that were read from the store.
+    reads: usize,
+    copies: Copies,
+}
+
+/// The joined records of one key that are not fresh.
+struct Stale {
+    /// `None` if only the whole key can replace them.
+    delta: Option<Arc<Entry>>,
+    /// The time of the earliest. State that it was added to may have died and been removed since then.
+    since: Hlc,
+    records: usize,
+    /// Whether the whole key was read, which includes them.
+    is_read: bool,
+}
+
+/// The entry to send in place of a stale delta.
+enum Checked {
+    Delta(Arc<Entry>),
+    Whole(Entry),
+}
+
+impl Stale {
+    fn join(&mut self, next: Option<Arc<Entry>>) {
+        self.since = next.iter().map(|next| next.newest().time).fold(self.since, Hlc::min);
+        self.records += 1;
+        match (&mut self.delta, next) {
+            (delta, next) if self.records == 1 => *delta = next,
+            // The conflict count can be ignored: a local conflict was already counted when it happened.
+            (Some(delta), Some(next)) if next.stamp() >= delta.stamp() => {
+                _ = Arc::make_mut(delta).merge(&next)
+            }
+            // A higher epoch may have ended on this node. In a joined delta it would win and discard the next one.
+            (delta, _) => *delta = None,
+        }
+    }
+}
+
+impl Builder<'_> {
+    fn add(&mut self, Taken { segment, is_linked, has_units }: &Taken) {
+        let oldest = segment.summary.oldest;
+        let is_fresh = *is_linked && self.is_recent(oldest) && oldest > self.collected();
+        if is_fresh {
+            self.clock = self.clock.min(oldest);
+        }
+        let bytes = (segment.end() - segment.start) as usize;
+        if is_fresh && !segment.summary.has_references && bytes <= self.bytes_limit {
+            self.bytes += bytes;
+            self.items.push(Item::Logged(segment.slice(segment.start..segment.end())));
+        } else {
+            self.add_records(segment, is_fresh, *has_units);
+        }
+    }
+
+    fn add_records(&mut self, segment: &Segment, is_fresh: bool, has_units: bool) {
+        let is_plain = |record: Record<'_>| is_fresh && record.form().is_inline();
+        let (mut records, mut plain, mut stale) =
+            (segment.records(), segment.start..segment.start, BTreeMap::new());
+        for count in 0_usize.. {
+            if count.is_multiple_of(PREFETCH_LIMIT) {
+                let next = records.clone().take(PREFETCH_LIMIT).filter(|(_, record)| !is_plain(*record));
+                self.replica.store.prefetch(next.map(|(_, record)| record.key));
+            }
+            let Some((offset, record)) = records.next() else { break };
+            if self.is_full(record.follows(), has_units) {
+                self.queue.outbox.lock().cut_frame(self.link, offset);
+                break;
+            }
+            let bytes = (records.offset() - offset) as usize;
+            if is_plain(record) {
+                (plain.end, self.bytes) = (records.offset(), self.bytes + bytes);
+                continue;
+            }
+            let before = std::mem::replace(&mut plain, records.offset()..records.offset());
+            self.items.extend((!before.is_empty()).then(|| Item::Logged(segment.slice(before))));
+            match segment.shared(offset) {
+                Some(shared) if is_fresh => self.push(Item::Entry(segment.share(record.key), shared.clone())),
+                _ if is_fresh => self.read_whole(segment, record.key),
+                shared => {
+                    let unread = Stale { delta: None, since: Hlc::MAX, records: 0, is_read: false };
+                    let joined = stale.entry(record.key).or_insert(unread);
+                    if !joined.is_read {
+                        self.add_stale(segment, record, shared, joined);
+                    }
+                }
+            }
+        }
+        self.items.extend((!plain.is_empty()).then(|| Item::Logged(segment.slice(plain))));
+        for (key, joined) in stale.into_iter().filter(|(_, joined)| !joined.is_read) {
+            self.add_deltas(segment, key, joined, has_units);
+        }
+    }
+
+    fn is_full(&self, is_within_unit: bool, has_units: bool) -> bool {
+        self.bytes
+            >= match is_within_unit {
+                true => UNIT_BYTES_LIMIT,
+                false if has_units && self.reads > 0 => EXTENDED_BYTES_LIMIT,
+                false => self.bytes_limit,
+            }
+    }
+
+    fn push(&mut self, item: Item) {
+        self.bytes += item.bytes();
+        self.items.push(item);
+    }
+
+    fn add_stale(
+        &mut self,
+        segment: &Segment,
+        record: Record<'_>,
+        shared: Option<&Arc<Entry>>,
+        joined: &mut Stale,
+    ) {
+        if !record.is_delta() {
+            joined.is_read = true;
+            return self.read_whole(segment, record.key);
+        }
+        self.bytes += record.key.len() + shared.map_or(record.payload.len(), |shared| shared.payload_bytes());
+        joined.join(match record.form() {
+            Form::Shared => shared.cloned(),
+            _ => record.to_entry(ActorId::new(self.replica.incarnation)).ok().map(Arc::new),
+        });
+    }
+
+    fn read_whole(&mut self, segment: &Segment, key: &[u8]) {
+        match self.copy(key) {
+            Some(entry) => self.push_read(segment, key, entry),
+            None => self.note_absent(key),
+        }
+    }
+
+    fn copy(&mut self, key: &[u8]) -> Option<Entry> {
+        self.replica.store.copy(key, self.now_ms, |value| self.copies.copy(value))
+    }
+
+    fn push_read(&mut self, segment: &Segment, key: &[u8], entry: Entry) {
+        self.reads += 1;
+        self.push(Item::Entry(segment.share(key), Arc::new(entry)));
+    }
+
+    /// Handles a logged key that has been evicted, flushed, or deleted and removed.
+    fn note_absent(&self, key: &[u8]) {
+        if self.may_be_lost(key) {
+            self.queue.outbox.lock().lost(self.link, key);
+        }
+    }
+
+    /// Returns whether a logged key that is absent may have been evicted.
+    fn may_be_lost(&self, key: &[u8]) -> bool {
+        self.replica.store.has_evicted_keys() && self.replica.store.may_have_evicted_since(key, Hlc::ZERO)
+    }
+
+    fn add_deltas(&mut self, segment: &Segment, key: &[u8], joined: Stale, has_units: bool) {
+        let checked = match joined.delta {
+            Some(delta) => self.check(key, delta, joined.since),
+            None => self.copy(key).map(Checked::Whole),
+        };
+        // Later frames may have more stale deltas of the key, and must not each send all of it.
+        let is_postponed = |entry: &Entry| {
+            self.is_full(has_units, has_units) || !has_units && entry.heap_bytes() > INLINE_BYTES_LIMIT
+        };
+        match checked {
+            Some(Checked::Delta(delta)) => self.items.push(Item::Entry(segment.share(key), delta)),
+            Some(Checked::Whole(entry)) if is_postponed(&entry) => {
+                self.queue.outbox.lock().postpone(self.link, key, joined.records);
+            }
+            Some(Checked::Whole(entry)) => self.push_read(segment, key, entry),
+            None => self.note_absent(key),
+        }
+    }
+
+    /// Returns what to send for a stale delta with contributions `since` some time, or `None` if its key is gone.
+    fn check(&self, key: &[u8], delta: Arc<Entry>, since: Hlc) -> Option<Checked> {
+        let store = &self.replica.store;
+        // The key may have been evicted or removed while the delta waited. If it was then recreated, it has the same
+        // epoch but lacks the delta's contributions.
+        let may_be_recreated =
+            || store.has_evicted_keys() && !self.is_recent(since) || since <= self.collected();
+        // Comparing the epochs is usually enough, and does not unpack the entry.
+        if store.epoch(key, self.now_ms) == Some(delta.stamp()) && !may_be_recreated() {
+            return Some(Checked::Delta(delta));
+        }
+        // Contributions to an epoch that has ended are void. Send the current entry instead, which either ended
+        // the epoch or was created after the tombstone was removed.
+        let instead = |present: &Entry| {
+            let has_lost = || may_be_recreated() && present.clone().merge(&delta).changed;
+            (present.stamp() != delta.stamp() || has_lost()).then(|| present.clone())
+        };
+        if let Some(instead) = store.peek(key, self.now_ms, instead) {
+            return Some(instead.map_or(Checked::Delta(delta), Checked::Whole));
+        }
+        // The key may have been deleted before it was evicted, so a peer that can be purged is left to the purge.
+        // Any other peer gets the delta.
+        let keeps_all = store.peers().confirmations.cannot_be_purged(self.peer);
+        (keeps_all && self.may_be_lost(key) && since > self.collected()).then_some(Checked::Delta(delta))
+    }
+
+    fn is_recent(&self, time: Hlc) -> bool {
+        u128::from(self.began.millis().saturating_sub(time.millis())) <= FRESH_AGE_MAX.as_millis()
+    }
+
+    /// Returns the time up to which tombstones were removed.
+    fn collected(&self) -> Hlc {
+        self.replica.watermarks.lock().collected()
+    }
+}

@@ -1,0 +1,66 @@
+//! Runs a link without a network.
+
+use rumour_crdt::ActorId;
+
+use super::acknowledgement::acknowledge;
+use super::frame::next_frame;
+use super::{Encoded, encode};
+use crate::peers::VERSION_4;
+use crate::replica::Replica;
+use crate::services::replication::fragmentation::{Incoming, Piece, Reassembler, TRANSFER_BYTES_LIMIT};
+use crate::services::replication::log_frame::LogProgress;
+use crate::services::replication::merge::apply;
+
+/// A link that stays connected, so that later writes are sent as they were logged.
+pub(crate) struct Wire<'a> {
+    from: &'a Replica,
+    to: &'a Replica,
+    link: u64,
+    progress: LogProgress,
+    pub(crate) version: u16,
+}
+
+impl<'a> Wire<'a> {
+    pub(crate) fn connect(from: &'a Replica, to: &'a Replica) -> Self {
+        let link = from.fanout.queue(&to.node).outbox.lock().connected(to.incarnation);
+        Self { from, to, link, progress: LogProgress::default(), version: VERSION_4 }
+    }
+
+    /// Delivers the next frame, if there is one. Returns the number of bytes and pieces sent.
+    pub(crate) fn step(&mut self) -> Option<(usize, usize)> {
+        let Self { from, to, .. } = *self;
+        let (queue, link) = (from.fanout.queue(&to.node), (self.link, ActorId::new(to.incarnation)));
+        let (frame, writer) = (next_frame(from, &queue, link)?, ActorId::new(from.incarnation));
+        let (mut bytes, mut pieces, mut joiner) = (0, 0, Reassembler::default());
+        let incoming =
+            match encode(from, frame.batch, self.version, TRANSFER_BYTES_LIMIT).expect("it encodes") {
+                Encoded::Log(body) => {
+                    (bytes, pieces) = (body.len(), 1);
+                    Incoming::of_log(body, writer)
+                }
+                Encoded::Batch(mut cut) => loop {
+                    let piece = cut.next(|| from.clock.send_time()).expect("a batch has an end");
+                    let (Piece::Part(body) | Piece::Last(body)) = &piece;
+                    (bytes, pieces) = (bytes + body.len(), pieces + 1);
+                    match piece {
+                        Piece::Part(body) => joiner.part(body).expect("there is room"),
+                        Piece::Last(body) => break joiner.last(body),
+                    }
+                },
+            };
+        let (ack, wanted) =
+            apply(to, writer, incoming.expect("own bytes"), &mut self.progress).expect("own bytes");
+        acknowledge(from, &queue, link, &ack, &wanted).expect("in order");
+        Some((bytes, pieces))
+    }
+
+    /// Delivers everything that is logged. Returns the number of bytes and pieces sent.
+    pub(crate) fn carry(&mut self) -> (usize, usize) {
+        std::iter::from_fn(|| self.step()).fold((0, 0), |all, one| (all.0 + one.0, all.1 + one.1))
+    }
+}
+
+/// Delivers everything that `from` has logged for `to`, over a new link. Returns the number of bytes and pieces sent.
+pub(crate) fn carry(from: &Replica, to: &Replica) -> (usize, usize) {
+    Wire::connect(from, to).carry()
+}

@@ -1,0 +1,139 @@
+//! The header of a frame that carries a part of a log, and what a receiver learns from a sequence of them.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use rumour_crdt::{Hlc, Stamp};
+use serde::{Deserialize, Serialize};
+
+use crate::replica::outbox::FrameEnd;
+use crate::replica::removal::LoggedTime;
+
+/// The maximum number of gaps, and of times, that a receiver keeps apart.
+const PENDING_LIMIT: usize = 64;
+
+/// The start of a log frame. Records follow it. Offsets are given as distances from `end`, which take fewer bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogHeader {
+    /// The offset that the receiver acknowledges.
+    pub(super) end: u64,
+    /// The sender's clock before it read or wrote any of the records.
+    pub(super) clock: Hlc,
+    pub(super) flushed: Stamp,
+    /// Whether the sender needs to know which records were overtaken.
+    pub(super) is_awaited: bool,
+    /// The bytes before `end` for which the sender had no answer yet.
+    unanswered: u64,
+    /// The bytes before `end` that may have changes which only a later frame repeats.
+    incomplete: u64,
+    /// A time, and the bytes after `end` that the log had then. `None` while writes were dropped.
+    logged: Option<(LoggedTime, u64)>,
+}
+
+impl LogHeader {
+    /// Every write through `logged_until` lies before the offset `log_end`.
+    pub(super) fn new(
+        frame: FrameEnd,
+        (clock, flushed): (Hlc, Stamp),
+        (logged_until, log_end): (Hlc, u64),
+    ) -> Self {
+        let FrameEnd { end, acknowledged, complete, is_awaited, runs_version } = frame;
+        let logged = runs_version.map(|runs_version| LoggedTime { runs_version, until: logged_until });
+        Self {
+            end,
+            clock,
+            flushed,
+            is_awaited,
+            unanswered: end - acknowledged,
+            incomplete: end - complete,
+            logged: logged.map(|logged| (logged, log_end.saturating_sub(end))),
+        }
+    }
+}
+
+/// Follows how much of a peer's log one channel has delivered.
+#[derive(Debug, Default)]
+pub(super) struct LogProgress {
+    end: u64,
+    /// The frames that were not merged completely, until the sender has seen their answers and accounts for them.
+    gaps: VecDeque<Range<u64>>,
+    /// The stated times, each with the offset that must be reached first.
+    times: VecDeque<(LoggedTime, u64)>,
+}
+
+impl LogProgress {
+    /// Handles a frame that ends at `end`, and that `is_merged` unless a record was refused or rejected. Returns a
+    /// time through which all of the log is now merged, if the frame has brought one.
+    pub(super) fn handle_frame(
+        &mut self,
+        end: u64,
+        is_merged: bool,
+        header: Option<&LogHeader>,
+    ) -> Option<LoggedTime> {
+        let start = std::mem::replace(&mut self.end, end);
+        if !is_merged {
+            let joined = if self.gaps.len() >= PENDING_LIMIT { self.gaps.pop_back() } else { None };
+            self.gaps.push_back(joined.map_or(start, |gap| gap.start)..end);
+        }
+        let header = header?;
+        self.gaps.retain(|gap| gap.end > end.saturating_sub(header.unanswered));
+        let Some((logged, unsent)) = header.logged else {
+            self.times.clear();
+            return None;
+        };
+        // The runs have changed because a write was dropped, which may precede the earlier times.
+        self.times.retain(|(earlier, _)| earlier.runs_version == logged.runs_version);
+        self.times.truncate(PENDING_LIMIT - 1);
+        self.times.push_back((logged, end.saturating_add(unsent)));
+        let complete =
+            self.gaps.iter().map(|gap| gap.start).fold(end.saturating_sub(header.incomplete), u64::min);
+        let reached = std::iter::from_fn(|| self.times.pop_front_if(|(_, offset)| *offset <= complete));
+        reached.last().map(|(logged, _)| logged)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Handles a frame whose time equals the end of the log, and returns the time that is reached.
+    fn step(progress: &mut LogProgress, frame: FrameEnd, log_end: u64, is_merged: bool) -> Option<u64> {
+        let header = LogHeader::new(frame, (Hlc::ZERO, Stamp::ZERO), (Hlc::from_bits(log_end), log_end));
+        progress.handle_frame(frame.end, is_merged, Some(&header)).map(|logged| logged.until.bits())
+    }
+
+    fn frame(end: u64, acknowledged: u64, complete: u64) -> FrameEnd {
+        FrameEnd { end, acknowledged, complete, is_awaited: false, runs_version: Some(1) }
+    }
+
+    #[test]
+    fn time_counts_once_the_backlog_before_it_has_arrived() {
+        let progress = &mut LogProgress::default();
+        assert_eq!(step(progress, frame(10, 0, 10), 20, true), None);
+        assert_eq!(step(progress, frame(20, 0, 20), 30, true), Some(20));
+        assert_eq!(step(progress, frame(30, 20, 30), 30, true), Some(30));
+    }
+
+    #[test]
+    fn time_waits_for_the_whole_key_of_a_rejected_delta() {
+        let progress = &mut LogProgress::default();
+        assert_eq!(step(progress, frame(10, 0, 10), 10, true), Some(10));
+        assert_eq!(step(progress, frame(20, 10, 20), 20, false), None);
+        assert_eq!(step(progress, frame(30, 10, 30), 30, true), None, "the sender does not know yet");
+        assert_eq!(step(progress, frame(40, 30, 10), 50, true), None, "the key is in its backlog");
+        assert_eq!(step(progress, frame(50, 30, 50), 50, true), Some(50));
+    }
+
+    #[test]
+    fn time_before_a_dropped_write_never_counts() {
+        for runs_version in [None, Some(2)] {
+            let progress = &mut LogProgress::default();
+            assert_eq!(step(progress, frame(10, 0, 10), 10, false), None);
+            assert_eq!(step(progress, FrameEnd { runs_version, ..frame(20, 10, 20) }, 30, true), None);
+            assert_eq!(
+                step(progress, FrameEnd { runs_version: Some(2), ..frame(25, 10, 25) }, 30, true),
+                None
+            );
+        }
+    }
+}

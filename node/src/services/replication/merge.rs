@@ -1,0 +1,254 @@
+//! Merges one frame. Locks, clocks and counters are used once for all its records, where that is possible.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use rumour_crdt::{ActorId, Dot, Entry, Hlc, Stamp, WriteRecord};
+use rumour_transport::codec::CodecError;
+
+use super::fragmentation::Incoming;
+use super::log_frame::LogProgress;
+use super::messages::Ack;
+use crate::cluster::configuration::ConfigProgress;
+use crate::cluster::slot::slot_of;
+use crate::replica::Replica;
+use crate::replica::outbox::{Change, Form, Priority, Records};
+use crate::replica::watermarks::CollectedKey;
+use crate::store::{Applied, Delivery, PREFETCH_LIMIT, Sender, is_written_only_by};
+
+/// Merges the entries of a frame. Also returns the keys that the source must send whole.
+///
+/// # Errors
+/// Fails at the first malformed entry of a batch. Nothing of a malformed log frame is merged.
+pub(super) fn apply(
+    replica: &Replica,
+    from: ActorId,
+    mut batch: Incoming,
+    progress: &mut LogProgress,
+) -> Result<(Ack, BTreeSet<Bytes>), CodecError> {
+    replica.follow(batch.clock, batch.flushed);
+    let caught_up = replica.cluster.lock().progress().caught_up;
+    let has_entries = !batch.is_empty();
+    let mut merger = Merger::new(replica, from, &batch);
+    match batch.records() {
+        Some(records) => merger.merge_records(records)?,
+        None => merger.merge_entries(&mut batch)?,
+    }
+    let Merger { oldest, last_seq, applied, refused, gone, overtaken, wanted, .. } = merger;
+    replica.counters.replication_applied.add(applied);
+    if last_seq > 0 {
+        replica.sight([Dot { actor: from, seq: last_seq }]);
+    }
+    let clock = replica.clock.send_time();
+    if has_entries {
+        let confirmations = &mut replica.store.peers().confirmations;
+        confirmations.note_received(from, clock);
+        if oldest < Hlc::MAX {
+            confirmations.note_replicated(from, oldest, clock);
+        }
+    }
+    let complete = refused.is_empty();
+    if let Some(logged) =
+        progress.handle_frame(batch.number, complete && wanted.is_empty(), batch.header.as_ref())
+    {
+        replica.note_merged(from, logged);
+    }
+    // Read the progress after merging, so that everything acknowledged under a configuration is already
+    // stored when that configuration is reported.
+    let progress = ConfigProgress { caught_up, ..replica.cluster.lock().progress() };
+    Ok((Ack { number: batch.number, clock, refused, gone, complete, overtaken, progress }, wanted))
+}
+
+/// A validated record of a log frame.
+struct Received<'a> {
+    key: &'a [u8],
+    write: Write<'a>,
+    /// Whether it belongs to the same unit as the record before it.
+    follows: bool,
+    is_refused: bool,
+}
+
+enum Write<'a> {
+    Record(WriteRecord<'a>),
+    Entry(Box<Entry>),
+}
+
+impl Received<'_> {
+    fn newest(&self) -> Stamp {
+        match &self.write {
+            Write::Record(record) => record.newest(),
+            Write::Entry(entry) => entry.newest(),
+        }
+    }
+}
+
+/// The facts that all entries of a frame share, and the answer that they add up to.
+struct Merger<'a> {
+    replica: &'a Replica,
+    sender: Sender,
+    is_awaited: bool,
+    needs_bases: bool,
+    /// The time through which this node is known to have the sender's writes. Repairs and access hints also send those.
+    confirmed: Hlc,
+    /// The time of the sender's oldest write that is new here, and the sequence number of its latest.
+    oldest: Hlc,
+    last_seq: u64,
+    applied: u64,
+    refused: Vec<Dot>,
+    gone: Vec<CollectedKey>,
+    overtaken: BTreeSet<u16>,
+    wanted: BTreeSet<Bytes>,
+}
+
+impl<'a> Merger<'a> {
+    fn new(replica: &'a Replica, from: ActorId, batch: &Incoming) -> Self {
+        let confirmed = replica.store.peers().confirmations.received_until(from);
+        Self {
+            replica,
+            sender: Sender { actor: from, read: batch.read },
+            is_awaited: batch.header.is_none_or(|header| header.is_awaited),
+            needs_bases: replica.store.may_either_evict(from),
+            confirmed,
+            oldest: Hlc::MAX,
+            last_seq: 0,
+            applied: 0,
+            refused: Vec::new(),
+            gone: Vec::new(),
+            overtaken: BTreeSet::new(),
+            wanted: BTreeSet::new(),
+        }
+    }
+
+    fn merge_records(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+        /// A guess that avoids most reallocations.
+        const RECORD_BYTES: usize = 48;
+        let (replica, from, mut records) = (self.replica, self.sender.actor, Records::new(0, bytes));
+        let mut received = Vec::with_capacity((bytes.len() / RECORD_BYTES).min(4096));
+        for (_, record) in records.by_ref() {
+            let write = match record.form() {
+                Form::Write => Write::Record(record.to_write(from)?),
+                _ => Write::Entry(Box::new(record.to_entry(from)?)),
+            };
+            received.push(Received { key: record.key, write, follows: record.follows(), is_refused: false });
+        }
+        records.finish()?;
+        if !self.observe(received.iter().map(Received::newest)) {
+            for unit in received.chunk_by_mut(|_, next| next.follows) {
+                let is_refused = !self.observe(unit.iter().map(Received::newest));
+                unit.iter_mut().for_each(|one| one.is_refused = is_refused);
+            }
+        }
+        let (due_ms, mut rest) = (replica.clock.due_ms(), received.into_iter());
+        while rest.len() > 0 {
+            replica.store.prefetch(rest.as_slice().iter().map(|one| one.key));
+            for one in rest.by_ref().take(PREFETCH_LIMIT) {
+                match one.write {
+                    _ if one.is_refused => self.refuse(one.newest()),
+                    Write::Record(record) => self.merge_record(one.key, record, due_ms),
+                    Write::Entry(entry) => self.merge_entry(one.key, *entry, due_ms),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn merge_entries(&mut self, batch: &mut Incoming) -> Result<(), CodecError> {
+        let mut entries = Vec::with_capacity(PREFETCH_LIMIT);
+        while !batch.is_empty() {
+            batch.take(PREFETCH_LIMIT, &mut entries)?;
+            self.replica.store.prefetch(entries.iter().map(|(key, _)| &key[..]));
+            let are_observed = self.observe(entries.iter().map(|(_, entry)| entry.newest()));
+            let due_ms = self.replica.clock.due_ms();
+            for (key, entry) in entries.drain(..) {
+                match are_observed || self.observe([entry.newest()].into_iter()) {
+                    true => self.merge_entry(&key, entry, due_ms),
+                    false => self.refuse(entry.newest()),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Advances the clock past the stamps, and returns whether it could. None may be too far in the future.
+    fn observe(&self, stamps: impl Iterator<Item = Stamp>) -> bool {
+        stamps.map(|stamp| stamp.time).max().is_none_or(|newest| self.replica.clock.observe(newest).is_ok())
+    }
+
+    fn refuse(&mut self, newest: Stamp) {
+        self.replica.counters.refused_future.add(1);
+        self.note_write(newest);
+        self.refused.push(newest.dot());
+    }
+
+    #[inline]
+    fn note_write(&mut self, newest: Stamp) {
+        if newest.actor == self.sender.actor && newest.time > self.confirmed && !newest.is_derived() {
+            (self.oldest, self.last_seq) = (self.oldest.min(newest.time), self.last_seq.max(newest.seq));
+        }
+    }
+
+    #[inline]
+    fn merge_record(&mut self, key: &[u8], record: WriteRecord<'_>, due_ms: u64) {
+        let Some(merged) =
+            self.replica.apply_record(key, record, due_ms, Delivery::ByReplication(self.sender))
+        else {
+            return self.merge_entry(key, record.to_entry(), due_ms);
+        };
+        self.note_write(record.newest());
+        self.applied += 1;
+        if merged.overtaken {
+            self.note_overtaken(key, record.newest());
+        }
+        if !record.is_delta() {
+            self.replica.record_arrival(key, self.sender.actor, self.sender.read);
+        }
+    }
+
+    fn merge_entry(&mut self, key: &[u8], entry: Entry, due_ms: u64) {
+        let (replica, from) = (self.replica, self.sender.actor);
+        let (newest, whole) = (entry.newest(), !entry.is_delta());
+        if !whole && self.needs_bases && replica.store.lacks_base_of(key, &entry) {
+            self.wanted.insert(Bytes::copy_from_slice(key));
+            return;
+        }
+        self.note_write(newest);
+        // The sender's own write may have lost to this entry before it was sent. That counts as overtaken
+        // even if the entry is already stored here.
+        let has_won = self.is_awaited
+            && newest.actor != from
+            && replica.store.newest_at(replica.store.position(key)).contains(&newest);
+        let evicts = replica.store.has_evicted_keys();
+        let is_start = evicts && whole && entry.contents().is_some() && is_written_only_by(&entry, from);
+        let started = is_start.then(|| entry.version());
+        let applied = replica.apply_observed(key, entry, due_ms, Delivery::ByReplication(self.sender));
+        if applied == Applied::NeedsWhole {
+            self.wanted.insert(Bytes::copy_from_slice(key));
+            return;
+        }
+        if !matches!(&applied, Applied::Merged(merged) if !merged.overtaken && !has_won) {
+            self.note_overtaken(key, newest);
+        }
+        // The sender has recreated a key that still exists here. Send the merged key, or owners that had
+        // evicted it would show only the new part.
+        if started.is_some_and(|started| replica.store.version(key).is_some_and(|held| held != started)) {
+            replica.fanout.enqueue(key, &Change::Whole, Priority::Normal, None);
+        }
+        match applied {
+            Applied::Collected(dead) => self.gone.extend(Replica::gone(Bytes::copy_from_slice(key), &dead)),
+            _ => self.applied += 1,
+        }
+        if whole {
+            replica.record_arrival(key, from, self.sender.read);
+        }
+    }
+
+    fn note_overtaken(&mut self, key: &[u8], write: Stamp) {
+        let from = self.sender.actor;
+        // The sender's threads append out of order. Its own later value is no reason to repeat a write.
+        let is_own =
+            |held: Stamp| write.actor == from && held.actor == from && !held.is_derived() && held > write;
+        if self.is_awaited && !self.replica.store.epoch(key, 0).is_some_and(is_own) {
+            self.overtaken.insert(slot_of(key));
+        }
+    }
+}
