@@ -138,11 +138,27 @@ impl DotSet {
     #[inline]
     pub(crate) fn unpack(from: &mut Unpacker<'_, '_>) -> Self {
         let mut set = Self::default();
+        set.refill(from);
+        set
+    }
+
+    /// Like [`unpack`](Self::unpack), reusing this set's memory.
+    #[inline]
+    pub(crate) fn refill(&mut self, from: &mut Unpacker<'_, '_>) {
+        self.clear();
         for _ in 0..from.count() {
             let Dot { actor, seq: first } = from.dot();
-            set.runs.push(Run { actor, first, last: first + from.number() });
+            self.runs.push(Run { actor, first, last: first + from.number() });
         }
-        set
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.runs.clear();
+    }
+
+    /// Returns the first dot and the last sequence number of each run.
+    pub(crate) fn ranges(&self) -> impl ExactSizeIterator<Item = (Dot, u64)> {
+        self.runs.iter().map(|run| (Dot { actor: run.actor, seq: run.first }, run.last))
     }
 
     fn insert_run(&mut self, run: Run) -> bool {

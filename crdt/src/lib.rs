@@ -10,6 +10,7 @@
 //! | identify a write | [`Minter`] mints a [`Stamp`]; its [`Dot`] identifies the write and its [`Hlc`] orders it |
 //! | hold a key's state | [`Entry`], a last-writer-wins register with expiry and tombstone |
 //! | keep a small entry in little memory | [`PackedEntry`] |
+//! | change such an entry in place, and replicate the change | [`Draft`], [`WriteRecord`] |
 //! | check whether one state has seen another | [`VersionVector`] |
 //! | summarise a replica's keys | [`Cell`], keyed with the cluster's [`DigestKey`] |
 //! | find out which keys differ between two replicas | [`reconcile`] |
@@ -60,10 +61,11 @@ pub use deferred_drop::Unfreed;
 pub use digest::{Cell, DigestKey};
 pub use dots::DotSet;
 pub use entry::{
-    Body, BrokenInvariant, Conflict, ENTRY_DOTS_LIMIT, Entry, EntryRef, Expiry, ExpiryPolicy, MalformedEntry,
-    Merged, PackedEntry, Parent, Side, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef,
-    Written,
+    Body, BrokenInvariant, Conflict, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Expiry, ExpiryPolicy, Header,
+    MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT, Scratch, Side,
+    TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef, WriteRecord, Written,
 };
+pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{Field, FieldName, Fields, Index, Met, Payload, Put, Score, ScoreOrder, Selection};
 pub use hlc::{Clock, FutureTime, Hlc};
 pub use hyperloglog::{InvalidHyperLogLog, Registers};

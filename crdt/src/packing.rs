@@ -1,4 +1,4 @@
-//! The primitives of the [packed form](crate::PackedEntry).
+//! The primitives of the [packed form](crate::PackedEntry) and of [write records](crate::WriteRecord).
 //!
 //! A stamp takes 24 bytes, and a key's stamps are mostly alike. They are therefore written as differences
 //! from one base stamp, which takes three bytes for the stamps of one command.
@@ -53,6 +53,33 @@ impl Base {
             }
         }
     }
+
+    /// Writes the base for another node, which knows the first actor.
+    #[inline]
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.time.bits().to_le_bytes());
+        varint::put(out, self.seq);
+        varint::put(out, self.actors.len() as u64 - 1);
+        self.actors[1..].iter().for_each(|actor| out.extend_from_slice(&actor.get().to_le_bytes()));
+    }
+
+    /// The inverse of [`encode`](Self::encode). Treats invalid bytes as an [`Unpacker`] does.
+    #[inline]
+    pub(crate) fn decode(from: &mut &[u8], first: ActorId) -> Self {
+        let time = Hlc::from_bits(take_word(from));
+        let mut base = Self::new(Stamp { time, actor: first, seq: varint::take(from) });
+        for _ in 0..varint::take(from).min(from.len() as u64) {
+            base.actors.push(ActorId::new(take_word(from)));
+        }
+        base
+    }
+}
+
+#[inline]
+fn take_word(from: &mut &[u8]) -> u64 {
+    let (word, rest) = from.split_first_chunk().unwrap_or((&[0; 8], &[]));
+    *from = rest;
+    u64::from_le_bytes(*word)
 }
 
 /// Writes the parts of a packed entry.
@@ -115,6 +142,17 @@ impl Packer<'_> {
         self.time(time);
     }
 
+    /// Inserts at offset `at` what `write` makes of the base. Its list of actors is complete only at the end, but
+    /// a reader needs it first.
+    #[inline]
+    pub(crate) fn insert_base<R>(self, at: usize, write: impl FnOnce(&Base, &mut Vec<u8>) -> R) -> R {
+        let end = self.out.len();
+        let written = write(&self.base, self.out);
+        let len = self.out.len() - end;
+        self.out[at..].rotate_right(len);
+        written
+    }
+
     /// Writes whatever `write` writes, preceded by its length so that a reader can skip it.
     #[inline]
     pub(crate) fn sized(&mut self, write: impl FnOnce(&mut Self) -> Option<()>) -> Option<()> {
@@ -134,6 +172,9 @@ impl Packer<'_> {
 }
 
 /// Reads what a [`Packer`] wrote.
+///
+/// No input makes it panic. A read that fails returns an unspecified result and consumes all remaining bytes, so a
+/// caller detects invalid input by requiring a final byte.
 pub(crate) struct Unpacker<'a, 'b> {
     pub(crate) rest: &'a [u8],
     pub(crate) base: &'b Base,
@@ -150,8 +191,15 @@ impl<'a> Unpacker<'a, '_> {
         self.number() as usize
     }
 
+    /// Limits the claimed length of a list, so that invalid input cannot cause a long loop or a large allocation.
+    #[inline]
+    pub(crate) fn at_most(&self, items: usize) -> usize {
+        items.min(self.rest.len())
+    }
+
+    #[inline]
     pub(crate) fn word(&mut self) -> u64 {
-        bytes::Buf::get_u64_le(&mut self.rest)
+        take_word(&mut self.rest)
     }
 
     pub(crate) fn float(&mut self) -> f64 {
@@ -161,7 +209,7 @@ impl<'a> Unpacker<'a, '_> {
     #[inline]
     pub(crate) fn bytes(&mut self) -> &'a [u8] {
         let len = self.count();
-        let (bytes, rest) = self.rest.split_at(len);
+        let (bytes, rest) = self.rest.split_at(self.at_most(len));
         self.rest = rest;
         bytes
     }
@@ -178,7 +226,11 @@ impl<'a> Unpacker<'a, '_> {
 
     #[inline]
     pub(crate) fn dot(&mut self) -> Dot {
-        Dot { actor: self.base.actors[self.count()], seq: self.seq() }
+        let actor = self.base.actors.get(self.count()).copied().unwrap_or_else(|| {
+            self.rest = &[];
+            ActorId::new(0)
+        });
+        Dot { actor, seq: self.seq() }
     }
 
     #[inline]

@@ -327,7 +327,12 @@ impl Contents {
     }
 
     pub(crate) fn fingerprint(&self) -> u64 {
-        xxh3_64_with_seed(&self.data.fingerprint().to_le_bytes(), self.kind() as u64)
+        Self::fingerprint_of(self.kind(), self.data.fingerprint())
+    }
+
+    /// Returns the fingerprint of contents whose counter or collection has the fingerprint `data`.
+    pub(crate) fn fingerprint_of(kind: Kind, data: u64) -> u64 {
+        xxh3_64_with_seed(&data.to_le_bytes(), kind as u64)
     }
 
     /// Returns whether this is a delta, which lists some contributions and implies nothing about the others.

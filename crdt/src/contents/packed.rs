@@ -2,7 +2,7 @@
 
 use super::{Contents, Data, Kind};
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{Counter, Fields};
+use crate::{Counter, Fields, Stamp};
 
 impl Contents {
     pub(crate) fn may_pack(&self) -> bool {
@@ -39,8 +39,13 @@ impl Contents {
     }
 
     #[inline]
+    pub(crate) fn unpack_latest(kind: Kind, from: &mut Unpacker<'_, '_>) -> Stamp {
+        if kind == Kind::String { from.base.stamp() } else { from.stamp() }
+    }
+
+    #[inline]
     pub(crate) fn unpack(kind: Kind, from: &mut Unpacker<'_, '_>) -> Self {
-        let latest = if kind == Kind::String { from.base.stamp() } else { from.stamp() };
+        let latest = Self::unpack_latest(kind, from);
         let data = match kind {
             Kind::String => Data::Counter(Counter::unpack(from)),
             Kind::Values => Data::Values(Fields::unpack(from).with_positions()),

@@ -89,6 +89,11 @@ impl Sum {
         self.integer as f64 + self.float
     }
 
+    /// Returns the sum if it consists only of integer amounts and fits.
+    pub(crate) fn to_i64(self) -> Option<i64> {
+        self.integer.try_into().ok().filter(|_| self.float == 0.0)
+    }
+
     fn add(&mut self, by: Amount) {
         match by {
             Amount::Integer(by) => self.integer = self.integer.saturating_add(i128::from(by)),
@@ -287,6 +292,23 @@ impl Counter {
         })
     }
 
+    /// Validates a counter that came from another node.
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        let in_order = |pair: &[ActorSum]| (pair[0].actor, pair[0].birth) < (pair[1].actor, pair[1].birth);
+        if !self.shares.windows(2).all(in_order) {
+            return Err("shares of a counter are out of order");
+        }
+        if !self.shares.iter().all(ActorSum::is_well_formed) {
+            return Err("a share of a counter is inconsistent");
+        }
+        Ok(())
+    }
+
+    /// Returns the total if the counter was incremented since its last reset.
+    pub(crate) fn active_total(&self) -> Option<Sum> {
+        self.is_active().then(|| self.total())
+    }
+
     /// Returns the approximate heap usage in bytes.
     pub fn heap_bytes(&self) -> usize {
         let cleared = self.shares.iter().filter(|share| share.cleared.is_some()).count();
@@ -308,14 +330,9 @@ impl Counter {
 impl<'de> Deserialize<'de> for Counter {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let Listed(shares) = Listed::<ActorSum>::deserialize(deserializer)?;
-        let in_order = |pair: &[ActorSum]| (pair[0].actor, pair[0].birth) < (pair[1].actor, pair[1].birth);
-        if !shares.windows(2).all(in_order) {
-            return Err(D::Error::custom("shares of a counter are out of order"));
-        }
-        if !shares.iter().all(ActorSum::is_well_formed) {
-            return Err(D::Error::custom("a share of a counter is inconsistent"));
-        }
-        Ok(Self { shares })
+        let counter = Self { shares };
+        counter.check().map_err(D::Error::custom)?;
+        Ok(counter)
     }
 }
 

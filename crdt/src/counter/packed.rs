@@ -38,19 +38,32 @@ impl Counter {
 
     #[inline]
     pub(crate) fn unpack(from: &mut Unpacker<'_, '_>) -> Self {
-        let count = from.count();
-        let is_detailed = count & DETAILED != 0;
         let mut counter = Self::default();
-        counter.shares.reserve_exact(count >> 1);
-        for _ in 0..count >> 1 {
+        counter.refill(from);
+        counter
+    }
+
+    /// Like [`unpack`](Self::unpack), reusing this counter's memory.
+    #[inline]
+    pub(crate) fn refill(&mut self, from: &mut Unpacker<'_, '_>) {
+        let count = from.count();
+        let (is_detailed, shares) = (count & DETAILED != 0, from.at_most(count >> 1));
+        self.forget();
+        self.shares.reserve_exact(shares);
+        for _ in 0..shares {
             let Dot { actor, seq: last } = from.dot();
             let (birth, born) = (last.wrapping_sub(from.number()), from.time());
             let sum = Sum::unpack(is_detailed, from);
             let cleared = (is_detailed && from.count() > 0)
                 .then(|| Box::new(Cleared { last: from.seq(), sum: Sum::unpack(true, from) }));
-            counter.shares.push(ActorSum { actor, birth, born, last, sum, cleared });
+            self.shares.push(ActorSum { actor, birth, born, last, sum, cleared });
         }
-        counter
+    }
+
+    /// Drops all shares, and keeps their memory.
+    #[inline]
+    pub(crate) fn forget(&mut self) {
+        self.shares.clear();
     }
 }
 

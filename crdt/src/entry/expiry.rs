@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Body, ENTRY_DOTS_LIMIT, Entry, NEVER};
-use crate::{DotSet, Stamp};
+use crate::{DotSet, Stamp, VersionVector};
 
 /// The rule that chooses among expiries set concurrently for one value. An expiry always replaces the
 /// expiries that its writer had seen, regardless of policy.
@@ -248,6 +248,17 @@ impl ExpiryRegister {
     }
 }
 
+/// See [`Entry::record_replaced_expiry`].
+pub(super) fn record_replaced_expiry(seen: &mut VersionVector, replaced: Stamp, by: Stamp) -> bool {
+    let is_implied = replaced.actor == by.actor && !by.is_derived() || seen.covers(replaced.dot());
+    let is_new = !is_implied && !replaced.is_derived();
+    if is_new {
+        seen.insert_after_front(replaced.dot());
+        seen.prune(ENTRY_DOTS_LIMIT);
+    }
+    is_new
+}
+
 impl Entry {
     /// Sets or removes the value's expiry as a separate write, like [`set_expiry`](Self::set_expiry).
     /// `policy` decides the winner if another expiry is set concurrently.
@@ -279,13 +290,7 @@ impl Entry {
     /// Keeps a replaced expiry among the entry's [dots](Self::dots), or a stale copy with that expiry could pass for
     /// a renewal once the entry's record is gone. Returns whether the version vector changed.
     pub(super) fn record_replaced_expiry(&mut self, replaced: Stamp, by: Stamp) -> bool {
-        let is_implied = replaced.actor == by.actor && !by.is_derived() || self.seen.covers(replaced.dot());
-        let is_new = !is_implied && !replaced.is_derived();
-        if is_new {
-            self.seen.insert_after_front(replaced.dot());
-            self.seen.prune(ENTRY_DOTS_LIMIT);
-        }
-        is_new
+        record_replaced_expiry(&mut self.seen, replaced, by)
     }
 
     /// Returns the stamps of the last-writer-wins expiries of two states of one epoch, the losing one first, if both

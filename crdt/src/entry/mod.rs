@@ -6,8 +6,10 @@
 mod compression;
 mod conflict;
 mod contribute;
+mod draft;
 mod epochs;
 mod expiry;
+mod header;
 mod lives;
 mod merge;
 mod packed;
@@ -17,6 +19,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod wire;
+mod write_record;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,12 +28,15 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{Contents, Stamp, VersionVector};
 pub use compression::UNCOMPRESSED_BYTES;
 pub use conflict::{Conflict, Merged, Side, Written};
+pub use draft::{Draft, Scratch};
 use expiry::ExpiryRegister;
 pub use expiry::{ExpiryPolicy, UnknownExpiryPolicy};
+pub use header::Header;
 pub use merge::BrokenInvariant;
 pub use packed::PackedEntry;
 pub use tags::{Parent, TAGS_LIMIT, Tags};
 pub use wire::{EntryRef, MalformedEntry, ValueRef};
+pub use write_record::{MalformedRecord, RECORD_BYTES_LIMIT, WriteRecord};
 
 /// Maximum number of writers in an entry's version vector: the current value's writer and the most recent
 /// others.

@@ -14,25 +14,20 @@
 
 use bytes::Bytes;
 
-use super::{Body, Entry, ExpiryRegister, NEVER};
+use super::header::{self, HAS_EPOCH, Header, VALUE};
+use super::{Body, Entry, ExpiryRegister};
+use crate::fields::borrowed::string_of;
+use crate::fields::splice::PackedFields;
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{ActorId, Contents, Hlc, Kind, Stamp, VersionVector, varint};
+use crate::{ActorId, Contents, Counter, ElementRef, Hlc, Kind, Stamp};
 
 /// Maximum length of a packed value. A longer value is kept apart, so that reads do not copy it.
-const VALUE_BYTES_LIMIT: usize = 2048;
+pub(super) const VALUE_BYTES_LIMIT: usize = 2048;
 
-// The commonest flags are in the low seven bits, which take one byte.
-/// The position of the contents' type in `KINDS` plus one, or zero if there are no contents.
-const KIND: u64 = 0b111;
-const KINDS: [Kind; 5] = [Kind::String, Kind::Values, Kind::Set, Kind::SortedSet, Kind::Map];
-const EXPIRES: u64 = 1 << 3;
-const EXPIRY_CHANGED: u64 = 1 << 4;
-const HAS_EPOCH: u64 = 1 << 5;
+// These flags complete those of a header.
 const HAS_METADATA: u64 = 1 << 6;
-const VALUE: u64 = 1 << 7;
 const EXPIRED: u64 = 1 << 8;
-const INVISIBLE: u64 = 1 << 9;
-const HAS_VECTOR: u64 = 1 << 10;
+pub(super) const INVISIBLE: u64 = 1 << 9;
 const ON_VALUE: u64 = 1 << 11;
 
 /// A read-only view of an [`Entry`] that [`Entry::pack`] has encoded into a compact byte string.
@@ -54,9 +49,46 @@ const ON_VALUE: u64 = 1 << 11;
 #[derive(Clone, Copy, Debug)]
 pub struct PackedEntry<'a> {
     flags: u64,
-    expires_at_ms: u64,
+    expires_at_ms: Option<u64>,
     /// The bytes from the base stamp on.
     rest: &'a [u8],
+}
+
+/// The node-local metadata of an entry's contents.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct Metadata {
+    pub(super) unbroken_since: u64,
+    doubted_since: Option<Hlc>,
+}
+
+impl Metadata {
+    pub(super) fn of(contents: &Contents) -> Self {
+        Self { unbroken_since: contents.unbroken_since(), doubted_since: contents.doubted_since() }
+    }
+}
+
+/// Appends a packed entry whose contents `contents` writes. `flags` has the type and what else the header and the
+/// metadata do not show.
+#[inline]
+pub(super) fn pack(
+    out: &mut Vec<u8>,
+    intern: &mut dyn FnMut(ActorId) -> Option<u16>,
+    (flags, header, metadata): (u64, &Header<'_>, Metadata),
+    base: Base,
+    contents: impl FnOnce(&mut Packer<'_>) -> Option<()>,
+) -> Option<()> {
+    let has_metadata = metadata != Metadata::default();
+    header.pack_flags(out, flags | if has_metadata { HAS_METADATA } else { 0 });
+    let base_at = out.len();
+    let mut to = Packer { out, base };
+    header.pack(&mut to);
+    if has_metadata {
+        to.number(metadata.unbroken_since);
+        to.count(usize::from(metadata.doubted_since.is_some()));
+        metadata.doubted_since.into_iter().for_each(|since| to.time(since));
+    }
+    contents(&mut to)?;
+    to.insert_base(base_at, |base, out| base.pack(out, intern))
 }
 
 impl Entry {
@@ -82,59 +114,17 @@ impl Entry {
             && self.contents().is_none_or(Contents::may_pack)
     }
 
-    fn flags(&self) -> u64 {
-        let flag = |flag, is_set| if is_set { flag } else { 0 };
-        let has_metadata =
-            |contents: &Contents| contents.unbroken_since() != 0 || contents.doubted_since().is_some();
-        self.contents().map_or(0, |contents| contents.kind() as u64 + 1)
-            | flag(EXPIRES, self.expires_at_ms != NEVER)
-            | flag(EXPIRY_CHANGED, self.expiry_register.is_some())
-            | flag(HAS_EPOCH, self.stamp != Stamp::ZERO)
-            | flag(HAS_METADATA, self.contents().is_some_and(has_metadata))
-            | flag(VALUE, matches!(self.body, Body::Value(_)))
+    fn try_pack(&self, out: &mut Vec<u8>, intern: &mut dyn FnMut(ActorId) -> Option<u16>) -> Option<()> {
+        let (flag, contents) = (|flag, is_set| if is_set { flag } else { 0 }, self.contents());
+        let flags = header::kind_flags(contents.map(Contents::kind))
             | flag(EXPIRED, matches!(self.body, Body::Expired))
             | flag(INVISIBLE, !self.is_visible())
-            | flag(HAS_VECTOR, !self.seen.is_only(self.stamp.dot()))
-            | flag(ON_VALUE, self.contents().is_some_and(Contents::is_on_value))
-    }
-
-    fn try_pack(&self, out: &mut Vec<u8>, intern: &mut dyn FnMut(ActorId) -> Option<u16>) -> Option<()> {
-        let flags = self.flags();
-        varint::put(out, flags);
-        if flags & EXPIRES != 0 {
-            varint::put(out, self.expires_at_ms);
-        }
-        let base_at = out.len();
-        let mut to =
-            Packer { out, base: self.contents().map_or_else(|| Base::new(self.stamp), Contents::base) };
-        if flags & HAS_EPOCH != 0 {
-            to.stamp(self.stamp);
-        }
-        if flags & HAS_VECTOR != 0 {
-            to.count(self.seen.len());
-            self.seen.iter().for_each(|dot| to.dot(dot));
-        }
-        if flags & EXPIRY_CHANGED != 0 {
-            to.stamp(self.expiry_stamp());
-        }
-        if let Body::Value(value) = &self.body {
-            to.bytes(value);
-        }
-        if let Some(contents) = self.contents() {
-            if flags & HAS_METADATA != 0 {
-                to.number(contents.unbroken_since());
-                to.count(usize::from(contents.doubted_since().is_some()));
-                contents.doubted_since().into_iter().for_each(|since| to.time(since));
-            }
-            contents.pack(&mut to)?;
-        }
-        // The list of actors is complete only now, but a reader needs it first.
-        let Packer { out, base } = to;
-        let end = out.len();
-        base.pack(out, intern)?;
-        let base_len = out.len() - end;
-        out[base_at..].rotate_right(base_len);
-        Some(())
+            | flag(ON_VALUE, contents.is_some_and(Contents::is_on_value));
+        let metadata = contents.map(Metadata::of).unwrap_or_default();
+        let base = contents.map_or_else(|| Base::new(self.stamp), Contents::base);
+        pack(out, intern, (flags, &self.bare_header(), metadata), base, |to| {
+            contents.map_or(Some(()), |contents| contents.pack(to))
+        })
     }
 }
 
@@ -142,8 +132,7 @@ impl<'a> PackedEntry<'a> {
     /// Reads exactly the bytes that [`Entry::pack`] appended.
     #[inline]
     pub fn new(mut bytes: &'a [u8]) -> Self {
-        let flags = varint::take(&mut bytes);
-        let expires_at_ms = if flags & EXPIRES == 0 { NEVER } else { varint::take(&mut bytes) };
+        let (flags, expires_at_ms) = header::unpack_flags(&mut bytes);
         Self { flags, expires_at_ms, rest: bytes }
     }
 
@@ -162,7 +151,7 @@ impl<'a> PackedEntry<'a> {
     /// Returns the time of the entry's [expiry](Entry::expiry).
     #[inline]
     pub fn expires_at_ms(&self) -> Option<u64> {
-        self.has(EXPIRES).then_some(self.expires_at_ms)
+        self.expires_at_ms
     }
 
     /// Returns [`Entry::stamp`]. `actor` is the inverse of the function that [`Entry::pack`] was given.
@@ -175,35 +164,85 @@ impl<'a> PackedEntry<'a> {
         Unpacker { rest, base: &base }.stamp()
     }
 
+    /// Returns the type of the entry's data, which need not be [visible](Self::is_visible).
+    #[inline]
+    pub fn kind(&self) -> Option<Kind> {
+        self.contents_kind().or(self.has(VALUE).then_some(Kind::String))
+    }
+
+    /// Returns [`Entry::newest`].
+    pub fn newest(&self, actor: &dyn Fn(u16) -> ActorId) -> Stamp {
+        self.open(actor, |header, _, from| header.newest().max(self.latest(from)))
+    }
+
+    /// Returns [`Entry::live_value`], ignoring an expiry that has not been applied yet.
+    pub fn text(&self, actor: &dyn Fn(u16) -> ActorId) -> Option<Bytes> {
+        if self.kind() != Some(Kind::String) || self.is_expired() {
+            return None;
+        }
+        self.open(actor, |header, _, from| {
+            let sum = self.contents_kind().and_then(|_| Counter::unpack(from).active_total());
+            string_of(header.value, sum)
+        })
+    }
+
+    /// Returns a visible element of a map, a set or a sorted set.
+    pub fn element(&self, name: &[u8], actor: &dyn Fn(u16) -> ActorId) -> Option<ElementRef<'a>> {
+        let kind = self.contents_kind().filter(|kind| *kind != Kind::String)?;
+        self.open(actor, |_, _, from| {
+            self.latest(from);
+            PackedFields::find(kind, name, from)
+        })
+    }
+
     /// Returns the entry. `actor` is the inverse of the function that [`Entry::pack`] was given.
     pub fn unpack(&self, actor: &dyn Fn(u16) -> ActorId) -> Entry {
+        self.open(actor, |header, metadata, from| {
+            let contents = self.contents_kind().map(|kind| {
+                let mut contents = Box::new(Contents::unpack(kind, from));
+                contents.set_unbroken_since(metadata.unbroken_since);
+                contents.set_doubted_since(metadata.doubted_since);
+                contents.set_on_value(self.has(ON_VALUE));
+                contents
+            });
+            let mut entry = header.into_entry(contents);
+            if self.is_expired() {
+                entry.body = Body::Expired;
+            }
+            entry
+        })
+    }
+
+    /// Calls `read` with the parts before the contents, and a reader of the contents.
+    #[inline]
+    pub(super) fn open<R>(
+        &self,
+        actor: &dyn Fn(u16) -> ActorId,
+        read: impl FnOnce(Header<'a>, Metadata, &mut Unpacker<'a, '_>) -> R,
+    ) -> R {
         let mut rest = self.rest;
         let base = Base::unpack(&mut rest, actor);
         let mut from = Unpacker { rest, base: &base };
-        let stamp = if self.has(HAS_EPOCH) { from.stamp() } else { Stamp::ZERO };
-        let seen = match self.has(HAS_VECTOR) {
-            true => VersionVector::from_list((0..from.count()).map(|_| from.dot()).collect()),
-            false => VersionVector::from(stamp.dot()),
+        let header = Header::unpack(self.flags, self.expires_at_ms, &mut from);
+        let metadata = match self.has(HAS_METADATA) {
+            true => Metadata {
+                unbroken_since: from.number(),
+                doubted_since: (from.count() > 0).then(|| from.time()),
+            },
+            false => Metadata::default(),
         };
-        let expiry_register =
-            self.has(EXPIRY_CHANGED).then(|| Box::new(ExpiryRegister::LastWriter(from.stamp())));
-        let body = match self.flags & (VALUE | EXPIRED) {
-            VALUE => Body::Value(Bytes::copy_from_slice(from.bytes())),
-            EXPIRED => Body::Expired,
-            _ => Body::Tombstone,
-        };
-        let contents = (self.flags & KIND).checked_sub(1).map(|kind| {
-            let (unbroken_since, doubted_since): (u64, Option<Hlc>) = match self.has(HAS_METADATA) {
-                true => (from.number(), (from.count() > 0).then(|| from.time())),
-                false => (0, None),
-            };
-            let mut contents = Box::new(Contents::unpack(KINDS[kind as usize], &mut from));
-            contents.set_unbroken_since(unbroken_since);
-            contents.set_doubted_since(doubted_since);
-            contents.set_on_value(self.has(ON_VALUE));
-            contents
-        });
-        Entry { stamp, seen, body, expires_at_ms: self.expires_at_ms, expiry_register, contents, marks: None }
+        read(header, metadata, &mut from)
+    }
+
+    /// Reads the stamp of the latest contribution, with which the contents begin.
+    #[inline]
+    pub(super) fn latest(&self, from: &mut Unpacker<'_, '_>) -> Stamp {
+        self.contents_kind().map_or(Stamp::ZERO, |kind| Contents::unpack_latest(kind, from))
+    }
+
+    #[inline]
+    pub(super) fn contents_kind(&self) -> Option<Kind> {
+        header::kind_of(self.flags)
     }
 
     #[inline]

@@ -53,9 +53,7 @@ impl Entry {
     /// formatting and parsing the [text](Self::live_value).
     pub fn counted_integer(&self) -> Option<i64> {
         match (&self.body, self.contents.as_deref()?.data()) {
-            (Body::Tombstone, Data::Counter(counter)) if counter.is_active() => {
-                Some(counter.total()).filter(|sum| sum.float == 0.0)?.integer.try_into().ok()
-            }
+            (Body::Tombstone, Data::Counter(counter)) => counter.active_total()?.to_i64(),
             _ => None,
         }
     }

@@ -5,8 +5,10 @@
 //! Almeida, Shoker and Baquero (Delta State Replicated Data Types, 2018): a delta is a state of the same type
 //! that lists only the affected elements.
 
+pub(crate) mod borrowed;
 mod elements;
 mod field;
+pub(crate) mod in_place;
 mod index;
 mod merge;
 mod packed;
@@ -15,6 +17,7 @@ mod positions;
 mod removal;
 mod small;
 mod sorted;
+pub(crate) mod splice;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -2,16 +2,17 @@
 
 use bytes::Bytes;
 
+use super::borrowed::PayloadRef;
 use super::small::{SMALL_LIMIT, Small};
 use super::table::Table;
 use super::{Field, Fields, Payload, Put, Score};
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{Counter, DotSet};
+use crate::{Counter, DotSet, Kind};
 
 /// Maximum heap size of the elements of a packed collection, because every access copies all of them.
-const HEAP_BYTES_LIMIT: usize = 4096;
+pub(super) const HEAP_BYTES_LIMIT: usize = 4096;
 /// Maximum number of runs of seen dots in a packed collection, because every change encodes all of them.
-const RUNS_LIMIT: usize = 32;
+pub(super) const RUNS_LIMIT: usize = 32;
 /// A hash table that has shrunk to this many elements is packed. The distance from [`SMALL_LIMIT`] keeps a
 /// collection near the limit from changing its form with every write.
 const SHRUNK_LIMIT: usize = SMALL_LIMIT / 2;
@@ -71,10 +72,8 @@ impl<P: Payload> Fields<P> {
         P: PackedPayload,
     {
         self.seen.pack(to);
-        for total in [self.visible, self.counted, self.heap, self.fields.len()] {
-            to.count(total);
-        }
-        to.word(self.sum);
+        let Self { visible, counted, heap, sum, .. } = *self;
+        Totals { visible, counted, heap, len: self.fields.len(), sum }.pack(to);
         match self.fields.small() {
             Some(small) => small.pack(to),
             None => self.fields.iter().try_for_each(|(name, field)| field.pack(name, to)),
@@ -88,8 +87,7 @@ impl<P: Payload> Fields<P> {
         P: PackedPayload,
     {
         let seen = DotSet::unpack(from);
-        let (visible, counted, heap, len) = (from.count(), from.count(), from.count(), from.count());
-        let sum = from.word();
+        let Totals { visible, counted, heap, len, sum } = Totals::unpack(from);
         let fields = Table::from(Small::unpack(len, from));
         Self { fields, seen, visible, counted, sum, heap, ..Self::default() }
     }
@@ -102,6 +100,23 @@ impl<P> Field<P> {
     where
         P: PackedPayload,
     {
+        self.pack_with(name, to, P::pack)
+    }
+
+    /// Reads an element without its name and length.
+    pub(super) fn unpack(from: &mut Unpacker<'_, '_>, buffer: &Bytes) -> Self
+    where
+        P: PackedPayload,
+    {
+        Self::unpack_with(from, |from| P::unpack(from, buffer))
+    }
+
+    pub(super) fn pack_with(
+        &self,
+        name: &[u8],
+        to: &mut Packer<'_>,
+        payload: impl Fn(&P, &mut Packer<'_>),
+    ) -> Option<()> {
         to.bytes(name);
         to.sized(|to| {
             to.count(self.puts.len() << 1 | usize::from(self.counter.is_some()));
@@ -110,22 +125,76 @@ impl<P> Field<P> {
                     return None;
                 }
                 to.stamp(put.stamp);
-                put.value.pack(to);
+                payload(&put.value, to);
             }
             self.counter.as_ref().map_or(Some(()), |counter| counter.pack(to))
         })
     }
 
-    /// Reads an element without its name and length.
-    pub(super) fn unpack(from: &mut Unpacker<'_, '_>, buffer: &Bytes) -> Self
-    where
-        P: PackedPayload,
-    {
+    #[inline]
+    pub(super) fn unpack_with<'a>(
+        from: &mut Unpacker<'a, '_>,
+        payload: impl Fn(&mut Unpacker<'a, '_>) -> P,
+    ) -> Self {
         let (shape, mut field) = (from.count(), Self::default());
         for _ in 0..shape >> 1 {
-            field.puts.push(Put { stamp: from.stamp(), value: P::unpack(from, buffer), expiry: None });
+            field.puts.push(Put { stamp: from.stamp(), value: payload(from), expiry: None });
         }
         field.counter = (shape & 1 == 1).then(|| Box::new(Counter::unpack(from)));
         field
+    }
+}
+
+/// The derived data of a packed collection, or one element's part in it. See [`Fields`].
+#[derive(Clone, Copy, Default)]
+pub(super) struct Totals {
+    pub(super) visible: usize,
+    pub(super) counted: usize,
+    pub(super) heap: usize,
+    pub(super) len: usize,
+    pub(super) sum: u64,
+}
+
+impl Totals {
+    pub(super) fn of(kind: Kind, name: &[u8], name_hash: u64, field: &Field<PayloadRef<'_>>) -> Self {
+        if field.is_empty() {
+            return Self::default();
+        }
+        // The heap size is that of the unpacked element, whose puts have another type.
+        let put_bytes = match kind {
+            Kind::Set => size_of::<Put<()>>(),
+            Kind::SortedSet => size_of::<Put<Score>>(),
+            Kind::String | Kind::Values | Kind::Map => size_of::<Put<Bytes>>(),
+        };
+        let spilled = if field.puts.len() > 1 { field.puts.len() } else { 0 };
+        let puts = field.heap_bytes() - spilled * size_of::<Put<PayloadRef<'_>>>() + spilled * put_bytes;
+        Self {
+            visible: usize::from(field.is_visible()),
+            counted: usize::from(field.counter.is_some()),
+            heap: name.len() + puts + field.puts.iter().map(|put| put.value.heap_bytes()).sum::<usize>(),
+            len: 1,
+            sum: field.fingerprint(name_hash),
+        }
+    }
+
+    pub(super) fn replace(&mut self, before: Self, after: Self) {
+        self.visible = self.visible - before.visible + after.visible;
+        self.counted = self.counted - before.counted + after.counted;
+        self.heap = self.heap - before.heap + after.heap;
+        self.len = self.len - before.len + after.len;
+        self.sum = self.sum.wrapping_sub(before.sum).wrapping_add(after.sum);
+    }
+
+    pub(super) fn pack(&self, to: &mut Packer<'_>) {
+        for total in [self.visible, self.counted, self.heap, self.len] {
+            to.count(total);
+        }
+        to.word(self.sum);
+    }
+
+    #[inline]
+    pub(super) fn unpack(from: &mut Unpacker<'_, '_>) -> Self {
+        let (visible, counted, heap, len) = (from.count(), from.count(), from.count(), from.count());
+        Self { visible, counted, heap, len, sum: from.word() }
     }
 }

@@ -1,0 +1,351 @@
+//! The compact encoding of one write, for a receiver that knows its writer.
+//!
+//! | part | present if |
+//! | --- | --- |
+//! | flags | always |
+//! | expiry time | the key expires |
+//! | base stamp and list of other actors | always |
+//! | rest of the [header](Header), as in a packed entry | always |
+//! | stamp of the latest contribution | there are contributions |
+//! | shares | they are to a counter |
+//! | ranges of seen dots, then elements | they are to a collection |
+//! | `END` | always |
+
+use super::Entry;
+use super::header::{self, HEADER_FLAGS, Header, KIND};
+use crate::fields::in_place::{Effect, ElementChange, Operation};
+use crate::packing::{Base, Packer, Unpacker};
+use crate::{ActorId, Contents, Counter, Data, Dot, DotSet, Kind, PayloadRef, Stamp};
+
+/// Maximum length of a [`WriteRecord`] in bytes.
+pub const RECORD_BYTES_LIMIT: usize = 8 * 1024;
+
+// These flags complete those of a header.
+/// The contributions are all that the key has.
+const WHOLE: u64 = 1 << 6;
+/// The write has changed only the expiry of a counter or collection.
+const ONLY_EXPIRY: u64 = 1 << 8;
+
+/// The last byte of a record. A reader that fails consumes it.
+const END: u8 = 0;
+
+// The parts that an element has.
+const PUT: usize = 1;
+const SHARES: usize = 2;
+
+/// The validated bytes of one write: a delta, or a small whole key. It does not include the key or the writer, and
+/// does not depend on other records.
+///
+/// ```
+/// # use rumour_crdt::{ActorId, Entry, Minter, WriteRecord};
+/// let writer = ActorId::new(7);
+/// let entry = Entry::value("ada".into(), None, Minter::new(writer).mint(1_000, None), None);
+/// let mut bytes = Vec::new();
+/// assert!(WriteRecord::encode(&entry, writer, &mut bytes));
+/// assert_eq!(WriteRecord::parse(&bytes, writer)?.to_entry(), entry);
+/// # Ok::<(), rumour_crdt::MalformedRecord>(())
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct WriteRecord<'a> {
+    bytes: &'a [u8],
+    epoch: Stamp,
+    newest: Stamp,
+    is_delta: bool,
+}
+
+/// The reason why bytes are not a valid [`WriteRecord`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a write record is malformed: {0}")]
+pub struct MalformedRecord(&'static str);
+
+/// A record whose header is decoded.
+pub(super) struct Opened<'a> {
+    pub(super) header: Header<'a>,
+    pub(super) kind: Option<Kind>,
+    /// The stamp of the latest contribution, or [`Stamp::ZERO`].
+    pub(super) latest: Stamp,
+    flags: u64,
+    base: Base,
+    /// The contributions and `END`.
+    rest: &'a [u8],
+}
+
+/// What a record states about its contributions.
+pub(super) struct Contributions {
+    pub(super) kind: Kind,
+    pub(super) is_whole: bool,
+    pub(super) latest: Stamp,
+}
+
+impl<'a> WriteRecord<'a> {
+    /// Validates exactly the bytes of one record by `writer`.
+    ///
+    /// # Errors
+    /// [`MalformedRecord`], whatever the bytes are.
+    pub fn parse(bytes: &'a [u8], writer: ActorId) -> Result<Self, MalformedRecord> {
+        if bytes.len() > RECORD_BYTES_LIMIT {
+            return Err(MalformedRecord("it is too long"));
+        }
+        let opened = Opened::new(bytes, writer);
+        opened.check().map_err(MalformedRecord)?;
+        let newest = opened.header.newest().max(opened.latest);
+        if newest.actor != writer || newest.is_derived() || newest.seq == 0 {
+            return Err(MalformedRecord("its latest stamp is not a write of its sender"));
+        }
+        Ok(Self { bytes, epoch: opened.header.stamp, newest, is_delta: opened.is_delta() })
+    }
+
+    /// Appends the record of an entry whose latest write is by `writer`. Returns `false` and appends nothing if the
+    /// entry is large, has tags, competing or applied expiries, concurrent puts or expiring elements, or is compressed.
+    pub fn encode(entry: &Entry, writer: ActorId, out: &mut Vec<u8>) -> bool {
+        let start = out.len();
+        let is_encoded = entry.newest().actor == writer
+            && entry.try_encode(out).is_some()
+            && WriteRecord::parse(&out[start..], writer).is_ok();
+        if !is_encoded {
+            out.truncate(start);
+        }
+        is_encoded
+    }
+
+    /// Returns a record that [`write`] has written from a valid header.
+    pub(super) fn written(bytes: &'a [u8], epoch: Stamp, newest: Stamp, is_delta: bool) -> Option<Self> {
+        let fits = bytes.len() <= RECORD_BYTES_LIMIT;
+        debug_assert!(!fits || Self::parse(bytes, newest.actor).is_ok_and(|parsed| parsed.newest == newest));
+        fits.then_some(Self { bytes, epoch, newest, is_delta })
+    }
+
+    /// Returns the bytes to send.
+    #[inline]
+    pub fn as_bytes(&self) -> &'a [u8] {
+        self.bytes
+    }
+
+    /// Returns [`Entry::newest`], which is a stamp that the writer has minted.
+    #[inline]
+    pub fn newest(&self) -> Stamp {
+        self.newest
+    }
+
+    /// Returns [`Entry::stamp`].
+    #[inline]
+    pub fn epoch(&self) -> Stamp {
+        self.epoch
+    }
+
+    /// Returns [`Entry::is_delta`].
+    #[inline]
+    pub fn is_delta(&self) -> bool {
+        self.is_delta
+    }
+
+    /// Returns the write as an entry.
+    pub fn to_entry(&self) -> Entry {
+        let opened = self.open();
+        let contents = opened.kind.map(|kind| {
+            let mut contents =
+                Box::new(if self.is_delta { Contents::delta(kind) } else { Contents::new(kind) });
+            match contents.data_mut(opened.latest) {
+                Data::Counter(counter) => *counter = opened.counter(),
+                data => data.collection_mut().into_iter().for_each(|collection| {
+                    let mut seen = DotSet::default();
+                    opened.elements(&mut seen, |change, seen| {
+                        collection.apply(change.name, Operation::Merge(change, seen), &mut Effect::default());
+                    });
+                    *collection.seen_dots_mut() = seen;
+                }),
+            }
+            contents
+        });
+        opened.header.into_entry(contents)
+    }
+
+    #[inline]
+    pub(super) fn open(&self) -> Opened<'a> {
+        Opened::new(self.bytes, self.newest.actor)
+    }
+}
+
+impl<'a> Opened<'a> {
+    #[inline]
+    fn new(mut bytes: &'a [u8], writer: ActorId) -> Self {
+        let (flags, expires_at_ms) = header::unpack_flags(&mut bytes);
+        let base = Base::decode(&mut bytes, writer);
+        let mut from = Unpacker { rest: bytes, base: &base };
+        let (header, kind) = (Header::unpack(flags, expires_at_ms, &mut from), header::kind_of(flags));
+        let latest = if kind.is_some() && flags & ONLY_EXPIRY == 0 { from.stamp() } else { Stamp::ZERO };
+        Self { header, kind, latest, flags, rest: from.rest, base }
+    }
+
+    fn is_delta(&self) -> bool {
+        self.kind.is_some() && self.flags & WHOLE == 0
+    }
+
+    /// Returns a reader of the contributions, if there are any.
+    #[inline]
+    fn contributions(&self) -> Option<Unpacker<'a, '_>> {
+        (self.kind.is_some() && self.flags & ONLY_EXPIRY == 0)
+            .then_some(Unpacker { rest: self.rest, base: &self.base })
+    }
+
+    /// Returns the shares of a record of a counter.
+    #[inline]
+    pub(super) fn counter(&self) -> Counter {
+        self.contributions().map_or_else(Counter::default, |mut from| Counter::unpack(&mut from))
+    }
+
+    /// Fills `seen` with the seen dots of a record of a collection, and then calls `visit` with each element and
+    /// those dots. An element may occur several times.
+    pub(super) fn elements(&self, seen: &mut DotSet, mut visit: impl FnMut(&ElementChange<'_>, &DotSet)) {
+        seen.clear();
+        let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) else { return };
+        read_ranges(&mut from, |first, last| seen.insert_range(first.actor, first.seq, last));
+        read_elements(kind, &mut from, |change| visit(change, seen));
+    }
+
+    /// Calls `visit` with each element of a record of a collection.
+    pub(super) fn peek_elements(&self, visit: impl FnMut(&ElementChange<'_>)) {
+        let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) else { return };
+        read_ranges(&mut from, |_, _| {});
+        read_elements(kind, &mut from, visit);
+    }
+
+    fn check(&self) -> Result<(), &'static str> {
+        let known = HEADER_FLAGS | if self.kind.is_some() { KIND | WHOLE | ONLY_EXPIRY } else { 0 };
+        if self.flags & !known != 0 {
+            return Err("it has unknown flags");
+        }
+        let (mut rest, mut checked) = (self.rest, self.header.check(self.kind));
+        if let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) {
+            checked = checked.and(match kind {
+                Kind::String => Counter::unpack(&mut from).check(),
+                _ => check_collection(kind, &mut from),
+            });
+            rest = from.rest;
+        }
+        if rest == [END] { checked } else { Err("its parts do not match its length") }
+    }
+}
+
+fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'static str> {
+    let (ranges, base, mut checked) = (from.rest, from.base, Ok(()));
+    read_ranges(from, |first, last| {
+        if first.seq == 0 || last < first.seq {
+            checked = Err("a range of dots is empty");
+        }
+    });
+    read_elements(kind, from, |change| {
+        checked = checked.and(change.counter.check());
+        let Some((stamp, value)) = change.put else { return };
+        let (dot, mut is_seen) = (stamp.dot(), false);
+        read_ranges(&mut Unpacker { rest: ranges, base }, |first, last| {
+            is_seen |= first.actor == dot.actor && (first.seq..=last).contains(&dot.seq);
+        });
+        if !is_seen {
+            checked = Err("a put is missing from the seen dots");
+        } else if matches!(value, PayloadRef::Score(score) if score.is_nan()) {
+            checked = Err("a score is not a number");
+        }
+    });
+    checked
+}
+
+#[inline]
+fn read_ranges(from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(Dot, u64)) {
+    let ranges = from.count();
+    for _ in 0..from.at_most(ranges) {
+        let first = from.dot();
+        visit(first, first.seq.wrapping_add(from.number()));
+    }
+}
+
+/// Reads elements until only `END` is left.
+#[inline]
+fn read_elements(kind: Kind, from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(&ElementChange<'_>)) {
+    let mut counter = Counter::default();
+    while from.rest.len() > 1 {
+        let (name, parts) = (from.bytes(), from.count());
+        let put = (parts & PUT != 0).then(|| (from.stamp(), PayloadRef::unpack(kind, from)));
+        if parts & SHARES == 0 {
+            counter.forget()
+        } else {
+            counter.refill(from)
+        }
+        visit(&ElementChange { name, put, counter: &counter });
+    }
+}
+
+/// Writes ranges of seen dots, each as its first dot and its last sequence number. They may overlap.
+pub(super) fn write_ranges(to: &mut Packer<'_>, ranges: impl ExactSizeIterator<Item = (Dot, u64)>) {
+    to.count(ranges.len());
+    for (first, last) in ranges {
+        to.dot(first);
+        to.number(last - first.seq);
+    }
+}
+
+/// Returns `None` if a sum needs more than 64 bits.
+pub(super) fn write_element(to: &mut Packer<'_>, change: &ElementChange<'_>) -> Option<()> {
+    let has_shares = !change.counter.is_empty();
+    to.bytes(change.name);
+    to.count(if change.put.is_some() { PUT } else { 0 } | if has_shares { SHARES } else { 0 });
+    if let Some((stamp, value)) = change.put {
+        to.stamp(stamp);
+        value.pack(to);
+    }
+    if has_shares { change.counter.pack(to) } else { Some(()) }
+}
+
+/// Appends a record. `base` must start from a stamp of the writer. `data` writes the shares, or the ranges and
+/// the elements.
+#[inline]
+pub(super) fn write(
+    out: &mut Vec<u8>,
+    header: &Header<'_>,
+    contributions: Option<Contributions>,
+    base: Base,
+    data: impl FnOnce(&mut Packer<'_>) -> Option<()>,
+) -> Option<()> {
+    let flags = contributions.as_ref().map_or(0, |Contributions { kind, is_whole, latest }| {
+        let only_expiry = if *latest == Stamp::ZERO { ONLY_EXPIRY } else { 0 };
+        header::kind_flags(Some(*kind)) | only_expiry | if *is_whole { WHOLE } else { 0 }
+    });
+    header.pack_flags(out, flags);
+    let base_at = out.len();
+    let mut to = Packer { out, base };
+    header.pack(&mut to);
+    if let Some(Contributions { latest, .. }) = contributions.filter(|_| flags & ONLY_EXPIRY == 0) {
+        to.stamp(latest);
+        data(&mut to)?;
+    }
+    to.out.push(END);
+    to.insert_base(base_at, Base::encode);
+    Some(())
+}
+
+impl Entry {
+    fn try_encode(&self, out: &mut Vec<u8>) -> Option<()> {
+        let header =
+            self.header().filter(|header| header.value.is_none_or(|it| it.len() < RECORD_BYTES_LIMIT))?;
+        let (base, limit) = (Base::new(self.newest()), out.len() + RECORD_BYTES_LIMIT);
+        let Some(contents) = self.contents() else { return write(out, &header, None, base, |_| None) };
+        let (kind, is_whole, latest) = (contents.kind(), !contents.is_delta(), contents.latest());
+        if latest == Stamp::ZERO && (is_whole || *contents != Contents::delta(kind)) {
+            return None;
+        }
+        write(out, &header, Some(Contributions { kind, is_whole, latest }), base, |to| {
+            match contents.data() {
+                Data::Counter(counter) => counter.pack(to),
+                data => {
+                    let collection =
+                        data.collection().filter(|it| it.seen_dots().runs() < RECORD_BYTES_LIMIT)?;
+                    write_ranges(to, collection.seen_dots().ranges());
+                    collection.changes(&mut |change| {
+                        let value_bytes = change.put.map_or(0, |(_, value)| value.heap_bytes());
+                        (to.out.len() + value_bytes < limit).then(|| write_element(to, change))?
+                    })
+                }
+            }
+        })
+    }
+}
