@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rumour_crdt::Kind;
 
-use super::{grow, read, write};
-use crate::engine::Engine;
+use super::{edit_growing, read, write};
+use crate::engine::{Edit, Engine};
 use crate::error::CacheError;
 
 /// A number that several nodes can increment concurrently without losing updates.
@@ -46,7 +46,7 @@ impl<'a> Counter<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn add(&self, by: i64) -> Result<i64, CacheError> {
-        grow(self.engine, &self.key, Kind::String, |key| key.add(by)).await
+        edit_growing(self.engine, &self.key, Edit::COUNTER, |counter| counter.add(by)).await
     }
 
     /// Adds a floating-point number, and returns the new total as this node knows it. [`get`](Self::get)
@@ -55,7 +55,8 @@ impl<'a> Counter<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn add_float(&self, by: f64) -> Result<f64, CacheError> {
-        let total = grow(self.engine, &self.key, Kind::String, |key| key.add_float(by)).await?;
+        let total =
+            edit_growing(self.engine, &self.key, Edit::COUNTER, |counter| counter.add_float(by)).await?;
         number(&total).ok_or(CacheError::NotANumber)
     }
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Field, Kind};
+use rumour_crdt::{Amount, Field, Kind, PayloadRef};
 
-use super::{expiry_ms, grow, read, write};
-use crate::engine::{Engine, Ttl, check_name, check_value, element_bytes};
+use super::{edit, edit_growing, expiry_ms, read, write};
+use crate::engine::{Edit, Engine, Ttl, check_name, check_value, element_bytes};
 use crate::error::CacheError;
 
 /// A map from field names to values, under one key.
@@ -57,13 +57,9 @@ impl<'a> Map<'a> {
         let (field, value) = (field.as_ref(), value.into());
         check_name(field.len())?;
         check_value(value.len())?;
-        grow(self.engine, &self.key, Kind::Map, |key| {
-            let now_ms = key.now_ms();
-            key.check_room(element_bytes(field, value.len()))?;
-            let mut fields = key.map()?;
-            let new = fields.fields().is_none_or(|fields| fields.get(field, now_ms).is_none());
-            fields.put(field, value, None);
-            Ok(new)
+        edit_growing(self.engine, &self.key, Edit::of(Kind::Map, [field.len() + value.len()]), |map| {
+            map.check_room(element_bytes(field, value.len()))?;
+            map.put(field, PayloadRef::Bytes(&value))
         })
         .await
     }
@@ -73,7 +69,10 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn get(&self, field: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
-        self.look(field.as_ref(), Field::text).await
+        let text =
+            read(self.engine, &self.key, Kind::Map, |view| view.element(field.as_ref(), |it| it.text()))
+                .await?;
+        Ok(text.flatten())
     }
 
     /// Removes a field, and returns whether it existed.
@@ -81,11 +80,8 @@ impl<'a> Map<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, field: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        write(self.engine, &self.key, Kind::Map, |key| match key.kind() {
-            None => Ok(false),
-            Some(_) => Ok(key.map()?.remove(field.as_ref())),
-        })
-        .await
+        let field = field.as_ref();
+        edit(self.engine, &self.key, Edit::of(Kind::Map, [field.len()]), |map| map.remove(field)).await
     }
 
     /// Adds to the integer in a field, which starts at zero, and returns the new total as this node knows it.
@@ -95,14 +91,12 @@ impl<'a> Map<'a> {
     pub async fn add(&self, field: impl AsRef<[u8]>, by: i64) -> Result<i64, CacheError> {
         let field = field.as_ref();
         check_name(field.len())?;
-        grow(self.engine, &self.key, Kind::Map, |key| {
-            let present = key.view().and_then(|view| Some(view.map()?.get(field, view.now_ms())?.text()));
-            let present =
-                present.map_or(Some(0), |text| std::str::from_utf8(&text).ok()?.parse::<i64>().ok());
+        edit_growing(self.engine, &self.key, Edit::of(Kind::Map, [field.len()]), |map| {
+            let present = map.integer(field, |text| std::str::from_utf8(text).ok()?.parse().ok());
             let total =
                 present.ok_or(CacheError::NotAnInteger)?.checked_add(by).ok_or(CacheError::Overflow)?;
-            key.check_room(element_bytes(field, 0))?;
-            key.map()?.increment(field, Amount::Integer(by));
+            map.check_room(element_bytes(field, 0))?;
+            map.increment(field, Amount::Integer(by))?;
             Ok(total)
         })
         .await

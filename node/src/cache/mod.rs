@@ -35,7 +35,8 @@ use crate::base::consistency::Consistency;
 use crate::base::traces::TraceParent;
 pub use crate::caching::tracked_keys::Cause;
 use crate::engine::{
-    Access, Condition, Engine, Intent, Levels, PinGuard, SetExpiry, SetOptions, Ttl, View, Writer, tags_of,
+    Access, Condition, Edit, Editor, Engine, Intent, Levels, PinGuard, SetExpiry, SetOptions, Ttl, View,
+    Writer, tags_of,
 };
 use crate::error::CacheError;
 use crate::store::invalidations::Basis;
@@ -482,11 +483,36 @@ async fn grow<R>(
     wanted: Kind,
     change: impl FnOnce(&mut Writer<'_>) -> Result<R, CacheError>,
 ) -> Result<R, CacheError> {
+    await_room(engine).await?;
+    write(engine, key, wanted, change).await
+}
+
+/// Like `edit`, but first checks that there is memory for the key to grow.
+async fn edit_growing<R>(
+    engine: &Engine,
+    key: &[u8],
+    scope: Edit,
+    change: impl FnMut(&mut Editor<'_, '_>) -> Result<R, CacheError>,
+) -> Result<R, CacheError> {
+    await_room(engine).await?;
+    edit(engine, key, scope, change).await
+}
+
+/// Applies [`Engine::edit`] without checking the memory limit.
+async fn edit<R>(
+    engine: &Engine,
+    key: &[u8],
+    scope: Edit,
+    mut edit: impl FnMut(&mut Editor<'_, '_>) -> Result<R, CacheError>,
+) -> Result<R, CacheError> {
+    change(engine, key, Access::Write, |engine| engine.edit(key, scope, &mut edit)?).await
+}
+
+async fn await_room(engine: &Engine) -> Result<(), CacheError> {
     if let Some(backlog) = engine.write_backlog() {
         backlog.await;
     }
-    engine.check_memory()?;
-    write(engine, key, wanted, change).await
+    engine.check_memory()
 }
 
 /// Applies `write` to a key that is absent or of type `wanted`, without checking the memory limit.

@@ -1,10 +1,10 @@
 //! The set collection.
 
 use bytes::Bytes;
-use rumour_crdt::{Fields, Kind};
+use rumour_crdt::{Fields, Kind, PayloadRef};
 
-use super::{grow, read, write};
-use crate::engine::{Engine, check_name, element_bytes};
+use super::{edit, edit_growing, read};
+use crate::engine::{Edit, Engine, check_name, element_bytes};
 use crate::error::CacheError;
 
 /// A set of distinct members, under one key.
@@ -50,14 +50,10 @@ impl<'a> SetOf<'a> {
     pub async fn insert(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let member = member.as_ref();
         check_name(member.len())?;
-        grow(self.engine, &self.key, Kind::Set, |key| {
-            let now_ms = key.now_ms();
-            key.check_room(element_bytes(member, 0))?;
-            let mut members = key.members()?;
-            let new = members.fields().is_none_or(|members| members.get(member, now_ms).is_none());
+        edit_growing(self.engine, &self.key, Edit::of(Kind::Set, [member.len()]), |set| {
+            set.check_room(element_bytes(member, 0))?;
             // Write even an existing member, so that this insert wins over a concurrent removal.
-            members.put(member, (), None);
-            Ok(new)
+            set.put(member, PayloadRef::Member)
         })
         .await
     }
@@ -67,11 +63,8 @@ impl<'a> SetOf<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        write(self.engine, &self.key, Kind::Set, |key| match key.kind() {
-            None => Ok(false),
-            Some(_) => Ok(key.members()?.remove(member.as_ref())),
-        })
-        .await
+        let member = member.as_ref();
+        edit(self.engine, &self.key, Edit::of(Kind::Set, [member.len()]), |set| set.remove(member)).await
     }
 
     /// Returns whether the set has this member.
@@ -79,10 +72,9 @@ impl<'a> SetOf<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn contains(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        let there = read(self.engine, &self.key, Kind::Set, |view| {
-            view.members().is_some_and(|members| members.get(member.as_ref(), view.now_ms()).is_some())
-        })
-        .await?;
+        let there =
+            read(self.engine, &self.key, Kind::Set, |view| view.element(member.as_ref(), |_| ()).is_some())
+                .await?;
         Ok(there.unwrap_or(false))
     }
 

@@ -3,10 +3,10 @@
 use std::ops::{Bound, RangeInclusive};
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Field, FieldName, Fields, Kind, Score};
+use rumour_crdt::{Amount, FieldName, Fields, Kind, PayloadRef};
 
-use super::{grow, read, write};
-use crate::engine::{Engine, check_name, element_bytes};
+use super::{edit, edit_growing, read};
+use crate::engine::{Edit, Engine, check_name, element_bytes};
 use crate::error::CacheError;
 
 /// A set of members ordered by score, stored under one key. Members with equal scores are ordered by name.
@@ -58,13 +58,9 @@ impl<'a> SortedSet<'a> {
         if score.is_nan() {
             return Err(CacheError::NotANumber);
         }
-        grow(self.engine, &self.key, Kind::SortedSet, |key| {
-            let now_ms = key.now_ms();
-            key.check_room(element_bytes(member, 0))?;
-            let mut members = key.sorted()?;
-            let new = members.fields().is_none_or(|members| members.get(member, now_ms).is_none());
-            members.put(member, Score(score), None);
-            Ok(new)
+        edit_growing(self.engine, &self.key, Edit::of(Kind::SortedSet, [member.len()]), |set| {
+            set.check_room(element_bytes(member, 0))?;
+            set.put(member, PayloadRef::Score(score))
         })
         .await
     }
@@ -77,18 +73,13 @@ impl<'a> SortedSet<'a> {
     pub async fn add(&self, member: impl AsRef<[u8]>, by: f64) -> Result<f64, CacheError> {
         let member = member.as_ref();
         check_name(member.len())?;
-        grow(self.engine, &self.key, Kind::SortedSet, |key| {
-            let present =
-                key.view().and_then(|view| Some(view.sorted()?.get(member, view.now_ms())?.score()));
-            if !by.is_finite() || !(present.unwrap_or(0.0) + by).is_finite() {
+        edit_growing(self.engine, &self.key, Edit::of(Kind::SortedSet, [member.len()]), |set| {
+            if !by.is_finite() || !(set.score(member).unwrap_or(0.0) + by).is_finite() {
                 return Err(CacheError::NotFinite);
             }
-            let now_ms = key.now_ms();
-            key.check_room(element_bytes(member, 0))?;
-            let mut members = key.sorted()?;
-            members.add(member, Amount::Float(by));
-            let score = members.fields().and_then(|members| members.get(member, now_ms));
-            Ok(score.map_or(by, Field::score))
+            set.check_room(element_bytes(member, 0))?;
+            set.increment(member, Amount::Float(by))?;
+            Ok(set.score(member).unwrap_or(by))
         })
         .await
     }
@@ -99,7 +90,7 @@ impl<'a> SortedSet<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn score(&self, member: impl AsRef<[u8]>) -> Result<Option<f64>, CacheError> {
         let score = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            Some(view.sorted()?.get(member.as_ref(), view.now_ms())?.score())
+            view.element(member.as_ref(), |member| member.score())
         })
         .await?;
         Ok(score.flatten())
@@ -110,11 +101,9 @@ impl<'a> SortedSet<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
-        write(self.engine, &self.key, Kind::SortedSet, |key| match key.kind() {
-            None => Ok(false),
-            Some(_) => Ok(key.sorted()?.remove(member.as_ref())),
-        })
-        .await
+        let member = member.as_ref();
+        edit(self.engine, &self.key, Edit::of(Kind::SortedSet, [member.len()]), |set| set.remove(member))
+            .await
     }
 
     /// Returns the members in an inclusive range of ranks, with their scores. The lowest score has rank 0.

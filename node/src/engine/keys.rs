@@ -1,7 +1,9 @@
 //! Reading and writing keys.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use rumour_crdt::{Entry, Tags, UNCOMPRESSED_BYTES, ValueRef};
+use rumour_crdt::{Entry, Tags, UNCOMPRESSED_BYTES, WriteRecord};
 
 use super::{
     Access, Condition, Engine, KEY_BYTES_LIMIT, SetExpiry, SetOptions, Ttl, Version, View, Writer,
@@ -10,8 +12,8 @@ use super::{
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::replica::ChangeCause;
-use crate::replica::outbox::{Change, Priority, Replaced};
-use crate::store::{KeyUse, Overwrite};
+use crate::replica::outbox::{AckTracker, Change, Priority, Replaced};
+use crate::store::KeyUse;
 
 impl Engine {
     /// Reads a key atomically. `read` is called with the key's visible value, or `None`, while the shard is
@@ -174,25 +176,48 @@ impl Engine {
     /// Queues a change for the other owners without recording it as a client-visible write.
     pub(super) fn replicate(&self, key: &[u8], change: Option<Change>) {
         let tracker = self.tracker_for(key);
-        tracker
-            .filter(|_| change.is_some() && self.inner.namespaces.now().cascades_key(key))
-            .iter()
-            .for_each(|tracker| tracker.cascade());
+        if change.is_some() {
+            self.note_cascade(key, tracker);
+        }
         // A write that changes nothing here may still be missing on other owners. They must hold the state
         // before the write counts as done.
         let is_doubted = || tracker.is_some_and(|tracker| tracker.take_diverged(key));
         if let Some(change) = change.or_else(|| is_doubted().then_some(Change::Whole)) {
-            let priority = match tracker {
-                Some(_) => Priority::Awaited,
-                // An owner that receives the change may evict it before a temporarily unreachable owner can
-                // request it.
-                None if self.inner.store.is_foreign(key) => Priority::Foreign,
-                None => Priority::Normal,
-            };
-            if !self.inner.fanout.enqueue(key, &change, priority, tracker) {
+            if !self.inner.fanout.enqueue(key, &change, self.priority_of(key, tracker), tracker) {
                 self.inner.keep_unsent(key);
             }
             self.remember(|| slot_of(key));
+        }
+    }
+
+    /// Like [`replicate`](Self::replicate), for the record of a write to a key in `slot`.
+    pub(super) fn replicate_record(&self, key: &[u8], slot: u16, record: WriteRecord<'_>) {
+        // A foreign copy is dropped once the owners have its whole state. If keys are evicted, a peer must not be sent
+        // an overwritten value, because it may no longer have the newer one.
+        if !record.is_delta() && !self.inner.store.keeps(key) {
+            return self.replicate(key, Some(Change::Whole));
+        }
+        let tracker = self.tracker_for(key);
+        self.note_cascade(key, tracker);
+        if !self.inner.fanout.enqueue_record(key, slot, record, self.priority_of(key, tracker), tracker) {
+            self.inner.keep_unsent(key);
+        }
+        self.remember(|| slot);
+    }
+
+    fn note_cascade(&self, key: &[u8], tracker: Option<&Arc<AckTracker>>) {
+        if let Some(tracker) = tracker.filter(|_| self.inner.namespaces.now().cascades_key(key)) {
+            tracker.cascade();
+        }
+    }
+
+    fn priority_of(&self, key: &[u8], tracker: Option<&Arc<AckTracker>>) -> Priority {
+        match tracker {
+            Some(_) => Priority::Awaited,
+            // An owner that receives the change may evict it before a temporarily unreachable owner can
+            // request it.
+            None if self.inner.store.is_foreign(key) => Priority::Foreign,
+            None => Priority::Normal,
         }
     }
 
@@ -268,8 +293,20 @@ impl Engine {
         })
     }
 
-    /// Sets a value unconditionally. `owned` supplies an owned copy of `value` if the old value cannot be
-    /// overwritten in place.
+    /// Like [`set`](Self::set) without a condition, for a value that the caller would have to copy.
+    #[cfg(feature = "redis")]
+    pub(crate) fn set_borrowed(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+    ) -> Result<(), CacheError> {
+        check_value(value.len())?;
+        self.check_memory()?;
+        self.put(key, value, expires_at_ms, || Bytes::copy_from_slice(value))
+    }
+
+    /// Sets a value unconditionally. `owned` supplies an owned copy of `value` if it cannot be written in place.
     pub(crate) fn put(
         &self,
         key: &[u8],
@@ -281,29 +318,8 @@ impl Engine {
         let now_ms = self.now_ms();
         let rules = self.inner.namespaces.now().key_rules(key);
         let expires_at_ms = expires_at_ms.or_else(|| rules.fixed_end_ms(now_ms));
-        let changing = self.inner.store.changing(key);
-        let mint = |above| self.inner.clock.mint_at(now_ms, Some(above));
         let is_plain = !(rules.slides || rules.compresses && value.len() > UNCOMPRESSED_BYTES);
-        if is_plain
-            && let Some(minted) =
-                self.inner.store.overwrite(key, Overwrite { value, expires_at_ms }, now_ms, mint)
-        {
-            // The value itself is queued only if this node keeps the key. A foreign copy is dropped once the
-            // owners have its whole state. If keys are evicted, a peer must not be sent an overwritten value,
-            // because it may no longer have the newer one.
-            if minted.is_all && self.inner.store.keeps(key) && self.tracker_for(key).is_none() {
-                self.inner.on_change(key, ChangeCause::Write { listener: self.listener });
-                let value = ValueRef { value, expires_at_ms, stamp: minted.stamp };
-                if !self.inner.fanout.enqueue_value(key, &value) {
-                    self.inner.keep_unsent(key);
-                }
-            } else {
-                self.changed(key, Some(Change::Whole));
-            }
-            drop(changing);
-            self.inner.store.keep_within_limit();
-        } else {
-            drop(changing);
+        if !(is_plain && self.replace_in_place(key, Some((value, expires_at_ms)), now_ms)) {
             let expiry = expires_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
             self.overwrite(key, |key| key.set(owned(), expiry))?;
         }
@@ -321,7 +337,8 @@ impl Engine {
     /// # Errors
     /// See [`CacheError`]. On error, nothing is deleted.
     pub fn delete(&self, key: &[u8]) -> Result<bool, CacheError> {
-        self.change(key, |key, _| key.delete())
+        self.check_key(key)?;
+        Ok(self.replace_in_place(key, None, self.now_ms()) || self.change(key, |key, _| key.delete())?)
     }
 
     /// Returns when a key expires.
@@ -338,7 +355,7 @@ impl Engine {
     /// # Errors
     /// See [`CacheError`]. On error, nothing changes.
     pub fn expire_at(&self, key: &[u8], at_ms: Option<u64>) -> Result<bool, CacheError> {
-        self.write(key, |key| key.expire_at(at_ms))
+        self.expire_if(key, at_ms, &|_| true)
     }
 
     /// Checks that a key may be changed in the cache alone, without a write to a source.

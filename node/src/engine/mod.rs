@@ -11,9 +11,11 @@ mod control;
 mod copy_on_write;
 mod database_tags;
 mod dependants;
+mod editor;
 mod elements;
 mod hyperloglog;
 mod hyperloglog_writer;
+mod in_place;
 mod invalidation;
 mod keys;
 mod keyspace;
@@ -81,11 +83,13 @@ pub(crate) use control::Control;
 pub(crate) use copy_on_write::Built;
 #[cfg(feature = "redis")]
 pub(crate) use database_tags::DatabaseTags;
+pub(crate) use editor::Editor;
 pub use elements::{Elements, element_bytes};
 #[cfg(feature = "redis")]
 pub(crate) use hyperloglog::HyperLogLogError;
 pub(crate) use hyperloglog::registers_of;
 pub use hyperloglog_writer::HyperLogLogWriter;
+pub(crate) use in_place::Edit;
 pub(crate) use invalidation::{beginning, matching, tagged, tags_of};
 pub use list_writer::{End, ListWriter};
 pub(crate) use load_turn::{LoadTurn, Wanted};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Entry, Hlc};
+use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp, WriteRecord};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
@@ -124,23 +124,64 @@ impl Replica {
             self.on_journal_change(subject);
             return applied;
         }
-        let is_loaded = self.namespaces.now().loads_key(key);
-        let newest = (is_loaded || self.namespaces.now().cascades_key(key)).then(|| entry.newest());
-        // A large fetched copy arrives by replication.
-        let is_fetched =
-            self.store.is_foreign(key) && (matches!(brought, Delivery::AsHeld) || self.store.is_pinned(key));
+        let newest = self.is_loaded_or_cascading(key).then(|| entry.newest());
+        let is_fetched = self.is_fetched(key, brought);
         let applied = self.merge(key, entry, due_ms, brought);
+        self.report_applied(key, &applied, brought, (newest, is_fetched));
+        applied
+    }
+
+    /// Like `apply_observed`, for a record that is merged in place. Returns `None` and changes nothing if the
+    /// record's [entry](WriteRecord::to_entry) must be applied instead.
+    pub(crate) fn apply_record(
+        &self,
+        key: &[u8],
+        record: WriteRecord<'_>,
+        due_ms: u64,
+        brought: Delivery,
+    ) -> Option<Merged> {
+        let is_from_writer =
+            matches!(brought, Delivery::ByReplication(sender) if sender.actor == record.newest().actor);
+        if !is_from_writer || journal::subject_of(key).is_some() {
+            return None;
+        }
+        let newest = self.is_loaded_or_cascading(key).then(|| record.newest());
+        let is_fetched = self.is_fetched(key, brought);
+        let applied = Applied::Merged(self.store.apply_record(key, record, due_ms)?);
+        self.report_applied(key, &applied, brought, (newest, is_fetched));
+        if let Applied::Merged(merged) = applied { Some(merged) } else { None }
+    }
+
+    fn is_loaded_or_cascading(&self, key: &[u8]) -> bool {
+        let namespaces = self.namespaces.now();
+        namespaces.loads_key(key) || namespaces.cascades_key(key)
+    }
+
+    /// Returns whether an entry is a foreign copy that this node has fetched. A large one arrives by replication.
+    fn is_fetched(&self, key: &[u8], brought: Delivery) -> bool {
+        self.store.is_foreign(key) && (matches!(brought, Delivery::AsHeld) || self.store.is_pinned(key))
+    }
+
+    /// Notifies everything that depends on a key of a peer's entry, and counts its conflicts. See
+    /// [`ChangeCause::Peer`] for the last argument.
+    fn report_applied(
+        &self,
+        key: &[u8],
+        applied: &Applied,
+        brought: Delivery,
+        (newest, is_fetched): (Option<Stamp>, bool),
+    ) {
         // Update the stale values even if the merge changed nothing, as happens for a delete that is older
         // than a soft invalidation.
-        if let Some(newest) = newest.filter(|_| is_loaded) {
+        if let Some(newest) = newest.filter(|_| self.namespaces.now().loads_key(key)) {
             self.stale.changed(key, newest);
         }
         // A discarded write still supersedes everything that depends on the key.
-        let is_discarded = applied == Applied::Discarded && brought != Delivery::AsHeld;
-        if is_discarded || matches!(&applied, Applied::Merged(merged) if merged.changed) {
+        let is_discarded = matches!(applied, Applied::Discarded) && brought != Delivery::AsHeld;
+        if is_discarded || matches!(applied, Applied::Merged(merged) if merged.changed) {
             self.on_change(key, ChangeCause::Peer { newest, is_fetched });
         }
-        match &applied {
+        match applied {
             Applied::Merged(merged) if merged.conflicts > 0 && !self.is_overwrite(key, merged) => {
                 self.counters.conflicts.add(merged.conflicts as u64);
                 self.conflicts.record(key, merged);
@@ -153,7 +194,6 @@ impl Replica {
             | Applied::Discarded
             | Applied::NeedsWhole => {}
         }
-        applied
     }
 
     /// Merges an entry into the store, and replicates the result if the other owners need it. Never returns
@@ -186,7 +226,7 @@ impl Replica {
     }
 
     /// Applies a peer's clock and flush watermark. Each is refused if it is too far in the future.
-    pub(crate) fn follow(&self, clock: Hlc, flushed: rumour_crdt::Stamp) {
+    pub(crate) fn follow(&self, clock: Hlc, flushed: Stamp) {
         if self.clock.observe(clock).is_err() {
             self.counters.refused_future.add(1);
         }

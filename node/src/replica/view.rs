@@ -1,7 +1,9 @@
 //! A read-only view of a key's value at one moment.
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Fields, HyperLogLog, Kind, List, Registers, Score, Stream, Tags, ValueType};
+use rumour_crdt::{
+    ElementRef, Entry, Fields, HyperLogLog, Kind, List, Registers, Score, Stream, Tags, ValueType,
+};
 
 use super::Ttl;
 use crate::store::{Held, Register};
@@ -24,6 +26,9 @@ impl<'a> View<'a> {
     pub(crate) fn of(held: Held<'a>, now_ms: u64) -> Option<Self> {
         let is_shown = match held {
             Held::Register(register) => register.expires_at_ms.is_none_or(|at_ms| at_ms > now_ms),
+            Held::Packed(lazy) => {
+                lazy.packed().is_visible() && lazy.packed().expires_at_ms().is_none_or(|at_ms| at_ms > now_ms)
+            }
             Held::Entry(entry) => entry.kind(now_ms).is_some(),
         };
         is_shown.then_some(Self { held, now_ms })
@@ -33,6 +38,7 @@ impl<'a> View<'a> {
     fn entry(&self) -> Option<&'a Entry> {
         match self.held {
             Held::Register(_) => None,
+            Held::Packed(lazy) => Some(lazy.entry()),
             Held::Entry(entry) => Some(entry),
         }
     }
@@ -40,13 +46,21 @@ impl<'a> View<'a> {
     /// Returns the type of the value.
     #[must_use]
     pub fn value_type(&self) -> ValueType {
-        self.entry().and_then(|entry| entry.value_type(self.now_ms)).unwrap_or(ValueType::String)
+        match self.kind() {
+            Kind::Values => self.stored_values().map_or(ValueType::Values, ValueType::of),
+            kind => kind.into(),
+        }
     }
 
     /// Returns the kind under which the value is stored. Several [types](Self::value_type) share one kind.
     #[must_use]
     pub fn kind(&self) -> Kind {
-        self.entry().and_then(|entry| entry.kind(self.now_ms)).unwrap_or(Kind::String)
+        let kind = match self.held {
+            Held::Register(_) => None,
+            Held::Packed(lazy) => lazy.packed().kind(),
+            Held::Entry(entry) => entry.kind(self.now_ms),
+        };
+        kind.unwrap_or(Kind::String)
     }
 
     /// Returns the value as bytes, with a number as its digits and a HyperLogLog in Redis's dense format.
@@ -54,11 +68,27 @@ impl<'a> View<'a> {
     #[must_use]
     #[inline]
     pub fn text(&self) -> Option<Bytes> {
-        match self.held {
+        let text = match self.held {
             Held::Register(Register { value, .. }) => Some(Bytes::copy_from_slice(value)),
-            Held::Entry(entry) => entry
-                .live_value(self.now_ms)
-                .or_else(|| Some(Registers::stored(self.hyperloglog()?).to_redis())),
+            Held::Packed(lazy) => lazy.text(),
+            Held::Entry(entry) => entry.live_value(self.now_ms),
+        };
+        text.or_else(|| Some(Registers::stored(self.hyperloglog()?).to_redis()))
+    }
+
+    /// Calls `read` with an element of a map, a set or a sorted set. Returns `None` if there is no such element.
+    pub(crate) fn element<R>(&self, name: &[u8], mut read: impl FnMut(ElementRef<'_>) -> R) -> Option<R> {
+        match self.held {
+            Held::Register(_) => None,
+            Held::Packed(lazy) => lazy.element(name).map(read),
+            Held::Entry(entry) => {
+                let mut seen = None;
+                entry
+                    .contents()?
+                    .data()
+                    .read_element(name, self.now_ms, &mut |element| seen = Some(read(element)));
+                seen
+            }
         }
     }
 
@@ -68,7 +98,7 @@ impl<'a> View<'a> {
     pub fn short_text(&self) -> Option<&'a [u8]> {
         match self.held {
             Held::Register(register) => Some(register.value),
-            Held::Entry(_) => None,
+            Held::Packed(_) | Held::Entry(_) => None,
         }
     }
 
@@ -77,6 +107,7 @@ impl<'a> View<'a> {
     pub fn ttl(&self) -> Ttl {
         let at_ms = match self.held {
             Held::Register(register) => register.expires_at_ms,
+            Held::Packed(lazy) => lazy.packed().expires_at_ms(),
             Held::Entry(entry) => entry.expiry().at_ms,
         };
         at_ms.map_or(Ttl::Persistent, Ttl::At)
@@ -134,6 +165,7 @@ impl<'a> View<'a> {
     pub fn version(&self) -> u64 {
         match self.held {
             Held::Register(register) => Entry::version_written(register.stamp),
+            Held::Packed(lazy) => lazy.version(),
             Held::Entry(entry) => entry.version(),
         }
     }
@@ -141,11 +173,7 @@ impl<'a> View<'a> {
     /// Returns when the key was last changed, in milliseconds since the Unix epoch on the writer's clock.
     #[must_use]
     pub fn changed_ms(&self) -> u64 {
-        let changed = match self.held {
-            Held::Register(register) => register.stamp,
-            Held::Entry(entry) => entry.newest(),
-        };
-        changed.time.millis()
+        self.held.newest().time.millis()
     }
 
     /// Returns the node's time of this read, in milliseconds since the Unix epoch. Element expiry is
@@ -160,6 +188,7 @@ impl<'a> View<'a> {
     pub fn heap_bytes(&self) -> usize {
         match self.held {
             Held::Register(register) => register.value.len(),
+            Held::Packed(lazy) => lazy.entry().heap_bytes(),
             Held::Entry(entry) => entry.heap_bytes(),
         }
     }

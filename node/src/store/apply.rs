@@ -12,7 +12,6 @@ use super::coherence::horizon::Cause;
 use super::coherence::key_filter::EvictedWrite;
 use super::coherence::pins::Pin;
 use super::layout::shard::Shard;
-use super::overwrite::Target;
 use super::{SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
 use crate::caching::tracked_keys;
@@ -128,15 +127,10 @@ impl Store {
         if incoming.stamp() < shard.flushed() && database_of(key) == 0 {
             return Applied::Flushed;
         }
-        if self.supersede(&mut shard, Target { slot: index, hash, key }, &incoming, now_ms) {
-            drop(shard);
-            self.keep_within_limit();
-            return Applied::Merged(Merged { changed: true, ..Merged::default() });
-        }
         let (at, writer) = ((slot, hash, key), brought.writer_of(&incoming));
         let has_horizon = self.held.contains(slot) && self.has_horizon(&shard, slot, key);
         if has_horizon
-            && self.replaces_fresh_start(&shard, at, &incoming)
+            && self.replaces_fresh_start(&shard, at, incoming.stamp())
             && !self.is_current(&shard, at, &incoming, brought)
         {
             // The held entry would lose to the incoming one, which in turn may have lost to an evicted entry.
@@ -206,15 +200,20 @@ impl Store {
         entry.stamp().time > shard.recent.horizon(slot) || self.pins.with(hash, is_since_recall) == Some(true)
     }
 
-    /// Returns whether an entry would replace a counter or collection that was recreated from empty. The
+    /// Returns whether an entry of this epoch would replace a counter or collection that was recreated from empty. The
     /// epoch of such a key is lower than every epoch evicted before its creation, so holding it proves
     /// nothing about the entry.
-    fn replaces_fresh_start(&self, shard: &Shard, (slot, hash, key): Located<'_>, entry: &Entry) -> bool {
+    pub(super) fn replaces_fresh_start(
+        &self,
+        shard: &Shard,
+        (slot, hash, key): Located<'_>,
+        epoch: Stamp,
+    ) -> bool {
         let held =
             || shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).map(|record| record.stamp(shard.actors()));
         let nothing = || self.flush_watermark_for(key).max(self.invalidations().floor(key));
-        entry.stamp().time <= shard.recent.horizon(slot)
-            && held().is_some_and(|epoch| epoch < entry.stamp() && epoch <= nothing())
+        epoch.time <= shard.recent.horizon(slot)
+            && held().is_some_and(|held| held < epoch && held <= nothing())
     }
 
     /// Whether an entry for an absent key contains or replaces everything that this node may have evicted of it.

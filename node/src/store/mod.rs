@@ -12,13 +12,12 @@ mod eviction;
 mod expiry;
 mod foreign_copies;
 mod held_expiry;
+mod in_place;
 mod invalidation;
 pub(crate) mod invalidations;
 mod layout;
-mod overwrite;
 mod removal;
 mod scan;
-mod set;
 mod status;
 mod tag_index;
 
@@ -70,11 +69,9 @@ pub(crate) use layout::copies::Copies;
 pub(crate) use layout::prefetch::PREFETCH_LIMIT;
 use layout::prefetch::Places;
 use layout::record::Record;
-pub(crate) use layout::record::{Held, Register};
-use layout::shard::Shard;
+pub(crate) use layout::record::{Held, Register, Rewrite};
+use layout::shard::{Shard, Target};
 use layout::slots::{Counts, SlotMut};
-pub(crate) use overwrite::Overwrite;
-use overwrite::Target;
 pub(crate) use removal::fence::Evictable;
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::merged_writes::Layer;
@@ -183,6 +180,11 @@ impl Store {
         }
     }
 
+    /// Returns this node's own actor id.
+    pub(crate) fn actor(&self) -> ActorId {
+        self.actor
+    }
+
     /// Returns the means to stop expiry in this store, which the node's clock shares.
     pub(crate) fn standstill(&self) -> &Arc<Standstill> {
         &self.standstill
@@ -253,7 +255,7 @@ impl Store {
         let (slot, hash) = self.locate(key);
         let shard = self.shard(slot);
         let record = shard.slot(slot % SLOTS_PER_SHARD).find(hash, key)?;
-        let changed_ms = record.read(shard.actors(), |entry| entry.newest().time.millis());
+        let changed_ms = record.newest(shard.actors()).time.millis();
         record.is_shown(now_ms).then(|| shard.usage().told(record.access(), changed_ms, now_ms))
     }
 

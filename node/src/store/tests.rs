@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use rumour_crdt::{ActorId, Cell, Hlc, Minter};
+use rumour_crdt::{ActorId, Cell, Hlc, Minter, WriteRecord};
 
 use super::ExpiryStatus;
 use super::*;
@@ -238,16 +238,22 @@ proptest! {
             };
             let by = usize::from(number % 3 == 2);
             set(&slow, &mut slow_minters[by]);
-            let new = Overwrite { value: &value, expires_at_ms };
-            let mint = |above| minters[by].mint(now_ms, Some(above));
-            match by == 0 && quick.overwrite(&key, new, now_ms, mint).is_some() {
+            let mut mint = |above| minters[by].mint(now_ms, Some(above));
+            let mut overwrite = || quick.rewrite((&key, &value), true, now_ms, &mut |draft, value| {
+                draft.replace((Some(value), expires_at_ms), quick.actor(), &mut mint)
+            });
+            match by == 0 && overwrite().is_some() {
                 true => in_place += 1,
                 false => set(&quick, &mut minters[by]),
             }
             if number % 5 != 0 {
                 let written = quick.copy(&key, 0, Bytes::copy_from_slice).expect("it was written");
                 merged.entry(key.to_vec()).and_modify(|entry| drop(entry.merge(&written))).or_insert(written.clone());
-                peer.apply(&key, written, 0, Delivery::AsHeld, |_, _| false);
+                let (writer, mut bytes) = (written.stamp().actor, Vec::new());
+                prop_assert!(WriteRecord::encode(&written, writer, &mut bytes));
+                if peer.apply_record(&key, WriteRecord::parse(&bytes, writer)?, 0).is_none() {
+                    peer.apply(&key, written, 0, Delivery::AsHeld, |_, _| false);
+                }
             }
             let seen = |entry: &Entry| (entry.clone(), entry.seen().iter().collect::<Vec<_>>());
             let held = |store: &Store| {

@@ -15,13 +15,7 @@ impl Writer<'_> {
     pub fn add(&mut self, by: i64) -> Result<i64, CacheError> {
         let counted =
             self.state.as_ref().filter(|entry| !entry.is_due(self.now_ms)).and_then(Entry::counted_integer);
-        let present = match counted {
-            Some(counted) => counted,
-            None => {
-                self.number()?.map_or(Some(0), |text| parse_integer(&text)).ok_or(CacheError::NotAnInteger)?
-            }
-        };
-        let total = present.checked_add(by).ok_or(CacheError::Overflow)?;
+        let total = integer_total(counted, || self.number(), by)?;
         self.contribute(Amount::Integer(by));
         Ok(total)
     }
@@ -32,22 +26,7 @@ impl Writer<'_> {
     /// [`CacheError::WrongType`], [`CacheError::NotANumber`] and [`CacheError::NotFinite`]. On error, nothing
     /// changes.
     pub fn add_float(&mut self, by: f64) -> Result<Bytes, CacheError> {
-        /// The limit up to which an `f64` represents every integer exactly.
-        const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
-        let text = self.number()?;
-        let present = match &text {
-            None => 0.0,
-            Some(text) => parse_float(text).ok_or(CacheError::NotANumber)?,
-        };
-        if !(present + by).is_finite() {
-            return Err(CacheError::NotFinite);
-        }
-        let whole = (by.fract() == 0.0 && by.abs() <= WHOLE_MAX).then_some(by as i64);
-        let present = text.map_or(Some(0), |text| parse_integer(&text));
-        match whole.filter(|by| present.and_then(|present| present.checked_add(*by)).is_some()) {
-            Some(whole) => self.contribute(Amount::Integer(whole)),
-            None => self.contribute(Amount::Float(by)),
-        }
+        self.contribute(float_amount(self.number()?.as_deref(), by)?);
         Ok(self.view().and_then(|view| view.text()).unwrap_or_default())
     }
 
@@ -72,11 +51,37 @@ impl Writer<'_> {
     }
 }
 
+/// Returns a key's integer plus `by`. The integer is `counted`, or else is parsed from the key's `text`.
+pub(in crate::engine) fn integer_total(
+    counted: Option<i64>,
+    text: impl FnOnce() -> Result<Option<Bytes>, CacheError>,
+    by: i64,
+) -> Result<i64, CacheError> {
+    let present = match counted {
+        Some(counted) => counted,
+        None => text()?.map_or(Some(0), |text| parse_integer(&text)).ok_or(CacheError::NotAnInteger)?,
+    };
+    present.checked_add(by).ok_or(CacheError::Overflow)
+}
+
+/// Returns the amount that adds `by` to a key with this text. It is an integer if the result is one.
+pub(in crate::engine) fn float_amount(text: Option<&[u8]>, by: f64) -> Result<Amount, CacheError> {
+    /// The limit up to which an `f64` represents every integer exactly.
+    const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+    let present = text.map_or(Some(0.0), parse_float).ok_or(CacheError::NotANumber)?;
+    if !(present + by).is_finite() {
+        return Err(CacheError::NotFinite);
+    }
+    let whole = (by.fract() == 0.0 && by.abs() <= WHOLE_MAX).then_some(by as i64);
+    let present = text.map_or(Some(0), parse_integer);
+    let whole = whole.filter(|by| present.and_then(|present| present.checked_add(*by)).is_some());
+    Ok(whole.map_or(Amount::Float(by), Amount::Integer))
+}
+
 /// Parses an integer in canonical form: no plus sign, no leading zeros and no spaces.
 fn parse_integer(text: &[u8]) -> Option<i64> {
-    let text = std::str::from_utf8(text).ok()?;
-    let number = text.parse::<i64>().ok()?;
-    (number.to_string() == text).then_some(number)
+    let is_canonical = matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    std::str::from_utf8(text).ok().filter(|_| is_canonical)?.parse().ok()
 }
 
 fn parse_float(text: &[u8]) -> Option<f64> {

@@ -15,6 +15,7 @@ use crate::error::CacheError;
 use crate::replica::clock::NodeClock;
 use crate::replica::outbox::Change;
 use crate::store::{Held, Store};
+pub(super) use counters::{float_amount, integer_total};
 
 /// Exclusive access to a key while it is being changed. No reader sees an intermediate state, and the changes
 /// replicate as one delta.

@@ -23,6 +23,7 @@ pub(crate) mod serialization;
 pub(crate) mod server;
 pub(crate) mod set_clauses;
 pub(crate) mod sets;
+pub(crate) mod single_elements;
 pub(crate) mod sorted_sets;
 pub(crate) mod streams;
 pub(crate) mod strings;

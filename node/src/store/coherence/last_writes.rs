@@ -1,6 +1,6 @@
 //! Tracks whose writes an entry contains, so that its eviction can be checked against their confirmations.
 
-use rumour_crdt::{ActorId, Entry, Hlc};
+use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 use smallvec::SmallVec;
 
 use super::confirmations::ANY_WRITER;
@@ -23,12 +23,21 @@ impl LastWrites {
 
     /// Records a change. Writes up to `floor` are confirmed everywhere, so they are dropped to save space.
     pub(in crate::store) fn note(&mut self, writer: ActorId, entry: &Entry, floor: Hlc) {
-        let (epoch, time) = (entry.stamp().time, entry.newest().time);
+        self.note_stamps(writer, (entry.stamp(), entry.newest()), floor);
+    }
+
+    /// Like [`note`](Self::note), given the entry's epoch and its newest stamp.
+    pub(in crate::store) fn note_stamps(
+        &mut self,
+        writer: ActorId,
+        (epoch, newest): (Stamp, Stamp),
+        floor: Hlc,
+    ) {
         self.0.retain(|(other, time)| {
-            *other != writer && *time > epoch && (*time > floor || *other == ANY_WRITER)
+            *other != writer && *time > epoch.time && (*time > floor || *other == ANY_WRITER)
         });
-        if entry.newest() != entry.stamp() {
-            self.0.push((writer, time));
+        if newest != epoch {
+            self.0.push((writer, newest.time));
         }
     }
 

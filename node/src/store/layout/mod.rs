@@ -5,6 +5,7 @@ pub(super) mod compaction;
 pub(super) mod copies;
 pub(super) mod prefetch;
 pub(super) mod record;
+mod rewrite;
 pub(super) mod shard;
 pub(super) mod slots;
 pub(super) mod table_place;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use rumour_crdt::reconcile::Position;
-use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Stamp};
+use rumour_crdt::{Cell, DigestKey, Entry, Stamp};
 
 use super::actors::Actors;
 use super::record::{Held, Record};
@@ -15,7 +15,6 @@ use crate::store::coherence::recent_evictions::RecentEvictions;
 use crate::store::eviction::access::{Usage, settled};
 use crate::store::eviction::hints::Hint;
 use crate::store::eviction::newcomers::Newcomer;
-use crate::store::overwrite::{Overwrite, Target};
 use crate::store::removal::tombstone_queue::TombstoneQueue;
 use crate::store::tag_index::ShardTags;
 
@@ -58,6 +57,14 @@ pub(in crate::store) struct Shard {
 pub(in crate::store) struct Place {
     pub(in crate::store) slot: usize,
     pub(in crate::store) bucket: usize,
+}
+
+/// The location of a key in its shard.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::store) struct Target<'a> {
+    pub(in crate::store) slot: usize,
+    pub(in crate::store) hash: u64,
+    pub(in crate::store) key: &'a [u8],
 }
 
 /// A record that was sampled for eviction.
@@ -169,34 +176,6 @@ impl Shard {
             tags: &self.tags,
             change: None,
         }
-    }
-
-    /// Overwrites the key's value if `actor` wrote it and `mint`, called with the old record and its stamp,
-    /// returns a new stamp. Returns whether the value was overwritten.
-    pub(in crate::store) fn overwrite(
-        &mut self,
-        digest_key: &DigestKey,
-        Target { slot, hash, key }: Target<'_>,
-        actor: ActorId,
-        new: Overwrite<'_>,
-        now_ms: u64,
-        mint: impl FnOnce(&Record, Stamp) -> Option<Stamp>,
-    ) -> bool {
-        let records = self.counts.live + self.counts.dead;
-        let slot = &mut self.slots[slot];
-        let Some(record) = slot.records.find_mut(hash, |record| record.key() == key) else { return false };
-        if record.is_due(now_ms) {
-            return false;
-        }
-        let Some(old) = record.overwritable(new, actor, &self.actors) else { return false };
-        let Some(stamp) = mint(record, old) else { return false };
-        let access = self.usage.used(record.access(), true, records, now_ms);
-        self.counts.overwrite(record, |record| record.overwrite(new, access, stamp));
-        let mut moved = Cell::default();
-        moved.replace(digest_key, hash, Entry::version_written(old), Entry::version_written(stamp));
-        slot.cell += moved;
-        self.cell += moved;
-        true
     }
 
     /// Calls `read` with the key's state and records the access. Returns `read` uncalled as the error if the

@@ -452,16 +452,6 @@ impl Counts {
             self.ends_ms -= u128::from(at_ms);
         }
     }
-
-    /// Calls `overwrite` and updates the size and expiry counts. The record must hold a value before and
-    /// after the call.
-    pub(in crate::store) fn overwrite(&mut self, record: &mut Record, overwrite: impl FnOnce(&mut Record)) {
-        self.bytes -= record.heap_bytes();
-        self.remove_expiry(record);
-        overwrite(record);
-        self.bytes += record.heap_bytes();
-        self.add_expiry(record);
-    }
 }
 
 impl Slot {

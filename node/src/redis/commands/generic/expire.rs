@@ -35,11 +35,8 @@ fn set_expiry(
     let at_ms = unit.resolve(value, engine.now_ms()).ok_or(CommandError::ExpireTime { command })?;
     // A time before the Unix epoch is in the past, so the key expires immediately.
     let at_ms = u64::try_from(at_ms).unwrap_or(0);
-    let changed = engine.write(args.at(1), |key| match key.view().map(|view| view.ttl()) {
-        Some(Ttl::Persistent) if condition.holds(None, at_ms) => key.expire_at(Some(at_ms)),
-        Some(Ttl::At(present_ms)) if condition.holds(Some(present_ms), at_ms) => key.expire_at(Some(at_ms)),
-        _ => false,
-    })?;
+    let changed =
+        engine.expire_if(args.at(1), Some(at_ms), &|present_ms| condition.holds(present_ms, at_ms))?;
     reply.integer(i64::from(changed));
     Ok(())
 }

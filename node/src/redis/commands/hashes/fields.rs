@@ -1,7 +1,7 @@
 //! Reading and changing the fields of a hash. Concurrent writes are merged field by field.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, Fields};
+use rumour_crdt::Fields;
 
 use crate::engine::{View, Writer};
 use crate::redis::protocol::CommandError;
@@ -39,10 +39,4 @@ pub(crate) fn write<R>(
         key.expect(Kind::Map)?;
         write(key)
     })?
-}
-
-/// Returns the current value of a field.
-pub(crate) fn present(key: &Writer<'_>, field: &[u8]) -> Option<Bytes> {
-    let view = key.view()?;
-    view.map()?.get(field, view.now_ms()).map(Field::text)
 }

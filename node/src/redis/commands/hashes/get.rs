@@ -1,25 +1,27 @@
 //! `HGET`, `HGETALL` and the other commands that read fields.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, Fields};
+use rumour_crdt::{ElementRef, Field, Fields, Kind};
 
+use crate::engine::View;
 use crate::redis::commands::hashes::fields::{fields, read};
+use crate::redis::commands::single_elements::{of_kind, read_element};
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn hget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let text = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).map(Field::text))?;
-    reply.bulk_or_null(text);
-    Ok(())
+    session.engine.read(args.at(1), |view| {
+        write_text(reply, of_kind(view, Kind::Map)?, args.at(2));
+        Ok(())
+    })
 }
 
 pub(crate) fn hmget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(1), |view| {
-        let found = fields(view)?;
+        let map = of_kind(view, Kind::Map)?;
         reply.array(args.len() - 2);
         for field in args.from(2) {
-            let field = found.and_then(|(fields, now_ms)| fields.get(field, now_ms));
-            reply.bulk_or_null(field.map(Field::text));
+            write_text(reply, map, field);
             if reply.overflowed() {
                 break;
             }
@@ -28,9 +30,20 @@ pub(crate) fn hmget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     })
 }
 
+/// Replies with the value of a field, or with null.
+fn write_text(reply: &mut Reply<'_>, map: Option<View<'_>>, field: &[u8]) {
+    let write = |field: ElementRef<'_>| match field.plain_text() {
+        Some(text) => reply.bulk(text),
+        None => reply.bulk(field.text()),
+    };
+    if map.and_then(|map| map.element(field, write)).is_none() {
+        reply.null();
+    }
+}
+
 pub(crate) fn hexists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let there = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).is_some())?;
-    reply.integer(i64::from(there));
+    let found = read_element(session, (args.at(1), Kind::Map), args.at(2), |_| ())?;
+    reply.integer(i64::from(found.is_some()));
     Ok(())
 }
 
@@ -40,8 +53,10 @@ pub(crate) fn hlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn hstrlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let text = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).map(Field::text))?;
-    reply.count(text.map_or(0, |text| text.len()));
+    let len = read_element(session, (args.at(1), Kind::Map), args.at(2), |field| {
+        field.plain_text().map_or_else(|| field.text().len(), <[u8]>::len)
+    })?;
+    reply.count(len.unwrap_or(0));
     Ok(())
 }
 

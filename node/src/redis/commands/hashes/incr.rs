@@ -1,22 +1,22 @@
 //! `HINCRBY` and `HINCRBYFLOAT`.
 
-use crate::engine::element_bytes;
+use rumour_crdt::{Amount, Kind};
+
+use crate::engine::{Edit, element_bytes};
 use crate::error::CacheError;
 use crate::redis::commands::arguments::{float, integer, name};
-use crate::redis::commands::hashes::fields::{present, write};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::session::Session;
 
 pub(crate) fn hincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (field, by) = (name(args.at(2))?, integer(args.at(3))?);
-    let total = write(session, args.at(1), |key| {
-        let present = present(key, field).map_or(Some(0), |text| parse_i64(&text));
-        let total = present.ok_or(CommandError::HashNotAnInteger)?.checked_add(by);
-        let total = total.ok_or(CacheError::Overflow)?;
-        key.check_room(element_bytes(field, 0))?;
-        key.map()?.increment(field, rumour_crdt::Amount::Integer(by));
-        Ok(total)
-    })?;
+    let total = session.engine.edit(args.at(1), Edit::of(Kind::Map, [field.len()]), |map| {
+        let present = map.integer(field, parse_i64).ok_or(CommandError::HashNotAnInteger)?;
+        let total = present.checked_add(by).ok_or(CacheError::Overflow)?;
+        map.check_room(element_bytes(field, 0))?;
+        map.increment(field, Amount::Integer(by))?;
+        Ok::<_, CommandError>(total)
+    })??;
     reply.integer(total);
     Ok(())
 }
@@ -26,16 +26,16 @@ pub(crate) fn hincrbyfloat(session: &mut Session, args: Args<'_>, reply: &mut Re
     if !by.is_finite() {
         return Err(CommandError::NotANumberOrInfinite);
     }
-    let total = write(session, args.at(1), |key| {
-        let number = present(key, field).map_or(Ok(0.0), |text| float(&text));
+    let total = session.engine.edit(args.at(1), Edit::of(Kind::Map, [field.len()]), |map| {
+        let number = map.element(field, |field| float(&field.text())).unwrap_or(Ok(0.0));
         let number = number.map_err(|_| CommandError::HashNotAFloat)?;
         if !(number + by).is_finite() {
             return Err(CacheError::NotFinite.into());
         }
-        key.check_room(element_bytes(field, 0))?;
-        key.map()?.increment(field, rumour_crdt::Amount::Float(by));
-        Ok(present(key, field).unwrap_or_default())
-    })?;
+        map.check_room(element_bytes(field, 0))?;
+        map.increment(field, Amount::Float(by))?;
+        Ok::<_, CommandError>(map.element(field, |field| field.text()).unwrap_or_default())
+    })??;
     reply.bulk(total);
     Ok(())
 }

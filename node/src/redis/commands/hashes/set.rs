@@ -1,8 +1,9 @@
 //! `HSET`, `HMSET`, `HSETNX` and `HDEL`.
 
-use crate::engine::element_bytes;
-use crate::redis::commands::arguments::{name, owned};
-use crate::redis::commands::hashes::fields::{present, write};
+use rumour_crdt::{Kind, PayloadRef};
+
+use crate::engine::{Edit, element_bytes};
+use crate::redis::commands::arguments::name;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
@@ -14,19 +15,16 @@ fn put(session: &Session, args: Args<'_>, command: &'static str) -> Result<usize
     for field in args.from(2).step_by(2) {
         name(field)?;
     }
-    write(session, args.at(1), |key| {
-        let now_ms = key.now_ms();
-        let pairs = (2..args.len()).step_by(2).map(|at| element_bytes(args.at(at), args.at(at + 1).len()));
-        key.check_room(pairs.sum())?;
-        let mut map = key.map()?;
+    let pairs = || (2..args.len()).step_by(2).map(|at| (args.at(at), args.at(at + 1)));
+    let edit = Edit::of(Kind::Map, pairs().map(|(field, value)| field.len() + value.len()));
+    session.engine.edit(args.at(1), edit, |map| {
+        map.check_room(pairs().map(|(field, value)| element_bytes(field, value.len())).sum())?;
         let mut new = 0;
-        for at in (2..args.len()).step_by(2) {
-            let field = args.at(at);
-            new += usize::from(map.fields().is_none_or(|fields| fields.get(field, now_ms).is_none()));
-            map.put(field, owned(args.at(at + 1)), None);
+        for (field, value) in pairs() {
+            new += usize::from(map.put(field, PayloadRef::Bytes(value))?);
         }
         Ok(new)
-    })
+    })?
 }
 
 pub(crate) fn hset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -43,26 +41,20 @@ pub(crate) fn hmset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 pub(crate) fn hsetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let field = name(args.at(2))?;
     session.suggest_routing(args.at(1));
-    let written = write(session, args.at(1), |key| {
-        let absent = present(key, field).is_none();
-        if absent {
-            key.check_room(element_bytes(field, args.at(3).len()))?;
-            key.map()?.put(field, owned(args.at(3)), None);
-        }
-        Ok(absent)
-    })?;
+    let value = args.at(3);
+    let written =
+        session.engine.edit(args.at(1), Edit::of(Kind::Map, [field.len() + value.len()]), |map| {
+            if map.contains(field) {
+                return Ok(false);
+            }
+            map.check_room(element_bytes(field, value.len()))?;
+            map.put(field, PayloadRef::Bytes(value))
+        })??;
     reply.integer(i64::from(written));
     Ok(())
 }
 
 pub(crate) fn hdel(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let removed = write(session, args.at(1), |key| {
-        if key.kind().is_none() {
-            return Ok(0);
-        }
-        let mut map = key.map()?;
-        Ok(args.from(2).filter(|field| map.remove(field)).count())
-    })?;
-    reply.count(removed);
+    reply.count(session.engine.remove_elements(args.at(1), Kind::Map, &args.from(2))?);
     Ok(())
 }

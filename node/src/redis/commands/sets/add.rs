@@ -1,58 +1,46 @@
 //! `SADD`, `SREM` and `SMOVE`.
 
-use crate::engine::{Writer, element_bytes};
+use rumour_crdt::{Kind, PayloadRef};
+
+use crate::engine::{Edit, Engine, element_bytes};
 use crate::redis::commands::arguments::name;
-use crate::redis::commands::sets::members::{contains, members};
+use crate::redis::commands::sets::members::members;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// Adds the missing members and returns their number.
 fn add<'a>(
-    key: &mut Writer<'_>,
-    added: impl Iterator<Item = &'a [u8]> + Clone,
+    engine: &Engine,
+    key: &[u8],
+    added: &(impl Iterator<Item = &'a [u8]> + Clone),
 ) -> Result<usize, CommandError> {
-    let now_ms = key.now_ms();
-    let present = members(key.view())?;
-    for member in added.clone() {
-        name(member)?;
-    }
-    if added.clone().all(|member| contains(present, member, now_ms)) {
-        return Ok(0);
-    }
-    let new = added.clone().filter(|member| !contains(present, member, now_ms));
-    key.check_room(new.map(|member| element_bytes(member, 0)).sum())?;
-    let mut elements = key.members()?;
-    let mut count = 0;
-    for member in added {
-        if !contains(elements.fields(), member, now_ms) {
-            elements.put(member, (), None);
-            count += 1;
+    engine.edit(key, Edit::of(Kind::Set, added.clone().map(<[u8]>::len)), |set| {
+        for member in added.clone() {
+            name(member)?;
         }
-    }
-    Ok(count)
-}
-
-/// Removes members and returns how many of them existed.
-fn remove<'a>(
-    key: &mut Writer<'_>,
-    removed: impl Iterator<Item = &'a [u8]> + Clone,
-) -> Result<usize, CommandError> {
-    let now_ms = key.now_ms();
-    let present = members(key.view())?;
-    if !removed.clone().any(|member| contains(present, member, now_ms)) {
-        return Ok(0);
-    }
-    let mut elements = key.members()?;
-    Ok(removed.filter(|member| elements.remove(member)).count())
+        let bytes = |member| element_bytes(member, 0);
+        // Only a set that is nearly full needs to know in advance which members are new.
+        if set.check_room(added.clone().map(bytes).sum()).is_err() {
+            match added.clone().filter(|member| !set.contains(member)).map(bytes).sum() {
+                0 => return Ok(0),
+                adding => set.check_room(adding)?,
+            }
+        }
+        let mut count = 0;
+        for member in added.clone() {
+            count += usize::from(!set.contains(member) && set.put(member, PayloadRef::Member)?);
+        }
+        Ok(count)
+    })?
 }
 
 pub(crate) fn sadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.count(session.engine.write(args.at(1), |key| add(key, args.from(2)))??);
+    reply.count(add(&session.engine, args.at(1), &args.from(2))?);
     Ok(())
 }
 
 pub(crate) fn srem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.count(session.engine.write(args.at(1), |key| remove(key, args.from(2)))??);
+    reply.count(session.engine.remove_elements(args.at(1), Kind::Set, &args.from(2))?);
     Ok(())
 }
 
@@ -70,8 +58,8 @@ pub(crate) fn smove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         Some(there) => {
             engine.read(destination, |view| members(view).map(|_| ()))?;
             if there && source != destination {
-                engine.write(destination, |key| add(key, std::iter::once(member)))??;
-                engine.write(source, |key| remove(key, std::iter::once(member)))??;
+                add(engine, destination, &std::iter::once(member))?;
+                engine.remove_elements(source, Kind::Set, &std::iter::once(member))?;
             }
             there
         }

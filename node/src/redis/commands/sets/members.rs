@@ -1,8 +1,9 @@
 //! `SMEMBERS`, `SISMEMBER`, `SMISMEMBER` and `SCARD`, and helpers shared by the set commands.
 
-use rumour_crdt::{FieldName, Fields};
+use rumour_crdt::{FieldName, Fields, Kind};
 
 use crate::engine::View;
+use crate::redis::commands::single_elements::{of_kind, read_element};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
@@ -41,24 +42,17 @@ pub(crate) fn smembers(session: &mut Session, args: Args<'_>, reply: &mut Reply<
 }
 
 pub(crate) fn sismember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.integer(i64::from(is_member(session, args.at(1), args.at(2))?));
+    let found = read_element(session, (args.at(1), Kind::Set), args.at(2), |_| ())?;
+    reply.integer(i64::from(found.is_some()));
     Ok(())
-}
-
-fn is_member(session: &Session, key: &[u8], member: &[u8]) -> Result<bool, CommandError> {
-    session.engine.read(key, |view| {
-        let now_ms = view.map_or(0, |view| view.now_ms());
-        Ok(contains(members(view)?, member, now_ms))
-    })
 }
 
 pub(crate) fn smismember(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(1), |view| {
-        let now_ms = view.map_or(0, |view| view.now_ms());
-        let fields = members(view)?;
+        let set = of_kind(view, Kind::Set)?;
         reply.array(args.len() - 2);
         for member in args.from(2) {
-            reply.integer(i64::from(contains(fields, member, now_ms)));
+            reply.integer(i64::from(set.and_then(|set| set.element(member, |_| ())).is_some()));
         }
         Ok(())
     })

@@ -1,10 +1,10 @@
 //! `ZADD` and `ZINCRBY`.
 
-use rumour_crdt::{Amount, Fields, Score};
+use rumour_crdt::{Amount, Kind, PayloadRef};
+use smallvec::SmallVec;
 
-use crate::engine::{Elements, Writer, element_bytes};
+use crate::engine::{Edit, Editor, element_bytes};
 use crate::redis::commands::arguments::name;
-use crate::redis::commands::sorted_sets::members::{score, sorted};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_f64};
 use crate::redis::session::Session;
 
@@ -42,15 +42,19 @@ impl Options {
         let mut options = Self::default();
         let mut at = 2;
         while let Some(option) = args.get(at) {
-            match option.to_ascii_lowercase().as_slice() {
-                b"nx" => options.absent = true,
-                b"xx" => options.present = true,
-                b"gt" => options.higher = true,
-                b"lt" => options.lower = true,
-                b"ch" => options.changed = true,
-                b"incr" => options.increment = true,
-                _ => break,
-            }
+            let flags = [
+                (&b"nx"[..], &mut options.absent),
+                (b"xx", &mut options.present),
+                (b"gt", &mut options.higher),
+                (b"lt", &mut options.lower),
+                (b"ch", &mut options.changed),
+                (b"incr", &mut options.increment),
+            ];
+            let Some((_, flag)) = flags.into_iter().find(|(name, _)| option.eq_ignore_ascii_case(name))
+            else {
+                break;
+            };
+            *flag = true;
             at += 1;
         }
         let pairs = args.len() - at;
@@ -77,14 +81,12 @@ impl Options {
         pairs: &[(f64, &[u8])],
         reply: &mut Reply<'_>,
     ) -> CommandResult {
-        let outcomes = session.engine.write(key, |key| self.apply(key, pairs))??;
+        let edit = Edit::of(Kind::SortedSet, pairs.iter().map(|(_, member)| member.len()));
+        let (counted, last) = session.engine.edit(key, edit, |set| self.apply(set, pairs))??;
         if self.increment {
-            reply.double_or_null(outcomes.first().and_then(|outcome| outcome.score()));
+            reply.double_or_null(last.score());
         } else {
-            let counted = |outcome: &&Outcome| {
-                matches!(outcome, Outcome::New(_)) || self.changed && matches!(outcome, Outcome::Moved(_))
-            };
-            reply.count(outcomes.iter().filter(counted).count());
+            reply.count(counted);
         }
         Ok(())
     }
@@ -117,62 +119,67 @@ impl Options {
         }
     }
 
-    /// Applies the scores to the members and returns the outcome for each.
-    fn apply(self, key: &mut Writer<'_>, pairs: &[(f64, &[u8])]) -> Result<Vec<Outcome>, CommandError> {
-        let now_ms = key.now_ms();
-        let outcome = |fields: Option<&Fields<Score>>, (given, member): (f64, &[u8])| {
-            self.outcome(score(fields, member, now_ms), given)
-        };
-        let present = sorted(key.view())?;
+    /// Applies the scores to the members. Returns the number of members to report, and the last outcome.
+    ///
+    /// An outcome fails only with `INCR`, which has one member, so a failure changes nothing.
+    fn apply(
+        self,
+        set: &mut Editor<'_, '_>,
+        pairs: &[(f64, &[u8])],
+    ) -> Result<(usize, Outcome), CommandError> {
         for (_, member) in pairs {
             name(member)?;
         }
-        let mut outcomes = Vec::with_capacity(pairs.len());
-        let (mut unchanged, mut adding) = (true, 0);
-        for pair in pairs {
-            let outcome = outcome(present, *pair)?;
-            outcomes.push(outcome);
-            unchanged &= !self.writes(outcome, pair.0);
-            adding += if matches!(outcome, Outcome::New(_)) { element_bytes(pair.1, 0) } else { 0 };
+        if set.check_room(pairs.iter().map(|(_, member)| element_bytes(member, 0)).sum()).is_err() {
+            self.check_exact_room(set, pairs)?;
         }
-        if unchanged {
-            return Ok(outcomes);
-        }
-        key.check_room(adding)?;
-        let mut elements = key.sorted()?;
-        for (pair, latest) in pairs.iter().zip(&mut outcomes) {
-            // The outcome is determined again, because a member may be named twice.
-            *latest = outcome(elements.fields(), *pair)?;
-            if self.writes(*latest, pair.0) {
-                self.write(&mut elements, latest, *pair, now_ms);
+        let (mut counted, mut outcome) = (0, Outcome::Excluded);
+        for (given, member) in pairs.iter().copied() {
+            outcome = self.outcome(set.score(member), given)?;
+            if self.writes(outcome, given) {
+                self.write(set, &mut outcome, (given, member))?;
             }
+            counted += usize::from(
+                matches!(outcome, Outcome::New(_)) || self.changed && matches!(outcome, Outcome::Moved(_)),
+            );
         }
-        Ok(outcomes)
+        Ok((counted, outcome))
+    }
+
+    /// Checks that a nearly full key has room for those members that are new, unless nothing changes.
+    #[cold]
+    fn check_exact_room(self, set: &Editor<'_, '_>, pairs: &[(f64, &[u8])]) -> CommandResult {
+        let (mut writes, mut adding) = (false, 0);
+        for (given, member) in pairs.iter().copied() {
+            let outcome = self.outcome(set.score(member), given)?;
+            writes |= self.writes(outcome, given);
+            adding += if matches!(outcome, Outcome::New(_)) { element_bytes(member, 0) } else { 0 };
+        }
+        if writes { Ok(set.check_room(adding)?) } else { Ok(()) }
     }
 
     fn write(
         self,
-        elements: &mut Elements<'_, Score>,
+        set: &mut Editor<'_, '_>,
         outcome: &mut Outcome,
-        pair: (f64, &[u8]),
-        now_ms: u64,
-    ) {
-        let (given, member) = pair;
-        let (Outcome::Same(to) | Outcome::New(to) | Outcome::Moved(to)) = outcome else { return };
+        (given, member): (f64, &[u8]),
+    ) -> CommandResult {
+        let (Outcome::Same(to) | Outcome::New(to) | Outcome::Moved(to)) = outcome else { return Ok(()) };
         // A counter can only hold finite numbers.
         if self.increment && given.is_finite() && to.is_finite() {
-            elements.add(member, Amount::Float(given));
-            *to = score(elements.fields(), member, now_ms).unwrap_or(*to);
+            set.increment(member, Amount::Float(given))?;
+            *to = set.score(member).unwrap_or(*to);
         } else {
-            elements.put(member, Score(*to), None);
+            set.put(member, PayloadRef::Score(*to))?;
         }
+        Ok(())
     }
 }
 
 pub(crate) fn zadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (options, at) = Options::parse(args)?;
     let pair = |at| Ok((parse_f64(args.at(at)).ok_or(CommandError::NotAFloat)?, args.at(at + 1)));
-    let pairs = (at..args.len()).step_by(2).map(pair).collect::<Result<Vec<_>, CommandError>>()?;
+    let pairs = (at..args.len()).step_by(2).map(pair).collect::<Result<SmallVec<[_; 4]>, CommandError>>()?;
     options.add(session, args.at(1), &pairs, reply)
 }
 

@@ -1,25 +1,16 @@
 //! `ZREM`, `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
 
 use bytes::Bytes;
-use rumour_crdt::{FieldName, Score};
+use rumour_crdt::{FieldName, Kind, Score};
 
 use crate::engine::Engine;
 use crate::redis::commands::sorted_sets::bounds::{Bounds, By};
-use crate::redis::commands::sorted_sets::members::{Scored, score, sorted};
+use crate::redis::commands::sorted_sets::members::{Scored, sorted};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::{LongChange, Session};
 
 pub(crate) fn zrem(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let removed = session.engine.write(args.at(1), |key| {
-        let now_ms = key.now_ms();
-        let fields = sorted(key.view())?;
-        if !args.from(2).any(|member| score(fields, member, now_ms).is_some()) {
-            return Ok(0);
-        }
-        let mut elements = key.sorted()?;
-        Ok::<_, CommandError>(args.from(2).filter(|member| elements.remove(member)).count())
-    })??;
-    reply.count(removed);
+    reply.count(session.engine.remove_elements(args.at(1), Kind::SortedSet, &args.from(2))?);
     Ok(())
 }
 

@@ -1,23 +1,23 @@
 //! `ZSCORE`, `ZMSCORE` and `ZCARD`.
 
-use crate::redis::commands::sorted_sets::members::{read, score, sorted};
+use rumour_crdt::Kind;
+
+use crate::redis::commands::single_elements::{of_kind, read_element};
+use crate::redis::commands::sorted_sets::members::read;
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn zscore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    reply.double_or_null(read(session, args.at(1), None, |fields, now_ms| {
-        score(Some(fields), args.at(2), now_ms)
-    })?);
+    reply.double_or_null(read_element(session, (args.at(1), Kind::SortedSet), args.at(2), |it| it.score())?);
     Ok(())
 }
 
 pub(crate) fn zmscore(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     session.engine.read(args.at(1), |view| {
-        let now_ms = view.map_or(0, |view| view.now_ms());
-        let fields = sorted(view)?;
+        let set = of_kind(view, Kind::SortedSet)?;
         reply.array(args.len() - 2);
         for member in args.from(2) {
-            reply.double_or_null(score(fields, member, now_ms));
+            reply.double_or_null(set.and_then(|set| set.element(member, |member| member.score())));
         }
         Ok(())
     })

@@ -1,11 +1,12 @@
 //! `INCR`, `DECR` and their variants. Concurrent increments on several nodes add up.
 
-use crate::redis::commands::arguments::{float, integer, string};
+use crate::engine::Edit;
+use crate::redis::commands::arguments::{float, integer};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 fn add(session: &Session, key: &[u8], by: i64, reply: &mut Reply<'_>) -> CommandResult {
-    reply.integer(session.engine.write(key, |key| key.add(by))??);
+    reply.integer(session.engine.edit(key, Edit::REDIS_COUNTER, |counter| counter.add(by))??);
     Ok(())
 }
 
@@ -27,11 +28,9 @@ pub(crate) fn decrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
 }
 
 pub(crate) fn incrbyfloat(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let total = session.engine.write(args.at(1), |key| {
-        // Redis checks the type before the argument.
-        string(key.view())?;
-        let by = float(args.at(2))?;
-        Ok::<_, CommandError>(key.add_float(by)?)
+    // Redis checks the type before the argument.
+    let total = session.engine.edit(args.at(1), Edit::REDIS_COUNTER, |counter| {
+        Ok::<_, CommandError>(counter.add_float(float(args.at(2))?)?)
     })??;
     reply.bulk(total);
     Ok(())

@@ -22,6 +22,11 @@ pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) 
         session.suggest_routing(args.at(1));
     }
     if !options.get && options.comparison.is_none() {
+        if let (Condition::Always, SetExpiry::At(at_ms)) = (options.condition, expiry) {
+            engine.set_borrowed(args.at(1), args.at(2), Some(at_ms))?;
+            reply.ok();
+            return Ok(());
+        }
         match engine.set(
             args.at(1),
             owned(args.at(2)),
@@ -79,8 +84,7 @@ fn set_with_ttl(
 ) -> CommandResult {
     let engine = &session.engine;
     let at_ms = unit.resolve_positive(integer(args.at(2))?, engine.now_ms(), command)?;
-    let options = SetOptions { expiry: SetExpiry::At(at_ms), ..SetOptions::default() };
-    engine.set(args.at(1), owned(args.at(3)), options)?;
+    engine.set_borrowed(args.at(1), args.at(3), Some(at_ms))?;
     reply.ok();
     Ok(())
 }
@@ -108,7 +112,7 @@ pub(crate) fn pairs<'a>(
 /// fails, the earlier keys stay set.
 pub(crate) fn mset(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     for (key, value) in pairs(args, "mset")? {
-        session.engine.set(key, owned(value), SetOptions::default())?;
+        session.engine.set_borrowed(key, value, None)?;
     }
     reply.ok();
     Ok(())
@@ -121,7 +125,7 @@ pub(crate) fn msetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let free = !pairs(args, "msetnx")?.any(|(key, _)| engine.exists(key));
     if free {
         for (key, value) in pairs(args, "msetnx")? {
-            engine.set(key, owned(value), SetOptions::default())?;
+            engine.set_borrowed(key, value, None)?;
         }
     }
     reply.integer(i64::from(free));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use rumour_crdt::ValueRef;
+use rumour_crdt::WriteRecord;
 use rumour_transport::{NodeId, codec};
 use serde::Serialize;
 use tokio::sync::Notify;
@@ -138,11 +138,26 @@ impl Fanout {
         }
     }
 
-    /// Like `enqueue`, for a value that replaces the key's whole content and whose acknowledgement is not
-    /// awaited.
-    pub(crate) fn enqueue_value(&self, key: &[u8], value: &ValueRef<'_>) -> bool {
+    /// Like `enqueue`, for the record of a write to a key in `slot`.
+    pub(crate) fn enqueue_record(
+        &self,
+        key: &[u8],
+        slot: u16,
+        record: WriteRecord<'_>,
+        priority: Priority,
+        tracker: Option<&Arc<AckTracker>>,
+    ) -> bool {
+        debug_assert_eq!(slot, slot_of(key));
+        let entry = record.to_entry();
+        if record.is_delta() {
+            return self.enqueue(key, &Change::contributed(entry, 0), priority, tracker);
+        }
+        if priority != Priority::Normal || !entry.is_plain() || !entry.is_visible() || entry.seen().len() > 1
+        {
+            return self.enqueue(key, &Change::Whole, priority, tracker);
+        }
         let push = |outbox: &mut Outbox| outbox.enqueue(key, &Change::Whole, Priority::Normal);
-        self.spread_encoded(key, (Written::Value(value.stamp.time), value), push)
+        self.spread_encoded(key, (Written::Value(record.newest().time), &entry), push)
     }
 
     /// Queues a change for every peer that holds `key`. An outbox that did not list the key yet may keep the

@@ -1,4 +1,4 @@
-use rumour_crdt::{ActorId, Hlc, Stamp};
+use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 
 use super::*;
 use crate::cluster::placement::Owners;
@@ -41,7 +41,10 @@ fn room_in_the_queue_of_a_former_owner_is_not_enough() {
     b.outbox.lock().enqueue(&Bytes::from_static(b"other"), &Change::Whole, Priority::Normal);
     assert!(!enqueue());
     let stamp = Stamp { time: Hlc::default(), actor: ActorId::new(3), seq: 1 };
-    assert!(!fanout.enqueue_value(key.as_bytes(), &ValueRef { value: b"v", expires_at_ms: None, stamp }));
+    let mut bytes = Vec::new();
+    assert!(WriteRecord::encode(&Entry::value("v".into(), None, stamp, None), stamp.actor, &mut bytes));
+    let record = WriteRecord::parse(&bytes, stamp.actor).expect("own bytes");
+    assert!(!fanout.enqueue_record(key.as_bytes(), slot_of(key.as_bytes()), record, Priority::Normal, None));
     assert!(a.outbox.lock().holds(key.as_bytes()), "the former owner gets it all the same");
     b.outbox.lock().clear(|_| false);
     assert!(enqueue());

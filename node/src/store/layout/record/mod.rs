@@ -1,6 +1,7 @@
 //! One key's record, in whichever form takes less memory.
 
 mod compact;
+mod draft;
 mod packed;
 
 use std::ops::Range;
@@ -10,9 +11,11 @@ use rumour_crdt::{ActorId, Contents, Entry, Stamp, Tags};
 
 use super::actors::Actors;
 use crate::store::coherence::last_writes::LastWrites;
-use crate::store::overwrite::Overwrite;
 use crate::store::tag_index::BYTES_PER_TAG;
 use compact::Compact;
+pub(in crate::store) use compact::VALUE_BYTES_LIMIT;
+pub(crate) use draft::Rewrite;
+pub(crate) use packed::LazyEntry;
 use packed::Packed;
 
 /// A value that is larger than this covers whole pages of memory, so moving it frees little.
@@ -48,6 +51,7 @@ enum Form<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Held<'a> {
     Register(Register<'a>),
+    Packed(&'a LazyEntry<'a>),
     Entry(&'a Entry),
 }
 
@@ -62,7 +66,7 @@ pub(crate) struct Register<'a> {
 impl<'a> Held<'a> {
     pub(crate) fn tags(&self) -> &'a Tags {
         match self {
-            Self::Register(_) => Tags::none(),
+            Self::Register(_) | Self::Packed(_) => Tags::none(),
             Self::Entry(entry) => entry.tags(),
         }
     }
@@ -71,6 +75,7 @@ impl<'a> Held<'a> {
     pub(crate) fn newest(&self) -> Stamp {
         match self {
             Self::Register(register) => register.stamp,
+            Self::Packed(packed) => packed.newest(),
             Self::Entry(entry) => entry.newest(),
         }
     }
@@ -168,44 +173,18 @@ impl Record {
         }
     }
 
-    /// Calls `read` with a view of the record. Avoids building an `Entry` for a compact value.
+    /// Calls `read` with a view of the record. Avoids building an `Entry` for a compact record.
     #[inline(always)]
     pub(in crate::store) fn look<R>(&self, actors: &Actors, read: impl FnOnce(Held<'_>) -> R) -> R {
         let register = match self.form() {
             Form::Register(compact) => compact.register(actors),
-            Form::Packed(_) | Form::Whole(_) => None,
+            Form::Packed(compact) => return read(Held::Packed(&LazyEntry::new(compact.packed(), actors))),
+            Form::Whole(_) => None,
         };
         match register {
             Some(register) => read(Held::Register(register)),
             None => self.read(actors, |entry| read(Held::Entry(entry))),
         }
-    }
-
-    /// Returns the current stamp if [`overwrite`](Self::overwrite) may replace the value.
-    pub(in crate::store) fn overwritable(
-        &self,
-        new: Overwrite<'_>,
-        actor: ActorId,
-        actors: &Actors,
-    ) -> Option<Stamp> {
-        match self.form() {
-            Form::Register(compact) => compact.overwritable(new, actor, actors),
-            Form::Packed(_) | Form::Whole(_) => None,
-        }
-    }
-
-    /// Replaces the value with a new one from the same actor, as [`Entry::value`] would. The record must be
-    /// [overwritable](Self::overwritable).
-    pub(in crate::store) fn overwrite(&mut self, new: Overwrite<'_>, access: u16, stamp: Stamp) {
-        match self {
-            Self::Compact(compact) => compact.overwrite(new, access, stamp),
-            Self::Whole(_) => unreachable!("only a compact record can be overwritten in place"),
-        }
-    }
-
-    /// Returns whether the record is a register and its version vector contains only its writer.
-    pub(in crate::store) fn has_one_writer(&self) -> bool {
-        matches!(self.form(), Form::Register(compact) if compact.has_one_writer())
     }
 
     /// Returns whether the key is visible to clients at `now_ms`, that is, whether it has a type.
@@ -334,7 +313,17 @@ impl Record {
     pub(in crate::store) fn version(&self, actors: &Actors) -> u64 {
         match self.form() {
             Form::Register(compact) => Entry::version_written(compact.stamp(actors)),
-            Form::Packed(_) | Form::Whole(_) => self.read(actors, Entry::version),
+            Form::Packed(compact) => compact.packed().version,
+            Form::Whole(whole) => whole.entry.version(),
+        }
+    }
+
+    /// Returns the stamp of the latest write.
+    pub(in crate::store) fn newest(&self, actors: &Actors) -> Stamp {
+        match self.form() {
+            Form::Register(compact) => compact.stamp(actors),
+            Form::Packed(compact) => compact.packed().entry.newest(&|number| actors.get(number)),
+            Form::Whole(whole) => whole.entry.newest(),
         }
     }
 

@@ -1,0 +1,196 @@
+//! The writes that usually change a key in place. Each falls back to a [`Writer`](super::Writer) where a draft does not
+//! cover it.
+
+use std::cell::Cell;
+
+use rumour_crdt::{ExpiryPolicy, Kind, Stamp, ValueType};
+
+use super::editor::Editor;
+use super::{Engine, Ttl};
+use crate::error::CacheError;
+use crate::replica::ChangeCause;
+use crate::replica::outbox::Change;
+use crate::store::Rewrite;
+
+/// Maximum size of the elements of an edit in place, in bytes. Its record takes about as much.
+const EDIT_BYTES_LIMIT: usize = 4096;
+/// The most that an element adds to a record besides its name and value, unless it has concurrent writes.
+const ELEMENT_RECORD_BYTES: usize = 48;
+
+thread_local! {
+    /// The buffer for the record of this thread's write.
+    static RECORD: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+/// The type of key that an edit needs, and how much it may change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Edit {
+    kind: Kind,
+    bytes: usize,
+    /// Whether a HyperLogLog counts as a string that is no number, instead of another type.
+    takes_hyperloglog: bool,
+}
+
+impl Edit {
+    pub(crate) const COUNTER: Self = Self { kind: Kind::String, bytes: 0, takes_hyperloglog: false };
+    /// Redis stores a HyperLogLog as a string, which decides the error of an increment.
+    #[cfg(feature = "redis")]
+    pub(crate) const REDIS_COUNTER: Self = Self { takes_hyperloglog: true, ..Self::COUNTER };
+
+    /// Describes an edit of a collection. `elements` lists the length of the name and value of each element.
+    pub(crate) fn of(kind: Kind, elements: impl IntoIterator<Item = usize>) -> Self {
+        let bytes = elements.into_iter().map(|bytes| bytes + ELEMENT_RECORD_BYTES).sum();
+        Self { kind, bytes, takes_hyperloglog: false }
+    }
+}
+
+impl Engine {
+    /// Like [`write`](Self::write), for a counter, a map, a set or a sorted set. Fails if the key has another type.
+    ///
+    /// `change` may be called a second time, with the original state, so it must only change the key.
+    pub(crate) fn edit<R>(
+        &self,
+        key: &[u8],
+        edit: Edit,
+        mut change: impl FnMut(&mut Editor<'_, '_>) -> R,
+    ) -> Result<R, CacheError> {
+        let mut reply = None;
+        self.run_edit(key, edit, &mut |editor| reply = Some(change(editor)))?;
+        Ok(reply.unwrap_or_else(|| unreachable!("an edit that succeeds has run")))
+    }
+
+    /// The non-generic body of [`edit`](Self::edit), so that it is compiled only once.
+    fn run_edit(
+        &self,
+        key: &[u8],
+        Edit { kind, bytes, takes_hyperloglog }: Edit,
+        change: &mut dyn FnMut(&mut Editor<'_, '_>),
+    ) -> Result<(), CacheError> {
+        self.check_key(key)?;
+        let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
+        let (store, clock) = (&self.inner.store, &self.inner.clock);
+        let is_done = bytes <= EDIT_BYTES_LIMIT
+            && !rules.slides
+            && self.rewrite((key, &[]), false, now_ms, &mut |draft, _| {
+                let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
+                    && draft.ground(kind, || (store.floor(key), store.contributed_until()));
+                if is_covered {
+                    change(&mut Editor::Draft { draft, clock, now_ms });
+                }
+                is_covered
+            });
+        if is_done {
+            return Ok(());
+        }
+        self.write(key, |writer| {
+            if !takes_hyperloglog || writer.value_type() != Some(ValueType::HyperLogLog) {
+                writer.expect(kind)?;
+            }
+            change(&mut Editor::Writer { writer, kind });
+            Ok(())
+        })?
+    }
+
+    /// Removes elements from a collection of type `kind`, and returns how many of them existed.
+    #[cfg(feature = "redis")]
+    pub(crate) fn remove_elements<'n>(
+        &self,
+        key: &[u8],
+        kind: Kind,
+        names: &(impl Iterator<Item = &'n [u8]> + Clone),
+    ) -> Result<usize, CacheError> {
+        self.edit(key, Edit::of(kind, names.clone().map(<[u8]>::len)), |elements| {
+            names.clone().try_fold(0, |removed, name| Ok(removed + usize::from(elements.remove(name)?)))
+        })?
+    }
+
+    /// Like [`expire_at`](Self::expire_at), if `condition` holds for the key's present expiry time.
+    pub(crate) fn expire_if(
+        &self,
+        key: &[u8],
+        at_ms: Option<u64>,
+        condition: &dyn Fn(Option<u64>) -> bool,
+    ) -> Result<bool, CacheError> {
+        self.check_key(key)?;
+        let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
+        let mut is_changed = false;
+        let is_done = rules.expiry == ExpiryPolicy::LastWriter
+            && !rules.slides
+            && at_ms.is_none_or(|at_ms| at_ms > now_ms)
+            && self.rewrite((key, &[]), false, now_ms, &mut |draft, _| {
+                let present_ms = draft.header().expires_at_ms();
+                is_changed = draft.is_visible() && at_ms.or(present_ms).is_some() && condition(present_ms);
+                if is_changed {
+                    draft.set_expiry(at_ms, self.inner.clock.mint_at(now_ms, Some(draft.newest())));
+                }
+                true
+            });
+        if is_done {
+            return Ok(is_changed);
+        }
+        self.write(key, |key| match key.view().map(|view| view.ttl()) {
+            Some(Ttl::Persistent) if condition(None) => key.expire_at(at_ms),
+            Some(Ttl::At(present_ms)) if condition(Some(present_ms)) => key.expire_at(at_ms),
+            _ => false,
+        })
+    }
+
+    /// Replaces a key by a value with its expiry time, or deletes a key that has a value. Returns `false` if that
+    /// takes a [`Writer`](super::Writer).
+    pub(super) fn replace_in_place(
+        &self,
+        key: &[u8],
+        value: Option<(&[u8], Option<u64>)>,
+        now_ms: u64,
+    ) -> bool {
+        let (is_set, (value, expires_at_ms)) = (value.is_some(), value.unwrap_or_default());
+        let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
+        self.rewrite((key, value), true, now_ms, &mut |draft, value| {
+            (is_set || draft.is_visible())
+                && draft.replace(
+                    (is_set.then_some(value), expires_at_ms),
+                    self.inner.store.actor(),
+                    &mut mint,
+                )
+        })
+    }
+
+    /// Changes a key as [`Store::rewrite`](crate::store::Store::rewrite) does, and queues the change for the other
+    /// owners. Returns `false` if that takes a [`Writer`](super::Writer).
+    fn rewrite(
+        &self,
+        written: (&[u8], &[u8]),
+        is_blind: bool,
+        now_ms: u64,
+        write: &mut Rewrite<'_, [u8]>,
+    ) -> bool {
+        let (key, mut buffer) = (written.0, RECORD.take());
+        let changing = self.inner.store.changing(key);
+        let mut out = self.inner.fanout.has_peers().then_some(&mut buffer);
+        let (mut was_visible, mut has_changed, mut record) = (false, false, None);
+        let slot = self.inner.store.rewrite(written, is_blind, now_ms, &mut |draft, value| {
+            was_visible = draft.is_visible();
+            if out.is_some() {
+                draft.start_recording();
+            }
+            let is_covered = write(draft, value);
+            has_changed = draft.has_changed();
+            record = out.take().and_then(|out| draft.record(out));
+            is_covered
+        });
+        if let Some(slot) = slot {
+            self.looked(key, || was_visible);
+            match record {
+                Some(record) => {
+                    self.inner.on_change(key, ChangeCause::Write { listener: self.listener });
+                    self.replicate_record(key, slot, record);
+                }
+                None => self.changed(key, has_changed.then_some(Change::Whole)),
+            }
+            drop(changing);
+            self.inner.store.keep_within_limit();
+        }
+        RECORD.set(buffer);
+        slot.is_some()
+    }
+}

@@ -1,0 +1,115 @@
+//! The fast path of writes and merges, which changes a record through a [`Draft`] instead of an [`Entry`].
+//!
+//! The result equals that of [`Store::modify`] or [`Store::apply`]. Wherever those do more than change the key's state,
+//! this path changes nothing, and the caller falls back to them.
+
+use rumour_crdt::{ActorId, Draft, Entry, Merged, Stamp, Tags, WriteRecord};
+
+use super::apply::Located;
+use super::layout::record::{Rewrite, VALUE_BYTES_LIMIT};
+use super::layout::shard::Shard;
+use super::{SLOTS_PER_SHARD, Store};
+use crate::base::database::database_of;
+
+impl Store {
+    /// Calls `write` with a draft of the key and with `value`, under the shard's lock. `write` returns whether the
+    /// draft covers its change. A write that `is_blind` does not need the state of an evicted key.
+    ///
+    /// Returns the key's slot if the draft was stored or has not changed. Otherwise nothing has changed. As after
+    /// [`modify`](Self::modify), [`keep_within_limit`](Self::keep_within_limit) must follow.
+    pub(crate) fn rewrite(
+        &self,
+        (key, value): (&[u8], &[u8]),
+        is_blind: bool,
+        now_ms: u64,
+        write: &mut Rewrite<'_, [u8]>,
+    ) -> Option<u16> {
+        let (slot, hash) = self.locate(key);
+        let (at, mut shard) = ((slot, hash, key), self.lock(slot / SLOTS_PER_SHARD));
+        if value.len() > VALUE_BYTES_LIMIT || !is_blind && self.lacks(&shard, slot, hash, key) {
+            return None;
+        }
+        let before = self.observed(&shard, at);
+        if !self.rewrite_as(&mut shard, at, (self.actor, now_ms), value, write) {
+            return None;
+        }
+        shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
+        if let Some(observer) = &self.observer
+            && let Some(after) = self.observed(&shard, at).filter(|after| before.as_ref() != Some(after))
+        {
+            observer.minted(&self.node, key, before.as_ref(), &after);
+        }
+        Some(slot as u16)
+    }
+
+    /// Merges a record that its writer has replicated. Returns `None` and changes nothing if that takes
+    /// [`apply`](Self::apply).
+    pub(crate) fn apply_record(&self, key: &[u8], record: WriteRecord<'_>, now_ms: u64) -> Option<Merged> {
+        let (slot, hash) = self.locate(key);
+        let (at, epoch, mut shard) = ((slot, hash, key), record.epoch(), self.lock(slot / SLOTS_PER_SHARD));
+        if epoch < shard.flushed() && database_of(key) == 0
+            || self.invalidations.has_any() && self.invalidations.hides(key, epoch, Tags::none()).is_some()
+            || !record.is_delta() && !self.is_clear_of_evictions(&shard, at, epoch)
+        {
+            return None;
+        }
+        let (before, mut merged) = (self.observed(&shard, at), None);
+        let has_merged = |write| self.merged.contains(slot, write);
+        let writer = record.newest().actor;
+        let is_stored = self.rewrite_as(&mut shard, at, (writer, now_ms), &record, &mut |draft, record| {
+            // The merge may have to wait for a running script, which must not see the key expire.
+            if draft.header().expires_at_ms().is_none() || !self.standstill.is_active() {
+                merged = draft.merge(record, (now_ms, self.contributed_until()), &has_merged);
+            }
+            merged.is_some()
+        });
+        if !is_stored {
+            return None;
+        }
+        if let Some(observer) = &self.observer
+            && let Some(after) = self.observed(&shard, at)
+        {
+            observer.merged(&self.node, key, before.as_ref(), &record.to_entry(), &after);
+        }
+        drop(shard);
+        self.keep_within_limit();
+        merged
+    }
+
+    fn rewrite_as<I: ?Sized>(
+        &self,
+        shard: &mut Shard,
+        (slot, hash, key): Located<'_>,
+        (writer, now_ms): (ActorId, u64),
+        input: &I,
+        change: &mut Rewrite<'_, I>,
+    ) -> bool {
+        let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
+        slot.rewrite((hash, key), (writer, self.floor_time()), now_ms, input, &mut |draft, input| {
+            let is_hidden = self.invalidations.is_unswept()
+                && draft.is_visible()
+                && self.invalidations.hides(key, draft.header().stamp(), Tags::none()).is_some();
+            !is_hidden && change(draft, input)
+        })
+    }
+
+    /// Returns whether a whole key of this epoch needs no comparison with what this node may have evicted.
+    fn is_clear_of_evictions(&self, shard: &Shard, at: Located<'_>, epoch: Stamp) -> bool {
+        let (slot, hash, key) = at;
+        let is_held = self.held.contains(slot);
+        if is_held && !self.has_horizon(shard, slot, key) {
+            return true;
+        }
+        match shard.slot(slot % SLOTS_PER_SHARD).find(hash, key) {
+            Some(_) => !self.replaces_fresh_start(shard, at, epoch),
+            None => is_held && epoch.time > shard.recent.horizon(slot) && !self.pins.contains(hash),
+        }
+    }
+
+    /// Returns a copy of the key's entry if an observer is installed.
+    #[inline]
+    fn observed(&self, shard: &Shard, (slot, hash, key): Located<'_>) -> Option<Entry> {
+        let _ = self.observer.as_ref()?;
+        Some(shard.slot(slot % SLOTS_PER_SHARD).find(hash, key)?.to_entry(shard.actors()))
+    }
+}

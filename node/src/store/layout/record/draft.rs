@@ -1,0 +1,120 @@
+//! Opens a record of any form as a [`Draft`], and stores the result.
+
+use std::cell::RefCell;
+
+use rumour_crdt::{ActorId, Draft, Hlc, Scratch};
+
+use super::compact::Compact;
+use super::packed::Packed;
+use super::{Record, Whole};
+use crate::store::coherence::last_writes::LastWrites;
+use crate::store::layout::actors::Actors;
+
+/// A change to a draft, which returns whether the draft covers it. It is passed the input that the draft may borrow.
+pub(crate) type Rewrite<'a, I> = dyn for<'d> FnMut(&mut Draft<'d>, &'d I) -> bool + 'a;
+
+thread_local! {
+    /// The memory of this thread's draft, and the buffer in which its record is built.
+    static WORKSPACE: RefCell<(Scratch, Vec<u8>)> = RefCell::default();
+}
+
+impl Record {
+    /// Changes the record of `key`, whose version is `before`. `by` is the writer, with the time up to which all
+    /// writes are confirmed. Returns the new version, or `None` if the change needs an entry.
+    pub(in crate::store) fn rewrite<I: ?Sized>(
+        &mut self,
+        (key, before): (&[u8], u64),
+        by: (ActorId, Hlc),
+        actors: &mut Actors,
+        input: &I,
+        change: &mut Rewrite<'_, I>,
+    ) -> Option<u64> {
+        WORKSPACE.with_borrow_mut(|(scratch, out)| match self {
+            Self::Compact(compact) => {
+                let (mut draft, mut writes) = compact.draft(actors, scratch)?;
+                change(&mut draft, input).then_some(())?;
+                if !draft.has_changed() {
+                    return Some(before);
+                }
+                let version = note_change(&draft, Some(before), by, &mut writes);
+                encode(out, (key, compact.access()), (&draft, version, &writes), actors)?;
+                drop(draft);
+                compact.assign(out);
+                Some(version)
+            }
+            Self::Whole(whole) => {
+                let Whole { entry, writes, access, .. } = &mut **whole;
+                let mut draft = Draft::of_entry(entry, scratch)?;
+                change(&mut draft, input).then_some(())?;
+                let version = note_change(&draft, Some(before), by, writes);
+                drop(draft);
+                if entry.may_pack()
+                    && let Some(packed) = Packed::encode(key, (entry, writes), *access, actors, None)
+                {
+                    *self = Self::Compact(packed);
+                }
+                Some(version)
+            }
+        })
+    }
+
+    /// Like [`rewrite`](Self::rewrite), for an absent key. Returns its record and version, if it was written.
+    pub(in crate::store) fn create<I: ?Sized>(
+        key: &[u8],
+        by: (ActorId, Hlc),
+        actors: &mut Actors,
+        input: &I,
+        change: &mut Rewrite<'_, I>,
+    ) -> Option<Option<(Self, u64)>> {
+        WORKSPACE.with_borrow_mut(|(scratch, out)| {
+            let (mut draft, mut writes) = (Draft::absent(scratch), LastWrites::default());
+            change(&mut draft, input).then_some(())?;
+            if !draft.has_changed() {
+                return Some(None);
+            }
+            let version = note_change(&draft, None, by, &mut writes);
+            encode(out, (key, 0), (&draft, version, &writes), actors)?;
+            Some(Some((Self::Compact(Compact::from_bytes(out)), version)))
+        })
+    }
+}
+
+impl Compact {
+    #[inline]
+    fn draft<'a>(&'a self, actors: &Actors, scratch: &'a mut Scratch) -> Option<(Draft<'a>, LastWrites)> {
+        if !self.is_packed() {
+            return Some((Draft::of_register(self.header(actors)?, scratch), LastWrites::default()));
+        }
+        let packed = self.packed();
+        let draft = Draft::of_packed(&packed.entry, &|number| actors.get(number), scratch)?;
+        let writes = packed.writes(draft.newest(), actors);
+        Some((draft, writes))
+    }
+}
+
+/// Returns the draft's version, and adds the write to `writes` if the version is not the one `before`.
+fn note_change(
+    draft: &Draft<'_>,
+    before: Option<u64>,
+    (writer, floor): (ActorId, Hlc),
+    writes: &mut LastWrites,
+) -> u64 {
+    let version = draft.version();
+    if before != Some(version) {
+        writes.note_stamps(writer, (draft.header().stamp(), draft.newest()), floor);
+    }
+    version
+}
+
+/// Builds in `out` the record that [`Record::new`] would make of the draft's entry, unless that is not compact.
+fn encode(
+    out: &mut Vec<u8>,
+    name: (&[u8], u16),
+    (draft, version, writes): (&Draft<'_>, u64, &LastWrites),
+    actors: &mut Actors,
+) -> Option<()> {
+    draft.register().and_then(|header| Compact::write_header(out, name, header, actors)).or_else(|| {
+        Packed::begin(out, name, version, (writes, draft.newest()), actors)?;
+        draft.pack(out, &mut |actor| actors.intern(actor)).then_some(())
+    })
+}
