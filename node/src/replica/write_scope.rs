@@ -20,6 +20,8 @@ const BATCH_BYTES_LIMIT: usize = 32 * 1024;
 const UNIT_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 /// The maximum size of a changed key that is encoded once for all peers, outside a unit.
 const CAPTURED_BYTES_LIMIT: usize = 1024;
+/// A record of this size takes about as many bytes as the command that it stems from.
+const SHORT_RECORD_BYTES: usize = 48;
 /// A key whose latest write is older than this is logged by key. Its record would keep others from being sent as they
 /// are.
 const CAPTURED_AGE_MS_MAX: u64 = 500;
@@ -99,14 +101,12 @@ impl Replica {
         if self.fanout.is_alone() {
             return;
         }
+        let payload = match payload {
+            Payload::Record(record) if self.is_better_by_key(key, record) => Payload::Change(&Change::Whole),
+            payload => payload,
+        };
         let write = KeyWrite { key, slot, is_foreign: self.store.is_foreign(key), priority, tracker };
         self.with_scope(|scope| {
-            let is_large =
-                |record: WriteRecord<'_>| !record.is_delta() && record.as_bytes().len() > INLINE_BYTES_LIMIT;
-            let payload = match payload {
-                Payload::Record(record) if is_large(record) => Payload::Change(&Change::Whole),
-                payload => payload,
-            };
             if scope.buffering != Buffering::Off {
                 if scope.buffer.len() == 0 {
                     self.store.open_writes().keep_open();
@@ -126,6 +126,16 @@ impl Replica {
                 self.append(scope);
             }
         });
+    }
+
+    /// Returns whether a record is a whole key that is large, or that repeats a value for each change of its expiry.
+    #[inline]
+    fn is_better_by_key(&self, key: &[u8], record: WriteRecord<'_>) -> bool {
+        let bytes = record.as_bytes().len();
+        let is_repeated = || {
+            bytes > SHORT_RECORD_BYTES && record.epoch() != record.newest() && self.fanout.is_rewritten(key)
+        };
+        !record.is_delta() && (bytes > INLINE_BYTES_LIMIT || is_repeated())
     }
 
     /// Calls `run`, whose writes each peer applies together.

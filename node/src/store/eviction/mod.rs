@@ -125,11 +125,6 @@ impl Store {
         !self.is_eviction_enabled() && self.held.is_all()
     }
 
-    /// Returns whether the store never drops this key: it evicts nothing and holds the key's slot.
-    pub(crate) fn keeps(&self, key: &[u8]) -> bool {
-        !self.is_eviction_enabled() && !self.is_foreign(key)
-    }
-
     pub(crate) fn is_eviction_enabled(&self) -> bool {
         let limit = self.memory.limit;
         limit.bytes.is_some() && limit.policy != EvictionPolicy::NoEviction
