@@ -179,6 +179,7 @@ impl Runtime {
     /// peer has.
     async fn drain(&self, hurry: StopDeadline<'_>) -> usize {
         let (mut deadline, mut hurried) = (Instant::now() + DRAIN_TIMEOUT, false);
+        let _ = timeout_at(Instant::now() + DRAIN_STALL, self.replica.await_logged()).await;
         let mut stalls = Instant::now() + DRAIN_STALL;
         let mut least = usize::MAX;
         let counters = &self.replica.counters;

@@ -207,6 +207,8 @@ impl RoutingService {
 
     /// Waits until the claimant has everything that this node has written.
     async fn drain_to(&self, claimant: &Peer, deadline: Instant) {
+        // A batch of commands gives up its term before it appends its records.
+        let _ = timeout_at(deadline, self.peers.replica.await_logged()).await;
         let tracker: Option<Arc<AckTracker>> = self.peers.replica.fanout.track_queued(claimant.node());
         if let Some(tracker) = tracker
             && timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_err()
