@@ -267,9 +267,9 @@ fn read_elements(kind: Kind, from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(
         let (name, parts) = (from.bytes(), from.count());
         let put = (parts & PUT != 0).then(|| (from.stamp(), PayloadRef::unpack(kind, from)));
         if parts & SHARES == 0 {
-            counter.forget()
+            counter.forget();
         } else {
-            counter.refill(from)
+            counter.refill(from);
         }
         visit(&ElementChange { name, put, counter: &counter });
     }

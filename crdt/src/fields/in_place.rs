@@ -63,7 +63,7 @@ impl<P> Field<P> {
                 }
             }
             Operation::Add(by, origin) => {
-                effect.counter = self.counter.get_or_insert_default().add(by, origin)
+                effect.counter = self.counter.get_or_insert_default().add(by, origin);
             }
             Operation::Merge(change, their_seen) => {
                 let mut theirs = Self::default();

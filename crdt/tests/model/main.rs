@@ -8,6 +8,7 @@ mod digest;
 mod history;
 mod hostile;
 mod hyperloglog;
+mod in_place;
 mod lattice;
 mod laws;
 mod lists;

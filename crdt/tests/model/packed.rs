@@ -33,7 +33,7 @@ fn repack(entry: &mut Entry) -> bool {
 }
 
 /// Asserts equality, including the order of elements and writers, and the node-local metadata.
-fn assert_same(packed: &Entry, general: &Entry) {
+pub(crate) fn assert_same(packed: &Entry, general: &Entry) {
     let wire = |entry| bincode::serde::encode_to_vec(entry, bincode::config::standard()).expect("to memory");
     let local = |entry: &Entry| entry.contents().map(|it| (it.unbroken_since(), it.doubted_since()));
     assert_eq!((packed, packed.version(), local(packed)), (general, general.version(), local(general)));

@@ -163,19 +163,10 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn ttl(&self, field: impl AsRef<[u8]>) -> Result<Ttl, CacheError> {
-        let end = self.look(field.as_ref(), Field::expires_at_ms).await?;
-        Ok(end.map_or(Ttl::Missing, |end| end.map_or(Ttl::Persistent, Ttl::At)))
-    }
-
-    async fn look<R>(
-        &self,
-        field: &[u8],
-        look: impl FnOnce(&Field<Bytes>) -> R,
-    ) -> Result<Option<R>, CacheError> {
-        let found = read(self.engine, &self.key, Kind::Map, |view| {
-            view.map().and_then(|fields| fields.get(field, view.now_ms())).map(look)
+        let end = read(self.engine, &self.key, Kind::Map, |view| {
+            view.map().and_then(|fields| fields.get(field.as_ref(), view.now_ms())).map(Field::expires_at_ms)
         })
         .await?;
-        Ok(found.flatten())
+        Ok(end.flatten().map_or(Ttl::Missing, |end| end.map_or(Ttl::Persistent, Ttl::At)))
     }
 }

@@ -26,6 +26,13 @@ pub(super) fn at(ms: u64) -> Hlc {
 }
 
 impl Store {
+    /// Returns the writers that a counter or collection lists, each with the time of its latest write.
+    pub(crate) fn last_writes(&self, key: &[u8]) -> Option<Vec<(ActorId, Hlc)>> {
+        self.peek_at(key, 0, |record, actors| {
+            record.with_writes(actors, |_, writes| writes.as_slice().to_vec())
+        })?
+    }
+
     /// Reads a key's entry as a client does, tombstones included.
     pub(crate) fn with_entry<R>(&self, key: &[u8], now_ms: u64, read: impl FnOnce(&Entry) -> R) -> Option<R> {
         self.look(key, || now_ms, |_, _| ())?;

@@ -6,7 +6,8 @@ use crate::entry::write_record::{self, Contributions};
 use crate::fields::in_place::{Effect, ElementChange, Operation};
 use crate::packing::{Base, Packer};
 use crate::{
-    ActorId, Amount, Counter, Dot, ENTRY_DOTS_LIMIT, Kind, Lattice, Origin, PayloadRef, Stamp, WriteRecord,
+    ActorId, Amount, Counter, Dot, DotSet, ENTRY_DOTS_LIMIT, Kind, Lattice, Origin, PayloadRef, Stamp,
+    WriteRecord,
 };
 
 /// The contributions of a draft's local writes.
@@ -102,7 +103,7 @@ impl<'a> Draft<'a> {
         let Origin { unbroken_since, .. } = self.contribute(stamp);
         let added = self.seen_dots().map(|seen| seen.extend(stamp.dot(), unbroken_since));
         if self.is_recording {
-            self.scratch.recording.ranges.extend(added.iter().flat_map(|added| added.ranges()));
+            self.scratch.recording.ranges.extend(added.iter().flat_map(DotSet::ranges));
         }
         !self.write_element(name, Operation::Replace(Some((stamp, value))), stamp)
     }

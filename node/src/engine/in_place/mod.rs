@@ -194,3 +194,6 @@ impl Engine {
         slot.is_some()
     }
 }
+
+#[cfg(test)]
+mod tests;

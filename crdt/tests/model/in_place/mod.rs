@@ -1,0 +1,204 @@
+//! Checks that a draft gives the results of an entry, at the writer and at the receiver.
+
+mod replica;
+
+use std::collections::VecDeque;
+
+use proptest::prelude::*;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
+use rumour_crdt::{ActorId, Amount, Entry, Kind, RECORD_BYTES_LIMIT, WriteRecord};
+
+use replica::{Change, Replica, Write};
+
+const REPLICAS: usize = 3;
+const START_MS: u64 = 1_800_000_000_000;
+
+#[derive(Clone, Debug)]
+enum Step {
+    Write(usize, Write),
+    /// Delivers the message at a place in a replica's queue. The flag says whether it stays there for a repetition.
+    Deliver(usize, usize, bool),
+    /// Delivers all messages in order.
+    Settle,
+    /// Makes a replica count all writes so far as merged.
+    Fence(usize),
+    Wait(u64),
+}
+
+/// How many writes and merges there were, and how many of them a draft has covered.
+#[derive(Debug, Default)]
+struct Coverage {
+    writes: [usize; 2],
+    merges: [usize; 2],
+    conflicts_in_place: usize,
+    /// The records of the latest history.
+    records: Vec<(ActorId, Vec<u8>)>,
+}
+
+fn amount() -> impl Strategy<Value = Amount> {
+    prop_oneof![
+        30 => (-9..9_i64).prop_map(Amount::Integer),
+        9 => (-9..9).prop_map(|tenths| Amount::Float(f64::from(tenths) / 10.0)),
+        1 => Just(Amount::Integer(i64::MAX)),
+    ]
+}
+
+fn write(kind: Kind, names: u8) -> impl Strategy<Value = Write> {
+    let change = prop_oneof![
+        5 => prop_oneof![20 => 0..9_usize, 1 => 100..900_usize].prop_map(Change::Put),
+        2 => Just(Change::Remove),
+        2 => amount().prop_map(Change::Add),
+    ];
+    let changes = prop::collection::btree_map(0..names, change, 1..4);
+    let ttl = || prop::option::of(prop_oneof![1 => 1..50_u64, 5 => Just(1_000_000)]);
+    prop_oneof![
+        40 => changes.prop_map(move |changes| Write::Contribute(kind, changes.into_iter().collect())),
+        1 => Just(Write::Contribute(Kind::Set, vec![(0, Change::Put(0))])),
+        5 => ttl().prop_map(Write::Expire),
+        if kind == Kind::String { 12 } else { 1 } => (0..99_u8, ttl()).prop_map(|(value, ttl)| Write::Set(value, ttl)),
+        2 => Just(Write::Delete),
+    ]
+}
+
+fn history(kind: Kind, names: u8) -> impl Strategy<Value = Vec<Step>> {
+    let step = prop_oneof![
+        30 => (0..REPLICAS, write(kind, names)).prop_map(|(at, write)| Step::Write(at, write)),
+        10 => (0..REPLICAS, 0..3_usize, any::<bool>()).prop_map(|(at, place, stays)| Step::Deliver(at, place, stays)),
+        20 => Just(Step::Settle),
+        1 => (0..REPLICAS).prop_map(Step::Fence),
+        3 => (1..30_u64).prop_map(Step::Wait),
+    ];
+    prop::collection::vec(step, 120)
+}
+
+/// Runs a history that begins with `first` elements. Each replica compares the two paths itself.
+fn run(steps: &[Step], (kind, first): (Kind, u8), coverage: &mut Coverage) {
+    let mut replicas: [_; REPLICAS] = std::array::from_fn(|at| Replica::new(ActorId::new(at as u64 + 1)));
+    let (mut queues, mut now_ms) = (<[VecDeque<(usize, Entry)>; REPLICAS]>::default(), START_MS);
+    let fill = (0..first).map(|name| Step::Write(0, Write::Contribute(kind, vec![(name, Change::Put(1))])));
+    let fill: Vec<Step> = fill.chain([Step::Settle]).collect();
+    coverage.records.clear();
+    for (number, step) in fill.iter().chain(steps).enumerate() {
+        let (counts, mut delivered) = (number >= fill.len(), Vec::new());
+        let count = |counters: &mut [usize; 2], is_in_place| {
+            *counters = [counters[0] + usize::from(counts), counters[1] + usize::from(counts && is_in_place)];
+        };
+        match step {
+            Step::Write(at, write) => {
+                let Some((sent, is_in_place)) = replicas[*at].write(write, now_ms) else { continue };
+                count(&mut coverage.writes, is_in_place);
+                let others = queues.iter_mut().enumerate().filter(|(to, _)| to != at);
+                others.for_each(|(_, queue)| queue.push_back((*at, sent.clone())));
+            }
+            Step::Deliver(at, place, true) => {
+                delivered.extend(queues[*at].get(*place).map(|it| (*at, it.clone())))
+            }
+            Step::Deliver(at, place, false) => {
+                delivered.extend(queues[*at].remove(*place).map(|it| (*at, it)))
+            }
+            Step::Settle => {
+                for (at, queue) in queues.iter_mut().enumerate() {
+                    delivered.extend(queue.drain(..).map(|message| (at, message)));
+                }
+            }
+            Step::Fence(at) => replicas[*at].merged_until_ms = now_ms,
+            Step::Wait(ms) => now_ms += ms,
+        }
+        for (at, (from, entry)) in delivered {
+            let (writer, mut bytes) = (ActorId::new(from as u64 + 1), Vec::new());
+            let record = WriteRecord::encode(&entry, writer, &mut bytes)
+                .then(|| WriteRecord::parse(&bytes, writer).expect("it was encoded"));
+            let in_place = replicas[at].receive(&entry, record, now_ms);
+            count(&mut coverage.merges, in_place.is_some());
+            coverage.conflicts_in_place += in_place.map_or(0, |merged| merged.conflicts);
+            coverage.records.extend(record.map(|record| (writer, record.as_bytes().to_vec())));
+        }
+    }
+}
+
+/// Runs many histories of one type, and asserts that drafts have covered most of their writes and merges.
+fn check(kind: Kind, first: u8) -> Coverage {
+    let (mut coverage, mut runner) = (Coverage::default(), TestRunner::deterministic());
+    let histories = history(kind, first + 6);
+    for _ in 0..if first == 0 { 150 } else { 25 } {
+        let steps = histories.new_tree(&mut runner).expect("nothing is filtered").current();
+        run(&steps, (kind, first), &mut coverage);
+    }
+    for [all, in_place] in [coverage.writes, coverage.merges] {
+        assert!(in_place * 10 > all * 7, "{kind}: only {in_place} of {all} were in place");
+    }
+    coverage
+}
+
+#[test]
+fn strings_and_counters_change_in_place_as_entries_do() {
+    check(Kind::String, 0);
+}
+
+#[test]
+fn small_collections_change_in_place_as_entries_do() {
+    check(Kind::Set, 0);
+    assert!(check(Kind::Map, 0).conflicts_in_place > 100);
+    assert!(check(Kind::SortedSet, 0).conflicts_in_place > 100);
+}
+
+/// The collections start just below and well above the limit of the packed form.
+#[test]
+fn large_collections_change_in_place_as_entries_do() {
+    for kind in [Kind::Set, Kind::Map, Kind::SortedSet] {
+        check(kind, 63);
+        check(kind, 100);
+    }
+}
+
+/// A damaged record that still parses must be an entry that the general decoder accepts, with the same effect.
+#[test]
+fn damaged_records_are_refused_or_merge_like_their_entries() {
+    let (mut refused, mut accepted, mut runner) = (0, 0, TestRunner::deterministic());
+    let config = bincode::config::standard();
+    for kind in [Kind::String, Kind::Set, Kind::Map, Kind::SortedSet] {
+        let mut coverage = Coverage::default();
+        let steps = history(kind, 6).new_tree(&mut runner).expect("nothing is filtered").current();
+        run(&steps, (kind, 0), &mut coverage);
+        coverage.records.dedup();
+        let mut replica = Replica::new(ActorId::new(9));
+        for (writer, bytes) in coverage.records.iter().take(40) {
+            assert!(
+                (0..bytes.len())
+                    .all(|len| WriteRecord::parse(&bytes[..len], *writer).is_err() || bytes[len - 1] == 0)
+            );
+            for (at, flip) in
+                (0..bytes.len().min(80)).flat_map(|at| [1, 2, 0x40, 0x80, 0xff].map(|flip| (at, flip)))
+            {
+                let mut damaged = bytes.clone();
+                damaged[at] ^= flip;
+                let Ok(record) = WriteRecord::parse(&damaged, *writer) else {
+                    refused += 1;
+                    continue;
+                };
+                accepted += 1;
+                let wire = bincode::serde::encode_to_vec(record.to_entry(), config).expect("to memory");
+                let (entry, _) =
+                    bincode::serde::decode_from_slice::<Entry, _>(&wire, config).expect("it is valid");
+                assert_eq!(entry, record.to_entry());
+                replica.merge_copy(record, START_MS);
+            }
+            let record = WriteRecord::parse(bytes, *writer).expect("it is intact");
+            replica.receive(&record.to_entry(), Some(record), START_MS);
+        }
+    }
+    assert!(refused > 1_000 && accepted > 1_000, "{refused} {accepted}");
+    assert!(WriteRecord::parse(&[0; RECORD_BYTES_LIMIT + 1], ActorId::new(1)).is_err());
+}
+
+proptest! {
+    #![proptest_config(crate::contents_laws::config())]
+
+    #[test]
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(prop_oneof![0..4_u8, any::<u8>()], 0..60)) {
+        if let Ok(record) = WriteRecord::parse(&bytes, ActorId::new(1)) {
+            prop_assert_eq!(record.to_entry().newest(), record.newest());
+        }
+    }
+}

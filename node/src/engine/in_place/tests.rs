@@ -1,0 +1,145 @@
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rumour_crdt::{Amount, Hlc, PayloadRef, WriteRecord};
+
+use super::*;
+use crate::engine::SetExpiry;
+use crate::engine::testing::engine_at;
+use crate::replica::Replica;
+use crate::store::{Applied, Delivery, Sender};
+
+const NOW_MS: u64 = 1_000_000;
+const KEYS: [(&[u8], Kind); 5] = [
+    (b"counter", Kind::String),
+    (b"map", Kind::Map),
+    (b"set", Kind::Set),
+    (b"sorted", Kind::SortedSet),
+    (b"large", Kind::Set),
+];
+
+/// Makes the change that `choice` selects, and returns its result as text.
+fn change(editor: &mut Editor<'_, '_>, kind: Kind, choice: u8) -> String {
+    let name = [choice % 5];
+    match (kind, choice / 5 % 4) {
+        (Kind::String, 0) => format!("{:?}", editor.add_float(0.5)),
+        (Kind::String, _) => format!("{:?}", editor.add(choice.into())),
+        (_, 0) => format!("{:?}", editor.remove(&name)),
+        (Kind::Set, _) => format!("{:?}", editor.put(&name, PayloadRef::Member)),
+        (_, 1) => format!("{:?}", (editor.increment(&name, Amount::Integer(2)), editor.score(&name))),
+        (Kind::SortedSet, _) => format!("{:?}", editor.put(&name, PayloadRef::Score(choice.into()))),
+        _ => format!("{:?}", editor.put(&name, PayloadRef::Bytes(&[choice]))),
+    }
+}
+
+fn assert_same(quick: &Replica, slow: &Replica) {
+    assert_eq!(quick.export(), slow.export());
+    assert_eq!(quick.store.root_cell(), slow.store.root_cell());
+    assert_eq!((quick.store.len(), quick.store.tombstones()), (slow.store.len(), slow.store.tombstones()));
+    assert!(quick.store.stale_cells().is_empty());
+    for (key, _) in KEYS {
+        assert_eq!(quick.store.last_writes(key), slow.store.last_writes(key));
+    }
+}
+
+#[test]
+fn local_writes_in_place_equal_those_of_a_writer() {
+    let (quick, slow) = (engine_at(1, NOW_MS).engine(), engine_at(1, NOW_MS).engine());
+    let (mut rng, mut edits, mut in_place) = (StdRng::seed_from_u64(1), 0, 0);
+    quick.add_members("large", 0..200);
+    slow.add_members("large", 0..200);
+    for _ in 0..1_500 {
+        let ((key, kind), choice) = (KEYS[rng.random_range(0..KEYS.len())], rng.random::<u8>());
+        let at_ms = (choice % 3 > 0).then_some(NOW_MS + 1_000 + u64::from(choice));
+        match rng.random_range(0..20) {
+            0 if key != b"large" => assert_eq!(quick.delete(key), slow.write(key, |key| key.delete())),
+            1 if key != b"large" && (kind == Kind::String || choice < 30) => {
+                let expiry = at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
+                assert_eq!(
+                    quick.put(key, b"7", at_ms, || "7".into()),
+                    slow.write(key, |key| key.set("7".into(), expiry))
+                );
+            }
+            2 | 3 => assert_eq!(quick.expire_at(key, at_ms), slow.write(key, |key| key.expire_at(at_ms))),
+            _ => {
+                let reply = quick.edit(key, Edit::of(kind, [1]), |editor| {
+                    (edits, in_place) =
+                        (edits + 1, in_place + usize::from(matches!(editor, Editor::Draft { .. })));
+                    change(editor, kind, choice)
+                });
+                let expected = slow.write(key, |writer| {
+                    writer.expect(kind).map(|()| change(&mut Editor::Writer { writer, kind }, kind, choice))
+                });
+                assert_eq!(Ok(reply), expected);
+            }
+        }
+        assert_same(&quick.inner, &slow.inner);
+    }
+    assert!(in_place * 10 > edits * 9, "{in_place} of {edits}");
+}
+
+/// Writes at `writer` through a draft, and returns the record.
+fn write(writer: &Replica, (key, kind): (&[u8], Kind), choice: u8) -> Option<Vec<u8>> {
+    let (clock, mut out, mut bytes) = (&writer.clock, Vec::new(), None);
+    let mut mint = |above| clock.mint(Some(above));
+    writer.store.rewrite((key, b"7"), false, NOW_MS, &mut |draft, value| {
+        draft.start_recording();
+        match choice {
+            0..20 if kind == Kind::String => {
+                _ = draft.replace((Some(value), None), writer.store.actor(), &mut mint)
+            }
+            20..25 if draft.is_visible() => _ = draft.replace((None, None), writer.store.actor(), &mut mint),
+            25..45 if draft.is_visible() => draft.set_expiry(Some(2 * NOW_MS), mint(draft.newest())),
+            _ if draft.ground(kind, || (Stamp::ZERO, 0)) => {
+                change(&mut Editor::Draft { draft, clock, now_ms: NOW_MS }, kind, choice);
+            }
+            _ => {}
+        }
+        bytes = draft.record(&mut out).map(|record| record.as_bytes().to_vec());
+        true
+    })?;
+    bytes
+}
+
+#[test]
+fn records_merged_in_place_equal_their_entries() {
+    let [one, two, quick, slow] = [1, 2, 3, 3].map(|actor| engine_at(actor, NOW_MS));
+    let (mut rng, mut merges, mut in_place) = (StdRng::seed_from_u64(2), 0, 0);
+    one.engine().add_members("large", 0..200);
+    for _ in 0..1_500 {
+        let (writer, other) = if rng.random() { (&one, &two) } else { (&two, &one) };
+        let (key, kind) = KEYS[rng.random_range(0..KEYS.len())];
+        let actor = writer.store.actor();
+        let brought = Delivery::ByReplication(Sender { actor, read: Hlc::MAX });
+        let send_whole = |to: &Replica| {
+            let whole = writer.store.copy(key, NOW_MS, Bytes::copy_from_slice);
+            whole.into_iter().for_each(|whole| _ = to.apply(key, whole, brought));
+        };
+        let Some(bytes) = write(writer, (key, kind), rng.random()) else {
+            // A draft does not begin another life of an emptied key.
+            writer.engine().write(key, |key| key.replace()).expect("it serves");
+            [other, &quick, &slow].into_iter().for_each(|to| send_whole(to));
+            continue;
+        };
+        let record = WriteRecord::parse(&bytes, actor).expect("own bytes");
+        let expected = slow.apply(key, record.to_entry(), brought);
+        quick.clock.observe(record.newest().time).expect("the clocks agree");
+        let merged = quick.apply_record(key, record, quick.clock.due_ms(), brought);
+        (merges, in_place) = (merges + 1, in_place + usize::from(merged.is_some()));
+        assert_eq!(
+            merged.map(Applied::Merged).or_else(|| quick.apply(key, record.to_entry(), brought)),
+            expected
+        );
+        if expected == Some(Applied::NeedsWhole) {
+            [&quick, &slow].into_iter().for_each(|to| send_whole(to));
+        }
+        // The writers miss some of each other's writes, which makes their next ones concurrent.
+        if rng.random_ratio(4, 5) {
+            send_whole(other);
+        }
+        assert_same(&quick, &slow);
+    }
+    assert_eq!(quick.counters.conflicts.get(), slow.counters.conflicts.get());
+    assert!(slow.counters.conflicts.get() > 0);
+    assert!(in_place * 10 > merges * 7, "{in_place} of {merges}");
+}
