@@ -7,7 +7,7 @@ use super::{Engine, View, Writer};
 use crate::error::CacheError;
 use crate::replica::outbox::Change;
 use crate::replica::watermarks::Transfer;
-use crate::store::Held;
+use crate::store::{Held, LongWrite};
 
 /// The maximum number of attempts to make a change on a copy while other writers modify the key.
 const ATTEMPTS: usize = 3;
@@ -22,7 +22,7 @@ pub(crate) struct Built {
     after: Option<Entry>,
     change: Option<Change>,
     /// The change has its stamps, but reaches the peers only once it is committed.
-    _pending: Transfer,
+    pending: (Transfer, LongWrite),
 }
 
 impl Engine {
@@ -93,19 +93,20 @@ impl Engine {
         self.check_key(key)?;
         let (store, now_ms) = (&self.inner.store, self.now_ms());
         let rules = self.inner.namespaces.now().key_rules(key);
-        let _pending = Transfer::begin(&self.inner.watermarks, tokio::time::Instant::now());
+        let transfer = Transfer::begin(&self.inner.watermarks, tokio::time::Instant::now());
+        let pending = (transfer, store.open_writes().begin_long(self.inner.clock.latest()));
         let (before, lacks) = store.modify(key, now_ms, |state, lacks| (state.clone(), lacks));
         let mut after = before.clone();
         let mut writer = Writer::new((key, &mut after), &self.inner.clock, store, rules, now_ms, lacks);
         let reply = write(&mut writer);
         let change = writer.finish();
-        Ok((reply, Built { before, after, change, _pending }))
+        Ok((reply, Built { before, after, change, pending }))
     }
 
     /// Applies a [built](Self::build) change unless the key has changed since. Returns whether it was
     /// applied.
     pub(crate) fn commit_built(&self, key: &[u8], built: Built) -> bool {
-        let Built { before, mut after, change, _pending } = built;
+        let Built { before, mut after, change, pending } = built;
         let store = &self.inner.store;
         let changing = store.changing(key);
         let is_current = store.modify(key, self.now_ms(), |present, _| {
@@ -120,6 +121,7 @@ impl Engine {
         });
         if is_current {
             self.changed(key, change);
+            self.inner.keep_until_logged(Box::new(pending));
         }
         drop(changing);
         store.keep_within_limit();

@@ -3,6 +3,7 @@
 //! While a thread executes a batch of commands, it collects their records and appends them together. Until then they
 //! count as [open writes](crate::store::OpenWrites), and their keys as queued.
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,8 +39,10 @@ struct Scope {
     replica: usize,
     buffering: Buffering,
     buffer: Buffer,
-    /// The number of records at the end of the buffer whose slots are [marked](super::outbox::Fanout::mark_buffered).
-    marked: usize,
+    /// The [marks](super::outbox::Fanout::mark_buffered) of the buffered keys.
+    marks: Vec<usize>,
+    /// Guards that must outlive the buffered records.
+    guards: Vec<Box<dyn Any>>,
 }
 
 /// Restores a thread's buffering when it is dropped.
@@ -111,9 +114,8 @@ impl Replica {
                 if scope.buffer.len() == 0 {
                     self.store.open_writes().keep_open();
                 }
-                if scope.marked > 0 || self.store.counts_changes() {
-                    self.fanout.mark_buffered(slot);
-                    scope.marked += 1;
+                if self.store.counts_changes() {
+                    scope.marks.push(self.fanout.mark_buffered(key));
                 }
             }
             scope.buffer.push(write, payload, ActorId::new(self.incarnation));
@@ -146,6 +148,12 @@ impl Replica {
         run()
     }
 
+    /// Drops `guard` once the writes that this thread has made are in the logs.
+    #[cfg(feature = "redis")]
+    pub(crate) fn keep_until_logged(&self, guard: Box<dyn Any>) {
+        self.with_scope(|scope| scope.guards.extend((scope.buffer.len() > 0).then_some(guard)));
+    }
+
     /// Appends the records that this thread has buffered. Returns `false` if they must wait for the end of their unit.
     pub(crate) fn append_buffered(&self) -> bool {
         self.with_scope(|scope| {
@@ -157,7 +165,7 @@ impl Replica {
     }
 
     /// Returns a time through which all of this node's writes are in the logs, or were left to sync. It does not
-    /// cover [stamps in the past](super::clock::NodeClock::mint_lower_bound).
+    /// cover loads and writes through a source, which are stamped before they are stored.
     pub(crate) fn logged_until(&self) -> Hlc {
         self.store.open_writes().ended_until(self.clock.latest())
     }
@@ -193,7 +201,7 @@ impl Replica {
         })
     }
 
-    fn append(&self, Scope { buffering, buffer, marked, .. }: &mut Scope) {
+    fn append(&self, Scope { buffering, buffer, marks, guards, .. }: &mut Scope) {
         if buffer.len() == 0 {
             return;
         }
@@ -201,8 +209,8 @@ impl Replica {
         buffer.resolve_keys(is_unit, ActorId::new(self.incarnation), &|key| self.capture(key, is_unit));
         self.fanout.append(buffer, is_unit);
         buffer.unlogged().for_each(|key| self.keep_unsent(key));
-        let unmarked = buffer.len() - std::mem::take(marked);
-        buffer.slots().skip(unmarked).for_each(|slot| self.fanout.unmark_buffered(slot));
+        marks.drain(..).for_each(|mark| self.fanout.unmark_buffered(mark));
+        guards.clear();
         buffer.clear();
         if *buffering != Buffering::Off {
             self.store.open_writes().end_kept();

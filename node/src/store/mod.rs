@@ -76,6 +76,8 @@ pub(crate) use removal::fence::Evictable;
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::merged_writes::Layer;
 use removal::merged_writes::MergedWrites;
+#[cfg(feature = "redis")]
+pub(crate) use removal::open_writes::LongWrite;
 pub(crate) use removal::open_writes::{EarlierWrites, OpenWrites};
 pub(crate) use removal::tombstone_collection::{Collected, Pressure, Rule};
 pub(crate) use scan::{CURSORS_END, ScannedKeys, cut, slot_at};

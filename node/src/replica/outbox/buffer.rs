@@ -174,7 +174,7 @@ impl Buffer {
         Pending { bytes: &self.bytes[bytes.clone()], time: *time, shared: shared.as_ref() }
     }
 
-    pub(crate) fn slots(&self) -> impl Iterator<Item = u16> {
+    pub(super) fn slots(&self) -> impl Iterator<Item = u16> {
         self.items.iter().map(|item| item.slot)
     }
 

@@ -257,6 +257,10 @@ impl Log {
         *self = Self { acknowledged: self.end, sent: self.end, end: self.end, ..Self::default() };
     }
 
+    pub(super) fn segments_before(&self, offset: u64) -> impl Iterator<Item = &Segment> {
+        self.segments.range(..self.segment_at(offset))
+    }
+
     /// Returns the records from `offset` on.
     pub(super) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Record<'_>)> {
         let segments = self.segments.range(self.segment_at(offset)..);

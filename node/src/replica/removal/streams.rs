@@ -25,7 +25,7 @@ impl Replica {
     }
 
     /// Returns a time through which this node has merged or discarded every write of `writer` to a slot, or zero if it
-    /// knows none. It does not cover [stamps in the past](crate::replica::clock::NodeClock::mint_lower_bound).
+    /// knows none. It does not cover loads and writes through a source, which are stamped before they are stored.
     pub(crate) fn merged_through(&self, writer: ActorId, slot: u16) -> Hlc {
         let state = self.removals.state.lock();
         let known = state.logged.get(&writer).filter(|logged| {

@@ -1,9 +1,11 @@
 //! Tracks the local writes that may have a stamp but are not in the peers' logs yet.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
 use crossbeam_utils::CachePadded;
+use parking_lot::Mutex;
 use rumour_crdt::Hlc;
 
 /// Number of stripes. Threads have one each, so that every stripe is often without open writes even under load.
@@ -18,6 +20,8 @@ thread_local! {
 pub(crate) struct OpenWrites {
     stripes: Box<[CachePadded<Stripe>; STRIPES]>,
     latest: CachePadded<Check>,
+    /// A time before each open write that is not bound to a thread.
+    long: Arc<Mutex<Vec<Hlc>>>,
 }
 
 #[derive(Default)]
@@ -37,6 +41,11 @@ struct Check {
 /// A guard that must be held from before a write's stamp is minted until the write is logged or abandoned.
 pub(crate) struct OpenWrite<'a>(&'a AtomicUsize);
 
+/// A guard for a write that is stored long after its stamps were minted. It holds back only the time.
+#[cfg(feature = "redis")]
+#[derive(Debug)]
+pub(crate) struct LongWrite(Arc<Mutex<Vec<Hlc>>>, Hlc);
+
 /// The writes that had begun when this was created.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EarlierWrites(u64);
@@ -46,6 +55,7 @@ impl Default for OpenWrites {
         Self {
             stripes: Box::new(std::array::from_fn(|_| CachePadded::default())),
             latest: CachePadded::default(),
+            long: Arc::default(),
         }
     }
 }
@@ -70,6 +80,13 @@ impl OpenWrites {
 
     pub(crate) fn end_kept(&self) {
         drop(OpenWrite(&self.own_stripe().count));
+    }
+
+    /// Opens a write whose stamps will all exceed `clock`.
+    #[cfg(feature = "redis")]
+    pub(crate) fn begin_long(&self, clock: Hlc) -> LongWrite {
+        self.long.lock().push(clock);
+        LongWrite(self.long.clone(), clock)
     }
 
     #[inline]
@@ -101,7 +118,8 @@ impl OpenWrites {
 
     /// Returns a time that all writes exceed that are open now, or [`Hlc::MAX`] if there are none.
     pub(crate) fn open_after(&self) -> Hlc {
-        self.open().map(|after| Hlc::from_bits(after.time.load(Acquire))).min().unwrap_or(Hlc::MAX)
+        let long = self.long.lock().iter().copied().fold(Hlc::MAX, Hlc::min);
+        self.open().map(|after| Hlc::from_bits(after.time.load(Acquire))).fold(long, Hlc::min)
     }
 }
 
@@ -109,6 +127,16 @@ impl Drop for OpenWrite<'_> {
     #[inline]
     fn drop(&mut self) {
         self.0.fetch_sub(1, Release);
+    }
+}
+
+#[cfg(feature = "redis")]
+impl Drop for LongWrite {
+    fn drop(&mut self) {
+        let mut long = self.0.lock();
+        if let Some(index) = long.iter().position(|time| *time == self.1) {
+            long.swap_remove(index);
+        }
     }
 }
 

@@ -69,8 +69,8 @@ impl Fanout {
         };
         for queue in peers() {
             let is_needed = queue.rank() <= slowest;
-            let mut targets = (0..buffer.len()).map(|item| Target { item, is_owner: true, is_needed });
-            self.append_to(queue, buffer, is_unit, &mut targets);
+            let targets = (0..buffer.len()).map(|item| Target { item, is_owner: true, is_needed });
+            self.append_to(queue, buffer, is_unit, targets);
         }
     }
 
@@ -88,7 +88,7 @@ impl Fanout {
         }
         routed.sort_unstable_by_key(|(queue, target)| (queue.number, target.item));
         for targets in routed.chunk_by(|(one, _), (next, _)| one.number == next.number) {
-            self.append_to(targets[0].0, buffer, is_unit, &mut targets.iter().map(|(_, target)| *target));
+            self.append_to(targets[0].0, buffer, is_unit, targets.iter().map(|(_, target)| *target));
         }
     }
 
@@ -97,15 +97,19 @@ impl Fanout {
         queue: &PeerQueue,
         buffer: &Buffer,
         is_unit: bool,
-        targets: &mut dyn Iterator<Item = Target>,
+        targets: impl ExactSizeIterator<Item = Target> + Clone,
     ) {
         let (mut logged, mut overflowed) = (0, 0);
         queue.change(|outbox| {
+            let records = targets.clone().map(|target| &buffer.items[target.item]);
+            let is_dropped =
+                is_unit && !outbox.admit_unit(records.map(|it| (buffer.pending(it), it.priority)));
             let mut is_urgent = false;
             for Target { item, is_owner, is_needed } in targets {
                 let item = &buffer.items[item];
                 let pending = buffer.pending(item);
                 let offset = match item.is_repeat {
+                    _ if is_dropped => None,
                     true => Some(outbox.sent()),
                     false => outbox.push(pending, item.priority, is_unit && logged > 0),
                 };

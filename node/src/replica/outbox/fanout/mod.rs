@@ -24,7 +24,7 @@ use crate::base::lock_order::{self, Ranked, RankedMutex};
 use crate::cluster::configuration::Routes;
 use crate::cluster::slot::slot_of;
 
-/// The number of counters of buffered records. Slots share them.
+/// The number of counters of buffered records. Keys share them.
 const BUFFERED_COUNTERS: usize = 4096;
 /// The number of recently replaced keys that are remembered.
 const REPLACED_KEYS: usize = 1024;
@@ -35,7 +35,7 @@ pub(crate) struct Fanout {
     /// Copies of facts about `queues`, which every write needs.
     has_peers: AtomicBool,
     is_alone: AtomicBool,
-    /// By slot, the number of records that threads have buffered.
+    /// By key hash, the number of records that threads have buffered.
     buffered: Box<[AtomicU32]>,
     /// Fingerprints of keys that were recently replaced.
     replaced: Box<[AtomicU32]>,
@@ -188,22 +188,24 @@ impl Fanout {
         has_changed
     }
 
-    /// Makes the keys of a slot count as queued, until a record of it has been appended and
-    /// [unmarked](Self::unmark_buffered).
+    /// Makes a key count as queued, until its record has been appended and the result is passed to
+    /// [`unmark_buffered`](Self::unmark_buffered).
     #[inline]
-    pub(crate) fn mark_buffered(&self, slot: u16) {
-        self.buffered[usize::from(slot) % BUFFERED_COUNTERS].fetch_add(1, SeqCst);
+    pub(crate) fn mark_buffered(&self, key: &[u8]) -> usize {
+        let mark = xxh3_64(key) as usize % BUFFERED_COUNTERS;
+        self.buffered[mark].fetch_add(1, SeqCst);
+        mark
     }
 
     #[inline]
-    pub(crate) fn unmark_buffered(&self, slot: u16) {
-        self.buffered[usize::from(slot) % BUFFERED_COUNTERS].fetch_sub(1, SeqCst);
+    pub(crate) fn unmark_buffered(&self, mark: usize) {
+        self.buffered[mark].fetch_sub(1, SeqCst);
     }
 
     /// Returns whether a thread may have buffered a record of `key`. Ask this before searching the logs, to which the
     /// record moves.
     pub(crate) fn is_buffered(&self, key: &[u8]) -> bool {
-        self.buffered[usize::from(slot_of(key)) % BUFFERED_COUNTERS].load(SeqCst) > 0
+        self.buffered[xxh3_64(key) as usize % BUFFERED_COUNTERS].load(SeqCst) > 0
     }
 
     /// Records that `key` was replaced, and returns whether it had been replaced recently.

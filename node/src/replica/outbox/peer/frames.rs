@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
+use tokio::time::Instant;
 
 use super::Outbox;
 use crate::cluster::configuration::ConfigProgress;
@@ -97,6 +98,8 @@ pub(crate) struct Answer<'a> {
     pub(crate) end: u64,
     /// Whether it has refused nothing.
     pub(crate) is_complete: bool,
+    /// The keys of the writes that it has refused, each with its retry time.
+    pub(crate) refused: &'a [(Bytes, Instant)],
     /// The keys whose deltas it could not merge.
     pub(crate) wanted: &'a BTreeSet<Bytes>,
     /// The slots in which it held a later write.
@@ -254,6 +257,13 @@ impl Outbox {
         })
     }
 
+    /// Returns the records of the oldest frame in flight.
+    pub(crate) fn oldest_frame(&self) -> Vec<Segment> {
+        self.frames
+            .front()
+            .map_or_else(Vec::new, |frame| self.log.segments_before(frame.end).cloned().collect())
+    }
+
     /// Removes a frame's records from the log. Returns `None` if it is not the oldest frame in flight.
     pub(crate) fn acknowledge(&mut self, link: u64, answer: &Answer<'_>) -> Option<Acknowledged> {
         let mut frame = self.frames.pop_front_if(|frame| link == self.link && frame.end == answer.end)?;
@@ -270,6 +280,7 @@ impl Outbox {
                 self.repeat(record.key, frame.start, frame.end);
             }
         }
+        answer.refused.iter().for_each(|(key, again)| self.refuse(key, *again));
         self.gaps.retain(|gap| gap.end > frame.end);
         self.lag.acknowledge(frame.end - frame.start);
         self.confirm_delivered();

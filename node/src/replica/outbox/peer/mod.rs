@@ -7,7 +7,7 @@
 mod backlog;
 mod frames;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,6 +173,26 @@ impl Outbox {
         })
     }
 
+    /// Returns whether the keys of a unit's records all have room. Otherwise the whole unit is left to sync.
+    pub(super) fn admit_unit<'a>(
+        &mut self,
+        records: impl ExactSizeIterator<Item = (Pending<'a>, Priority)>,
+    ) -> bool {
+        if self.log.records() + self.refused.len() + records.len() <= self.keys_limit {
+            return true;
+        }
+        let (mut new, mut extra) = (BTreeSet::new(), HANDED_KEYS_LIMIT);
+        for (pending, priority) in records {
+            extra = extra.min(priority.extra_keys());
+            new.extend(Some(pending.record().key).filter(|key| !self.holds(key)));
+        }
+        let has_room = new.is_empty() || self.len() + new.len() <= self.keys_limit.saturating_add(extra);
+        if !has_room {
+            self.overflow();
+        }
+        has_room
+    }
+
     fn has_room(&mut self, key: &[u8], keys_limit: usize) -> bool {
         self.log.bytes() + self.refused_bytes + key.len() <= BYTES_LIMIT
             && (self.log.records() + self.refused.len() < keys_limit
@@ -248,7 +268,7 @@ impl Outbox {
 
     /// Records that the peer refused a write of `key` for having a future timestamp. The whole key is retried
     /// at `again`.
-    pub(crate) fn refuse(&mut self, key: &[u8], again: Instant) {
+    fn refuse(&mut self, key: &[u8], again: Instant) {
         self.confirmed.interrupt();
         self.delivery.acknowledged.interrupt();
         if let Some(due) = self.refused.get_mut(key) {

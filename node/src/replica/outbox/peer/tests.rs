@@ -1,5 +1,3 @@
-use std::collections::BTreeSet;
-
 use super::*;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
@@ -72,7 +70,8 @@ impl Outbox {
     fn answer_with(&mut self, link: u64, end: u64, is_complete: bool, wanted: &[&'static str]) -> bool {
         let wanted = wanted.iter().map(|key| Bytes::from(*key)).collect();
         let progress = ConfigProgress::default();
-        let answer = Answer { end, is_complete, wanted: &wanted, overtaken: &BTreeSet::new(), progress };
+        let answer =
+            Answer { end, is_complete, refused: &[], wanted: &wanted, overtaken: &BTreeSet::new(), progress };
         let Some(frame) = self.acknowledge(link, &answer) else { return false };
         frame.waiters.into_iter().for_each(|waiter| waiter.notify(PEER, progress));
         true
@@ -418,4 +417,17 @@ async fn a_refused_key_that_is_written_again_is_sent_whole_at_once() {
     outbox.refuse(b"b", Instant::now());
     assert!(outbox.overflowed(), "past the bound refused keys are left to sync, too");
     assert_eq!(outbox.deliver(), ["A"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_write_never_counts_as_delivered() {
+    let mut outbox = holding(10, &["a"]);
+    outbox.finish_repair();
+    let ((end, _), refused) = (outbox.send(), [(Bytes::from("a"), Instant::now())]);
+    assert_eq!(outbox.oldest_frame().len(), 1);
+    let (wanted, overtaken, progress) = (&BTreeSet::new(), &BTreeSet::new(), ConfigProgress::default());
+    let answer = Answer { end, is_complete: false, refused: &refused, wanted, overtaken, progress };
+    assert!(outbox.acknowledge(outbox.link, &answer).is_some());
+    assert!(outbox.holds(b"a") && !outbox.is_all_queued());
+    assert_eq!(outbox.confirmed(WRITTEN), Some((PEER, Hlc::ZERO)));
 }

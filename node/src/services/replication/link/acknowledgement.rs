@@ -25,9 +25,16 @@ pub(super) fn acknowledge(
     wanted: &BTreeSet<Bytes>,
 ) -> Result<(), ChannelError> {
     replica.follow(ack.clock, Stamp::ZERO);
+    let retries = if ack.refused.is_empty() { Vec::new() } else { retries_of(replica, queue, &ack.refused) };
     let is_complete = ack.complete && ack.refused.is_empty();
-    let answer =
-        Answer { end: ack.number, is_complete, wanted, overtaken: &ack.overtaken, progress: ack.progress };
+    let answer = Answer {
+        end: ack.number,
+        is_complete,
+        refused: &retries,
+        wanted,
+        overtaken: &ack.overtaken,
+        progress: ack.progress,
+    };
     let frame = queue.outbox.lock().acknowledge(link, &answer).ok_or(ChannelError::OutOfOrder)?;
     replica.reported(peer.get(), ack.progress, ack.clock);
     replica.remove_reported_dead(&ack.gone);
@@ -36,7 +43,6 @@ pub(super) fn acknowledge(
     if !ack.refused.is_empty() {
         replica.counters.replication_refused.add(refused as u64);
         tracing::warn!(refused, first = ?ack.refused.first(), "a peer refused writes whose timestamps are ahead of its clock: check both clocks");
-        schedule_refused_retry(replica, queue, &frame.segments, &ack.refused);
     } else if !replica.store.holds_all() {
         release_copies(replica, peer, &frame.segments, wanted);
     }
@@ -60,12 +66,13 @@ fn release_copies(replica: &Replica, peer: ActorId, segments: &[Segment], wanted
     keys.into_iter().for_each(|key| replica.release(key, None));
 }
 
-/// Schedules the keys of refused writes for a retry once their stamps are no longer in the future.
-fn schedule_refused_retry(replica: &Replica, queue: &PeerQueue, segments: &[Segment], refused: &[Dot]) {
+/// Returns the keys of the oldest frame's refused writes, each with a time at which its stamp is no longer in the future.
+fn retries_of(replica: &Replica, queue: &PeerQueue, refused: &[Dot]) -> Vec<(Bytes, Instant)> {
+    let segments = queue.outbox.lock().oldest_frame();
     let refused: BTreeSet<Dot> = refused.iter().copied().collect();
     let newest = |key: &[u8]| replica.store.peek(key, replica.clock.due_ms(), Entry::newest);
     let (mut all_keys, mut keys, mut found) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for segment in segments {
+    for segment in &segments {
         for (offset, record) in segment.records() {
             let decoded = || Some(record.to_entry(ActorId::new(replica.incarnation)).ok()?.newest());
             let logged = segment.shared(offset).map(|entry| entry.newest()).or_else(decoded);
@@ -80,9 +87,10 @@ fn schedule_refused_retry(replica: &Replica, queue: &PeerQueue, segments: &[Segm
     // A refused entry that was read from the store and has since been overwritten cannot be matched to its key. In
     // that case retry all keys, which is harmless.
     let now_ms = replica.clock.now_ms();
-    for key in if found.len() < refused.len() { all_keys } else { keys } {
+    let retry = |key: &[u8]| {
         let stamped_ms = newest(key).map_or(0, |stamp| stamp.time.millis());
         let ahead = Duration::from_millis(stamped_ms.saturating_sub(now_ms));
-        queue.outbox.lock().refuse(key, Instant::now() + ahead.max(REFUSED_RETRY_DELAY));
-    }
+        (Bytes::copy_from_slice(key), Instant::now() + ahead.max(REFUSED_RETRY_DELAY))
+    };
+    (if found.len() < refused.len() { all_keys } else { keys }).into_iter().map(retry).collect()
 }

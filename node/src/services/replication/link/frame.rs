@@ -5,10 +5,13 @@
 //! have outlived its key, and is checked against the store.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use rumour_crdt::{ActorId, Entry, Hlc};
+use tokio::time::timeout;
 
 use crate::base::fault_points::Limit;
 use crate::replica::Replica;
@@ -23,6 +26,9 @@ pub(super) const FRAME_BYTES_LIMIT: usize = 224 * 1024;
 const EXTENDED_BYTES_LIMIT: usize = 16 * 1024 * 1024;
 /// The size at which a frame is closed even within a unit.
 const UNIT_BYTES_LIMIT: usize = 64 * 1024 * 1024;
+/// How often and how long a frame waits for running units. Both are bounded, because it delays all later writes.
+const UNIT_WAITS: usize = 3;
+const UNIT_PATIENCE: Duration = Duration::from_millis(50);
 /// The size of the chunks in which the values of a frame share memory.
 const VALUES_CHUNK_BYTES: usize = 16 * 1024;
 /// The age up to which a record is fresh. It is far below the maximum message age.
@@ -38,46 +44,26 @@ pub(super) struct Frame {
 }
 
 /// Builds a frame if there is something to send.
-pub(super) fn next_frame(
-    replica: &Replica,
-    queue: &PeerQueue,
-    (link, peer): (u64, ActorId),
-) -> Option<Frame> {
-    // In this order, all writes through the time lie before the end of the log.
-    let logged_until = replica.logged_until();
-    let FrameStart { log_end, is_requested, mut taken } = queue.outbox.lock().begin_frame(link)?;
-    let due = (is_requested || taken.is_some()).then(|| replica.clock.latest());
-    // Read the clock before the entries, so that they do not appear newer than they are.
-    let began = replica.clock.send_time();
-    let mut builder = Builder {
-        replica,
-        queue,
-        link,
-        peer,
-        began,
-        now_ms: replica.clock.due_ms(),
-        bytes_limit: replica.store.fault_points().limit(Limit::BatchBytes, FRAME_BYTES_LIMIT),
-        clock: began,
-        items: Vec::new(),
-        bytes: 0,
-        reads: 0,
-        copies: Copies::new(VALUES_CHUNK_BYTES),
-    };
-    // The outbox is not locked while entries are read, so that writers do not wait.
-    while let Some(next) = taken.take() {
-        let reads = builder.reads;
-        builder.add(&next);
-        if builder.reads > 0 && builder.bytes < EXTENDED_BYTES_LIMIT {
-            taken = queue.outbox.lock().extend_frame(link, builder.reads > reads);
+pub(super) async fn next_frame(replica: &Replica, queue: &PeerQueue, link: (u64, ActorId)) -> Option<Frame> {
+    let mut builder = Builder::begin(replica, queue, link)?;
+    // A key that was read may show a part of a unit that another thread is still executing.
+    for _ in 0..UNIT_WAITS {
+        if builder.reads > builder.extended_reads {
+            let mut logged = pin!(replica.await_logged());
+            // Usually no write is open, and no timer is needed.
+            if (&mut logged).now_or_never().is_none() {
+                let _ = timeout(UNIT_PATIENCE, logged).await;
+            }
+            builder.extend();
         }
     }
-    let Builder { clock, items, bytes, .. } = builder;
-    let end = queue.outbox.lock().finish_frame(link)?;
-    let header = LogHeader::new(end, (clock, replica.store.flushed()), (logged_until, log_end));
-    let batch = Outgoing { header, writer: ActorId::new(replica.incarnation), items, bytes };
-    Some(Frame { batch, logged_until, due })
+    while builder.reads > builder.extended_reads {
+        builder.extend();
+    }
+    builder.finish()
 }
 
+/// The outbox is not locked while entries are read, so that writers do not wait.
 struct Builder<'a> {
     replica: &'a Replica,
     queue: &'a PeerQueue,
@@ -90,8 +76,12 @@ struct Builder<'a> {
     clock: Hlc,
     items: Vec<Item>,
     bytes: usize,
-    /// The number of items that were read from the store.
+    /// The number of items that were read from the store, in all and before the frame was last extended.
     reads: usize,
+    extended_reads: usize,
+    /// A time, and the end of the log after all writes through that time.
+    logged: (Hlc, u64),
+    due: Option<Hlc>,
     copies: Copies,
 }
 
@@ -128,7 +118,53 @@ impl Stale {
     }
 }
 
-impl Builder<'_> {
+impl<'a> Builder<'a> {
+    fn begin(replica: &'a Replica, queue: &'a PeerQueue, (link, peer): (u64, ActorId)) -> Option<Self> {
+        // In this order, all writes through the time lie before the end of the log.
+        let logged_until = replica.logged_until();
+        let FrameStart { log_end, is_requested, taken } = queue.outbox.lock().begin_frame(link)?;
+        let due = (is_requested || taken.is_some()).then(|| replica.clock.latest());
+        // Read the clock before the entries, so that they do not appear newer than they are.
+        let began = replica.clock.send_time();
+        let mut builder = Self {
+            replica,
+            queue,
+            link,
+            peer,
+            began,
+            now_ms: replica.clock.due_ms(),
+            bytes_limit: replica.store.fault_points().limit(Limit::BatchBytes, FRAME_BYTES_LIMIT),
+            clock: began,
+            items: Vec::new(),
+            bytes: 0,
+            reads: 0,
+            extended_reads: 0,
+            logged: (logged_until, log_end),
+            due,
+            copies: Copies::new(VALUES_CHUNK_BYTES),
+        };
+        taken.iter().for_each(|taken| builder.add(taken));
+        Some(builder)
+    }
+
+    /// Adds the units that are now in the log, because the entries that were read may show parts of them.
+    fn extend(&mut self) {
+        let mut has_read = std::mem::replace(&mut self.extended_reads, self.reads) < self.reads;
+        while self.bytes < EXTENDED_BYTES_LIMIT {
+            let taken = self.queue.outbox.lock().extend_frame(self.link, std::mem::take(&mut has_read));
+            let Some(taken) = taken else { break };
+            self.add(&taken);
+        }
+    }
+
+    fn finish(self) -> Option<Frame> {
+        let Self { replica, queue, link, clock, items, bytes, logged, due, .. } = self;
+        let end = queue.outbox.lock().finish_frame(link)?;
+        let header = LogHeader::new(end, (clock, replica.store.flushed()), logged);
+        let batch = Outgoing { header, writer: ActorId::new(replica.incarnation), items, bytes };
+        Some(Frame { batch, logged_until: logged.0, due })
+    }
+
     fn add(&mut self, Taken { segment, is_linked, has_units }: &Taken) {
         let oldest = segment.summary.oldest;
         let is_fresh = *is_linked && self.is_recent(oldest) && oldest > self.collected();

@@ -103,7 +103,7 @@ impl SendLoop<'_> {
             let next = queue.outbox.lock().poll(link.0, window);
             let wakes_at = match next {
                 Next::Frame => {
-                    if let Some(frame) = next_frame(replica, queue, link) {
+                    if let Some(frame) = next_frame(replica, queue, link).await {
                         self.left = Some(began);
                         self.send_frame(frame, began).await?;
                     }

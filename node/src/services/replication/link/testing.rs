@@ -1,15 +1,22 @@
 //! Runs a link without a network.
 
+use futures_util::FutureExt;
 use rumour_crdt::ActorId;
 
 use super::acknowledgement::acknowledge;
-use super::frame::next_frame;
+use super::frame::{Frame, next_frame};
 use super::{Encoded, encode};
 use crate::peers::VERSION_4;
 use crate::replica::Replica;
+use crate::replica::outbox::PeerQueue;
 use crate::services::replication::fragmentation::{Incoming, Piece, Reassembler, TRANSFER_BYTES_LIMIT};
 use crate::services::replication::log_frame::LogProgress;
 use crate::services::replication::merge::apply;
+
+/// Builds a frame that need not wait for another thread.
+pub(super) fn frame_of(replica: &Replica, queue: &PeerQueue, link: (u64, ActorId)) -> Option<Frame> {
+    next_frame(replica, queue, link).now_or_never().expect("no write is open")
+}
 
 /// A link that stays connected, so that later writes are sent as they were logged.
 pub(crate) struct Wire<'a> {
@@ -30,7 +37,7 @@ impl<'a> Wire<'a> {
     pub(crate) fn step(&mut self) -> Option<(usize, usize)> {
         let Self { from, to, .. } = *self;
         let (queue, link) = (from.fanout.queue(&to.node), (self.link, ActorId::new(to.incarnation)));
-        let (frame, writer) = (next_frame(from, &queue, link)?, ActorId::new(from.incarnation));
+        let (frame, writer) = (frame_of(from, &queue, link)?, ActorId::new(from.incarnation));
         let (mut bytes, mut pieces, mut joiner) = (0, 0, Reassembler::default());
         let incoming =
             match encode(from, frame.batch, self.version, TRANSFER_BYTES_LIMIT).expect("it encodes") {

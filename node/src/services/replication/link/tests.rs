@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use super::testing::{Wire, carry};
+use super::testing::{Wire, carry, frame_of};
 use super::*;
 use crate::base::consistency::Consistency;
 use crate::cluster::slot::slot_of;
@@ -218,7 +218,7 @@ async fn record_sets_the_clock_of_its_frame_until_it_is_too_old() {
         here.set_plain(key, "first");
         let written = a.clock.latest();
         tokio::time::advance(age).await;
-        let batch = next_frame(&a, &queue, (link, ActorId::new(b.incarnation))).expect("it waits").batch;
+        let batch = frame_of(&a, &queue, (link, ActorId::new(b.incarnation))).expect("it waits").batch;
         assert_eq!(matches!(batch.items[..], [Item::Logged(_)]), is_fresh);
         assert_eq!(batch.header.clock == written, is_fresh);
     }
@@ -321,7 +321,7 @@ fn oversized_entry_is_counted_and_does_not_block_batch() {
     for (key, bytes) in [("small", 10), ("large", 5_000), ("another", 10)] {
         here.set_plain(key, vec![b'v'; bytes]);
     }
-    let batch = next_frame(&a, &queue, (0, ActorId::new(b.incarnation))).expect("three keys wait").batch;
+    let batch = frame_of(&a, &queue, (0, ActorId::new(b.incarnation))).expect("three keys wait").batch;
     assert_eq!(batch.items.len(), 3);
     let Ok(Encoded::Batch(mut cut)) = encode(&a, batch, VERSION_4, 1_000) else { panic!("the rest encodes") };
     assert_eq!(a.counters.replication_too_large.get(), 1);
@@ -458,4 +458,19 @@ fn frames_state_the_time_of_the_writes_that_they_complete() {
     (0..20).for_each(|key| here.set_plain([key], "overflows"));
     wire.carry();
     assert_eq!(merged(), written);
+}
+
+#[tokio::test(start_paused = true)]
+async fn frame_that_has_read_a_key_waits_for_a_running_unit() {
+    let [a, b] = engines();
+    let (here, queue) = (a.engine(), a.fanout.queue(&b.node));
+    let link = (queue.outbox.lock().connected(b.incarnation), ActorId::new(b.incarnation));
+    a.fanout.enqueue(b"a", &Change::Whole, Priority::Normal, None);
+    let mut frame = pin!(next_frame(&a, &queue, link));
+    a.as_unit(|| {
+        here.set_plain("a", "half");
+        assert!(futures_util::FutureExt::now_or_never(&mut frame).is_none());
+        here.set_plain("b", "half");
+    });
+    assert_eq!(frame.await.expect("it waits").batch.keys(), ["a", "a", "b"]);
 }
