@@ -46,8 +46,10 @@ struct Scope {
 }
 
 /// Restores a thread's buffering when it is dropped.
+#[cfg(any(test, feature = "redis"))]
 struct Unit<'a>(&'a Replica, Buffering);
 
+#[cfg(any(test, feature = "redis"))]
 impl Drop for Unit<'_> {
     fn drop(&mut self) {
         self.0.set_buffering(self.1);

@@ -77,7 +77,7 @@ impl Outgoing {
             match item {
                 Item::Entry(key, _) => keys.push(key.clone()),
                 Item::Logged(bytes) => {
-                    keys.extend(Records::new(0, bytes).map(|(_, it)| bytes.slice_ref(it.key)))
+                    keys.extend(Records::new(0, bytes).map(|(_, it)| bytes.slice_ref(it.key)));
                 }
             }
         }
@@ -95,7 +95,7 @@ impl Outgoing {
         for item in &self.items {
             match item {
                 Item::Entry(key, entry) => {
-                    Record::of_entry(key, entry, self.writer, &mut payload)?.put(&mut body)
+                    Record::of_entry(key, entry, self.writer, &mut payload)?.put(&mut body);
                 }
                 Item::Logged(bytes) => body.extend_from_slice(bytes),
             }

@@ -76,7 +76,7 @@ fn retries_of(replica: &Replica, queue: &PeerQueue, refused: &[Dot]) -> Vec<(Byt
         for (offset, record) in segment.records() {
             let decoded = || Some(record.to_entry(ActorId::new(replica.incarnation)).ok()?.newest());
             let logged = segment.shared(offset).map(|entry| entry.newest()).or_else(decoded);
-            let dots = logged.into_iter().chain(newest(record.key)).map(|stamp| stamp.dot());
+            let dots = logged.into_iter().chain(newest(record.key)).map(Stamp::dot);
             for dot in dots.filter(|dot| refused.contains(dot)) {
                 keys.insert(record.key);
                 found.insert(dot);

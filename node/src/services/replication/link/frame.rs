@@ -110,7 +110,7 @@ impl Stale {
             (delta, next) if self.records == 1 => *delta = next,
             // The conflict count can be ignored: a local conflict was already counted when it happened.
             (Some(delta), Some(next)) if next.stamp() >= delta.stamp() => {
-                _ = Arc::make_mut(delta).merge(&next)
+                _ = Arc::make_mut(delta).merge(&next);
             }
             // A higher epoch may have ended on this node. In a joined delta it would win and discard the next one.
             (delta, _) => *delta = None,
