@@ -11,6 +11,8 @@
 //! | ranges of seen dots, then elements | they are to a collection |
 //! | `END` | always |
 
+use smallvec::SmallVec;
+
 use super::Entry;
 use super::header::{self, HEADER_FLAGS, Header, KIND};
 use crate::fields::in_place::{Effect, ElementChange, Operation};
@@ -19,6 +21,9 @@ use crate::{ActorId, Contents, Counter, Data, Dot, DotSet, Kind, PayloadRef, Sta
 
 /// Maximum length of a [`WriteRecord`] in bytes.
 pub const RECORD_BYTES_LIMIT: usize = 8 * 1024;
+
+/// Maximum number of elements in a record, because each name is compared with the others.
+const ELEMENTS_LIMIT: usize = 128;
 
 // These flags complete those of a header.
 /// The contributions are all that the key has.
@@ -108,7 +113,7 @@ impl<'a> WriteRecord<'a> {
         is_encoded
     }
 
-    /// Returns a record that [`write`] has written from a valid header.
+    /// Returns a record that [`write`] has written from a valid header and at most one element.
     pub(super) fn written(bytes: &'a [u8], epoch: Stamp, newest: Stamp, is_delta: bool) -> Option<Self> {
         let fits = bytes.len() <= RECORD_BYTES_LIMIT;
         debug_assert!(!fits || Self::parse(bytes, newest.actor).is_ok_and(|parsed| parsed.newest == newest));
@@ -195,19 +200,19 @@ impl<'a> Opened<'a> {
     }
 
     /// Fills `seen` with the seen dots of a record of a collection, and then calls `visit` with each element and
-    /// those dots. An element may occur several times.
+    /// those dots.
     pub(super) fn elements(&self, seen: &mut DotSet, mut visit: impl FnMut(&ElementChange<'_>, &DotSet)) {
         seen.clear();
         let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) else { return };
         read_ranges(&mut from, |first, last| seen.insert_range(first.actor, first.seq, last));
-        read_elements(kind, &mut from, |change| visit(change, seen));
+        read_elements(kind, &mut from, |_, change| visit(change, seen));
     }
 
     /// Calls `visit` with each element of a record of a collection.
-    pub(super) fn peek_elements(&self, visit: impl FnMut(&ElementChange<'_>)) {
+    pub(super) fn peek_elements(&self, mut visit: impl FnMut(&ElementChange<'_>)) {
         let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) else { return };
         read_ranges(&mut from, |_, _| {});
-        read_elements(kind, &mut from, visit);
+        read_elements(kind, &mut from, |_, change| visit(change));
     }
 
     fn check(&self) -> Result<(), &'static str> {
@@ -234,7 +239,14 @@ fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'sta
             checked = Err("a range of dots is empty");
         }
     });
-    read_elements(kind, from, |change| {
+    let mut names = SmallVec::<[&[u8]; 4]>::new();
+    read_elements(kind, from, |name, change| {
+        // Merging an element twice would remove its later put if the record is repeated.
+        if names.len() == ELEMENTS_LIMIT || names.contains(&name) {
+            checked = Err("it has too many elements, or lists one twice");
+            return;
+        }
+        names.push(name);
         checked = checked.and(change.counter.check());
         let Some((stamp, value)) = change.put else { return };
         let (dot, mut is_seen) = (stamp.dot(), false);
@@ -261,7 +273,11 @@ fn read_ranges(from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(Dot, u64)) {
 
 /// Reads elements until only `END` is left.
 #[inline]
-fn read_elements(kind: Kind, from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(&ElementChange<'_>)) {
+fn read_elements<'a>(
+    kind: Kind,
+    from: &mut Unpacker<'a, '_>,
+    mut visit: impl FnMut(&'a [u8], &ElementChange<'_>),
+) {
     let mut counter = Counter::default();
     while from.rest.len() > 1 {
         let (name, parts) = (from.bytes(), from.count());
@@ -271,7 +287,7 @@ fn read_elements(kind: Kind, from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(
         } else {
             counter.refill(from);
         }
-        visit(&ElementChange { name, put, counter: &counter });
+        visit(name, &ElementChange { name, put, counter: &counter });
     }
 }
 

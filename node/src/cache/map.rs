@@ -57,7 +57,7 @@ impl<'a> Map<'a> {
         let (field, value) = (field.as_ref(), value.into());
         check_name(field.len())?;
         check_value(value.len())?;
-        edit_growing(self.engine, &self.key, Edit::of(Kind::Map, [field.len() + value.len()]), |map| {
+        edit_growing(self.engine, &self.key, Edit::one(Kind::Map, field.len() + value.len()), |map| {
             map.check_room(element_bytes(field, value.len()))?;
             map.put(field, PayloadRef::Bytes(&value))
         })
@@ -81,7 +81,7 @@ impl<'a> Map<'a> {
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, field: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let field = field.as_ref();
-        edit(self.engine, &self.key, Edit::of(Kind::Map, [field.len()]), |map| map.remove(field)).await
+        edit(self.engine, &self.key, Edit::one(Kind::Map, field.len()), |map| map.remove(field)).await
     }
 
     /// Adds to the integer in a field, which starts at zero, and returns the new total as this node knows it.
@@ -91,7 +91,7 @@ impl<'a> Map<'a> {
     pub async fn add(&self, field: impl AsRef<[u8]>, by: i64) -> Result<i64, CacheError> {
         let field = field.as_ref();
         check_name(field.len())?;
-        edit_growing(self.engine, &self.key, Edit::of(Kind::Map, [field.len()]), |map| {
+        edit_growing(self.engine, &self.key, Edit::one(Kind::Map, field.len()), |map| {
             let present = map.integer(field, |text| std::str::from_utf8(text).ok()?.parse().ok());
             let total =
                 present.ok_or(CacheError::NotAnInteger)?.checked_add(by).ok_or(CacheError::Overflow)?;

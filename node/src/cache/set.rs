@@ -50,7 +50,7 @@ impl<'a> SetOf<'a> {
     pub async fn insert(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let member = member.as_ref();
         check_name(member.len())?;
-        edit_growing(self.engine, &self.key, Edit::of(Kind::Set, [member.len()]), |set| {
+        edit_growing(self.engine, &self.key, Edit::one(Kind::Set, member.len()), |set| {
             set.check_room(element_bytes(member, 0))?;
             // Write even an existing member, so that this insert wins over a concurrent removal.
             set.put(member, PayloadRef::Member)
@@ -64,7 +64,7 @@ impl<'a> SetOf<'a> {
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let member = member.as_ref();
-        edit(self.engine, &self.key, Edit::of(Kind::Set, [member.len()]), |set| set.remove(member)).await
+        edit(self.engine, &self.key, Edit::one(Kind::Set, member.len()), |set| set.remove(member)).await
     }
 
     /// Returns whether the set has this member.

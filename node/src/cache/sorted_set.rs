@@ -58,7 +58,7 @@ impl<'a> SortedSet<'a> {
         if score.is_nan() {
             return Err(CacheError::NotANumber);
         }
-        edit_growing(self.engine, &self.key, Edit::of(Kind::SortedSet, [member.len()]), |set| {
+        edit_growing(self.engine, &self.key, Edit::one(Kind::SortedSet, member.len()), |set| {
             set.check_room(element_bytes(member, 0))?;
             set.put(member, PayloadRef::Score(score))
         })
@@ -73,7 +73,7 @@ impl<'a> SortedSet<'a> {
     pub async fn add(&self, member: impl AsRef<[u8]>, by: f64) -> Result<f64, CacheError> {
         let member = member.as_ref();
         check_name(member.len())?;
-        edit_growing(self.engine, &self.key, Edit::of(Kind::SortedSet, [member.len()]), |set| {
+        edit_growing(self.engine, &self.key, Edit::one(Kind::SortedSet, member.len()), |set| {
             if !by.is_finite() || !(set.score(member).unwrap_or(0.0) + by).is_finite() {
                 return Err(CacheError::NotFinite);
             }
@@ -102,8 +102,7 @@ impl<'a> SortedSet<'a> {
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn remove(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let member = member.as_ref();
-        edit(self.engine, &self.key, Edit::of(Kind::SortedSet, [member.len()]), |set| set.remove(member))
-            .await
+        edit(self.engine, &self.key, Edit::one(Kind::SortedSet, member.len()), |set| set.remove(member)).await
     }
 
     /// Returns the members in an inclusive range of ranks, with their scores. The lowest score has rank 0.

@@ -20,6 +20,7 @@ pub(super) struct Recording {
     /// The seen dots, each range as its first dot and its last sequence number.
     ranges: Vec<(Dot, u64)>,
     elements: Vec<u8>,
+    element_count: usize,
     has_failed: bool,
 }
 
@@ -33,6 +34,7 @@ impl<'a> Draft<'a> {
         recording.shares.forget();
         recording.ranges.clear();
         recording.elements.clear();
+        recording.element_count = 0;
         self.is_recording = true;
     }
 
@@ -121,7 +123,8 @@ impl<'a> Draft<'a> {
     }
 
     /// Replaces the content of `out` by the record of the local writes. Returns `None` if they were not
-    /// [recorded](Self::start_recording) or have no record. Peers then need the whole key.
+    /// [recorded](Self::start_recording) or have no record, for example because they change an element twice.
+    /// Peers then need the whole key.
     pub fn record<'b>(&self, out: &'b mut Vec<u8>) -> Option<WriteRecord<'b>> {
         let (recording, kind, newest) = (&self.scratch.recording, self.kind(), self.newest());
         if !self.is_recording || !self.has_changed || recording.has_failed || self.header.check(kind).is_err()
@@ -140,6 +143,9 @@ impl<'a> Draft<'a> {
             to.out.extend_from_slice(&recording.elements);
             Some(())
         })?;
+        if recording.element_count > 1 {
+            return WriteRecord::parse(out, newest.actor).ok();
+        }
         WriteRecord::written(out, self.header.stamp, newest, kind.is_some() && !self.is_new)
     }
 
@@ -162,6 +168,7 @@ impl<'a> Draft<'a> {
             let change = ElementChange { name, put, counter: &effect.counter };
             recording.has_failed |= write_record::write_element(&mut to, &change).is_none();
             recording.base = Some(to.base);
+            recording.element_count += 1;
         }
         effect.was_visible
     }

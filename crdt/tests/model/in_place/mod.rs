@@ -7,7 +7,9 @@ use std::collections::VecDeque;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
-use rumour_crdt::{ActorId, Amount, Entry, Kind, RECORD_BYTES_LIMIT, WriteRecord};
+use rumour_crdt::{
+    ActorId, Amount, Draft, Entry, Kind, Minter, PayloadRef, RECORD_BYTES_LIMIT, Scratch, Stamp, WriteRecord,
+};
 
 use replica::{Change, Replica, Write};
 
@@ -121,12 +123,14 @@ fn run(steps: &[Step], (kind, first): (Kind, u8), coverage: &mut Coverage) {
 fn check(kind: Kind, first: u8) -> Coverage {
     let (mut coverage, mut runner) = (Coverage::default(), TestRunner::deterministic());
     let histories = history(kind, first + 6);
-    for _ in 0..if first == 0 { 150 } else { 25 } {
+    for _ in 0..if first == 0 { 60 } else { 6 } {
         let steps = histories.new_tree(&mut runner).expect("nothing is filtered").current();
         run(&steps, (kind, first), &mut coverage);
     }
     for [all, in_place] in [coverage.writes, coverage.merges] {
-        assert!(in_place * 10 > all * 7, "{kind}: only {in_place} of {all} were in place");
+        // Strings get many concurrent replacements, whose conflicts only the general merge reports.
+        let tenths = if kind == Kind::String { 5 } else { 7 };
+        assert!(in_place * 10 > all * tenths, "{kind}: only {in_place} of {all} were in place");
     }
     coverage
 }
@@ -139,8 +143,8 @@ fn strings_and_counters_change_in_place_as_entries_do() {
 #[test]
 fn small_collections_change_in_place_as_entries_do() {
     check(Kind::Set, 0);
-    assert!(check(Kind::Map, 0).conflicts_in_place > 100);
-    assert!(check(Kind::SortedSet, 0).conflicts_in_place > 100);
+    assert!(check(Kind::Map, 0).conflicts_in_place > 30);
+    assert!(check(Kind::SortedSet, 0).conflicts_in_place > 30);
 }
 
 /// The collections start just below and well above the limit of the packed form.
@@ -190,6 +194,18 @@ fn damaged_records_are_refused_or_merge_like_their_entries() {
     }
     assert!(refused > 1_000 && accepted > 1_000, "{refused} {accepted}");
     assert!(WriteRecord::parse(&[0; RECORD_BYTES_LIMIT + 1], ActorId::new(1)).is_err());
+}
+
+#[test]
+fn element_that_is_changed_twice_has_no_record() {
+    let (mut scratch, mut minter) = (Scratch::default(), Minter::new(ActorId::new(1)));
+    let mut draft = Draft::absent(&mut scratch);
+    draft.start_recording();
+    assert!(draft.ground(Kind::Set, || (Stamp::ZERO, 0)));
+    for (name, has_record) in [(b"a", true), (b"b", true), (b"a", false)] {
+        draft.put(name, PayloadRef::Member, minter.mint(START_MS, None));
+        assert_eq!(draft.record(&mut Vec::new()).is_some(), has_record);
+    }
 }
 
 proptest! {

@@ -14,8 +14,6 @@ use crate::store::Rewrite;
 
 /// Maximum size of the elements of an edit in place, in bytes. Its record takes about as much.
 const EDIT_BYTES_LIMIT: usize = 4096;
-/// The most that an element adds to a record besides its name and value, unless it has concurrent writes.
-const ELEMENT_RECORD_BYTES: usize = 48;
 
 thread_local! {
     /// The buffer for the record of this thread's write.
@@ -26,21 +24,36 @@ thread_local! {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Edit {
     kind: Kind,
-    bytes: usize,
+    /// Whether the edit is small and changes no element twice, so that a write record can hold it.
+    has_record: bool,
     /// Whether a HyperLogLog counts as a string that is no number, instead of another type.
     takes_hyperloglog: bool,
 }
 
 impl Edit {
-    pub(crate) const COUNTER: Self = Self { kind: Kind::String, bytes: 0, takes_hyperloglog: false };
+    pub(crate) const COUNTER: Self = Self { kind: Kind::String, has_record: true, takes_hyperloglog: false };
     /// Redis stores a HyperLogLog as a string, which decides the error of an increment.
     #[cfg(feature = "redis")]
     pub(crate) const REDIS_COUNTER: Self = Self { takes_hyperloglog: true, ..Self::COUNTER };
 
-    /// Describes an edit of a collection. `elements` lists the length of the name and value of each element.
-    pub(crate) fn of(kind: Kind, elements: impl IntoIterator<Item = usize>) -> Self {
-        let bytes = elements.into_iter().map(|bytes| bytes + ELEMENT_RECORD_BYTES).sum();
-        Self { kind, bytes, takes_hyperloglog: false }
+    /// Describes an edit of one element of a collection, whose name and value take `bytes`.
+    pub(crate) fn one(kind: Kind, bytes: usize) -> Self {
+        Self { kind, has_record: bytes <= EDIT_BYTES_LIMIT, takes_hyperloglog: false }
+    }
+
+    /// Describes an edit of elements of a collection, each given by its name and the length of its value.
+    #[cfg(any(test, feature = "redis"))]
+    pub(crate) fn of<'n>(kind: Kind, mut elements: impl Iterator<Item = (&'n [u8], usize)> + Clone) -> Self {
+        /// The most that an element adds to a record besides its name and value, unless it has concurrent writes.
+        const OVERHEAD_BYTES: usize = 48;
+        let mut edit =
+            Self::one(kind, elements.clone().map(|(name, len)| name.len() + len + OVERHEAD_BYTES).sum());
+        while edit.has_record
+            && let Some((name, _)) = elements.next()
+        {
+            edit.has_record = elements.clone().all(|(other, _)| other != name);
+        }
+        edit
     }
 }
 
@@ -63,13 +76,13 @@ impl Engine {
     fn run_edit(
         &self,
         key: &[u8],
-        Edit { kind, bytes, takes_hyperloglog }: Edit,
+        Edit { kind, has_record, takes_hyperloglog }: Edit,
         change: &mut dyn FnMut(&mut Editor<'_, '_>),
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
         let (rules, now_ms) = (self.inner.namespaces.now().key_rules(key), self.now_ms());
         let (store, clock) = (&self.inner.store, &self.inner.clock);
-        let is_done = bytes <= EDIT_BYTES_LIMIT
+        let is_done = has_record
             && !rules.slides
             && self.rewrite((key, &[]), false, now_ms, &mut |draft, _| {
                 let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
@@ -99,7 +112,7 @@ impl Engine {
         kind: Kind,
         names: &(impl Iterator<Item = &'n [u8]> + Clone),
     ) -> Result<usize, CacheError> {
-        self.edit(key, Edit::of(kind, names.clone().map(<[u8]>::len)), |elements| {
+        self.edit(key, Edit::of(kind, names.clone().map(|name| (name, 0))), |elements| {
             names.clone().try_fold(0, |removed, name| Ok(removed + usize::from(elements.remove(name)?)))
         })?
     }

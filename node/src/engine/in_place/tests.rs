@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use rumour_crdt::{Amount, Hlc, PayloadRef, WriteRecord};
 
 use super::*;
@@ -45,7 +45,7 @@ fn assert_same(quick: &Replica, slow: &Replica) {
 #[test]
 fn local_writes_in_place_equal_those_of_a_writer() {
     let (quick, slow) = (engine_at(1, NOW_MS).engine(), engine_at(1, NOW_MS).engine());
-    let (mut rng, mut edits, mut in_place) = (StdRng::seed_from_u64(1), 0, 0);
+    let (mut rng, mut edits, mut in_place) = (SmallRng::seed_from_u64(1), 0, 0);
     quick.add_members("large", 0..200);
     slow.add_members("large", 0..200);
     for _ in 0..1_500 {
@@ -62,7 +62,7 @@ fn local_writes_in_place_equal_those_of_a_writer() {
             }
             2 | 3 => assert_eq!(quick.expire_at(key, at_ms), slow.write(key, |key| key.expire_at(at_ms))),
             _ => {
-                let reply = quick.edit(key, Edit::of(kind, [1]), |editor| {
+                let reply = quick.edit(key, Edit::one(kind, 1), |editor| {
                     (edits, in_place) =
                         (edits + 1, in_place + usize::from(matches!(editor, Editor::Draft { .. })));
                     change(editor, kind, choice)
@@ -76,6 +76,18 @@ fn local_writes_in_place_equal_those_of_a_writer() {
         assert_same(&quick.inner, &slow.inner);
     }
     assert!(in_place * 10 > edits * 9, "{in_place} of {edits}");
+}
+
+#[test]
+fn edit_that_names_an_element_twice_takes_a_writer() {
+    let engine = engine_at(1, NOW_MS).engine();
+    for (names, is_in_place) in [([b"a", b"b", b"c"], true), ([b"a", b"b", b"a"], false)] {
+        let edit = Edit::of(Kind::Set, names.into_iter().map(|name| (&name[..], 0)));
+        assert_eq!(
+            engine.edit(b"set", edit, |editor| matches!(editor, Editor::Draft { .. })),
+            Ok(is_in_place)
+        );
+    }
 }
 
 /// Writes at `writer` through a draft, and returns the record.
@@ -104,7 +116,7 @@ fn write(writer: &Replica, (key, kind): (&[u8], Kind), choice: u8) -> Option<Vec
 #[test]
 fn records_merged_in_place_equal_their_entries() {
     let [one, two, quick, slow] = [1, 2, 3, 3].map(|actor| engine_at(actor, NOW_MS));
-    let (mut rng, mut merges, mut in_place) = (StdRng::seed_from_u64(2), 0, 0);
+    let (mut rng, mut merges, mut in_place) = (SmallRng::seed_from_u64(2), 0, 0);
     one.engine().add_members("large", 0..200);
     for _ in 0..1_500 {
         let (writer, other) = if rng.random() { (&one, &two) } else { (&two, &one) };

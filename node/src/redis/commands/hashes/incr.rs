@@ -10,7 +10,7 @@ use crate::redis::session::Session;
 
 pub(crate) fn hincrby(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let (field, by) = (name(args.at(2))?, integer(args.at(3))?);
-    let total = session.engine.edit(args.at(1), Edit::of(Kind::Map, [field.len()]), |map| {
+    let total = session.engine.edit(args.at(1), Edit::one(Kind::Map, field.len()), |map| {
         let present = map.integer(field, parse_i64).ok_or(CommandError::HashNotAnInteger)?;
         let total = present.checked_add(by).ok_or(CacheError::Overflow)?;
         map.check_room(element_bytes(field, 0))?;
@@ -26,7 +26,7 @@ pub(crate) fn hincrbyfloat(session: &mut Session, args: Args<'_>, reply: &mut Re
     if !by.is_finite() {
         return Err(CommandError::NotANumberOrInfinite);
     }
-    let total = session.engine.edit(args.at(1), Edit::of(Kind::Map, [field.len()]), |map| {
+    let total = session.engine.edit(args.at(1), Edit::one(Kind::Map, field.len()), |map| {
         let number = map.element(field, |field| float(&field.text())).unwrap_or(Ok(0.0));
         let number = number.map_err(|_| CommandError::HashNotAFloat)?;
         if !(number + by).is_finite() {

@@ -16,7 +16,7 @@ fn put(session: &Session, args: Args<'_>, command: &'static str) -> Result<usize
         name(field)?;
     }
     let pairs = || (2..args.len()).step_by(2).map(|at| (args.at(at), args.at(at + 1)));
-    let edit = Edit::of(Kind::Map, pairs().map(|(field, value)| field.len() + value.len()));
+    let edit = Edit::of(Kind::Map, pairs().map(|(field, value)| (field, value.len())));
     session.engine.edit(args.at(1), edit, |map| {
         map.check_room(pairs().map(|(field, value)| element_bytes(field, value.len())).sum())?;
         let mut new = 0;
@@ -43,7 +43,7 @@ pub(crate) fn hsetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     session.suggest_routing(args.at(1));
     let value = args.at(3);
     let written =
-        session.engine.edit(args.at(1), Edit::of(Kind::Map, [field.len() + value.len()]), |map| {
+        session.engine.edit(args.at(1), Edit::one(Kind::Map, field.len() + value.len()), |map| {
             if map.contains(field) {
                 return Ok(false);
             }

@@ -14,7 +14,7 @@ fn add<'a>(
     key: &[u8],
     added: &(impl Iterator<Item = &'a [u8]> + Clone),
 ) -> Result<usize, CommandError> {
-    engine.edit(key, Edit::of(Kind::Set, added.clone().map(<[u8]>::len)), |set| {
+    engine.edit(key, Edit::of(Kind::Set, added.clone().map(|member| (member, 0))), |set| {
         for member in added.clone() {
             name(member)?;
         }

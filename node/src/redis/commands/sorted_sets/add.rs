@@ -81,7 +81,7 @@ impl Options {
         pairs: &[(f64, &[u8])],
         reply: &mut Reply<'_>,
     ) -> CommandResult {
-        let edit = Edit::of(Kind::SortedSet, pairs.iter().map(|(_, member)| member.len()));
+        let edit = Edit::of(Kind::SortedSet, pairs.iter().map(|(_, member)| (*member, 0)));
         let (counted, last) = session.engine.edit(key, edit, |set| self.apply(set, pairs))??;
         if self.increment {
             reply.double_or_null(last.score());
