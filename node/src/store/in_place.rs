@@ -1,9 +1,9 @@
-//! The fast path of writes and merges, which changes a record through a [`Draft`] instead of an [`Entry`].
+//! The fast path of writes and merges, which changes a record through a [`Draft`](rumour_crdt::Draft) instead of an [`Entry`].
 //!
 //! The result equals that of [`Store::modify`] or [`Store::apply`]. Wherever those do more than change the key's state,
 //! this path changes nothing, and the caller falls back to them.
 
-use rumour_crdt::{ActorId, Draft, Entry, Merged, Stamp, Tags, WriteRecord};
+use rumour_crdt::{ActorId, Entry, Merged, Stamp, Tags, WriteRecord};
 
 use super::apply::Located;
 use super::layout::record::{Rewrite, VALUE_BYTES_LIMIT};

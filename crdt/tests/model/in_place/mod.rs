@@ -94,10 +94,10 @@ fn run(steps: &[Step], (kind, first): (Kind, u8), coverage: &mut Coverage) {
                 others.for_each(|(_, queue)| queue.push_back((*at, sent.clone())));
             }
             Step::Deliver(at, place, true) => {
-                delivered.extend(queues[*at].get(*place).map(|it| (*at, it.clone())))
+                delivered.extend(queues[*at].get(*place).map(|it| (*at, it.clone())));
             }
             Step::Deliver(at, place, false) => {
-                delivered.extend(queues[*at].remove(*place).map(|it| (*at, it)))
+                delivered.extend(queues[*at].remove(*place).map(|it| (*at, it)));
             }
             Step::Settle => {
                 for (at, queue) in queues.iter_mut().enumerate() {

@@ -72,7 +72,7 @@ impl Change {
             (Data::Counter(ours), Data::Counter(delta)) => _ = delta.join(&ours.add(self.amount(), origin)),
             (Data::Set(ours), Data::Set(delta)) => self.apply(name, |_| (), origin, [ours, delta]),
             (Data::SortedSet(ours), Data::SortedSet(delta)) => {
-                self.apply(name, |n| Score(n as f64), origin, [ours, delta])
+                self.apply(name, |n| Score(n as f64), origin, [ours, delta]);
             }
             (Data::Map(ours), Data::Map(delta)) => {
                 self.apply(name, |len| Bytes::from_static(&VALUE[..len]), origin, [ours, delta]);
@@ -86,7 +86,7 @@ impl Change {
             (_, Kind::String) => draft.add(self.amount(), stamp),
             (Self::Put(_), Kind::Set) => _ = draft.put(&[name], PayloadRef::Member, stamp),
             (Self::Put(score), Kind::SortedSet) => {
-                _ = draft.put(&[name], PayloadRef::Score(score as f64), stamp)
+                _ = draft.put(&[name], PayloadRef::Score(score as f64), stamp);
             }
             (Self::Put(len), _) => _ = draft.put(&[name], PayloadRef::Bytes(&VALUE[..len]), stamp),
             (Self::Remove, _) => draft.remove(&[name], stamp),
@@ -152,7 +152,7 @@ impl Replica {
                     contents.set_unbroken_since(UNBROKEN_SINCE);
                 }
                 changes.iter().for_each(|((name, change), stamp)| {
-                    change.apply_to_entry(*name, *stamp, contents, &mut delta)
+                    change.apply_to_entry(*name, *stamp, contents, &mut delta);
                 });
                 (entry, visible.map(|_| delta))
             }
@@ -163,14 +163,14 @@ impl Replica {
             draft.start_recording();
             match write {
                 Write::Set(_, ttl_ms) => {
-                    draft.replace((Some(text), end(ttl_ms)), writer, &mut |_| stamps[0]).then_some(())?
+                    draft.replace((Some(text), end(ttl_ms)), writer, &mut |_| stamps[0]).then_some(())?;
                 }
                 Write::Delete => draft.replace((None, None), writer, &mut |_| stamps[0]).then_some(())?,
                 Write::Expire(ttl_ms) => draft.set_expiry(end(ttl_ms), stamps[0]),
                 Write::Contribute(kind, _) => {
                     draft.ground(*kind, || (Stamp::ZERO, UNBROKEN_SINCE)).then_some(())?;
                     changes.iter().for_each(|((name, change), stamp)| {
-                        change.apply_to_draft(*name, *stamp, *kind, draft)
+                        change.apply_to_draft(*name, *stamp, *kind, draft);
                     });
                 }
             }

@@ -52,7 +52,9 @@ fn local_writes_in_place_equal_those_of_a_writer() {
         let ((key, kind), choice) = (KEYS[rng.random_range(0..KEYS.len())], rng.random::<u8>());
         let at_ms = (choice % 3 > 0).then_some(NOW_MS + 1_000 + u64::from(choice));
         match rng.random_range(0..20) {
-            0 if key != b"large" => assert_eq!(quick.delete(key), slow.write(key, |key| key.delete())),
+            0 if key != b"large" => {
+                assert_eq!(quick.delete(key), slow.write(key, |key| key.kind().is_some() && key.delete()))
+            }
             1 if key != b"large" && (kind == Kind::String || choice < 30) => {
                 let expiry = at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
                 assert_eq!(
@@ -98,7 +100,7 @@ fn write(writer: &Replica, (key, kind): (&[u8], Kind), choice: u8) -> Option<Vec
         draft.start_recording();
         match choice {
             0..20 if kind == Kind::String => {
-                _ = draft.replace((Some(value), None), writer.store.actor(), &mut mint)
+                _ = draft.replace((Some(value), None), writer.store.actor(), &mut mint);
             }
             20..25 if draft.is_visible() => _ = draft.replace((None, None), writer.store.actor(), &mut mint),
             25..45 if draft.is_visible() => draft.set_expiry(Some(2 * NOW_MS), mint(draft.newest())),
@@ -129,7 +131,8 @@ fn records_merged_in_place_equal_their_entries() {
         };
         let Some(bytes) = write(writer, (key, kind), rng.random()) else {
             // A draft does not begin another life of an emptied key.
-            writer.engine().write(key, |key| key.replace()).expect("it serves");
+            writer.engine().write(key, |key| key.set("7".into(), SetExpiry::Clear)).expect("it serves");
+            writer.engine().delete(key).expect("it serves");
             [other, &quick, &slow].into_iter().for_each(|to| send_whole(to));
             continue;
         };

@@ -1,9 +1,9 @@
-//! Reading and changing the fields of a hash. Concurrent writes are merged field by field.
+//! Reading the fields of a hash. Concurrent writes are merged field by field.
 
 use bytes::Bytes;
 use rumour_crdt::Fields;
 
-use crate::engine::{View, Writer};
+use crate::engine::View;
 use crate::redis::protocol::CommandError;
 use crate::redis::session::Session;
 use rumour_crdt::Kind;
@@ -27,16 +27,4 @@ pub(crate) fn read<R: Default>(
     session
         .engine
         .read(key, |view| Ok(fields(view)?.map(|(fields, now_ms)| read(fields, now_ms)).unwrap_or_default()))
-}
-
-/// Changes a key that must be a hash or missing.
-pub(crate) fn write<R>(
-    session: &Session,
-    key: &[u8],
-    write: impl FnOnce(&mut Writer<'_>) -> Result<R, CommandError>,
-) -> Result<R, CommandError> {
-    session.engine.write(key, |key| {
-        key.expect(Kind::Map)?;
-        write(key)
-    })?
 }
