@@ -316,6 +316,12 @@ impl<P: Payload> Fields<P> {
         self.ends.first().is_some_and(|(at_ms, _)| *at_ms <= now_ms)
     }
 
+    /// Returns the earliest expiry of an element that is not before `from_ms`. Both are in Unix milliseconds.
+    pub fn next_expiry(&self, from_ms: u64) -> Option<u64> {
+        let from = self.ends.place(|(at_ms, _)| *at_ms < from_ms);
+        self.ends.between(from..self.ends.end()).next().map(|(at_ms, _)| *at_ms)
+    }
+
     /// Returns whether any element has an expiry.
     pub fn has_expiries(&self) -> bool {
         self.expiring > 0

@@ -1,11 +1,16 @@
 //! Returns freed memory to the operating system. The C allocator keeps freed memory while any higher address
 //! is in use, which after a flush applies to nearly all of it. It can return only whole pages, so scattered
-//! entries are first moved together.
+//! entries are first moved together. Writers wait for that while the process is at its [`Ceiling`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rumour::internals::{Engine, resident_bytes};
-use tokio::time::sleep;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
+
+use super::resident_ceiling::Ceiling;
 
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between checks while the resident memory exceeds `--max-memory`. It is short because writes to a
@@ -65,20 +70,61 @@ impl Progress {
     }
 }
 
+/// The process's heap, shared by the task that watches it and the thread that compacts it.
+struct Heap {
+    engine: Engine,
+    /// `None` if writers never wait.
+    ceiling: Mutex<Option<Ceiling>>,
+    /// Notified when writers have to wait for compaction.
+    reached_ceiling: Notify,
+}
+
+/// A guard that lets writers run freely once nobody watches the heap.
+struct Watched(Arc<Heap>);
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        let mut ceiling = self.0.ceiling.lock();
+        *ceiling = None;
+        self.0.engine.allow_growth(None);
+    }
+}
+
 /// Trims the heap whenever enough memory has been freed, until the future is dropped.
-#[expect(clippy::disallowed_methods, reason = "a process of its own: no time is simulated here")]
 pub(super) async fn trim_loop(engine: Engine) {
-    let mut known = Excess::default();
-    while let Some(before) = excess_of(&engine) {
-        let memory = engine.memory();
+    let Some(idle) = excess_of(&engine) else { return };
+    let ceiling = Mutex::new(Ceiling::new(engine.memory().max_bytes, idle));
+    let heap = Watched(Arc::new(Heap { engine, ceiling, reached_ceiling: Notify::new() }));
+    // Most writes reuse freed memory, so their allowance must also be renewed during a round of compaction.
+    let renew = async {
+        loop {
+            heap.0.engine.growth_runs_low().await;
+            if !heap.0.renew_allowance() {
+                heap.0.reached_ceiling.notify_one();
+            }
+        }
+    };
+    tokio::select! {
+        () = renew => {}
+        () = reclaim_loop(&heap.0) => {}
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "a process of its own: no time is simulated here")]
+async fn reclaim_loop(heap: &Arc<Heap>) {
+    let (engine, mut known) = (&heap.engine, Excess::default());
+    loop {
+        // The measurement fails while the process has no file descriptor to spare.
+        let (before, memory) = (excess_of(engine).unwrap_or(known.left), engine.memory());
         let is_full = memory.max_bytes > 0 && memory.used_bytes + before > memory.max_bytes;
         known.is(before);
-        if known.is_worth_it(before, memory.used_bytes) {
-            let moved = engine.clone();
-            let _ = tokio::task::spawn_blocking(move || reclaim(&moved)).await;
-            known = Excess { left: excess_of(&engine).unwrap_or(before), used: engine.memory().used_bytes };
+        if !heap.renew_allowance() || known.is_worth_it(before, memory.used_bytes) {
+            let moved = Arc::clone(heap);
+            let _ = tokio::task::spawn_blocking(move || moved.reclaim()).await;
+            known = Excess { left: excess_of(engine).unwrap_or(before), used: engine.memory().used_bytes };
         }
-        sleep(if is_full { FULL_RECHECK_INTERVAL } else { RECHECK_INTERVAL }).await;
+        let pause = if is_full { FULL_RECHECK_INTERVAL } else { RECHECK_INTERVAL };
+        let _ = timeout(pause, heap.reached_ceiling.notified()).await;
     }
 }
 
@@ -86,14 +132,30 @@ fn excess_of(engine: &Engine) -> Option<u64> {
     Some(resident_bytes()?.saturating_sub(engine.memory().used_bytes))
 }
 
-/// Trims the heap, and compacts the entries for as long as that is needed and helps.
-fn reclaim(engine: &Engine) {
-    let mut progress = Progress::default();
-    loop {
-        trim();
-        let (Some(resident), used) = (resident_bytes(), engine.memory().used_bytes) else { return };
-        if !progress.is_worth_a_round(resident, used) || engine.compact() == 0 {
-            return;
+impl Heap {
+    /// Lets writers allocate what is left below the ceiling. Returns whether anything is.
+    fn renew_allowance(&self) -> bool {
+        let mut ceiling = self.ceiling.lock();
+        let allowance =
+            ceiling.as_mut().and_then(|ceiling| Some(ceiling.allowance(resident_bytes()?, Instant::now())));
+        self.engine.allow_growth(allowance);
+        allowance != Some(0)
+    }
+
+    /// Trims the heap, and compacts the entries for as long as that is needed and helps.
+    fn reclaim(&self) {
+        let (mut progress, mut can_compact) = (Progress::default(), true);
+        loop {
+            trim();
+            let (Some(resident), used) = (resident_bytes(), self.engine.memory().used_bytes) else { return };
+            if let Some(ceiling) = self.ceiling.lock().as_mut() {
+                ceiling.handle_round(resident, can_compact, Instant::now());
+            }
+            let (is_held, is_worth_it) = (!self.renew_allowance(), progress.is_worth_a_round(resident, used));
+            if !can_compact || !is_held && !is_worth_it {
+                return;
+            }
+            can_compact = self.engine.compact() > 0;
         }
     }
 }

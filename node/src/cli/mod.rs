@@ -25,6 +25,7 @@ mod otlp;
 mod output;
 mod redis_client;
 mod reload;
+mod resident_ceiling;
 mod run;
 mod server;
 mod signals;

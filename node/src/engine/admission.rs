@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rumour_transport::NodeId;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::Engine;
 use crate::cluster::configuration::{ClusterConfig, ConfigurationChange};
@@ -16,6 +16,8 @@ use crate::store::EvictionStatus;
 
 /// The longest that one write waits for tombstones to be removed.
 const REMOVAL_WAIT: Duration = Duration::from_secs(1);
+/// The longest that one write waits for compaction.
+const GROWTH_WAIT: Duration = Duration::from_secs(1);
 
 impl Engine {
     /// Makes the cluster forget a member that is down and will not return. The member is removed from the
@@ -177,14 +179,25 @@ impl Engine {
         self.inner.store.compact()
     }
 
+    /// Makes writers wait once they have allocated this many further bytes, until the next call. `None` lets them
+    /// run freely, as they do before the first call. No write waits for more than a second, and none fails.
+    pub fn allow_growth(&self, bytes: Option<u64>) {
+        self.inner.store.growth().grant(bytes);
+    }
+
+    /// Waits until writers have used half of what [`allow_growth`](Self::allow_growth) has allowed.
+    pub async fn growth_runs_low(&self) {
+        self.inner.store.growth().runs_low().await;
+    }
+
     /// Checks that the node accepts writes.
     pub(super) fn check_accepts_writes(&self) -> Result<(), CacheError> {
         self.inner.phase.check()?;
         self.inner.clock.check().inspect_err(|_| self.inner.counters.refused_clock.add(1))
     }
 
-    /// Returns a future that writers should await while memory evicts faster than the disk writes, or while tombstones
-    /// hold the store above its limit.
+    /// Returns a future that writers should await while memory evicts faster than the disk writes, while tombstones
+    /// hold the store above its limit, or while the store may not grow.
     #[inline]
     pub(crate) fn write_backlog(&self) -> Option<BoxFuture<'_, ()>> {
         if self.awaits_removal() {
@@ -194,6 +207,10 @@ impl Engine {
                     self.inner.await_removal(deadline).await;
                 }
             }));
+        }
+        let growth = self.inner.store.growth();
+        if growth.is_spent() {
+            return Some(Box::pin(async move { _ = timeout(GROWTH_WAIT, growth.renewed()).await }));
         }
         self.inner.store.disk().filter(|disk| disk.is_behind()).map(|disk| Box::pin(disk.catch_up()) as _)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc};
+use tokio::time::timeout;
 
 use super::{ChangeCause, Replica};
 use crate::cluster::placement::RingEpoch;
@@ -17,6 +18,9 @@ const QUEUEING_MS: u64 = 20;
 
 /// For this long after a copy, a writer may not know yet that this node holds its slot.
 const NEW_OWNER_GRACE: Duration = Duration::from_secs(2);
+
+/// A peer's write waits for compaction only until it is this old, so that quorums do not time out.
+const GROWTH_WAIT_MS: u64 = 500;
 
 /// A map from each other owner to the member whose slots it holds.
 type Places = BTreeMap<ActorId, u64>;
@@ -171,6 +175,18 @@ impl Replica {
             }
         }
         (actors, is_any_alive, watermarks.agreed())
+    }
+
+    /// Waits while the store may not grow, before a peer's writes from the time `written` are merged.
+    pub(crate) async fn await_growth_for(&self, written: Hlc) {
+        let growth = self.store.growth();
+        if growth.is_spent() {
+            let age_ms = self.clock.now_ms().saturating_sub(written.millis());
+            // Even a timeout of zero lasts until the timer's next tick.
+            if age_ms < GROWTH_WAIT_MS {
+                let _ = timeout(Duration::from_millis(GROWTH_WAIT_MS - age_ms), growth.renewed()).await;
+            }
+        }
     }
 
     pub(crate) fn is_filling(&self) -> bool {

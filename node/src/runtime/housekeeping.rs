@@ -15,7 +15,7 @@ const EXPIRY_TICK: Duration = Duration::from_millis(100);
 const FOREIGN_COPIES_TICK: Duration = Duration::from_millis(500);
 /// Time between two checks of the memory use of namespaces.
 const NAMESPACE_LIMITS_TICK: Duration = Duration::from_secs(1);
-/// Records examined per tick: a million in about five seconds.
+/// Maximum number of records examined per tick: a million in about five seconds.
 const RECORDS_PER_TICK: usize = 20_000;
 /// Records examined under one lock without yielding. This takes about 50 microseconds when all of them
 /// expire.
@@ -43,13 +43,17 @@ impl Runtime {
     }
 
     /// Keeps each namespace within its memory limit, checking at most once a second. Measuring uses at most
-    /// 1% of one core, or 10% while a limit is exceeded.
+    /// 1% of one core, or 10% while a limit is exceeded, and nothing while no key or setting changes.
     pub(super) async fn namespace_limits_loop(self: Arc<Self>) {
-        let mut pause = NAMESPACE_LIMITS_TICK;
+        let (mut pause, mut within_limits) = (NAMESPACE_LIMITS_TICK, None);
         loop {
             sleep(pause).await;
             pause = NAMESPACE_LIMITS_TICK;
             if !self.replica.namespaces.now().have_limits() {
+                continue;
+            }
+            let state = Some((self.replica.store.usage_mark(), self.replica.namespaces.changes()));
+            if within_limits == state {
                 continue;
             }
             let limit = |key: &[u8]| self.replica.namespaces.now().limit(key);
@@ -72,6 +76,7 @@ impl Runtime {
             while self.replica.store.trim_versions(&shares) {
                 worker::yield_between_steps().await;
             }
+            within_limits = state.filter(|_| !shares.were_exceeded());
             // Under steady writes, a longer pause would leave more to trim each time.
             pause = pause.max(weighing * if shares.were_exceeded() { 10 } else { 100 });
         }
@@ -84,19 +89,18 @@ impl Runtime {
         let mut cursor = ExpiryCursor::default();
         loop {
             tick.tick().await;
-            let (mut looked, mut pause_at) = (0, RECORDS_PER_PAUSE);
+            let (mut looked, mut yield_at, mut pause_at) = (0, RECORDS_PER_LOCK, RECORDS_PER_PAUSE);
             while looked < RECORDS_PER_TICK {
                 let now_ms = self.replica.clock.due_ms();
                 let agreed_ms = self.replica.removable_until().millis();
-                let looked_now =
-                    self.replica.store.expire_some(&mut cursor, RECORDS_PER_LOCK, now_ms, agreed_ms);
+                looked += self.replica.store.expire_some(&mut cursor, RECORDS_PER_LOCK, now_ms, agreed_ms);
                 if cursor.is_at_start() {
                     break;
                 }
-                if looked_now > 0 {
+                if looked >= yield_at {
+                    yield_at = looked + RECORDS_PER_LOCK;
                     worker::yield_between_steps().await;
                 }
-                looked += looked_now;
                 if looked >= pause_at {
                     pause_at += RECORDS_PER_PAUSE;
                     sleep(PAUSE).await;

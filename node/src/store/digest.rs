@@ -233,7 +233,7 @@ impl Store {
             let slots = shard.occupied().filter(|(_, slot)| wrong(slot));
             stale.extend(slots.map(|(slot, _)| (first + slot) as u16));
             let sum = shard.occupied().map(|(_, slot)| slot.cell()).sum();
-            if shard.cell() != sum || *shard.counts() != shard.rebuilt_counts() {
+            if shard.cell() != sum || *shard.counts() != shard.rebuilt_counts() || !shard.knows_due_times() {
                 stale.push(first as u16);
             }
         }

@@ -56,7 +56,7 @@ pub(crate) use digest::{Found, VersionItem};
 pub use eviction::access::KeyUse;
 use eviction::access::{Ticks, Usage};
 pub(crate) use eviction::budget::Hooks;
-use eviction::budget::Memory;
+use eviction::budget::{Memory, Summands};
 pub(crate) use eviction::hints::Hint;
 use eviction::hints::Hints;
 pub(crate) use eviction::hot_keys::HotKeys;
@@ -72,7 +72,7 @@ use layout::prefetch::Places;
 use layout::record::Record;
 pub(crate) use layout::record::{Held, Register};
 use layout::shard::Shard;
-use layout::slots::{Counts, SlotMut};
+use layout::slots::SlotMut;
 pub(crate) use overwrite::Overwrite;
 use overwrite::Target;
 pub(crate) use removal::fence::Evictable;
@@ -125,7 +125,7 @@ pub(crate) struct Store {
 /// A locked shard. When dropped, it adds the shard's growth to the store's totals.
 struct ShardGuard<'a> {
     shard: RankedGuard<'a, Shard>,
-    before: Counts,
+    before: Summands,
     memory: &'a Memory,
     /// Dropped last, after the shard's lock is released.
     _freed: Freed,
@@ -445,7 +445,7 @@ impl Store {
     /// Locks a shard for changes.
     fn lock(&self, index: usize) -> ShardGuard<'_> {
         let mut shard = self.lock_shard_for_read(index);
-        let before = *shard.counts();
+        let before = Summands::of(shard.counts());
         shard.tidy(&self.digest_key);
         ShardGuard { before, shard, memory: &self.memory, _freed: Freed(Some(Unfreed::gather())) }
     }

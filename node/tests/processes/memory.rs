@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use crate::shared::process::bytes_in_proc;
 use crate::slots::wait_settled;
-use crate::support::{Node, Reply, Spec, TempDir, wait_value};
+use crate::support::{Node, Reply, Spec, TempDir, cluster_with, wait_value};
 
 /// Starts a node that evicts and a node that holds everything.
 fn small_and_large() -> [Node; 2] {
@@ -191,4 +192,40 @@ fn memory_between_surviving_values_is_returned() {
     // The values have shrunk from 120 MB to 30 MB.
     wait_value("the process has shrunk", || node.resident_kib() - empty_kib, |kib| *kib < 70_000);
     assert_eq!(node.say("GET 000400"), Reply::bulk(&value));
+}
+
+/// Writes values under new keys from eight clients. Each pipeline ends with a read.
+fn write_values(node: &Node, value_bytes: usize, total_bytes: usize) {
+    const CLIENTS: usize = 8;
+    let (value, depth) = ("x".repeat(value_bytes), (200_000 / value_bytes).max(1));
+    let write = |number: usize| {
+        let mut client = node.client();
+        for batch in 0..total_bytes / CLIENTS / depth / value_bytes {
+            let request = |at| {
+                let key = format!("{value_bytes}:{number}:{batch}:{at}");
+                format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${value_bytes}\r\n{value}\r\n", key.len())
+            };
+            client.send(((0..depth).map(request).collect::<String>() + "GET absent\r\n").as_bytes());
+            (0..depth).for_each(|_| assert_eq!(client.reply(), Reply::ok()));
+            assert_eq!(client.reply(), Reply::Nil);
+        }
+    };
+    std::thread::scope(|scope| (0..CLIENTS).for_each(|number| _ = scope.spawn(move || write(number))));
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn release_only_resident_memory_stays_bounded_while_value_sizes_change() {
+    const LIMIT: usize = 200_000_000;
+    // Of the 40 MB beyond the quarter, a release build takes 26 when it is empty. This build takes more.
+    const BEYOND_EMPTY: usize = LIMIT / 4 * 5 + 14_000_000;
+    for sizes in [[500, 100_000], [5_000, 60_000], [100_000, 1_000]] {
+        let limited = |spec: Spec| spec.with("--max-memory", "200mb").with("--eviction", "allkeys-lru");
+        let node = &cluster_with(&TempDir::new(), 1, limited)[0];
+        let status = |name| bytes_in_proc(&format!("{}/status", node.process.id()), name) as usize;
+        let empty = status("RssAnon:");
+        sizes.into_iter().for_each(|value_bytes| write_values(node, value_bytes, LIMIT / 4 * 5));
+        let grown = status("VmHWM:") - status("RssFile:") - empty;
+        assert!(grown <= BEYOND_EMPTY, "{sizes:?}: {grown} bytes");
+    }
 }

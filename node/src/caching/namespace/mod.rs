@@ -11,7 +11,7 @@ mod settings;
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Acquire, Ordering::Release};
+use std::sync::atomic::{AtomicUsize, Ordering::Acquire, Ordering::Release};
 
 use arc_swap::{ArcSwapOption, Guard};
 use parking_lot::Mutex;
@@ -40,7 +40,7 @@ const CHANGED_LIMIT: usize = 10_000;
 pub(crate) struct Namespaces {
     /// The rules at startup. They are read without synchronization until the first change.
     first: Rules,
-    is_changed: AtomicBool,
+    changes: AtomicUsize,
     changed: ArcSwapOption<Rules>,
     settings: Mutex<Vec<NamespaceSettings>>,
 }
@@ -66,7 +66,7 @@ impl Namespaces {
     pub(crate) fn new(settings: &[NamespaceSettings]) -> Self {
         Self {
             first: Rules::new(settings, None),
-            is_changed: AtomicBool::new(false),
+            changes: AtomicUsize::new(0),
             changed: ArcSwapOption::empty(),
             settings: Mutex::new(settings.to_vec()),
         }
@@ -79,11 +79,17 @@ impl Namespaces {
 
     #[inline]
     pub(crate) fn now(&self) -> Present<'_> {
-        if self.is_changed.load(Acquire) {
+        if self.changes() > 0 {
             Present::Changed(self.changed.load(), &self.first)
         } else {
             Present::First(&self.first)
         }
+    }
+
+    /// Returns how often the list of namespaces has changed.
+    #[inline]
+    pub(crate) fn changes(&self) -> usize {
+        self.changes.load(Acquire)
     }
 
     /// Changes the list of namespaces, unless the new list is invalid or has grown too long. Statistics are
@@ -106,7 +112,7 @@ impl Namespaces {
         }
         let rules = Rules::new(&changed, Some(&self.now()));
         self.changed.store(Some(Arc::new(rules)));
-        self.is_changed.store(true, Release);
+        self.changes.fetch_add(1, Release);
         *settings = changed;
         Ok(outcome)
     }

@@ -210,6 +210,7 @@ impl Executor {
         reply: &mut Reply<'_>,
     ) -> CommandResult {
         self.session.last_executed = command.name;
+        self.session.has_grown |= command.has(flag::DENYOOM);
         let answer = self.answer.take();
         let takes_long = answer.is_none() && self.takes_long(command, args);
         if self.session.tracking.is_some() && command.reads_keys() {

@@ -99,6 +99,8 @@ pub(crate) struct Session {
     pub(crate) last_command: &'static str,
     /// The latest command that ran, which may be one of a transaction.
     pub(crate) last_executed: &'static str,
+    /// Whether a command that may need memory has run since the client last had the chance to wait for room.
+    pub(crate) has_grown: bool,
     /// The state that [`publish`](Self::publish) shows for the buffer and the transaction, which are kept elsewhere.
     pub(crate) input: InputDetails,
     pub(crate) transaction: TransactionDetails,
@@ -135,6 +137,7 @@ impl Session {
             prepared_rename: None,
             last_command: "NULL",
             last_executed: "NULL",
+            has_grown: false,
             input: InputDetails::default(),
             transaction: TransactionDetails::default(),
         };

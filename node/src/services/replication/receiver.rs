@@ -46,6 +46,7 @@ pub(crate) async fn receive(
                 let bytes = joiner.bytes();
                 let mut batch = process(bytes, || joiner.last(frame.body))
                     .map_err(|error| refuse(replica, from, error))?;
+                replica.await_growth_for(batch.read).await;
                 let _pinned = match replica.store.disk() {
                     Some(_) => {
                         replica

@@ -44,6 +44,9 @@ pub(in crate::store) struct RecentEvictions {
     settled: VecDeque<Eviction>,
     /// The latest settlement time among the writes that are no longer remembered.
     forgotten: Hlc,
+    /// The tags of all keys in both queues, and of some that have left. Most keys that are looked up are in neither
+    /// queue, and the tags show that in a small part of the memory.
+    tags: Vec<u16>,
 }
 
 /// One pass over the evictions of all shards.
@@ -60,8 +63,8 @@ pub(in crate::store) struct Review<'a> {
 
 impl Default for RecentEvictions {
     fn default() -> Self {
-        let (waiting, settled) = Default::default();
-        Self { horizons: [Hlc::ZERO; SLOTS_PER_SHARD], waiting, settled, forgotten: Hlc::ZERO }
+        let (waiting, settled, tags) = Default::default();
+        Self { horizons: [Hlc::ZERO; SLOTS_PER_SHARD], waiting, settled, forgotten: Hlc::ZERO, tags }
     }
 }
 
@@ -96,14 +99,17 @@ impl RecentEvictions {
                 (earlier.write, earlier.is_delta) =
                     (earlier.write.merged(write), earlier.is_delta && is_delta);
             }
-            None => self.waiting.push_back(Eviction {
-                hash,
-                writer,
-                write,
-                at: Hlc::ZERO,
-                slot: slot as u16,
-                is_delta,
-            }),
+            None => {
+                self.waiting.push_back(Eviction {
+                    hash,
+                    writer,
+                    write,
+                    at: Hlc::ZERO,
+                    slot: slot as u16,
+                    is_delta,
+                });
+                self.tags.push(tag(hash));
+            }
         }
     }
 
@@ -140,8 +146,14 @@ impl RecentEvictions {
             self.settled.pop_front();
         }
         if self.is_empty() {
-            (self.waiting, self.settled) = Default::default();
+            (self.waiting, self.settled, self.tags) = Default::default();
+        } else if self.tags.len() > 2 * (self.waiting.len() + self.settled.len()) {
+            self.tags = self.waiting.iter().chain(&self.settled).map(|one| tag(one.hash)).collect();
         }
+    }
+
+    fn may_remember(&self, hash: u64) -> bool {
+        self.tags.contains(&tag(hash))
     }
 
     /// Returns the reasons, other than debts, why copies of a key may be stale.
@@ -153,6 +165,9 @@ impl RecentEvictions {
         let write = EvictedWrite { time: self.horizon(slot), version: 0 };
         let mut doubts =
             vec![Doubt::new(write, Vec::new(), self.forgotten.max(confirmations.floor_adopted()))];
+        if !self.may_remember(hash) {
+            return doubts;
+        }
         for one in self.settled.iter().filter(|one| one.hash == hash) {
             doubts.push(Doubt {
                 write: one.write,
@@ -174,8 +189,13 @@ impl RecentEvictions {
     pub(in crate::store) fn may_have_evicted_after(&self, (slot, hash): (usize, u64), time: Hlc) -> bool {
         let mut known = self.waiting.iter().chain(&self.settled);
         self.horizon(slot) > time
-            && (self.forgotten > time || known.any(|one| one.hash == hash && one.write.time > time))
+            && (self.forgotten > time
+                || self.may_remember(hash) && known.any(|one| one.hash == hash && one.write.time > time))
     }
+}
+
+fn tag(hash: u64) -> u16 {
+    hash as u16
 }
 
 impl Review<'_> {
@@ -203,5 +223,31 @@ impl Review<'_> {
         }
         self.writers[index].2 |= waits;
         waits
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tags_cover_the_remembered_keys_and_stay_few() {
+        let actor = ActorId::new(1);
+        let (confirmations, mut debts) = (Confirmations::new(actor), Debts::new(actor));
+        let mut recent = RecentEvictions::default();
+        for hash in 1..2_000 {
+            let clock = Hlc::from_parts(hash * 100, 0);
+            recent.push((0, hash), actor, EvictedWrite { time: clock, version: 1 }, false);
+            let writers = &mut Vec::new();
+            recent.review(&mut Review {
+                confirmations: &confirmations,
+                debts: &mut debts,
+                clock,
+                due: None,
+                writers,
+            });
+            assert!(recent.waiting.iter().chain(&recent.settled).all(|one| recent.may_remember(one.hash)));
+            assert!(recent.may_remember(hash) && !recent.may_remember(hash + 1) && recent.tags.len() < 100);
+        }
     }
 }

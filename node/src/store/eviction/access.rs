@@ -262,15 +262,19 @@ impl Usage {
     }
 
     /// Returns a record's eviction rank: lower ranks are evicted first, and `None` is never chosen by
-    /// sampling. `ends_at_ms` is when its value expires.
-    pub(in crate::store) fn rank(&self, access: u16, ends_at_ms: Option<u64>) -> Option<u64> {
+    /// sampling. `ends_at_ms` returns when its value expires.
+    pub(in crate::store) fn rank(
+        &self,
+        access: u16,
+        ends_at_ms: impl FnOnce() -> Option<u64>,
+    ) -> Option<u64> {
         match self.policy {
             EvictionPolicy::NoEviction => None,
             EvictionPolicy::AllKeysLru => {
                 Some(u64::from(u16::MAX - self.ticks.latest().wrapping_sub(access)))
             }
             EvictionPolicy::AllKeysLfu => (access & NEWCOMER == 0).then_some((access & USES).into()),
-            EvictionPolicy::VolatileTtl => ends_at_ms,
+            EvictionPolicy::VolatileTtl => ends_at_ms(),
         }
     }
 

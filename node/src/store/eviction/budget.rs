@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use rumour_crdt::{Entry, Hlc, Stamp};
 
+use super::growth::Growth;
 use super::memory::MemoryLimit;
 use super::newcomers::NewcomerCounts;
 use crate::caching::tracked_keys::Cause;
@@ -41,6 +42,7 @@ type ValueEndedHook = Box<dyn Fn(&[u8], Cause, Option<(&Entry, Stamp)>) + Send +
 pub(in crate::store) struct Memory {
     pub(in crate::store) limit: MemoryLimit,
     used: AtomicUsize,
+    growth: Growth,
     dead_bytes: AtomicUsize,
     /// Number of dead records, and of those that the latest removal had to keep.
     pub(in crate::store) dead: AtomicUsize,
@@ -87,6 +89,24 @@ pub(in crate::store) struct Memory {
     pub(in crate::store) counts_unqueued: AtomicBool,
 }
 
+/// The counts of a shard that the store adds up. Every change of a shard copies them.
+#[derive(Clone, Copy)]
+pub(in crate::store) struct Summands {
+    bytes: usize,
+    dead_bytes: usize,
+    dead: usize,
+    on_disk: usize,
+    version_bytes: usize,
+    live: usize,
+}
+
+impl Summands {
+    pub(in crate::store) fn of(counts: &Counts) -> Self {
+        let Counts { bytes, dead_bytes, dead, on_disk, version_bytes, live, .. } = *counts;
+        Self { bytes, dead_bytes, dead, on_disk, version_bytes, live }
+    }
+}
+
 /// Adds `after - before` to a total. A decrease is a wrapping addition.
 fn follow(total: &AtomicUsize, before: usize, after: usize) {
     if before != after {
@@ -105,7 +125,7 @@ impl Memory {
     }
 
     /// Updates the totals after a change of a shard's counts.
-    pub(in crate::store) fn moved(&self, before: &Counts, after: &Counts) {
+    pub(in crate::store) fn moved(&self, before: &Summands, after: &Counts) {
         self.grew(before.bytes, after.bytes);
         follow(&self.dead_bytes, before.dead_bytes, after.dead_bytes);
         follow(&self.dead, before.dead, after.dead);
@@ -114,7 +134,7 @@ impl Memory {
         if self.limit.bytes.is_some() {
             follow(&self.live, before.live, after.live);
         }
-        if before.databases != after.databases {
+        if after.in_databases > 0 && !self.has_databases.load(Relaxed) {
             self.has_databases.store(true, Relaxed);
         }
     }
@@ -122,6 +142,9 @@ impl Memory {
     /// Updates the total after a change of only a shard's bytes.
     pub(in crate::store) fn grew(&self, before: usize, after: usize) {
         follow(&self.used, before, after);
+        if after > before {
+            self.growth.spend(after - before);
+        }
     }
 
     /// Counts entries that were dropped from the disk index although their keys may still exist.
@@ -180,6 +203,11 @@ impl Store {
             recalled: 0,
             recalls_failed: 0,
         }
+    }
+
+    #[inline]
+    pub(crate) fn growth(&self) -> &Growth {
+        &self.memory.growth
     }
 
     /// Returns how many entries from peers were discarded.

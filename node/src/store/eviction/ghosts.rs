@@ -66,6 +66,11 @@ impl Ghosts {
         size_of_val(&*self.table)
     }
 
+    /// Returns the address of a key's entry, for prefetching.
+    pub(in crate::store) fn addr(&self, hash: u64) -> Option<usize> {
+        self.table.get(self.place(hash)).map(|ghost| std::ptr::from_ref(ghost).addr())
+    }
+
     fn find(&mut self, hash: u64) -> Option<&mut u16> {
         let place = self.place(hash);
         self.table.get_mut(place).filter(|ghost| **ghost & FINGERPRINT == fingerprint(hash))

@@ -1,13 +1,10 @@
-//! Keeps the store within its memory limit.
-//!
-//! Victims are chosen by sampling: a run of consecutive records is examined, starting where the last sample
-//! ended, and the one with the lowest rank is evicted. Keys are hashed, so consecutive records are a random
-//! sample. Every record is sampled equally often. Under LFU, newcomers are evicted first if they exceed their
-//! share and were not used since they arrived.
+//! Keeps the store within its memory limit: decides what kind of memory to free, and which keys may go.
+//! [`victims`] chooses among those keys.
 
 pub(super) mod access;
 pub(super) mod budget;
 pub(super) mod ghosts;
+pub(super) mod growth;
 pub(super) mod hints;
 pub(super) mod hot_keys;
 mod last_resort;
@@ -15,6 +12,7 @@ pub(super) mod memory;
 pub(super) mod newcomers;
 pub(super) mod probation;
 pub(super) mod shares;
+mod victims;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
@@ -24,7 +22,7 @@ use self::memory::EvictionPolicy;
 use super::coherence::horizon::Cause;
 use super::disk_index::OnDisk;
 use super::layout::record::{Held, Record};
-use super::layout::shard::Candidate;
+use super::layout::shard::{Candidate, Shard};
 use super::removal::open_writes::{OpenWrite, OpenWrites};
 use super::{Actors, SHARDS, SLOTS_PER_SHARD, Store};
 use crate::base::database::{JOURNAL, database_of};
@@ -32,12 +30,6 @@ use crate::cluster::slot::slot_of;
 use crate::store::disk::DiskTier;
 use last_resort::Search;
 
-/// Number of records sampled to choose one victim.
-const SAMPLE_SIZE: usize = 16;
-/// Under LFU, the number of sampled records that come from a shard of average size.
-const SAMPLES_PER_SHARD: usize = 6;
-/// Maximum number of samples taken while all candidates have changes that peers lack.
-const SAMPLES_LIMIT: usize = 4;
 /// One record in this many may be spared for a peer that lacks it.
 const SPARED_SHARE: usize = 4;
 /// Tombstones and expired entries are evicted first once they take more than one part in this many of the limit.
@@ -71,15 +63,6 @@ enum Room {
     /// The excess is temporary: keys that a running request has pinned, or tombstones that will be removed.
     Soon,
     Full,
-}
-
-/// The best eviction candidates in a sample.
-#[derive(Default)]
-struct Sample {
-    /// The best candidate that every peer has.
-    best: Option<Candidate>,
-    /// The best candidate that some peer may lack.
-    spared: Option<Candidate>,
 }
 
 impl Store {
@@ -190,7 +173,7 @@ impl Store {
     fn free_some(&self) -> Option<Room> {
         let limit = self.memory.bytes_limit();
         let has_excess_dead = self.evicts_any() && self.memory.dead_bytes() > limit / DEAD_SHARE;
-        if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() || self.evict_one() {
+        if self.drop_versions_beyond(limit) || has_excess_dead && self.evict_dead() || self.evict_some() {
             return None;
         }
         // A search would lock every shard for each write, and could only shrink the tombstone queues.
@@ -247,89 +230,6 @@ impl Store {
         false
     }
 
-    fn evict_one(&self) -> bool {
-        if self.memory.limit.policy == EvictionPolicy::NoEviction {
-            return false;
-        }
-        let newcomers = self.memory.newcomers.present.load(Relaxed);
-        // Keep the most recent newcomers, because a request may be about to use them.
-        let later = u32::try_from(newcomers / 2).unwrap_or(u32::MAX).max(1);
-        let limit = self.memory.newcomers.probation.next_limit(self.memory.live.load(Relaxed));
-        if newcomers > limit && self.evict_newcomer(later) {
-            return true;
-        }
-        let mut spared = None;
-        for _ in 0..SAMPLES_LIMIT {
-            let sample = self.sample();
-            if let Some(best) = sample.best {
-                return self.evict(best, false);
-            }
-            spared = [spared, sample.spared].into_iter().flatten().min();
-        }
-        // Every candidate has changes that some peer lacks, but the memory limit takes priority.
-        spared.is_some_and(|candidate| self.evict(candidate, true)) || self.evict_newcomer(0)
-    }
-
-    /// Evicts a newcomer that was not used since it arrived and has at least `later` newer arrivals, unless
-    /// some peer may lack it. Returns whether there was one, in which case it is no longer a newcomer.
-    fn evict_newcomer(&self, later: u32) -> bool {
-        if self.memory.newcomers.present.load(Relaxed) == 0 {
-            return false;
-        }
-        let next = |_| self.memory.newcomer_hand.fetch_add(1, Relaxed) % SHARDS;
-        (0..SHARDS).map(next).any(|index| {
-            if !self.lock_shard_for_read(index).usage().newcomers().has_newer_than_oldest(later) {
-                return false;
-            }
-            self.prefetch_newcomers(index);
-            let candidate = self.lock(index).settle_newcomer(&self.digest_key, later);
-            candidate.is_some_and(|candidate| {
-                self.evict(Candidate { slot: index * SLOTS_PER_SHARD + candidate.slot, ..candidate }, false)
-            })
-        })
-    }
-
-    /// Returns how many records to sample from a shard with `evictable` candidates. Use counts decay when
-    /// sampled, so all records must be sampled equally often.
-    fn shard_sample_size(&self, evictable: usize) -> usize {
-        match self.memory.limit.policy {
-            EvictionPolicy::AllKeysLfu => {
-                (evictable * SHARDS * SAMPLES_PER_SHARD).div_ceil(self.memory.live.load(Relaxed).max(1))
-            }
-            _ => SAMPLE_SIZE,
-        }
-    }
-
-    fn sample(&self) -> Sample {
-        let mut sample = Sample::default();
-        let mut looked = 0;
-        for _ in 0..SHARDS {
-            let index = self.memory.hand.fetch_add(1, Relaxed) % SHARDS;
-            let mut shard = self.lock_shard_for_read(index);
-            let evictable = shard.counts().evictable(self.memory.limit.policy);
-            if evictable == 0 {
-                continue;
-            }
-            let looks = self.shard_sample_size(evictable).min(SAMPLE_SIZE - looked);
-            looked += shard.look(&self.digest_key, looks, |candidate, key, held| {
-                let candidate = Candidate { slot: index * SLOTS_PER_SHARD + candidate.slot, ..candidate };
-                let beats = |other: Option<Candidate>| other.is_none_or(|other| candidate.rank < other.rank);
-                if !beats(sample.best) || self.is_unevictable(key, candidate.hash) {
-                    return;
-                }
-                if !self.may_be_unacknowledged(index, key, held) {
-                    sample.best = Some(candidate);
-                } else if beats(sample.spared) {
-                    sample.spared = Some(candidate);
-                }
-            });
-            if looked >= SAMPLE_SIZE {
-                break;
-            }
-        }
-        sample
-    }
-
     pub(super) fn is_unevictable(&self, key: &[u8], hash: u64) -> bool {
         database_of(key) == JOURNAL || self.pins.contains(hash)
     }
@@ -343,7 +243,12 @@ impl Store {
                 || self.memory.hooks.get().is_some_and(|hooks| (hooks.is_in_transit)(key)))
     }
 
-    pub(super) fn evict(&self, candidate: Candidate, unacknowledged: bool) -> bool {
+    pub(super) fn evict(&self, candidate: Candidate, unacknowledged: bool) {
+        self.evict_from(&mut self.lock(candidate.slot / SLOTS_PER_SHARD), candidate, unacknowledged);
+    }
+
+    /// Returns whether the candidate was evicted.
+    fn evict_from(&self, shard: &mut Shard, candidate: Candidate, unacknowledged: bool) -> bool {
         let Candidate { slot, hash, .. } = candidate;
         let index = slot / SLOTS_PER_SHARD;
         // The record may have been changed or pinned since it was sampled.
@@ -353,13 +258,9 @@ impl Store {
                 && !self.is_unevictable(record.key(), hash)
                 && (unacknowledged || !record.look(actors, is_in_transit))
         };
-        let mut shard = self.lock(index);
         // Each attempt uses up a reservation, so a leaked reservation does not protect its key forever.
-        if shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take).is_none() {
-            self.remove_record_if(&mut shard, (slot, hash), Cause::Memory(unacknowledged), may_go);
-        }
-        // If another thread evicted the record first, memory was freed all the same.
-        true
+        shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take).is_none()
+            && self.remove_record_if(shard, (slot, hash), Cause::Memory(unacknowledged), may_go)
     }
 }
 

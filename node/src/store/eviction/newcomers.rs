@@ -53,8 +53,11 @@ impl Newcomers {
         self.counts.present.fetch_add(1, Relaxed);
     }
 
-    pub(in crate::store) fn oldest(&self) -> Option<Newcomer> {
-        self.queue.front().copied()
+    /// Returns the slot and hash of each newcomer after which more than `later` have arrived, oldest first.
+    pub(in crate::store) fn older_than(&self, later: u32) -> impl Iterator<Item = (usize, u64)> + Clone {
+        let come = self.counts.come.load(Relaxed);
+        let older = self.queue.iter().take_while(move |one| come.wrapping_sub(one.number) > later);
+        older.map(|one| (usize::from(one.slot), one.hash))
     }
 
     /// Removes the oldest newcomer, and frees memory if the queue has much spare capacity.
@@ -70,8 +73,7 @@ impl Newcomers {
 
     /// Returns whether at least `later` newcomers have arrived after the oldest one.
     pub(in crate::store) fn has_newer_than_oldest(&self, later: u32) -> bool {
-        let come = self.counts.come.load(Relaxed);
-        self.queue.front().is_some_and(|oldest| come.wrapping_sub(oldest.number) > later)
+        self.older_than(later).next().is_some()
     }
 
     /// Returns whether the queue is longer than is worth its memory in a shard of `records` records.

@@ -56,7 +56,7 @@ impl Probation {
         records * (self.parts.load(Relaxed) + 4) / PARTS
     }
 
-    /// Returns the maximum number of newcomers in a cache with `records` records. Call it once per eviction.
+    /// Returns the maximum number of newcomers in a cache with `records` records. Each call counts as one eviction.
     pub(in crate::store) fn next_limit(&self, records: usize) -> usize {
         if self.since_step.fetch_add(1, Relaxed) >= (records / STEPS_PER_TURNOVER).max(EVICTIONS_PER_STEP_MIN)
         {
@@ -67,6 +67,11 @@ impl Probation {
             [&self.evicted, &self.returned].map(|counts| counts[Victim::Newcomer as usize].load(Relaxed));
         let is_scan = returned * SCAN_RETURNS <= evicted;
         records * if is_scan { 1 } else { self.parts.load(Relaxed) } / PARTS
+    }
+
+    /// Counts the evictions that followed one call of [`next_limit`](Self::next_limit), beyond the first.
+    pub(in crate::store) fn count_further(&self, evictions: usize) {
+        self.since_step.fetch_add(evictions, Relaxed);
     }
 
     fn step(&self) {

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
+use rumour_crdt::Cell;
+
 use super::access::KeyUse;
 use crate::cluster::slot::SLOTS;
 use crate::store::layout::record::Record;
@@ -62,6 +64,12 @@ impl Store {
         self.memory.has_shares.store(true, Relaxed);
     }
 
+    /// Returns a value that changes whenever the memory usage of a namespace may have. The digest alone stays the
+    /// same when a value is read back from disk.
+    pub(crate) fn usage_mark(&self) -> (Cell, usize) {
+        (self.root_cell(), self.memory.used())
+    }
+
     /// Measures the values in the next occupied slot. `limit` returns the number and memory limit of a key's
     /// namespace. Returns the slot to resume from, or `None` at the end.
     pub(crate) fn weigh(
@@ -112,7 +120,7 @@ impl Store {
         });
         drop(shard);
         // Values that a peer may still lack are not evicted yet.
-        chosen.into_iter().for_each(|candidate| _ = self.evict(candidate, false));
+        chosen.into_iter().for_each(|candidate| self.evict(candidate, false));
         Some(slot + 1)
     }
 

@@ -1,3 +1,5 @@
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Entry, Hlc, Minter};
 
@@ -221,4 +223,58 @@ fn every_policy_spares_a_share_of_unacknowledged_keys() {
         }
         assert_eq!(store.spared_limit(), 25, "{policy}");
     }
+}
+
+/// The limit of a store that evicts in batches. It holds about 12,000 values of 100 bytes.
+const LARGE_BYTES: u64 = 2_500_000;
+
+#[test]
+fn large_store_takes_several_victims_from_each_shard_and_stays_full() {
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        let (store, mut minter) = limited(policy, LARGE_BYTES);
+        for n in 0..30_000 {
+            let key = format!("k{n}");
+            put(&store, &mut minter, &key);
+            // Under LFU, a key that is not read would be evicted as a newcomer, without a sample.
+            get(&store, key.as_bytes(), 1000);
+            let MemoryStatus { used_bytes, evicted, .. } = store.memory_use();
+            assert!(used_bytes <= LARGE_BYTES && (evicted == 0 || used_bytes > LARGE_BYTES / 100 * 99));
+        }
+        let (visits, evicted) = (store.memory.hand.load(Relaxed) as u64, store.memory_use().evicted);
+        assert!(evicted > 10_000 && visits < evicted / 2, "{policy}: {visits} shards for {evicted} victims");
+        assert_eq!((store.len() as u64 + evicted, store.stale_cells()), (30_000, vec![]));
+    }
+}
+
+#[test]
+fn batches_spare_used_pinned_and_unacknowledged_keys() {
+    for policy in [EvictionPolicy::AllKeysLru, EvictionPolicy::AllKeysLfu] {
+        let (store, mut minter) = limited(policy, LARGE_BYTES);
+        let named = |prefix: &str| Vec::from_iter((0..500).map(|n| Bytes::from(format!("{prefix}{n}"))));
+        let (used, pinned) = (named("used"), named("pinned"));
+        store.pin(&pinned);
+        let _changing = store.changing(b"unqueued");
+        used.iter().chain(&pinned).for_each(|key| put(&store, &mut minter, key));
+        put(&store, &mut minter, "unqueued");
+        for n in 0..40_000 {
+            put(&store, &mut minter, format!("k{n}"));
+            get(&store, &used[n % used.len()], 1000);
+        }
+        let mut kept = used.iter().chain(&pinned).map(|key| &key[..]).chain([&b"unqueued"[..]]);
+        assert_eq!(kept.find(|key| get(&store, key, 1000).is_none()), None, "{policy}");
+    }
+}
+
+#[test]
+fn batch_of_large_values_frees_little_more_than_is_needed() {
+    let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 4 * LARGE_BYTES);
+    (0..400).for_each(|n| {
+        write(&store, &mut minter, format!("large{n}").as_bytes(), Some(&vec![0; 20_000]), 1000)
+    });
+    for n in 0..20_000 {
+        put(&store, &mut minter, format!("k{n}"));
+        let MemoryStatus { used_bytes, evicted, .. } = store.memory_use();
+        assert!(evicted == 0 || used_bytes + 50_000 > 4 * LARGE_BYTES, "{used_bytes}");
+    }
+    assert!(store.memory_use().evicted > 0);
 }

@@ -4,7 +4,7 @@
 //! allocator can reuse those pages. Compaction divides the address space into regions, finds the emptiest
 //! ones, and allocates their records anew. It assumes nothing else about the allocator.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use hashbrown::HashTable;
 
@@ -13,61 +13,140 @@ use super::slots::{Slot, SlotMut};
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 const REGION_BYTES: usize = 64 * 1024;
-/// A region is emptied only if its records take less than this.
-const SPARSE_BYTES: usize = REGION_BYTES * 85 / 100;
+/// A region is emptied only if its records fill less than this share of it, in percent.
+const SPARSE_PERCENT: usize = 90;
+/// A value that is larger than this covers whole pages of memory, so moving it frees little.
+const MOVED_BYTES_LIMIT: usize = 16 * 1024;
 /// One round moves this share of the used memory, which exists twice until the round ends.
 const ROUNDS_PER_STORE: usize = 16;
 /// How often a record is allocated again because it landed in a region that is being emptied.
 const ATTEMPTS_LIMIT: usize = 4;
 
+/// The bytes in one region.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Region {
+    number: usize,
+    movable: usize,
+    /// The bytes of values that are too large to move.
+    fixed: usize,
+}
+
+/// Regions by their numbers. A round looks up every record twice.
+#[derive(Default)]
+struct Regions(HashTable<Region>);
+
 /// The regions that one round empties, and the allocations that it holds in them.
 struct Round {
-    regions: BTreeSet<usize>,
+    regions: Regions,
     /// These are freed only when the round ends, so that no moved record takes their place.
     records: Vec<Record>,
     tables: Vec<HashTable<Record>>,
 }
 
-fn region_of(record: &Record) -> usize {
-    record.addrs().start / REGION_BYTES
+fn table_addr(slot: &Slot) -> Option<usize> {
+    slot.records().next().map(|record| std::ptr::from_ref(record).addr())
 }
 
-fn region_of_table(slot: &Slot) -> Option<usize> {
-    slot.records().next().map(|record| std::ptr::from_ref(record).addr() / REGION_BYTES)
+fn spread(number: usize) -> u64 {
+    (number as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
-/// Chooses the emptiest regions whose records take about `budget` bytes together.
-fn emptiest(used: BTreeMap<usize, usize>, budget: usize) -> BTreeSet<usize> {
-    let mut sparse = Vec::from_iter(used.into_iter().filter(|(_, bytes)| *bytes < SPARSE_BYTES));
-    sparse.sort_unstable_by_key(|(_, bytes)| *bytes);
-    let mut total = 0;
-    let fits = |(_, bytes): &(usize, usize)| {
-        total += bytes;
-        total - bytes < budget
-    };
-    sparse.into_iter().take_while(fits).map(|(region, _)| region).collect()
+impl Region {
+    /// Returns how much of the room beside the fixed bytes is used.
+    fn percent(&self) -> usize {
+        self.movable * 100 / REGION_BYTES.saturating_sub(self.fixed).max(1)
+    }
+}
+
+impl Regions {
+    fn at(&mut self, addr: usize) -> &mut Region {
+        let number = addr / REGION_BYTES;
+        let entry =
+            self.0.entry(spread(number), |region| region.number == number, |region| spread(region.number));
+        entry.or_insert(Region { number, ..Region::default() }).into_mut()
+    }
+
+    fn contains(&self, addr: usize) -> bool {
+        let number = addr / REGION_BYTES;
+        self.0.find(spread(number), |region| region.number == number).is_some()
+    }
+
+    /// Counts each allocation of a record where it is. The small parts of a record with a large value fill the gaps
+    /// between other records, far from that value.
+    fn add(&mut self, record: &Record) {
+        let (own, bytes) = (record.addrs(), record.heap_bytes());
+        let Some([key, value]) = record.outer_addrs() else {
+            self.at(own.start).movable += bytes;
+            return;
+        };
+        // The elements of a large collection are neither located nor moved.
+        let rest = bytes.saturating_sub(key.len() + value.len());
+        self.at(own.start).movable += if rest <= MOVED_BYTES_LIMIT { rest } else { own.len() };
+        self.at(key.start).movable += key.len();
+        self.add_value(&value);
+    }
+
+    fn add_value(&mut self, value: &Range<usize>) {
+        let mut from = value.start;
+        while from < value.end {
+            let (region, to) = (self.at(from), (from + 1).next_multiple_of(REGION_BYTES).min(value.end));
+            *if value.len() <= MOVED_BYTES_LIMIT { &mut region.movable } else { &mut region.fixed } +=
+                to - from;
+            from = to;
+        }
+    }
+
+    /// Chooses the emptiest regions whose movable bytes are about `budget` together.
+    fn emptiest(self, budget: usize) -> Self {
+        let is_sparse = |region: &Region| region.movable > 0 && region.percent() < SPARSE_PERCENT;
+        let mut sparse = Vec::from_iter(self.0.into_iter().filter(is_sparse));
+        sparse.sort_unstable_by_key(|region| (region.percent(), region.number));
+        let (mut chosen, mut total) = (Self::default(), 0);
+        for region in sparse {
+            if total >= budget {
+                break;
+            }
+            total += region.movable;
+            *chosen.at(region.number * REGION_BYTES) = region;
+        }
+        chosen
+    }
+
+    /// Returns whether a record has a movable value with its own allocation in these regions.
+    fn has_value_of(&self, record: &Record) -> bool {
+        let is_movable = |value: &Range<usize>| (1..=MOVED_BYTES_LIMIT).contains(&value.len());
+        record.outer_addrs().is_some_and(|[_, value]| is_movable(&value) && self.contains(value.start))
+    }
+
+    fn has_part_of(&self, record: &Record) -> bool {
+        self.contains(record.addrs().start)
+            || record.outer_addrs().is_some_and(|[key, _]| !key.is_empty() && self.contains(key.start))
+            || self.has_value_of(record)
+    }
+
+    fn has_table_of(&self, slot: &Slot) -> bool {
+        table_addr(slot).is_some_and(|addr| self.contains(addr))
+    }
 }
 
 impl Round {
     fn has_work(&self, slot: &Slot) -> bool {
-        slot.records()
-            .map(region_of)
-            .chain(region_of_table(slot))
-            .any(|region| self.regions.contains(&region))
+        self.regions.has_table_of(slot) || slot.records().any(|record| self.regions.has_part_of(record))
     }
 
     fn empty(&mut self, open: &mut SlotMut<'_>) {
         for record in &mut open.slot.records {
             for _ in 0..ATTEMPTS_LIMIT {
-                if !self.regions.contains(&region_of(record)) {
+                if !self.regions.has_part_of(record) {
                     break;
                 }
+                let moved = record.reallocated(self.regions.has_value_of(record));
                 open.counts.take(record);
-                self.records.push(std::mem::replace(record, record.reallocated()));
+                self.records.push(std::mem::replace(record, moved));
                 open.counts.add(record);
             }
         }
-        if region_of_table(open.slot).is_some_and(|region| self.regions.contains(&region)) {
+        if self.regions.has_table_of(open.slot) {
             let (table, hash) =
                 (&mut open.slot.records, |record: &Record| open.digest_key.key_hash(record.key()));
             let mut old = std::mem::replace(table, HashTable::with_capacity(table.len()));
@@ -85,7 +164,7 @@ impl Store {
     /// all tables twice, but locks only one slot at a time.
     pub(crate) fn compact(&self) -> usize {
         let budget = (self.memory_use().used_bytes as usize / ROUNDS_PER_STORE).max(REGION_BYTES);
-        let regions = emptiest(self.bytes_by_region(), budget);
+        let regions = self.regions().emptiest(budget);
         let mut round = Round { regions, records: Vec::new(), tables: Vec::new() };
         for slot in 0..SHARDS * SLOTS_PER_SHARD {
             let (mut shard, index) = (self.lock(slot / SLOTS_PER_SHARD), slot % SLOTS_PER_SHARD);
@@ -96,30 +175,48 @@ impl Store {
         round.records.len() + round.tables.len()
     }
 
-    fn bytes_by_region(&self) -> BTreeMap<usize, usize> {
-        let mut used = BTreeMap::new();
+    fn regions(&self) -> Regions {
+        let mut regions = Regions::default();
         for slot in 0..SHARDS * SLOTS_PER_SHARD {
             let shard = self.shard(slot);
             let slot = shard.slot(slot % SLOTS_PER_SHARD);
-            let records = slot.records().map(|record| (region_of(record), record.heap_bytes()));
-            for (region, bytes) in records.chain(region_of_table(slot).map(|at| (at, slot.table_bytes()))) {
-                *used.entry(region).or_default() += bytes;
+            slot.records().for_each(|record| regions.add(record));
+            if let Some(addr) = table_addr(slot) {
+                regions.at(addr).movable += slot.table_bytes();
             }
         }
-        used
+        regions
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::engine::testing::engine_at;
 
     #[test]
     fn emptiest_regions_are_chosen_within_the_budget() {
-        let used = BTreeMap::from([(1, 300), (2, 100), (3, REGION_BYTES), (4, 200)]);
-        assert_eq!(emptiest(used.clone(), 250), BTreeSet::from([2, 4]));
-        assert_eq!(emptiest(used, usize::MAX), BTreeSet::from([1, 2, 4]));
+        let chosen = |budget| {
+            let mut regions = Regions::default();
+            for (number, bytes) in [(1, 3000), (2, 1000), (3, REGION_BYTES), (4, 2000)] {
+                regions.at(number * REGION_BYTES).movable = bytes;
+            }
+            let chosen = regions.emptiest(budget);
+            Vec::from_iter((0..5).filter(|number| chosen.contains(number * REGION_BYTES)))
+        };
+        assert_eq!(chosen(2500), [2, 4]);
+        assert_eq!(chosen(usize::MAX), [1, 2, 4]);
+    }
+
+    #[test]
+    fn large_value_fills_its_own_regions_and_not_that_of_its_record() {
+        let replica = engine_at(1, 1_000_000);
+        replica.engine().set_plain("key", vec![1; 200_000]);
+        let regions = replica.store.regions();
+        assert!(regions.0.iter().all(|region| region.movable < 2000 && region.fixed <= REGION_BYTES));
+        assert_eq!(regions.0.iter().map(|region| region.fixed).sum::<usize>(), 200_000);
     }
 
     #[test]

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use rumour_crdt::reconcile::Position;
 
 use super::record::Record;
-use super::shard::Shard;
+use super::shard::{Place, Shard};
 use super::slots::Slot;
 use super::table_place::TablePlace;
-use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
+use crate::store::{SLOTS_PER_SHARD, Store};
 
 /// Maximum number of keys prefetched at once. A processor cannot track more outstanding loads.
 pub(crate) const PREFETCH_LIMIT: usize = 32;
@@ -24,6 +24,10 @@ const LINE: usize = 64;
 /// Number of cache lines prefetched per record. The processor detects the sequential read and fetches the
 /// rest by itself.
 const RECORD_LINES: usize = 4;
+/// The start of a record that holds its access bits, a key of common length, and its expiry.
+const HEAD_BYTES: usize = 48;
+/// Maximum number of consecutive buckets prefetched at once. About half of them hold a record.
+pub(super) const RUN_BUCKETS: usize = 64;
 
 /// The addresses of a shard's slots, which never move, and of their tables.
 pub(in crate::store) struct Places {
@@ -81,29 +85,70 @@ impl Store {
             self.prefetch_table(*slot, *hash);
         }
         for (slot, hash) in &places[..count] {
-            prefetch_record(self.shard(*slot).slot(slot % SLOTS_PER_SHARD), *hash);
+            let shard = self.shard(*slot);
+            // A key that is created looks for its earlier use count.
+            if !prefetch_record(shard.slot(slot % SLOTS_PER_SHARD), *hash) {
+                prefetch_ghost(&shard, *hash);
+            }
         }
     }
 
-    /// Prepares the evictions that follow one from this shard. Shards take turns, so the next shard's oldest newcomer is due
-    /// next: its record is fetched, and the table entry of the one after it.
-    pub(in crate::store) fn prefetch_newcomers(&self, after: usize) {
-        let [next, later] = [1, 2].map(|step| (after + step) % SHARDS);
-        if let Some(oldest) = self.lock_shard_for_read(later).usage().newcomers().oldest() {
-            self.prefetch_table(later * SLOTS_PER_SHARD + usize::from(oldest.slot), oldest.hash);
+    /// Prefetches what the eviction of these keys of the shard `index` needs. Each has a slot within the shard, and a
+    /// hash.
+    pub(in crate::store) fn prefetch_victims(
+        &self,
+        index: usize,
+        shard: &Shard,
+        victims: impl Iterator<Item = (usize, u64)> + Clone,
+    ) {
+        for (slot, hash) in victims.clone() {
+            self.prefetch_table(index * SLOTS_PER_SHARD + slot, hash);
+            prefetch_ghost(shard, hash);
         }
-        let shard = self.lock_shard_for_read(next);
-        if let Some(oldest) = shard.usage().newcomers().oldest() {
-            prefetch_record(shard.slot(usize::from(oldest.slot)), oldest.hash);
+        for (slot, hash) in victims {
+            prefetch_record(shard.slot(slot), hash);
         }
     }
 }
 
-fn prefetch_record(slot: &Slot, hash: u64) {
-    if let Some(record) = slot.of_hash(hash).next() {
-        let addrs = record.addrs();
-        (addrs.start / LINE..addrs.end.div_ceil(LINE)).take(RECORD_LINES).for_each(|line| fetch(line * LINE));
+/// Prefetches the heads of the records in this many consecutive buckets of a shard, which may span several slots.
+pub(super) fn prefetch_run(slots: &[Slot], tables: &[TablePlace], from: Place, buckets: usize) {
+    let mut left = buckets;
+    let spans = (from.slot..slots.len()).map_while(move |index| {
+        let first = if index == from.slot { from.bucket } else { 0 };
+        let count = tables[index].get().0.saturating_sub(first).min(left);
+        (left > 0).then(|| {
+            left -= count;
+            (index, first..first + count)
+        })
+    });
+    for (index, span) in spans.clone() {
+        let control = tables[index].get().1;
+        fetch(std::ptr::from_ref(&slots[index]).addr());
+        // The control bytes follow the buckets, which are in reverse order.
+        fetch(control.wrapping_add(span.start));
+        let [low, high] =
+            [span.end, span.start].map(|bucket| control.saturating_sub(bucket * size_of::<Record>()));
+        (low / LINE..high.div_ceil(LINE)).for_each(|line| fetch(line * LINE));
     }
+    for (index, span) in spans {
+        for record in span.filter_map(|bucket| slots[index].records.get_bucket(bucket)) {
+            fetch(record.addrs().start);
+            fetch(record.addrs().start + HEAD_BYTES - 1);
+        }
+    }
+}
+
+/// Returns whether the slot may have a record with this hash.
+fn prefetch_record(slot: &Slot, hash: u64) -> bool {
+    let Some(record) = slot.of_hash(hash).next() else { return false };
+    let addrs = record.addrs();
+    (addrs.start / LINE..addrs.end.div_ceil(LINE)).take(RECORD_LINES).for_each(|line| fetch(line * LINE));
+    true
+}
+
+pub(in crate::store) fn prefetch_ghost(shard: &Shard, hash: u64) {
+    shard.usage().ghosts.addr(hash).into_iter().for_each(fetch);
 }
 
 /// Prefetches the cache line at this address, which need not be valid.

@@ -8,6 +8,8 @@ use rumour_crdt::reconcile::Position;
 use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Stamp};
 
 use super::actors::Actors;
+use super::due::{Due, DueTimes, ELEMENT_EXPIRY_INTERVAL_MS};
+use super::prefetch::{RUN_BUCKETS, prefetch_run};
 use super::record::{Held, Record};
 use super::slots::{Counts, Slot, SlotMut};
 use super::table_place::TablePlace;
@@ -19,8 +21,8 @@ use crate::store::overwrite::{Overwrite, Target};
 use crate::store::removal::tombstone_queue::TombstoneQueue;
 use crate::store::tag_index::ShardTags;
 
-/// Interval between removals of expired elements. Each removal scans the whole collection.
-const ELEMENT_EXPIRY_INTERVAL_MS: u64 = 4_000;
+/// Number of records that expiry reads in the time that it takes to expire one.
+const READS_PER_EXPIRY: usize = 8;
 
 /// Maximum number of reserved keys. A reservation lasts microseconds, so this only has to cover the threads
 /// that work in one shard at the same time.
@@ -41,6 +43,7 @@ pub(in crate::store) struct Shard {
     actors: Actors,
     usage: Usage,
     tags: ShardTags,
+    pub(in crate::store) due: DueTimes,
     pub(in crate::store) recent: RecentEvictions,
     /// Tombstones that have not been removed yet.
     pub(in crate::store) tombstone_queue: TombstoneQueue,
@@ -82,6 +85,7 @@ impl Shard {
             actors: Actors::default(),
             usage,
             tags,
+            due: DueTimes::new(slots),
             recent: RecentEvictions::default(),
             tombstone_queue: TombstoneQueue::default(),
             reserved: [None; RESERVED_LIMIT],
@@ -152,6 +156,7 @@ impl Shard {
     ) -> SlotMut<'a> {
         let slot = &mut self.slots[index];
         self.cell -= slot.cell;
+        self.due.note_opened(index);
         let queues = self.tombstone_queue.bytes() + self.usage.bytes();
         SlotMut {
             table_bytes: slot.table_bytes() + self.actors.bytes() + queues,
@@ -167,6 +172,7 @@ impl Shard {
             actors: &mut self.actors,
             usage: &mut self.usage,
             tags: &self.tags,
+            due: &mut self.due,
             change: None,
         }
     }
@@ -182,6 +188,9 @@ impl Shard {
         now_ms: u64,
         mint: impl FnOnce(&Record, Stamp) -> Option<Stamp>,
     ) -> bool {
+        if let Some(local_ms) = new.expires_at_ms {
+            self.due.note(slot, Due { local_ms, ..Due::NEVER });
+        }
         let records = self.counts.live + self.counts.dead;
         let slot = &mut self.slots[slot];
         let Some(record) = slot.records.find_mut(hash, |record| record.key() == key) else { return false };
@@ -272,15 +281,16 @@ impl Shard {
         }
     }
 
-    /// Passes up to `looks` evictable records to `see`, resuming where the previous call stopped. Returns the
-    /// number of records, which is below `looks` if the shard has no more.
+    /// Passes up to `looks` evictable records to `see` with their rank and slot, resuming where the previous call
+    /// stopped. Each record ages as if it was sampled `ageing` times. Returns the number of records, which is below
+    /// `looks` if the shard has no more.
     pub(in crate::store) fn look(
         &mut self,
-        digest_key: &DigestKey,
         looks: usize,
-        mut see: impl FnMut(Candidate, &[u8], Held<'_>),
+        ageing: usize,
+        see: &mut dyn FnMut(u64, usize, &Record, &Actors),
     ) -> usize {
-        let mut seen = 0;
+        let (mut seen, mut prefetched) = (0, 0);
         let start = self.hand;
         let mut slots_passed = 0;
         while seen < looks {
@@ -297,18 +307,23 @@ impl Shard {
                 self.hand = Place { slot: (index + step) % self.slots.len(), bucket: 0 };
                 slots_passed += step;
             } else {
+                if prefetched == 0 {
+                    prefetched = RUN_BUCKETS.min(2 * (looks - seen));
+                    prefetch_run(&self.slots, &self.tables, self.hand, prefetched);
+                }
+                prefetched -= 1;
                 self.hand.bucket += 1;
                 if let Some(record) = self.slots[index].records.get_bucket_mut(bucket)
+                    && let access = record.access()
+                    && let Some(rank) = self.usage.rank(access, || record.ends_at_ms())
                     && record.is_live()
-                    && let Some(rank) = self.usage.rank(record.access(), record.ends_at_ms())
                 {
                     seen += 1;
-                    let access = self.usage.looked_at(record.access());
-                    record.set_access(access);
-                    let hash = digest_key.key_hash(record.key());
-                    record.look(&self.actors, |held| {
-                        see(Candidate { rank, slot: index, hash }, record.key(), held);
-                    });
+                    let aged = (0..ageing).fold(access, |access, _| self.usage.looked_at(access));
+                    if aged != access {
+                        record.set_access(aged);
+                    }
+                    see(rank, index, record, &self.actors);
                 }
             }
         }
@@ -403,66 +418,95 @@ impl Shard {
         Some(found)
     }
 
-    /// Applies due expiries, starting at `from` and examining up to about `looks` records. Returns the
-    /// position to resume from (`None` at the end of the shard) and the number of records examined.
+    /// Applies due expiries, starting at `from` and examining about `looks` records, or more to finish a slot in
+    /// which few are due. Returns the position to resume from (`None` at the end of the shard) and the number of
+    /// records examined.
     ///
-    /// Entries on disk that had expired by `agreed_ms` are dropped, because no node holds any part of them by
-    /// then. Elements that had expired by `agreed_ms` are removed periodically. Before that time, another
-    /// node may have changed their expiry.
+    /// Entries on disk that had expired by the agreed time are dropped, because no node holds any part of them by
+    /// then. Elements that had expired by then are removed periodically. Before that time, another node may have
+    /// changed their expiry.
     pub(in crate::store) fn expire_from(
         &mut self,
         digest_key: &DigestKey,
         from: Place,
         looks: usize,
-        (now_ms, agreed_ms): (u64, u64),
+        now: Due,
         mut expire: impl FnMut(&[u8], &mut Entry) -> bool,
         field_expired: impl Fn(&[u8]),
     ) -> (Option<Place>, usize) {
-        let mut seen = 0;
-        let mut at = from;
-        let elements_ms = now_ms.min(agreed_ms) / ELEMENT_EXPIRY_INTERVAL_MS * ELEMENT_EXPIRY_INTERVAL_MS;
-        if !self.counts.expires() {
-            return (None, 0);
-        }
-        while let Some(slot) = self.next_occupied(at.slot) {
-            if slot > at.slot {
-                at = Place { slot, bucket: 0 };
+        let (mut at, mut seen) = (from, 0);
+        let Due { local_ms: now_ms, agreed_ms } = now;
+        let elements_ms = agreed_ms / ELEMENT_EXPIRY_INTERVAL_MS * ELEMENT_EXPIRY_INTERVAL_MS;
+        while let Some(index) = self.due.next_reached(at.slot, now) {
+            if index > at.slot {
+                at = Place { slot: index, bucket: 0 };
             }
-            if at.bucket == 0 && self.slots[at.slot].has_due_version(agreed_ms) {
-                self.slot_mut(digest_key, at.slot).unlist_where(|on_disk| on_disk.ends_at_ms() < agreed_ms);
+            if seen >= looks {
+                return (Some(at), seen);
+            }
+            if at.bucket == 0 {
+                self.begin_expiry(digest_key, index, agreed_ms);
             }
             let buckets =
-                if !self.counts.has_expiring() { 0 } else { self.slots[at.slot].records.num_buckets() };
-            while at.bucket < buckets {
-                if seen >= looks {
-                    return (Some(at), seen);
+                if self.counts.has_expiring() { self.slots[index].records.num_buckets() } else { 0 };
+            // Changes may move records within the table, so they follow the reading.
+            let mut due = Vec::new();
+            while at.bucket < buckets && due.len() < looks && seen < looks * READS_PER_EXPIRY {
+                if at.bucket.is_multiple_of(RUN_BUCKETS) {
+                    prefetch_run(&self.slots, &self.tables, at, RUN_BUCKETS.min(buckets - at.bucket));
                 }
-                let record = self.slots[at.slot].records.get_bucket_mut(at.bucket);
+                let record = self.slots[index].records.get_bucket_mut(at.bucket);
                 at.bucket += 1;
                 let Some(record) = record else { continue };
                 seen += 1;
-                let (is_due, has_due_elements) =
-                    (record.is_due(now_ms), record.has_due_elements(elements_ms));
+                let is_due = record.is_due(now_ms);
                 if !is_due && record.report_expired_fields(now_ms) {
                     field_expired(record.key());
                 }
-                if !is_due && !has_due_elements {
-                    continue;
+                match is_due || record.has_due_elements(elements_ms) {
+                    true => due.push((Box::<[u8]>::from(record.key()), is_due)),
+                    false => self.due.note_found(Due::of(record, now_ms.saturating_add(1))),
                 }
-                let (hash, key) = (digest_key.key_hash(record.key()), Box::<[u8]>::from(record.key()));
-                let mut slot = self.slot_mut(digest_key, at.slot);
+            }
+            let is_read = at.bucket >= buckets;
+            if is_read {
+                self.due.end_slot();
+            }
+            for (key, is_due) in due {
+                let (hash, mut slot) = (digest_key.key_hash(&key), self.slot_mut(digest_key, index));
                 match is_due {
                     true => slot.expire_if_due(hash, &key, now_ms, &mut expire),
                     false => slot.purge(hash, &key, elements_ms, now_ms),
                 }
             }
-            at = Place { slot: at.slot + 1, bucket: 0 };
+            if !is_read {
+                return (Some(at), seen);
+            }
+            at = Place { slot: index + 1, bucket: 0 };
         }
+        self.due.end_shard();
         (None, seen)
+    }
+
+    /// Starts the expiry of a slot with its entries on disk.
+    fn begin_expiry(&mut self, digest_key: &DigestKey, slot: usize, agreed_ms: u64) {
+        if self.slots[slot].has_due_version(agreed_ms) {
+            self.slot_mut(digest_key, slot).unlist_where(|on_disk| on_disk.ends_at_ms() < agreed_ms);
+        }
+        self.due.begin_slot(slot);
+        self.slots[slot].on_disk.all().iter().for_each(|on_disk| self.due.note_found(Due::on_disk(on_disk)));
     }
 }
 
 impl Shard {
+    /// Returns whether active expiry will find everything in time, which it does unless there is a bug.
+    pub(in crate::store) fn knows_due_times(&self) -> bool {
+        self.occupied().all(|(index, slot)| {
+            let records = slot.records().map(|record| Due::of(record, u64::MAX));
+            records.chain(slot.on_disk.all().iter().map(Due::on_disk)).all(|due| self.due.covers(index, due))
+        })
+    }
+
     /// Recomputes the counts. The result equals [`Self::counts`] unless there is a bug.
     pub(in crate::store) fn rebuilt_counts(&self) -> Counts {
         let Counts { expired, .. } = self.counts;

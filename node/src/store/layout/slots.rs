@@ -9,6 +9,7 @@ use hashbrown::hash_table::{Entry as TableEntry, VacantEntry};
 use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
 
 use super::actors::Actors;
+use super::due::{Due, DueTimes};
 use super::record::Record;
 use super::table_place::TablePlace;
 use crate::base::database::{DATABASES, database_of};
@@ -32,6 +33,8 @@ pub(in crate::store) struct DatabaseCounts {
 pub(in crate::store) struct Counts {
     /// Counts for databases 1 to 15 and for the journal.
     pub(in crate::store) databases: [DatabaseCounts; DATABASES as usize],
+    /// Number of live records in those databases.
+    pub(in crate::store) in_databases: usize,
     /// Number of records with visible data.
     pub(in crate::store) live: usize,
     /// Number of live records with an expiry.
@@ -78,6 +81,7 @@ pub(in crate::store) struct SlotMut<'a> {
     pub(in crate::store) actors: &'a mut Actors,
     pub(in crate::store) usage: &'a mut Usage,
     pub(in crate::store) tags: &'a ShardTags,
+    pub(in crate::store) due: &'a mut DueTimes,
     /// The writer of the next change, and the time up to which all writes are confirmed.
     pub(in crate::store) change: Option<(ActorId, Hlc)>,
     /// Size of the tables and actors when the slot was opened. `version_bytes` is the size of the disk index
@@ -132,6 +136,7 @@ impl SlotMut<'_> {
             usage: self.usage,
             tags: self.tags,
             tags_before,
+            due: self.due,
             now_ms,
             tombstone_queue: self.tombstone_queue,
             cell: &mut self.slot.cell,
@@ -257,6 +262,7 @@ impl SlotMut<'_> {
 
     /// Adds an entry to the disk index.
     pub(in crate::store) fn list(&mut self, on_disk: OnDisk) {
+        self.due.note(self.index, Due::on_disk(&on_disk));
         self.slot.cell.insert(self.digest_key, on_disk.hash, on_disk.version);
         match self.slot.on_disk.insert(on_disk) {
             None => self.counts.on_disk += 1,
@@ -334,6 +340,7 @@ struct Open<'a> {
     usage: &'a mut Usage,
     tags: &'a ShardTags,
     tags_before: Vec<u64>,
+    due: &'a mut DueTimes,
     now_ms: u64,
     cell: &'a mut Cell,
     on_disk: &'a mut DiskIndex,
@@ -369,16 +376,12 @@ impl Drop for Open<'_> {
         let mut record = Record::new(self.key, state, access, self.actors, self.spare.take());
         record.set_reported_fields(self.reported_fields, self.now_ms);
         self.counts.add(&record);
+        self.due.note(self.slot, Due::of(&record, 0));
         place.insert(record);
     }
 }
 
 impl Counts {
-    /// Returns whether the shard has expiring records or entries on disk.
-    pub(in crate::store) fn expires(&self) -> bool {
-        self.has_expiring() || self.on_disk > 0
-    }
-
     /// Returns whether any record or element has an expiry.
     pub(in crate::store) fn has_expiring(&self) -> bool {
         self.expiring + self.expiring_elements > 0
@@ -406,6 +409,7 @@ impl Counts {
         self.live += usize::from(live);
         if live && let Some(database) = self.database(record) {
             database.keys += 1;
+            self.in_databases += 1;
         }
         self.dead += usize::from(!live);
         self.dead_bytes += if live { 0 } else { record.heap_bytes() };
@@ -424,6 +428,7 @@ impl Counts {
         self.live -= usize::from(live);
         if live && let Some(database) = self.database(record) {
             database.keys -= 1;
+            self.in_databases -= 1;
         }
         self.dead -= usize::from(!live);
         self.dead_bytes -= if live { 0 } else { record.heap_bytes() };

@@ -182,6 +182,7 @@ impl Pipeline {
     #[inline(always)]
     fn defers_for_backlog(&mut self) -> bool {
         let must_wait = self.routing.routed_for.is_none() && self.has_write_backlog();
+        self.executor.session.has_grown = false;
         if must_wait {
             // The deferred work writes no reply.
             self.executor.session.defer(|session, _| {
@@ -196,8 +197,8 @@ impl Pipeline {
         must_wait
     }
 
-    /// Returns whether this client's writes cause evictions faster than the disk tier can store them, or tombstones
-    /// faster than they are removed.
+    /// Returns whether this client's writes cause evictions faster than the disk tier can store them, tombstones
+    /// faster than they are removed, or gaps in memory faster than they are closed.
     fn has_write_backlog(&self) -> bool {
         let session = &self.executor.session;
         let waits = |command: &Command| {
@@ -206,7 +207,7 @@ impl Pipeline {
             command.has(flag::DENYOOM) || may_write && session.engine.awaits_removal()
         };
         session.engine.write_backlog().is_some()
-            && COMMANDS.find(session.last_executed.as_bytes()).is_some_and(waits)
+            && (session.has_grown || COMMANDS.find(session.last_executed.as_bytes()).is_some_and(waits))
     }
 
     /// Releases what the requests of a batch have shared.

@@ -302,13 +302,14 @@ impl Store {
             if let Some(contents) = entry.contents().filter(|_| may_be_undelivered) {
                 self.note_undelivered(contents.last_of(self.actor));
             }
-            (entry.version(), writes.of(entry).collect::<SmallVec<[_; 4]>>())
+            (entry.version(), entry.newest(), writes.of(entry).collect::<SmallVec<[_; 4]>>())
         });
-        let (version, writes) = contributed
-            .unwrap_or_else(|| (Entry::version_written(stamp), smallvec![(stamp.writer(), stamp.time)]));
+        let (version, newest, writes) = contributed.unwrap_or_else(|| {
+            (Entry::version_written(stamp), stamp, smallvec![(stamp.writer(), stamp.time)])
+        });
         self.note_evictions();
         // Contributions outlive any epoch that is earlier than they are, so only a later one replaces them.
-        shard.recent.raise_horizon(at.0, record.look(shard.actors(), |held| held.newest().time));
+        shard.recent.raise_horizon(at.0, newest.time);
         // Without other owners there is no confirmation to wait for.
         let is_settled = !is_queued && self.memory.is_alone.load(Relaxed);
         let mut remember = |(writer, time): (_, Hlc)| {

@@ -6,7 +6,7 @@ mod packed;
 use std::ops::Range;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Contents, Entry, Stamp, Tags};
+use rumour_crdt::{ActorId, Body, Contents, Entry, Stamp, Tags};
 
 use super::actors::Actors;
 use crate::store::coherence::last_writes::LastWrites;
@@ -14,9 +14,6 @@ use crate::store::overwrite::Overwrite;
 use crate::store::tag_index::BYTES_PER_TAG;
 use compact::Compact;
 use packed::Packed;
-
-/// A value that is larger than this covers whole pages of memory, so moving it frees little.
-const REALLOCATED_BYTES_LIMIT: usize = 16 * 1024;
 
 /// A key with its state. Takes 16 bytes in the slot's table.
 pub(in crate::store) enum Record {
@@ -294,6 +291,12 @@ impl Record {
         self.contents().is_some_and(|contents| contents.may_be_due(now_ms))
     }
 
+    /// Returns the earliest expiry of a hash field that is not before `from_ms`.
+    pub(in crate::store) fn next_field_expiry(&self, from_ms: u64) -> Option<u64> {
+        let Self::Whole(whole) = self else { return None };
+        whole.entry.map().filter(|fields| fields.has_expiries())?.next_expiry(from_ms)
+    }
+
     /// Returns whether a hash field has expired since the last call.
     pub(in crate::store) fn report_expired_fields(&mut self, now_ms: u64) -> bool {
         let Self::Whole(whole) = self else { return false };
@@ -370,13 +373,21 @@ impl Record {
         addr..addr + bytes
     }
 
-    /// Returns an equal record in new allocations. Large values and collections are shared with this record.
-    pub(in crate::store) fn reallocated(&self) -> Self {
+    /// Returns the addresses of a whole entry's key and value, which have their own allocations. The value's range
+    /// is empty if there is none.
+    pub(in crate::store) fn outer_addrs(&self) -> Option<[Range<usize>; 2]> {
+        let Self::Whole(whole) = self else { return None };
+        let value: &[u8] = if let Body::Value(value) = whole.entry.body() { value } else { &[] };
+        Some([&whole.key[..], value].map(|bytes| bytes.as_ptr().addr()..bytes.as_ptr().addr() + bytes.len()))
+    }
+
+    /// Returns an equal record in new allocations. Large collections are shared with this record, and so is a value
+    /// with its own allocation unless `moves_value` is set.
+    pub(in crate::store) fn reallocated(&self, moves_value: bool) -> Self {
         match self {
             Self::Compact(compact) => Self::Compact(compact.clone()),
             Self::Whole(whole) => {
-                let is_small = whole.entry.heap_bytes() <= REALLOCATED_BYTES_LIMIT;
-                let entry = if is_small { whole.entry.clone_value() } else { whole.entry.clone() };
+                let entry = if moves_value { whole.entry.clone_value() } else { whole.entry.clone() };
                 Self::Whole(Box::new(Whole {
                     key: whole.key.clone(),
                     entry,

@@ -1,6 +1,7 @@
 //! Active expiry: incrementally finds expired values that are not being read.
 
 use super::ExpiryStatus;
+use super::layout::due::Due;
 use super::layout::shard::Place;
 use super::{SHARDS, Store};
 use crate::caching::tracked_keys::Cause;
@@ -13,8 +14,8 @@ pub(crate) struct ExpiryCursor {
 }
 
 impl Store {
-    /// Expires due values among about `looks` records, under the lock of the next shard that has expiring
-    /// values. Every owner must have seen all writes up to `agreed_ms`. Returns the number of records
+    /// Expires due values among about `looks` records, under the lock of the next shard in which any may be
+    /// due. Every owner must have seen all writes up to `agreed_ms`. Returns the number of records
     /// examined, which is lower at the end of a shard. The next call continues from there, and wraps around
     /// after the last shard.
     pub(crate) fn expire_some(
@@ -24,7 +25,10 @@ impl Store {
         now_ms: u64,
         agreed_ms: u64,
     ) -> usize {
-        while cursor.place == Place::default() && !self.lock_shard_for_read(cursor.shard).counts().expires() {
+        let now = Due { local_ms: now_ms, agreed_ms: agreed_ms.min(now_ms) };
+        while cursor.place == Place::default()
+            && !self.lock_shard_for_read(cursor.shard).due.is_any_reached(now)
+        {
             cursor.shard = (cursor.shard + 1) % SHARDS;
             if cursor.is_at_start() {
                 return 0;
@@ -35,7 +39,7 @@ impl Store {
             &self.digest_key,
             cursor.place,
             looks,
-            (now_ms, agreed_ms),
+            now,
             |key, entry| self.expire(key, entry, now_ms),
             |key| self.notify_ended(key, Cause::Expired, None),
         );
@@ -69,3 +73,6 @@ impl ExpiryCursor {
         *self == Self::default()
     }
 }
+
+#[cfg(test)]
+mod tests;

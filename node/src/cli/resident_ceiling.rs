@@ -1,0 +1,115 @@
+//! Decides how much the process may still grow, so that writers wait for compaction instead of outrunning it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+const MB: u64 = 1_000_000;
+/// Below this limit, gaps between entries matter less than the process's other memory.
+const LIMIT_BYTES_MIN: u64 = 16 * MB;
+/// The resident memory of a node without entries, once it has run most of its code.
+const IDLE_BYTES_MIN: u64 = 26 * MB;
+/// The ceiling rises after this many rounds of compaction in a row have gained nothing while writers waited.
+const FRUITLESS_ROUNDS_LIMIT: usize = 3;
+/// How long a raised ceiling stays, so that buffers which come and go do not hold writers up each time.
+const RAISED_FOR: Duration = Duration::from_secs(60);
+
+/// The resident memory at which writers wait.
+#[derive(Debug)]
+pub(super) struct Ceiling {
+    limit_bytes: u64,
+    /// The ceiling while compaction can keep the process below it.
+    target_bytes: u64,
+    bytes: u64,
+    raised: Option<Instant>,
+    /// The lowest resident memory after a round since writers began to wait, and the rounds since then.
+    held: Option<(u64, usize)>,
+}
+
+impl Ceiling {
+    /// Returns the ceiling for a memory limit, or `None` if the limit needs none. `idle_bytes` is the resident
+    /// memory without entries.
+    pub(super) fn new(limit_bytes: u64, idle_bytes: u64) -> Option<Self> {
+        // A round of compaction adds another sixteenth of the limit, which makes a quarter.
+        let room = (limit_bytes / 16 * 3 + 6 * MB).max(16 * MB);
+        let bytes = limit_bytes.saturating_add(idle_bytes.max(IDLE_BYTES_MIN) + room);
+        let ceiling = Self { limit_bytes, target_bytes: bytes, bytes, raised: None, held: None };
+        (limit_bytes >= LIMIT_BYTES_MIN).then_some(ceiling)
+    }
+
+    /// Returns how many bytes writers may allocate. At zero, compaction must run.
+    pub(super) fn allowance(&mut self, resident: u64, now: Instant) -> u64 {
+        if self.raised.is_some_and(|raised| now - raised >= RAISED_FOR) {
+            self.bytes = self.bytes.min(self.above(resident)).max(self.target_bytes);
+        }
+        // Tiny allowances would keep writers waiting for measurements.
+        let room = self.bytes.saturating_sub(resident);
+        if room < (self.limit_bytes / 128).max(MB) {
+            return 0;
+        }
+        self.held = None;
+        room
+    }
+
+    /// Records the resident memory after the heap was trimmed. If compaction cannot bring it below the ceiling, the
+    /// ceiling rises: the excess is then in buffers or collections, and waiting would only slow writers down.
+    pub(super) fn handle_round(&mut self, resident: u64, can_compact: bool, now: Instant) {
+        if self.allowance(resident, now) > 0 {
+            return;
+        }
+        let (lowest, fruitless) = match self.held {
+            Some((lowest, rounds)) if resident + self.limit_bytes / 1024 > lowest => (lowest, rounds + 1),
+            _ => (resident, 0),
+        };
+        self.held = Some((lowest, fruitless));
+        if !can_compact || fruitless >= FRUITLESS_ROUNDS_LIMIT {
+            (self.bytes, self.raised, self.held) = (self.above(resident), Some(now), None);
+        }
+    }
+
+    fn above(&self, resident: u64) -> u64 {
+        resident + (self.limit_bytes / 16).max(8 * MB)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ceiling() -> Ceiling {
+        Ceiling::new(200 * MB, 20 * MB).expect("a large limit")
+    }
+
+    #[test]
+    fn ceiling_leaves_room_for_a_round_of_compaction_within_the_bound() {
+        for limit in [32 * MB, 200 * MB, 50_000 * MB] {
+            let ceiling = Ceiling::new(limit, 20 * MB).expect("a large limit").allowance(0, Instant::now());
+            assert!(ceiling > limit + 40 * MB && ceiling + limit / 16 <= limit / 4 * 5 + 40 * MB, "{limit}");
+        }
+        assert!(Ceiling::new(0, 20 * MB).is_none() && Ceiling::new(MB, 20 * MB).is_none());
+    }
+
+    #[test]
+    fn writers_wait_for_as_long_as_compaction_gains() {
+        let (mut ceiling, now) = (ceiling(), Instant::now());
+        for resident in (270..290).rev().map(|mb| mb * MB) {
+            ceiling.handle_round(resident, true, now);
+            assert_eq!(ceiling.allowance(resident, now), 0);
+        }
+        assert_eq!(ceiling.allowance(260 * MB, now), 9_500_000);
+    }
+
+    #[test]
+    fn memory_that_compaction_cannot_free_raises_the_ceiling_for_a_while() {
+        let (mut ceiling, now) = (ceiling(), Instant::now());
+        let allowances = [(); 4].map(|()| {
+            ceiling.handle_round(400 * MB, true, now);
+            ceiling.allowance(400 * MB, now)
+        });
+        assert_eq!(allowances, [0, 0, 0, 12_500_000]);
+        ceiling.handle_round(500 * MB, false, now);
+        assert_eq!(ceiling.allowance(230 * MB, now), 282_500_000);
+        assert_eq!(ceiling.allowance(500 * MB, now + RAISED_FOR), 12_500_000);
+        assert_eq!(ceiling.allowance(230 * MB, now + RAISED_FOR), 39_500_000);
+    }
+}

@@ -1,0 +1,235 @@
+//! Chooses the keys to evict.
+//!
+//! A sample is a run of consecutive records, starting where the last sample ended, and those with the lowest rank
+//! are evicted. Keys are hashed, so consecutive records are a random sample. Every record is sampled equally often.
+//! Under LFU, newcomers are evicted first if they exceed their share and were not used since they arrived.
+//!
+//! A large store evicts a batch at a time. The victims then share a lock, and their cache misses overlap.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use smallvec::SmallVec;
+
+use super::memory::EvictionPolicy;
+use crate::base::database::{JOURNAL, database_of};
+use crate::store::layout::actors::Actors;
+use crate::store::layout::prefetch::prefetch_ghost;
+use crate::store::layout::record::{Held, Record};
+use crate::store::layout::shard::{Candidate, Shard};
+use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
+
+/// Maximum number of victims in a batch.
+const BATCH_VICTIMS: usize = 16;
+/// A batch frees at most about one part in this many of the limit beyond what is needed.
+const BATCH_SHARE: usize = 512;
+/// Maximum number of samples taken while all candidates have changes that peers lack.
+const SAMPLES_LIMIT: usize = 4;
+
+/// The shape of a sample.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Sampling {
+    records: usize,
+    /// The number of those records that come from a shard of average size.
+    per_shard: usize,
+    /// How often each record ages. Use counts decay by the same amount per victim in every kind of sample.
+    ageing: usize,
+}
+
+/// The sample for one victim.
+const SINGLE: Sampling = Sampling { records: 16, per_shard: 6, ageing: 1 };
+/// The lowest ranks of a large sample vary less than the lowest of a small one, so a victim needs half the records.
+const BATCH: Sampling = Sampling { records: 8 * BATCH_VICTIMS, per_shard: 48, ageing: 2 };
+
+/// The best eviction candidates in a sample for one victim.
+#[derive(Default)]
+struct Sample {
+    /// The best candidate that every peer has.
+    best: Option<Candidate>,
+    /// The best candidate that some peer may lack.
+    spared: Option<Candidate>,
+}
+
+/// What one step of eviction may take, and has taken.
+struct Quota {
+    victims_limit: usize,
+    bytes_left: usize,
+    victims: usize,
+}
+
+type Candidates = SmallVec<[Candidate; BATCH_VICTIMS]>;
+
+/// Removes the last of the candidates with the highest rank.
+fn remove_highest(candidates: &mut Candidates) {
+    if let Some(highest) = (0..candidates.len()).max_by_key(|at| candidates[*at].rank) {
+        candidates.remove(highest);
+    }
+}
+
+impl Quota {
+    fn is_open(&self) -> bool {
+        self.victims == 0 || self.victims < self.victims_limit && self.bytes_left > 0
+    }
+}
+
+impl Store {
+    /// Evicts one key or a batch. Returns `false` if it found no candidate.
+    pub(super) fn evict_some(&self) -> bool {
+        if self.memory.limit.policy == EvictionPolicy::NoEviction {
+            return false;
+        }
+        let (live, bytes_limit) = (self.memory.live.load(Relaxed), self.memory.bytes_limit());
+        let mut quota = Quota {
+            victims_limit: if live >= BATCH_VICTIMS * BATCH_SHARE { BATCH_VICTIMS } else { 1 },
+            bytes_left: self.memory.used().saturating_sub(bytes_limit) + bytes_limit / BATCH_SHARE,
+            victims: 0,
+        };
+        let (newcomers, probation) =
+            (self.memory.newcomers.present.load(Relaxed), &self.memory.newcomers.probation);
+        // Keep the most recent newcomers, because a request may be about to use them.
+        let later = u32::try_from(newcomers / 2).unwrap_or(u32::MAX).max(1);
+        let has_evicted = newcomers > probation.next_limit(live) && self.evict_newcomers(later, &mut quota)
+            || quota.victims_limit > 1 && self.evict_batch(&mut quota)
+            || self.evict_one()
+            || self.evict_newcomers(0, &mut Quota { victims_limit: 1, ..quota });
+        if quota.victims > 1 {
+            probation.count_further(quota.victims - 1);
+        }
+        has_evicted
+    }
+
+    /// Evicts a candidate unless some peer may lack it, and counts the memory that this frees.
+    fn evict_within(&self, shard: &mut Shard, candidate: Candidate, quota: &mut Quota) -> bool {
+        let before = shard.counts().bytes;
+        let is_evicted = self.evict_from(shard, candidate, false);
+        quota.bytes_left = quota.bytes_left.saturating_sub(before.saturating_sub(shard.counts().bytes));
+        is_evicted
+    }
+
+    /// Evicts newcomers of one shard that were not used since they arrived and have at least `later` newer arrivals,
+    /// unless some peer may lack them. Returns whether there were any, in which case they are no longer newcomers.
+    fn evict_newcomers(&self, later: u32, quota: &mut Quota) -> bool {
+        if self.memory.newcomers.present.load(Relaxed) == 0 {
+            return false;
+        }
+        let next = |_| self.memory.newcomer_hand.fetch_add(1, Relaxed) % SHARDS;
+        (0..SHARDS).map(next).any(|index| {
+            if !self.lock_shard_for_read(index).usage().newcomers().has_newer_than_oldest(later) {
+                return false;
+            }
+            let mut shard = self.lock(index);
+            let oldest = shard.usage().newcomers().older_than(later).take(quota.victims_limit);
+            self.prefetch_victims(index, &shard, oldest);
+            while quota.is_open()
+                && let Some(candidate) = shard.settle_newcomer(&self.digest_key, later)
+            {
+                let slot = index * SLOTS_PER_SHARD + candidate.slot;
+                self.evict_within(&mut shard, Candidate { slot, ..candidate }, quota);
+                quota.victims += 1;
+            }
+            quota.victims > 0
+        })
+    }
+
+    /// Evicts the lowest ranks of one large sample, except keys that must be spared. Returns whether it evicted any.
+    fn evict_batch(&self, quota: &mut Quota) -> bool {
+        // The candidates stay in the order of the sample, which groups them by shard.
+        let mut lowest = Candidates::new();
+        let mut highest_rank = 0;
+        let looked = self.visit_sample(BATCH, &mut |rank, slot, record, _| {
+            let is_full = lowest.len() == BATCH_VICTIMS;
+            if is_full && rank >= highest_rank || database_of(record.key()) == JOURNAL {
+                return;
+            }
+            if is_full {
+                remove_highest(&mut lowest);
+            }
+            lowest.push(Candidate { rank, slot, hash: self.digest_key.key_hash(record.key()) });
+            highest_rank = lowest.iter().map(|candidate| candidate.rank).max().unwrap_or(rank);
+        });
+        // The sample is short if few keys may be evicted.
+        while lowest.len() > (looked * BATCH_VICTIMS).div_ceil(BATCH.records) {
+            remove_highest(&mut lowest);
+        }
+        for candidates in
+            lowest.chunk_by(|one, next| one.slot / SLOTS_PER_SHARD == next.slot / SLOTS_PER_SHARD)
+        {
+            let mut shard = self.lock(candidates[0].slot / SLOTS_PER_SHARD);
+            candidates.iter().for_each(|candidate| prefetch_ghost(&shard, candidate.hash));
+            for candidate in candidates {
+                if quota.is_open() && self.evict_within(&mut shard, *candidate, quota) {
+                    quota.victims += 1;
+                }
+            }
+        }
+        quota.victims > 0
+    }
+
+    /// Evicts the best candidate of a small sample. Returns whether there was one: if another thread evicted it
+    /// first, memory was freed all the same.
+    fn evict_one(&self) -> bool {
+        let mut spared = None;
+        for _ in 0..SAMPLES_LIMIT {
+            let sample = self.sample();
+            if let Some(best) = sample.best {
+                self.evict(best, false);
+                return true;
+            }
+            spared = [spared, sample.spared].into_iter().flatten().min();
+        }
+        // Every candidate has changes that some peer lacks, but the memory limit takes priority.
+        spared.inspect(|candidate| self.evict(*candidate, true)).is_some()
+    }
+
+    fn sample(&self) -> Sample {
+        let mut sample = Sample::default();
+        self.visit_sample(SINGLE, &mut |rank, slot, record, actors| {
+            let beats = |other: Option<Candidate>| other.is_none_or(|other| rank < other.rank);
+            if !beats(sample.best) {
+                return;
+            }
+            let (key, index) = (record.key(), slot / SLOTS_PER_SHARD);
+            let candidate = Candidate { rank, slot, hash: self.digest_key.key_hash(key) };
+            if self.is_unevictable(key, candidate.hash) {
+                return;
+            }
+            if !record.look(actors, |held: Held<'_>| self.may_be_unacknowledged(index, key, held)) {
+                sample.best = Some(candidate);
+            } else if beats(sample.spared) {
+                sample.spared = Some(candidate);
+            }
+        });
+        sample
+    }
+
+    /// Passes the records of the next sample to `see`, with their rank and slot. Returns their number.
+    fn visit_sample(&self, sampling: Sampling, see: &mut dyn FnMut(u64, usize, &Record, &Actors)) -> usize {
+        let mut looked = 0;
+        for _ in 0..SHARDS {
+            let index = self.memory.hand.fetch_add(1, Relaxed) % SHARDS;
+            let mut shard = self.lock_shard_for_read(index);
+            let evictable = shard.counts().evictable(self.memory.limit.policy);
+            if evictable == 0 {
+                continue;
+            }
+            let looks = self.shard_sample_size(sampling, evictable).min(sampling.records - looked);
+            looked += shard.look(looks, sampling.ageing, &mut |rank, slot, record, actors| {
+                see(rank, index * SLOTS_PER_SHARD + slot, record, actors);
+            });
+            if looked >= sampling.records {
+                break;
+            }
+        }
+        looked
+    }
+
+    /// Returns how many records to sample from a shard with `evictable` candidates. Use counts decay when
+    /// sampled, so all records must be sampled equally often. A batch spans shards under every policy, or each shard
+    /// would lose as many keys whatever their ranks.
+    fn shard_sample_size(&self, sampling: Sampling, evictable: usize) -> usize {
+        if self.memory.limit.policy == EvictionPolicy::AllKeysLfu || sampling == BATCH {
+            (evictable * SHARDS * sampling.per_shard).div_ceil(self.memory.live.load(Relaxed).max(1))
+        } else {
+            sampling.records
+        }
+    }
+}
