@@ -86,7 +86,7 @@ mod tests {
         let replica = engine_within(1, 1_000_000, 500_000);
         let engine = replica.engine();
         let write = |keys: std::ops::Range<u32>| {
-            keys.for_each(|key| engine.set_plain(key.to_le_bytes(), [0; 10_000]))
+            keys.for_each(|key| engine.set_plain(key.to_le_bytes(), [0; 10_000]));
         };
         write(0..100);
         assert!(engine.write_backlog().is_none(), "nothing limits an embedded node");

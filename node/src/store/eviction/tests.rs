@@ -269,7 +269,7 @@ fn batches_spare_used_pinned_and_unacknowledged_keys() {
 fn batch_of_large_values_frees_little_more_than_is_needed() {
     let (store, mut minter) = limited(EvictionPolicy::AllKeysLru, 4 * LARGE_BYTES);
     (0..400).for_each(|n| {
-        write(&store, &mut minter, format!("large{n}").as_bytes(), Some(&vec![0; 20_000]), 1000)
+        write(&store, &mut minter, format!("large{n}").as_bytes(), Some(&vec![0; 20_000]), 1000);
     });
     for n in 0..20_000 {
         put(&store, &mut minter, format!("k{n}"));
