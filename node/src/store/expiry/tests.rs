@@ -5,7 +5,7 @@ use rumour_crdt::{ActorId, Entry, Minter};
 
 use crate::engine::testing::engine_at;
 use crate::store::tests::store;
-use crate::store::{ExpiryCursor, Overwrite, Store};
+use crate::store::{ExpiryCursor, Store};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -48,8 +48,12 @@ fn expiry_that_changes_in_place_is_followed() {
     let (store, mut minter) = (store(), Minter::new(ActorId::new(1)));
     for (key, before_ms, after_ms) in [("shortened", HOUR_MS, 2000), ("renewed", 2000, HOUR_MS)] {
         put(&store, &mut minter, key, before_ms);
-        let new = Overwrite { value: b"w", expires_at_ms: Some(after_ms) };
-        assert!(store.overwrite(key.as_bytes(), new, 1000, |old| minter.mint(1000, Some(old))).is_some());
+        let changed = store.rewrite((key.as_bytes(), b"w"), true, 1000, &mut |draft, value| {
+            draft.replace((Some(value), Some(after_ms)), store.actor(), &mut |old| {
+                minter.mint(1000, Some(old))
+            })
+        });
+        assert!(changed.is_some());
     }
     pass(&store, 2000, 2000);
     assert_eq!((store.len(), pass(&store, 2001, 2001)), (1, 0));

@@ -29,7 +29,7 @@ pub(in crate::store) struct DueTimes {
 }
 
 impl Due {
-    pub(super) const NEVER: Self = Self { local_ms: u64::MAX, agreed_ms: u64::MAX };
+    const NEVER: Self = Self { local_ms: u64::MAX, agreed_ms: u64::MAX };
 
     /// Returns when a record is due, if its fields that expire before `reported_ms` have been reported.
     #[inline]

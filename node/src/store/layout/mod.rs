@@ -6,6 +6,7 @@ pub(super) mod copies;
 pub(super) mod due;
 pub(super) mod prefetch;
 pub(super) mod record;
+mod rewrite;
 pub(super) mod shard;
 pub(super) mod slots;
 pub(super) mod table_place;
