@@ -11,6 +11,7 @@ fn arguments_are_checked_before_the_key() {
     for (request, error) in [
         ("BITCOUNT key x y", NOT_AN_INTEGER),
         ("BITCOUNT key x", NOT_AN_INTEGER),
+        ("BITCOUNT key 0 x WORD", "-ERR syntax error"),
         ("BITCOUNT key -1 -2 WORD", "-ERR syntax error"),
         ("BITCOUNT key 0 1 BIT BIT", "-ERR syntax error"),
         ("BITPOS key 1 x", NOT_AN_INTEGER),

@@ -12,8 +12,9 @@ pub(crate) fn bitcount(session: &mut Session, args: Args<'_>, reply: &mut Reply<
     if args.len() > 5 {
         return Err(CommandError::Syntax);
     }
-    let (start, end) = (args.get(2).map_or(Ok(0), integer)?, args.get(3).map_or(Ok(-1), integer)?);
+    let start = args.get(2).map_or(Ok(0), integer)?;
     let unit = unit_bits(args.get(4))?;
+    let end = args.get(3).map_or(Ok(-1), integer)?;
     let value = session.engine.read(args.at(1), string)?.unwrap_or_default();
     let is_reversed = end < start && start < 0;
     let range = if is_reversed { 0..0 } else { bit_range(&value, start, end, unit) };
