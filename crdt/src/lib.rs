@@ -60,11 +60,13 @@ pub use deferred_drop::Unfreed;
 pub use digest::{Cell, DigestKey};
 pub use dots::DotSet;
 pub use entry::{
-    Body, BrokenInvariant, Conflict, ENTRY_DOTS_LIMIT, Entry, EntryRef, Expiry, ExpiryPolicy, MalformedEntry,
-    Merged, PackedEntry, Parent, Side, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef,
-    Written,
+    Body, BrokenInvariant, Conflict, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry, ExpiryPolicy,
+    MalformedEntry, Merged, PackedEntry, Parent, Side, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES,
+    UnknownExpiryPolicy, ValueRef, Written,
 };
-pub use fields::{Field, FieldName, Fields, Index, Met, Payload, Put, Score, ScoreOrder, Selection};
+pub use fields::{
+    Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score, ScoreOrder, Selection,
+};
 pub use hlc::{Clock, FutureTime, Hlc};
 pub use hyperloglog::{InvalidHyperLogLog, Registers};
 pub use ids::{ActorId, Dot};

@@ -180,7 +180,7 @@ pub mod internals {
     //!
     //! Not part of the public API. They may change in any release, so applications should not use them.
 
-    pub use rumour_crdt::{Amount, Field, FieldName, Fields, Score};
+    pub use rumour_crdt::{Amount, Field, FieldName, Fields, Member, Score};
 
     pub use crate::base::env::{Environment, Observer, Removal, SystemClock, WallClock};
     pub use crate::base::fault_points::{FaultPoint, Limit};

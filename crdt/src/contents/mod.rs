@@ -1,6 +1,7 @@
 //! The contributions (counter and collection updates) made to a key since it was last overwritten.
 
 mod packed;
+mod ranges;
 mod removal;
 
 use std::fmt;

@@ -76,7 +76,7 @@ impl Contents {
         Some(self.with_data(data))
     }
 
-    fn with_data(&self, data: Data) -> Self {
+    pub(super) fn with_data(&self, data: Data) -> Self {
         Self { data, ..*self }
     }
 }

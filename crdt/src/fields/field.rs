@@ -82,6 +82,14 @@ impl<P> Field<P> {
         self.puts.is_empty() && self.counter.as_ref().is_none_or(|counter| counter.is_empty())
     }
 
+    /// Returns the heap usage in bytes.
+    pub(super) fn heap_bytes_with_values(&self) -> usize
+    where
+        P: super::Payload,
+    {
+        self.heap_bytes() + self.puts.iter().map(|put| put.value.heap_bytes()).sum::<usize>()
+    }
+
     /// Returns the heap usage in bytes, excluding the values.
     pub(super) fn heap_bytes(&self) -> usize {
         // Use lengths rather than capacities, so that a clone reports the same size as the original.

@@ -1,13 +1,13 @@
 //! Secondary indexes that are maintained alongside the elements of a collection.
 
 use std::cmp::Ordering;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::sorted::{Between, Place, Sorted};
-use super::{Field, FieldName, Payload};
+use super::tree::{Record, Tree};
+use super::{Field, FieldName, Name, Payload};
 
 /// A secondary index that is notified of every change to a collection's elements.
 pub trait Index<P> {
@@ -16,12 +16,31 @@ pub trait Index<P> {
 
     /// Called after the element has changed.
     fn enters(&mut self, name: &FieldName, field: &Field<P>);
+
+    /// Like [`leaves`](Self::leaves). An index that overrides this saves allocating the name.
+    fn leaves_named(&mut self, name: Name<'_>, field: &Field<P>) {
+        self.leaves(&name.to_shared(), field);
+    }
+
+    /// Like [`enters`](Self::enters). An index that overrides this saves allocating the name.
+    fn enters_named(&mut self, name: Name<'_>, field: &Field<P>) {
+        self.enters(&name.to_shared(), field);
+    }
+
+    /// Returns the heap usage of the index in bytes.
+    fn index_bytes(&self) -> usize {
+        0
+    }
 }
 
 impl<P> Index<P> for () {
     fn leaves(&mut self, _: &FieldName, _: &Field<P>) {}
 
     fn enters(&mut self, _: &FieldName, _: &Field<P>) {}
+
+    fn leaves_named(&mut self, _: Name<'_>, _: &Field<P>) {}
+
+    fn enters_named(&mut self, _: Name<'_>, _: &Field<P>) {}
 }
 
 /// A sorted set score: any float except NaN. Scores are totally ordered, and -0 equals 0.
@@ -64,6 +83,17 @@ impl Payload for Score {
         // Each member also has an entry in the score index.
         size_of::<(Score, FieldName)>()
     }
+
+    #[inline]
+    fn write_compact(&self, out: &mut Vec<u8>) -> bool {
+        out.extend_from_slice(&self.0.to_le_bytes());
+        true
+    }
+
+    #[inline]
+    fn read_compact(from: &mut &[u8]) -> Option<Self> {
+        Some(Self(f64::from_le_bytes(from.split_off(..size_of::<f64>())?.try_into().ok()?)))
+    }
 }
 
 impl Field<Score> {
@@ -79,115 +109,140 @@ impl Field<Score> {
 /// without visiting each one.
 #[derive(Clone, Debug, Default)]
 pub struct ScoreOrder {
-    members: Sorted<(Score, FieldName)>,
+    members: Tree<()>,
+}
+
+const SIGN: u64 = 1 << 63;
+
+/// Returns a number that sorts as the score does.
+fn key_of(score: f64) -> u64 {
+    let bits = (score + 0.0).to_bits();
+    if bits & SIGN == 0 { bits | SIGN } else { !bits }
+}
+
+#[inline]
+fn score_of(key: u64) -> f64 {
+    f64::from_bits(if key & SIGN == 0 { !key } else { key & !SIGN })
+}
+
+#[inline]
+fn scored(record: Record<'_, ()>) -> (f64, Name<'_>) {
+    (score_of(record.key()), record.name())
+}
+
+fn lent(record: Record<'_, ()>) -> (f64, &FieldName) {
+    (score_of(record.key()), record.lend(|| ()).0)
 }
 
 impl ScoreOrder {
     /// Iterates over all members in ascending order.
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (f64, &FieldName)> {
-        self.between(self.members.start(), self.members.end())
+    pub fn members(&self) -> impl DoubleEndedIterator<Item = (f64, Name<'_>)> {
+        self.members.between(0..self.members.len(), scored)
     }
 
     /// Iterates in ascending order over the members whose scores are within the bounds.
-    pub fn by_score(
+    pub fn members_by_score(
         &self,
         min: Bound<f64>,
         max: Bound<f64>,
-    ) -> impl DoubleEndedIterator<Item = (f64, &FieldName)> {
-        let place = |bound: Bound<f64>, unbounded: Place, with_equal: bool| match bound {
-            Bound::Unbounded => unbounded,
-            Bound::Included(score) | Bound::Excluded(score) => {
-                self.members.place(|(other, _)| *other < Score(score) || with_equal && *other == Score(score))
-            }
-        };
-        let from = place(min, self.members.start(), matches!(min, Bound::Excluded(_)));
-        self.between(from, place(max, self.members.end(), matches!(max, Bound::Included(_))))
+    ) -> impl DoubleEndedIterator<Item = (f64, Name<'_>)> {
+        self.members.between(self.ranks_by_score(min, max), scored)
     }
 
     /// Iterates in ascending order over the members whose names are within the bounds. Intended for sets
     /// whose members all have the same score. Otherwise `min` applies to the names with the lowest score and
     /// `max` to the names with the highest.
+    pub fn members_by_name(
+        &self,
+        min: Bound<&[u8]>,
+        max: Bound<&[u8]>,
+    ) -> impl DoubleEndedIterator<Item = (f64, Name<'_>)> {
+        self.members.between(self.ranks_by_name(min, max), scored)
+    }
+
+    /// Returns the number of members ordered before the given score and name.
+    pub fn rank_of(&self, score: f64, name: &[u8]) -> usize {
+        self.members.rank(key_of(score), name, false)
+    }
+
+    /// Like [`members`](Self::members), at the [cost of references](crate::Fields#references).
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (f64, &FieldName)> {
+        self.members.between(0..self.members.len(), lent)
+    }
+
+    /// Like [`members_by_score`](Self::members_by_score), at the [cost of references](crate::Fields#references).
+    pub fn by_score(
+        &self,
+        min: Bound<f64>,
+        max: Bound<f64>,
+    ) -> impl DoubleEndedIterator<Item = (f64, &FieldName)> {
+        self.members.between(self.ranks_by_score(min, max), lent)
+    }
+
+    /// Like [`members_by_name`](Self::members_by_name), at the [cost of references](crate::Fields#references).
     pub fn by_name(
         &self,
         min: Bound<&[u8]>,
         max: Bound<&[u8]>,
     ) -> impl DoubleEndedIterator<Item = (f64, &FieldName)> {
-        let place = |bound: Bound<&[u8]>,
-                     end: Option<&(Score, FieldName)>,
-                     unbounded: Place,
-                     with_equal: bool| {
-            let (Bound::Included(name) | Bound::Excluded(name), Some((score, _))) = (bound, end) else {
-                return unbounded;
-            };
-            self.members.place(|(other, named)| match other.cmp(score).then_with(|| (**named).cmp(name)) {
-                Ordering::Less => true,
-                Ordering::Equal => with_equal,
-                Ordering::Greater => false,
-            })
-        };
-        let (first, last) = (self.members.first(), self.members.last());
-        let from = place(min, first, self.members.start(), matches!(min, Bound::Excluded(_)));
-        self.between(from, place(max, last, self.members.end(), matches!(max, Bound::Included(_))))
+        self.members.between(self.ranks_by_name(min, max), lent)
     }
 
-    /// Returns the number of members ordered before the given score and name.
+    /// Like [`rank_of`](Self::rank_of).
     pub fn rank(&self, score: f64, name: &FieldName) -> usize {
-        self.members.rank(self.members.place(|(other, named)| (*other, named) < (Score(score), name)))
+        self.rank_of(score, name)
     }
 
-    fn between(&self, from: Place, to: Place) -> impl DoubleEndedIterator<Item = (f64, &FieldName)> {
-        Scored(self.members.between(from..to))
-    }
-}
-
-/// An iterator over members and their scores.
-struct Scored<'a>(Between<'a, (Score, FieldName)>);
-
-fn scored((score, name): &(Score, FieldName)) -> (f64, &FieldName) {
-    (score.0, name)
-}
-
-impl<'a> Iterator for Scored<'a> {
-    type Item = (f64, &'a FieldName);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.0.next().map(scored)
+    fn ranks_by_score(&self, min: Bound<f64>, max: Bound<f64>) -> Range<usize> {
+        self.ranks(min, max, |score, _, inclusive| self.members.rank_of_key(key_of(score), inclusive))
     }
 
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        self.0.size_hint()
+    fn ranks_by_name(&self, min: Bound<&[u8]>, max: Bound<&[u8]>) -> Range<usize> {
+        self.ranks(min, max, |name, end, inclusive| {
+            self.members.at(end).map_or(0, |end| self.members.rank(end.key(), name, inclusive))
+        })
     }
 
-    fn count(self) -> usize {
-        self.0.count()
-    }
-
-    fn nth(&mut self, skipped: usize) -> Option<Self::Item> {
-        self.0.nth(skipped).map(scored)
-    }
-}
-
-impl DoubleEndedIterator for Scored<'_> {
-    fn next_back(&mut self) -> Option<Self::Item> {
-        self.0.next_back().map(scored)
-    }
-
-    fn nth_back(&mut self, skipped: usize) -> Option<Self::Item> {
-        self.0.nth_back(skipped).map(scored)
+    /// `rank` receives a bound, the rank of the member at that end of the set, and whether to count the members
+    /// that equal the bound.
+    fn ranks<B>(&self, min: Bound<B>, max: Bound<B>, rank: impl Fn(B, usize, bool) -> usize) -> Range<usize> {
+        let (len, last) = (self.members.len(), self.members.len().saturating_sub(1));
+        let start = match min {
+            Bound::Unbounded => 0,
+            Bound::Included(min) => rank(min, 0, false),
+            Bound::Excluded(min) => rank(min, 0, true),
+        };
+        start..match max {
+            Bound::Unbounded => len,
+            Bound::Included(max) => rank(max, last, true),
+            Bound::Excluded(max) => rank(max, last, false),
+        }
     }
 }
 
 impl Index<Score> for ScoreOrder {
     fn leaves(&mut self, name: &FieldName, field: &Field<Score>) {
-        if field.is_visible() {
-            self.members.remove(&(Score(field.score()), name.clone()));
-        }
+        self.leaves_named(name.into(), field);
     }
 
     fn enters(&mut self, name: &FieldName, field: &Field<Score>) {
+        self.enters_named(name.into(), field);
+    }
+
+    fn leaves_named(&mut self, name: Name<'_>, field: &Field<Score>) {
         if field.is_visible() {
-            self.members.insert((Score(field.score()), name.clone()));
+            self.members.remove(key_of(field.score()), &name);
         }
+    }
+
+    fn enters_named(&mut self, name: Name<'_>, field: &Field<Score>) {
+        if field.is_visible() {
+            self.members.insert(key_of(field.score()), name);
+        }
+    }
+
+    fn index_bytes(&self) -> usize {
+        self.members.heap_bytes()
     }
 }
 

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::positions::field_of;
-use super::{Field, FieldName, Fields, Met, Payload};
+use super::{Field, Fields, Member, Met, Name, OwnedName, Payload};
 use crate::{Counter, DotSet, Lattice};
 
 impl<P: Payload> Fields<P> {
@@ -12,8 +12,12 @@ impl<P: Payload> Fields<P> {
     pub fn merge(&mut self, other: &Self, mut meets: impl FnMut(Met<P>)) -> bool {
         let mut changed = false;
         let seen = std::mem::take(&mut self.seen);
-        for (name, theirs) in other.fields.iter() {
-            changed |= self.merge_element(name, theirs, (&seen, &other.seen), &mut meets);
+        for member in other.fields.members() {
+            let (name, theirs) = (member.name(), member.field());
+            // Two states agree on most elements, whose chunks then need not be copied or changed.
+            if other.delta || self.fields.member(&name).is_none_or(|ours| ours.field() != theirs) {
+                changed |= self.merge_element(&name, &theirs, (&seen, &other.seen), &mut meets);
+            }
         }
         // Two states of a long list agree on most elements, which then need not be decoded.
         let differing = other.sequence().paired(self.sequence()).filter_map(|(theirs, ours)| {
@@ -60,8 +64,9 @@ impl<P: Payload> Fields<P> {
 
     /// Removes the elements that the full state `other` has seen but does not list.
     fn drop_removed(&mut self, other: &Self) -> bool {
-        let in_table = self.fields.iter().filter(|(name, field)| {
-            !other.lists(name) && field.puts.iter().any(|put| other.seen.contains(put.stamp.dot()))
+        let in_table = self.fields.members().filter(|member| {
+            !other.lists(&member.name())
+                && member.field().puts.iter().any(|put| other.seen.contains(put.stamp.dot()))
         });
         let only_ours = self.sequence().paired(other.sequence()).filter(|(_, theirs)| theirs.is_none());
         let plain = only_ours.map(|(ours, _)| ours).filter(|ours| {
@@ -69,8 +74,8 @@ impl<P: Payload> Fields<P> {
                 && !self.is_in_table(ours.name)
                 && !other.is_in_table(ours.name)
         });
-        let removed: Vec<FieldName> =
-            in_table.map(|(name, _)| name.clone()).chain(plain.map(|ours| ours.name.into())).collect();
+        let removed = in_table.map(Member::name).chain(plain.map(|ours| Name::from(ours.name)));
+        let removed: Vec<OwnedName> = removed.map(OwnedName::from).collect();
         for name in &removed {
             self.edit(name, |field| field.puts.retain(|put| !other.seen.contains(put.stamp.dot())));
         }
@@ -94,7 +99,7 @@ impl<P: Payload> PartialEq for Fields<P> {
         self.delta == other.delta
             && self.seen == other.seen
             && self.listed_len() == other.listed_len()
-            && self.fields.iter().all(|(name, field)| same(name, field))
+            && self.fields.members().all(|member| same(&member.name(), &member.field()))
             && self.plain().all(|element| same(element.name, &field_of(element)))
     }
 }

@@ -5,19 +5,23 @@
 //! Almeida, Shoker and Baquero (Delta State Replicated Data Types, 2018): a delta is a state of the same type
 //! that lists only the affected elements.
 
-mod elements;
+mod compact;
 mod field;
 mod index;
+mod large;
+mod member;
 mod merge;
+mod name;
 mod packed;
-mod parts;
 mod positions;
+mod ranges;
+mod read;
 mod removal;
 mod small;
-mod sorted;
 mod table;
 #[cfg(test)]
 mod tests;
+mod tree;
 mod wire;
 
 use std::fmt::Debug;
@@ -27,13 +31,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smallvec::SmallVec;
 
-use sorted::{Place, Sorted};
 use table::Table;
+use tree::Tree;
 
 use crate::sequence::Sequence;
 use crate::{Amount, Counter, DotSet, Expiry, Lattice, Origin, Stamp};
 pub use field::{Field, Put};
 pub use index::{Index, Score, ScoreOrder};
+pub use member::Member;
+pub use name::{Name, OwnedName};
 pub use positions::Selection;
 
 /// The name of an element. Cheap to clone.
@@ -56,6 +62,17 @@ pub trait Payload: Clone + PartialEq + Debug + Serialize + DeserializeOwned {
     fn from_bytes(_: &[u8]) -> Option<Self> {
         None
     }
+
+    /// Appends the value in the form in which a large collection stores it. Returns `false` if it has no such
+    /// form, so that the collection keeps the value itself.
+    fn write_compact(&self, _out: &mut Vec<u8>) -> bool {
+        false
+    }
+
+    /// Takes a value that [`write_compact`](Self::write_compact) wrote from the front of the bytes.
+    fn read_compact(_from: &mut &[u8]) -> Option<Self> {
+        None
+    }
 }
 
 impl Payload for () {
@@ -63,6 +80,14 @@ impl Payload for () {
 
     fn heap_bytes(&self) -> usize {
         0
+    }
+
+    fn write_compact(&self, _: &mut Vec<u8>) -> bool {
+        true
+    }
+
+    fn read_compact(_: &mut &[u8]) -> Option<Self> {
+        Some(())
     }
 }
 
@@ -80,6 +105,14 @@ impl Payload for bytes::Bytes {
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Some(Self::copy_from_slice(bytes))
     }
+
+    fn write_compact(&self, out: &mut Vec<u8>) -> bool {
+        compact::put_bytes(out, self)
+    }
+
+    fn read_compact(from: &mut &[u8]) -> Option<Self> {
+        compact::take_bytes(from).map(Self::copy_from_slice)
+    }
 }
 
 /// An observed-remove map: puts and counter increments survive a concurrent removal.
@@ -91,7 +124,14 @@ impl Payload for bytes::Bytes {
 ///
 /// The elements of a list or a stream are stored compactly. They are counted, changed and merged like others,
 /// but must be read through [`List`](crate::List) or [`Stream`](crate::Stream): the methods that return a
-/// [`Field`] omit them.
+/// [`Member`] or a [`Field`] omit them.
+///
+/// # References
+///
+/// A collection of more than 64 elements stores them as bytes, which a [`Member`] reads in place. The methods
+/// that return a reference to a [`Field`] or a [`FieldName`] must decode the element, and keep that copy until
+/// a neighbouring element changes. [`heap_bytes`](Self::heap_bytes) does not count these copies, so prefer the
+/// methods that return a `Member`.
 #[derive(Clone, Debug)]
 pub struct Fields<P: Payload> {
     delta: bool,
@@ -110,9 +150,10 @@ pub struct Fields<P: Payload> {
     /// Number of elements with a counter.
     counted: usize,
     /// The expiring elements, sorted by expiry time (Unix milliseconds).
-    ends: Sorted<(u64, FieldName)>,
+    ends: Tree<()>,
     /// The sum of the elements' fingerprints.
     sum: u64,
+    /// The heap usage that the names and elements have in a small table.
     heap: usize,
 }
 
@@ -143,7 +184,7 @@ impl<P: Payload> Default for Fields<P> {
             visible: 0,
             expiring: 0,
             counted: 0,
-            ends: Sorted::default(),
+            ends: Tree::default(),
             sum: 0,
             heap: 0,
         }
@@ -161,11 +202,6 @@ impl<P: Payload> Fields<P> {
         self.delta
     }
 
-    /// Returns the element if it is present and has not expired by `now_ms` (Unix milliseconds).
-    pub fn get(&self, name: &[u8], now_ms: u64) -> Option<&Field<P>> {
-        self.fields.get(name).filter(|field| field.is_visible() && !field.is_due(now_ms))
-    }
-
     /// Returns the number of elements, including expired elements that have not been purged yet.
     pub fn len(&self) -> usize {
         self.visible
@@ -178,50 +214,19 @@ impl<P: Payload> Fields<P> {
 
     /// Returns the number of elements that have not expired by `now_ms` (Unix milliseconds).
     pub fn count(&self, now_ms: u64) -> usize {
-        if self.expiring == 0 { self.visible } else { self.visible - self.ends.rank(self.due(now_ms)) }
+        self.visible - self.due(now_ms)
     }
 
-    /// Returns the position in `ends` after the last element that has expired by `now_ms`.
-    fn due(&self, now_ms: u64) -> Place {
-        self.ends.place(|(at_ms, _)| *at_ms <= now_ms)
-    }
-
-    /// Iterates over the elements that have not expired by `now_ms`, in unspecified order.
-    pub fn iter(&self, now_ms: u64) -> impl Iterator<Item = (&FieldName, &Field<P>)> {
-        self.fields.iter().filter(move |(_, field)| field.is_visible() && !field.is_due(now_ms))
-    }
-
-    /// Returns the number of positions that [`at`](Self::at) accepts.
-    pub fn places(&self) -> usize {
-        self.fields.len()
-    }
-
-    /// Returns the element at a position less than [`places`](Self::places), or `None` if that element is
-    /// invisible or expired. Any change may move elements; use [`walk`](Self::walk) to scan all of them
-    /// incrementally.
-    pub fn at(&self, place: usize, now_ms: u64) -> Option<(&FieldName, &Field<P>)> {
-        self.fields.at(place).filter(|(_, field)| field.is_visible() && !field.is_due(now_ms))
-    }
-
-    /// Returns the next cursor and the next batch of elements that have not expired by `now_ms`. Every batch
-    /// but the last has at least `count` elements. Cursor zero starts and ends a scan, and cursors are less
-    /// than 2^52. An element that is present throughout is returned exactly once, even if the scan continues
-    /// on another replica.
-    pub fn walk(&self, cursor: u64, count: usize, now_ms: u64) -> (u64, Vec<(&FieldName, &Field<P>)>) {
-        match cursor == 0 && self.fields.len() <= count {
-            // Return a small collection in insertion order, which users expect.
-            true => (0, self.iter(now_ms).collect()),
-            false => {
-                self.fields.walk(cursor, count.max(1), |field| field.is_visible() && !field.is_due(now_ms))
-            }
-        }
+    /// Returns the number of elements in `ends` that have expired by `now_ms`.
+    fn due(&self, now_ms: u64) -> usize {
+        self.ends.rank_of_key(now_ms, true)
     }
 
     /// Returns the secondary index of the elements.
     pub fn index(&self) -> &P::Index {
         self.index.get_or_init(|| {
             let mut index = P::Index::default();
-            self.fields.iter().for_each(|(name, field)| index.enters(name, field));
+            self.fields.members().for_each(|member| index.enters_named(member.name(), &member.field()));
             index
         })
     }
@@ -263,10 +268,12 @@ impl<P: Payload> Fields<P> {
 
     /// Removes all observed puts and increments of the element. Returns whether it was present.
     pub fn remove(&mut self, name: &[u8], delta: &mut Self) -> bool {
-        self.listed(name).is_some_and(|field| field.is_visible()) && {
-            self.clear(name, delta);
-            true
+        let is_present =
+            self.fields.member(name).map_or_else(|| self.sequence().get(name).is_some(), Member::is_visible);
+        if is_present {
+            self.replace(name, None, delta);
         }
+        is_present
     }
 
     /// Sets or removes the element's expiry, and returns whether it did. An element that has only a counter
@@ -299,7 +306,8 @@ impl<P: Payload> Fields<P> {
         if !self.may_be_due(now_ms) {
             return 0;
         }
-        let due: Vec<_> = self.ends.between(self.ends.start()..self.due(now_ms)).cloned().collect();
+        let due = self.ends.between(0..self.due(now_ms), |end| (end.key(), OwnedName::from(end.name())));
+        let due: Vec<_> = due.collect();
         for (at_ms, name) in &due {
             self.edit(name, |field| {
                 field.puts.clear();
@@ -313,7 +321,7 @@ impl<P: Payload> Fields<P> {
 
     /// Returns whether [`purge`](Self::purge) would remove anything at `now_ms` (Unix milliseconds).
     pub fn may_be_due(&self, now_ms: u64) -> bool {
-        self.ends.first().is_some_and(|(at_ms, _)| *at_ms <= now_ms)
+        self.ends.at(0).is_some_and(|first| first.key() <= now_ms)
     }
 
     /// Returns whether any element has an expiry.
@@ -351,12 +359,17 @@ impl<P: Payload> Fields<P> {
 
     /// Returns the approximate heap usage in bytes.
     pub fn heap_bytes(&self) -> usize {
-        // Table overhead per element: its hash and two indices, allowing for free entries.
+        // The overhead per element of a small table: the reference counts of its name, and its tag.
         const ELEMENT_OVERHEAD_BYTES: usize = 24;
         let place = ELEMENT_OVERHEAD_BYTES + size_of::<FieldName>() + size_of::<Field<P>>();
-        let ends = self.expiring * size_of::<(u64, FieldName)>();
+        let table = match self.fields.large() {
+            None => self.heap + self.fields.len() * place,
+            // A read may build the index of a delta, and must not change the result.
+            Some(large) if self.delta => large.heap_bytes(),
+            Some(large) => large.heap_bytes() + self.index().index_bytes(),
+        };
         let sequence = self.sequence.as_deref().map_or(0, Sequence::heap_bytes);
-        self.heap + self.fields.room() * place + ends + sequence + self.seen.runs() * 24
+        table + self.ends.heap_bytes() + sequence + self.seen.runs() * 24
     }
 
     /// Returns a fingerprint that is equal for equal states. It ignores the removed elements that a delta
@@ -369,8 +382,9 @@ impl<P: Payload> Fields<P> {
     pub fn settle(&mut self) {
         if std::mem::replace(&mut self.delta, false) {
             // A full state lists no empty elements.
-            let empty = self.fields.iter().filter(|(_, field)| field.is_empty());
-            let empty: Vec<FieldName> = empty.map(|(name, _)| name.clone()).collect();
+            let empty =
+                self.fields.members().filter(|member| !member.is_visible() && member.field().is_empty());
+            let empty: Vec<OwnedName> = empty.map(|member| member.name().into()).collect();
             empty.iter().for_each(|name| self.edit(name, |_| {}));
             self.index_if_large();
         }
@@ -390,10 +404,10 @@ impl<P: Payload> Fields<P> {
             expiring: usize::from(field.puts.iter().any(|put| put.expires_at_ms().is_some())),
             counted: usize::from(field.counter.as_ref().is_some_and(|counter| !counter.is_empty())),
             sum: field.fingerprint(key_hash),
-            heap: field.heap_bytes() + field.puts.iter().map(|put| put.value.heap_bytes()).sum::<usize>(),
+            heap: field.heap_bytes_with_values(),
         };
         let (listed, is_position) = (self.fields.len(), self.is_position(name));
-        let (result, before, after) = self.fields.edit(name, |key_hash, name, field| {
+        let (result, before, after) = self.fields.edit(name, |key_hash, named, field| {
             let sequence = self.sequence.as_deref().filter(|_| is_position && field.is_empty());
             let plain = sequence.and_then(|sequence| sequence.get(name));
             if let Some(element) = plain {
@@ -403,13 +417,13 @@ impl<P: Payload> Fields<P> {
             if plain.is_some() {
                 before.heap = 0;
             }
-            self.index.get_mut().into_iter().for_each(|index| index.leaves(name, field));
+            self.index.get_mut().into_iter().for_each(|index| index.leaves_named(named, field));
             let result = change(field);
-            self.index.get_mut().into_iter().for_each(|index| index.enters(name, field));
+            self.index.get_mut().into_iter().for_each(|index| index.enters_named(named, field));
             let mut after = derived(key_hash, field);
             if field.expires_at_ms() != end {
-                end.into_iter().for_each(|at_ms| self.ends.remove(&(at_ms, name.clone())));
-                field.expires_at_ms().into_iter().for_each(|at_ms| self.ends.insert((at_ms, name.clone())));
+                end.into_iter().for_each(|at_ms| self.ends.remove(at_ms, name));
+                field.expires_at_ms().into_iter().for_each(|at_ms| self.ends.insert(at_ms, named));
             }
             if is_position {
                 positions::show(&mut self.sequence, name, field.top());
@@ -434,8 +448,9 @@ impl<P: Payload> Fields<P> {
     /// Returns the dot of each actor's latest contribution. An actor may appear more than once.
     pub fn tops(&self) -> impl Iterator<Item = crate::Dot> {
         let counted = if self.counted == 0 { 0 } else { self.fields.len() };
-        let counters = self.fields.iter().take(counted).filter_map(|(_, field)| field.counter.as_deref());
-        self.seen.tops().chain(counters.flat_map(Counter::tops))
+        self.seen.tops().chain(self.fields.members().take(counted).flat_map(|member| {
+            member.field().counter().into_iter().flat_map(Counter::tops).collect::<SmallVec<[_; 4]>>()
+        }))
     }
 }
 

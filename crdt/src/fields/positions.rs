@@ -11,7 +11,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Field, Fields, Payload, Put};
+use super::{Field, Fields, Member, Payload, Put};
 use crate::sequence::{EMPTY, Place, Sequence};
 use crate::values::is_position;
 use crate::{Dot, Element, Origin};
@@ -39,7 +39,7 @@ impl<'a> FromIterator<Element<'a>> for Selection {
     }
 }
 
-fn fingerprint(element: Element<'_>) -> u64 {
+pub(super) fn fingerprint(element: Element<'_>) -> u64 {
     Field::plain(element.stamp, ()).fingerprint(xxh3_64(element.name))
 }
 
@@ -96,13 +96,16 @@ impl<P: Payload> Fields<P> {
     /// Returns an element from the table or the sequence.
     pub(super) fn listed(&self, name: &[u8]) -> Option<Cow<'_, Field<P>>> {
         let plain = || self.sequence().get(name).map(|element| Cow::Owned(field_of(element)));
-        self.fields.get(name).map(Cow::Borrowed).or_else(plain)
+        self.fields.member(name).map(Member::field).or_else(plain)
     }
 
     /// Returns the number of elements in the table and the sequence together.
     pub(super) fn listed_len(&self) -> usize {
         let Some(sequence) = &self.sequence else { return self.fields.len() };
-        let in_both = self.fields.iter().filter(|(name, field)| is_position(name) && !field.puts.is_empty());
+        let in_both = self
+            .fields
+            .members()
+            .filter(|member| is_position(&member.name()) && !member.field().puts.is_empty());
         self.fields.len() + sequence.len() - in_both.count()
     }
 

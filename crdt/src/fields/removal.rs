@@ -1,7 +1,7 @@
 //! Removes the contributions that an epoch has ended, or that a replica knows to be dead.
 
 use super::positions::field_of;
-use super::{Field, FieldName, Fields, Payload, Put};
+use super::{Field, FieldName, Fields, Member, Payload, Put};
 use crate::counter::Reset;
 use crate::{Counter, Dot, Stamp};
 
@@ -13,7 +13,7 @@ impl<P: Payload> Fields<P> {
                 && field.counter().is_none_or(|counter| counter.began_after(stamp))
         };
         self.sequence().iter().all(|element| element.stamp > stamp)
-            && self.fields.iter().all(|(_, field)| is_later(field))
+            && self.fields.members().all(|member| is_later(&member.field()))
     }
 
     /// Returns a copy with only the puts and shares that started after `epoch`, and calls `dropped` for the
@@ -21,14 +21,15 @@ impl<P: Payload> Fields<P> {
     pub(crate) fn started_after(&self, epoch: Stamp, dropped: &mut dyn FnMut(Dot)) -> Self {
         let mut kept = Self { delta: self.delta, has_positions: self.has_positions, ..Self::default() };
         kept.seen.clone_from(&self.seen);
-        for (name, field) in self.fields.iter() {
+        for member in self.fields.members() {
+            let (name, field) = (member.name(), member.field());
             let ended = field.puts.iter().filter(|put| put.stamp <= epoch);
             ended.for_each(|put| dropped(put.stamp.dot()));
             let puts = field.puts.iter().filter(|put| put.stamp > epoch).cloned().collect();
             let counter = field.counter().map(|counter| counter.started_after(epoch, dropped));
             let field = Field { puts, counter: counter.filter(|counter| !counter.is_empty()).map(Box::new) };
             if self.delta || !field.is_empty() {
-                kept.insert_decoded(name, field);
+                kept.insert_decoded(&name, field);
             }
         }
         for element in self.plain() {
@@ -58,12 +59,14 @@ impl<P: Payload> Fields<P> {
             is_gone(put.stamp) && put.expiry.as_ref().is_none_or(|expiry| is_dead(expiry.stamp))
         };
         let mut changed: Vec<(FieldName, Option<Counter>)> = Vec::new();
-        for (name, field) in self.fields.iter() {
+        for member in self.fields.members() {
+            let (name, field) = (member.name(), member.field());
             let counter = field.counter().and_then(|counter| {
-                counter.without(held.and_then(|held| held.fields.get(name)?.counter()), reset, is_dead)
+                let held = held.and_then(|held| held.fields.member(&name)).map(Member::field);
+                counter.without(held.as_deref().and_then(Field::counter), reset, is_dead)
             });
             if counter.is_some() || field.puts.iter().any(goes) {
-                changed.push((name.clone(), counter));
+                changed.push((name.to_shared(), counter));
             }
         }
         changed.extend(self.plain().filter(|one| is_gone(one.stamp)).map(|one| (one.name.into(), None)));

@@ -1,85 +1,84 @@
-//! The table that maps element names to elements.
-//!
-//! A small table keeps its elements in insertion order. A larger table is split into parts by name hash,
-//! which is the same on every node.
+//! The table that maps element names to elements: a list while it is small, and chunks of bytes afterwards.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::elements::{Elements, GROWTH, PART_LIMIT};
-use super::parts::{Part, Parts};
-use super::small::Small;
-use super::{Field, FieldName, Payload};
+use super::large::Large;
+use super::small::{SMALL_LIMIT, Small};
+use super::{Field, FieldName, Member, Name, Payload};
 
 /// Number of low hash bits dropped to form a scan cursor. The remaining 52 bits fit the number type of any
 /// client.
 const POSITION_SHIFT: u32 = 12;
+/// A large table that has shrunk to this many elements becomes a list again. The distance from
+/// [`SMALL_LIMIT`] keeps a collection near the limit from changing its form with every write.
+const SHRUNK_LIMIT: usize = SMALL_LIMIT / 2;
 
 #[derive(Clone, Debug)]
-pub(super) struct Table<P: Payload> {
-    /// The key of each part but the first is the lowest hash in its range.
-    parts: Parts<Elements<P>, u64>,
-    len: usize,
+pub(super) enum Table<P: Payload> {
+    Small(Small<P>),
+    Large(Box<Large<P>>),
 }
 
 impl<P: Payload> Default for Table<P> {
     fn default() -> Self {
-        Self { parts: Parts::default(), len: 0 }
+        Self::Small(Small::default())
     }
 }
 
 impl<P: Payload> From<Small<P>> for Table<P> {
     fn from(small: Small<P>) -> Self {
-        Self { len: small.len(), parts: Parts::One(Elements::Small(small)) }
+        Self::Small(small)
     }
 }
 
 impl<P: Payload> Table<P> {
     pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
-    /// Returns the approximate capacity in elements.
-    pub(super) fn room(&self) -> usize {
-        match &self.parts {
-            Parts::One(elements) => elements.room(),
-            Parts::Several(_) => self.len + self.parts.count() * GROWTH / 2,
+        match self {
+            Self::Small(small) => small.len(),
+            Self::Large(large) => large.len(),
         }
     }
 
-    /// Returns the list of a small table.
     pub(super) fn small(&self) -> Option<&Small<P>> {
-        match &self.parts {
-            Parts::One(Elements::Small(small)) => Some(small),
-            _ => None,
-        }
+        if let Self::Small(small) = self { Some(small) } else { None }
     }
 
-    pub(super) fn get(&self, name: &[u8]) -> Option<&Field<P>> {
-        let (elements, place) = self.find(name)?;
-        elements.at(place).map(|(_, field)| field)
+    pub(super) fn large(&self) -> Option<&Large<P>> {
+        if let Self::Large(large) = self { Some(large) } else { None }
+    }
+
+    pub(super) fn member(&self, name: &[u8]) -> Option<Member<'_, P>> {
+        match self {
+            Self::Small(small) => small.at(small.position(name)?).map(Member::whole),
+            Self::Large(large) => large.member(name),
+        }
     }
 
     pub(super) fn contains(&self, name: &[u8]) -> bool {
-        self.find(name).is_some()
+        match self {
+            Self::Small(small) => small.position(name).is_some(),
+            Self::Large(large) => large.member(name).is_some(),
+        }
     }
 
-    fn find(&self, name: &[u8]) -> Option<(&Elements<P>, usize)> {
-        let hash = xxh3_64(name);
-        let elements = self.parts.get(self.part_of(hash))?;
-        Some((elements, elements.position(hash, name)?))
+    pub(super) fn at(&self, place: usize) -> Option<Member<'_, P>> {
+        match self {
+            Self::Small(small) => small.at(place).map(Member::whole),
+            Self::Large(large) => large.at(place),
+        }
     }
 
+    pub(super) fn members(&self) -> impl Iterator<Item = Member<'_, P>> {
+        let (mut places, mut large) = (0.., self.large().map(Large::members));
+        std::iter::from_fn(move || match &mut large {
+            Some(members) => members.next(),
+            None => self.at(places.next()?),
+        })
+    }
+
+    /// Iterates over references to the elements, for which a large table keeps them decoded.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&FieldName, &Field<P>)> {
-        self.parts.iter().flat_map(Elements::iter)
-    }
-
-    pub(super) fn at(&self, place: usize) -> Option<(&FieldName, &Field<P>)> {
-        let (part, within) = self.parts.locate(place)?;
-        self.parts.get(part)?.at(within)
-    }
-
-    fn part_of(&self, hash: u64) -> usize {
-        self.parts.last_by_key(|first| *first <= hash)
+        self.members().map(Member::lend)
     }
 
     /// Modifies an element, creating it if it is absent. `change` receives the hash of the name and returns
@@ -87,55 +86,52 @@ impl<P: Payload> Table<P> {
     pub(super) fn edit<R>(
         &mut self,
         name: &[u8],
-        change: impl FnOnce(u64, &FieldName, &mut Field<P>) -> (R, bool),
+        change: impl FnOnce(u64, Name<'_>, &mut Field<P>) -> (R, bool),
     ) -> R {
         let hash = xxh3_64(name);
-        let at = self.part_of(hash);
-        let (result, before, after) = self.parts.change(at, |elements| {
-            let before = elements.len();
-            let (place, name, field) = elements.open(hash, name);
-            let (result, stays) = change(hash, name, field);
-            if !stays {
-                elements.swap_remove(place);
+        match self {
+            Self::Small(small) => {
+                let place = small.position(name).unwrap_or_else(|| {
+                    small.push(name.into());
+                    small.len() - 1
+                });
+                let (name, field) = small.at_mut(place);
+                let (result, stays) = change(hash, name.into(), field);
+                if !stays {
+                    small.swap_remove(place);
+                } else if small.len() > SMALL_LIMIT {
+                    *self = Self::Large(Box::new(std::mem::take(small).into()));
+                }
+                result
             }
-            (result, before, elements.len())
-        });
-        self.len = self.len + after - before;
-        // Names with equal hashes cannot be split, so retry only at multiples of the limit, not on every
-        // insert.
-        if after > before && after.is_multiple_of(PART_LIMIT) {
-            if let Some((first, rest)) = self.parts.change(at, Elements::split) {
-                self.parts.insert_after(at, first, rest);
+            Self::Large(large) => {
+                let result = large.edit(hash, name, |name, field| change(hash, name, field));
+                if large.len() <= SHRUNK_LIMIT {
+                    *self = Self::Small(large.to_small());
+                }
+                result
             }
-        } else if after < before {
-            self.parts.tidy(at, PART_LIMIT / 2, Elements::append);
         }
-        result
     }
 
-    /// Returns the next cursor and the elements that satisfy `is_wanted`, in hash order from cursor `from`.
-    /// Returns at least `count` elements unless the scan is complete, in which case the cursor is 0.
-    pub(super) fn walk(
-        &self,
-        from: u64,
-        count: usize,
-        is_wanted: impl Fn(&Field<P>) -> bool,
-    ) -> (u64, Vec<(&FieldName, &Field<P>)>) {
+    /// Returns the next cursor and the elements that have not expired by `now_ms`, in hash order from cursor
+    /// `from`. Returns at least `count` elements unless the scan is complete, in which case the cursor is 0.
+    pub(super) fn walk(&self, from: u64, count: usize, now_ms: u64) -> (u64, Vec<Member<'_, P>>) {
         let (mut found, mut last) = (Vec::new(), None);
-        let Some(hash) = from.checked_mul(1 << POSITION_SHIFT) else { return (0, found) };
-        for part in (self.part_of(hash)..).map_while(|at| self.parts.get(at)) {
-            let positioned = part.iter().map(|(name, field)| (xxh3_64(name) >> POSITION_SHIFT, name, field));
-            let mut ahead: Vec<_> =
-                positioned.filter(|(position, _, field)| *position >= from && is_wanted(field)).collect();
-            ahead.sort_unstable_by_key(|(position, ..)| *position);
-            for (position, name, field) in ahead {
-                // Elements with the same position go in one batch, because no cursor can point between them.
-                if found.len() >= count && last != Some(position) {
-                    return (position, found);
-                }
-                last = Some(position);
-                found.push((name, field));
+        let Some(from) = from.checked_mul(1 << POSITION_SHIFT) else { return (0, found) };
+        let listed = self.members().take(self.small().map_or(0, Small::len));
+        let mut listed: Vec<_> = listed.map(|member| (xxh3_64(&member.name()), member)).collect();
+        listed.retain(|(hash, _)| *hash >= from);
+        listed.sort_unstable_by_key(|(hash, _)| *hash);
+        let ahead = listed.into_iter().chain(self.large().into_iter().flat_map(|large| large.by_hash(from)));
+        for (hash, member) in ahead.filter(|(_, member)| member.is_live(now_ms)) {
+            let position = hash >> POSITION_SHIFT;
+            // Elements with the same position go in one batch, because no cursor can point between them.
+            if found.len() >= count && last != Some(position) {
+                return (position, found);
             }
+            last = Some(position);
+            found.push(member);
         }
         (0, found)
     }
@@ -164,7 +160,7 @@ mod tests {
         table.iter().map(|(name, _)| name.to_vec()).collect()
     }
 
-    /// The table grows to dozens of parts and then shrinks, and earlier clones stay unchanged.
+    /// The table grows to many chunks and then shrinks, and earlier clones stay unchanged.
     #[test]
     fn table_matches_btree_set_and_clones_stay_unchanged() {
         let (mut table, mut expected, mut copies) = (Table::default(), BTreeSet::new(), BTreeMap::new());
@@ -178,16 +174,15 @@ mod tests {
                 true => expected.insert(name.to_le_bytes().to_vec()),
                 false => expected.remove(&name.to_le_bytes()[..]),
             };
-            assert_eq!((table.len(), table.get(&name.to_le_bytes()).is_some()), (expected.len(), is_there));
+            assert_eq!((table.len(), table.contains(&name.to_le_bytes())), (expected.len(), is_there));
             if step % 7_000 == 0 {
                 copies.insert(step, (table.clone(), expected.clone()));
             }
         }
-        assert!(copies.values().any(|(copy, _)| copy.parts.count() > 24));
+        assert!(copies.values().any(|(copy, _)| copy.len() > 10_000));
         for (copy, expected) in copies.values().chain([&(table, expected)]) {
             assert_eq!(&names(copy), expected);
             assert!((0..copy.len()).all(|place| copy.at(place).is_some()) && copy.at(copy.len()).is_none());
-            assert!(copy.parts.iter().all(|part| part.len() < PART_LIMIT));
         }
     }
 
@@ -201,9 +196,11 @@ mod tests {
         let (mut cursor, mut met, mut calls) = (0, Vec::new(), 0);
         loop {
             let node = &mut nodes[calls % 2];
-            let (next, found) = node.walk(cursor, 100, |_| true);
+            let (next, found) = node.walk(cursor, 100, 0);
             assert!(next < 1 << 52 && (next == 0 || found.len() >= 100) && found.len() < 110);
-            met.extend(found.into_iter().map(|(name, _)| u32::from_le_bytes((**name).try_into().unwrap())));
+            met.extend(
+                found.into_iter().map(|member| u32::from_le_bytes((*member.name()).try_into().unwrap())),
+            );
             (cursor, calls) = (next, calls + 1);
             if cursor == 0 {
                 break;
@@ -217,6 +214,6 @@ mod tests {
         met.retain(|name| *name < 4_000);
         met.sort_unstable();
         assert!(met.into_iter().eq(0..4_000));
-        assert_eq!(nodes[0].walk(1 << 52, 100, |_| true), (0, Vec::new()), "a number that is no cursor");
+        assert!(matches!(nodes[0].walk(1 << 52, 100, 0), (0, found) if found.is_empty()), "no cursor");
     }
 }

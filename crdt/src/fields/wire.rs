@@ -18,8 +18,8 @@ impl<P: Payload> Serialize for Fields<P> {
         impl<P: Payload> Serialize for List<'_, P> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 let mut list = serializer.serialize_seq(Some(self.0.listed_len()))?;
-                for (name, field) in self.0.fields.iter() {
-                    list.serialize_element(&(Slice(name), field))?;
+                for member in self.0.fields.members() {
+                    list.serialize_element(&(Slice(&member.name()), &*member.field()))?;
                 }
                 for element in self.0.plain() {
                     let field = Field::plain(element.stamp, Slice(element.value));

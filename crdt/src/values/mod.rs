@@ -65,11 +65,11 @@ impl ValueType {
     /// has an element is visible. The other elements are hidden until it is emptied.
     pub fn of(fields: &Fields<Bytes>) -> Self {
         let last = fields.sequence().iter().next_back();
-        if last.is_some_and(|last| stream::is_entry(last.name)) || fields.get(Stream::METADATA, 0).is_some() {
+        if last.is_some_and(|last| stream::is_entry(last.name)) || fields.contains(Stream::METADATA, 0) {
             Self::Stream
         } else if last.is_some() {
             Self::List
-        } else if fields.iter(0).any(|(name, _)| hyperloglog::is_field(name)) {
+        } else if fields.members(0).any(|member| hyperloglog::is_field(&member.name())) {
             Self::HyperLogLog
         } else {
             Self::Values

@@ -8,6 +8,7 @@ mod digest;
 mod history;
 mod hostile;
 mod hyperloglog;
+mod large;
 mod lattice;
 mod laws;
 mod lists;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Field, Kind};
+use rumour_crdt::{Amount, Kind, Member};
 
 use super::{expiry_ms, grow, read, write};
 use crate::engine::{Engine, Ttl, check_name, check_value, element_bytes};
@@ -61,7 +61,7 @@ impl<'a> Map<'a> {
             let now_ms = key.now_ms();
             key.check_room(element_bytes(field, value.len()))?;
             let mut fields = key.map()?;
-            let new = fields.fields().is_none_or(|fields| fields.get(field, now_ms).is_none());
+            let new = fields.fields().is_none_or(|fields| !fields.contains(field, now_ms));
             fields.put(field, value, None);
             Ok(new)
         })
@@ -73,7 +73,7 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn get(&self, field: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
-        self.look(field.as_ref(), Field::text).await
+        self.look(field.as_ref(), |field| field.text()).await
     }
 
     /// Removes a field, and returns whether it existed.
@@ -96,7 +96,7 @@ impl<'a> Map<'a> {
         let field = field.as_ref();
         check_name(field.len())?;
         grow(self.engine, &self.key, Kind::Map, |key| {
-            let present = key.view().and_then(|view| Some(view.map()?.get(field, view.now_ms())?.text()));
+            let present = key.view().and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
             let present =
                 present.map_or(Some(0), |text| std::str::from_utf8(&text).ok()?.parse::<i64>().ok());
             let total =
@@ -115,8 +115,8 @@ impl<'a> Map<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn entries(&self) -> Result<Vec<(Bytes, Bytes)>, CacheError> {
         let entries = read(self.engine, &self.key, Kind::Map, |view| {
-            let fields = view.map().into_iter().flat_map(|fields| fields.iter(view.now_ms()));
-            fields.map(|(name, field)| (Bytes::copy_from_slice(name), field.text())).collect()
+            let fields = view.map().into_iter().flat_map(|fields| fields.members(view.now_ms()));
+            fields.map(|field| (Bytes::copy_from_slice(&field.name()), field.text())).collect()
         })
         .await?;
         Ok(entries.unwrap_or_default())
@@ -128,7 +128,7 @@ impl<'a> Map<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn len(&self) -> Result<usize, CacheError> {
         let len = read(self.engine, &self.key, Kind::Map, |view| {
-            view.map().map_or(0, |fields| fields.iter(view.now_ms()).count())
+            view.map().map_or(0, |fields| fields.count(view.now_ms()))
         })
         .await?;
         Ok(len.unwrap_or(0))
@@ -151,7 +151,7 @@ impl<'a> Map<'a> {
         let field = field.as_ref();
         let at_ms = ttl.map(|ttl| expiry_ms(self.engine, ttl));
         write(self.engine, &self.key, Kind::Map, |key| {
-            let text = key.view().and_then(|view| Some(view.map()?.get(field, view.now_ms())?.text()));
+            let text = key.view().and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
             let Some(text) = text else { return Ok(false) };
             let mut fields = key.map()?;
             if !fields.expire_at(field, at_ms) && at_ms.is_some() {
@@ -169,17 +169,17 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn ttl(&self, field: impl AsRef<[u8]>) -> Result<Ttl, CacheError> {
-        let end = self.look(field.as_ref(), Field::expires_at_ms).await?;
+        let end = self.look(field.as_ref(), |field| field.expires_at_ms()).await?;
         Ok(end.map_or(Ttl::Missing, |end| end.map_or(Ttl::Persistent, Ttl::At)))
     }
 
     async fn look<R>(
         &self,
         field: &[u8],
-        look: impl FnOnce(&Field<Bytes>) -> R,
+        look: impl FnOnce(Member<'_, Bytes>) -> R,
     ) -> Result<Option<R>, CacheError> {
         let found = read(self.engine, &self.key, Kind::Map, |view| {
-            view.map().and_then(|fields| fields.get(field, view.now_ms())).map(look)
+            view.map().and_then(|fields| fields.member(field, view.now_ms())).map(look)
         })
         .await?;
         Ok(found.flatten())

@@ -54,7 +54,7 @@ impl<'a> SetOf<'a> {
             let now_ms = key.now_ms();
             key.check_room(element_bytes(member, 0))?;
             let mut members = key.members()?;
-            let new = members.fields().is_none_or(|members| members.get(member, now_ms).is_none());
+            let new = members.fields().is_none_or(|members| !members.contains(member, now_ms));
             // Write even an existing member, so that this insert wins over a concurrent removal.
             members.put(member, (), None);
             Ok(new)
@@ -80,7 +80,7 @@ impl<'a> SetOf<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn contains(&self, member: impl AsRef<[u8]>) -> Result<bool, CacheError> {
         let there = read(self.engine, &self.key, Kind::Set, |view| {
-            view.members().is_some_and(|members| members.get(member.as_ref(), view.now_ms()).is_some())
+            view.members().is_some_and(|members| members.contains(member.as_ref(), view.now_ms()))
         })
         .await?;
         Ok(there.unwrap_or(false))
@@ -110,8 +110,8 @@ impl<'a> SetOf<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn members(&self) -> Result<Vec<Bytes>, CacheError> {
         let members = read(self.engine, &self.key, Kind::Set, |view| {
-            let members = view.members().into_iter().flat_map(|members| members.iter(view.now_ms()));
-            members.map(|(name, _)| Bytes::copy_from_slice(name)).collect()
+            let members = view.members().into_iter().flat_map(|set| set.members(view.now_ms()));
+            members.map(|member| Bytes::copy_from_slice(&member.name())).collect()
         })
         .await?;
         Ok(members.unwrap_or_default())

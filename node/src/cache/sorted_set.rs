@@ -3,7 +3,7 @@
 use std::ops::{Bound, RangeInclusive};
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Field, FieldName, Fields, Kind, Score};
+use rumour_crdt::{Amount, Fields, Kind, Member, Name, Score};
 
 use super::{grow, read, write};
 use crate::engine::{Engine, check_name, element_bytes};
@@ -62,7 +62,7 @@ impl<'a> SortedSet<'a> {
             let now_ms = key.now_ms();
             key.check_room(element_bytes(member, 0))?;
             let mut members = key.sorted()?;
-            let new = members.fields().is_none_or(|members| members.get(member, now_ms).is_none());
+            let new = members.fields().is_none_or(|members| !members.contains(member, now_ms));
             members.put(member, Score(score), None);
             Ok(new)
         })
@@ -79,7 +79,7 @@ impl<'a> SortedSet<'a> {
         check_name(member.len())?;
         grow(self.engine, &self.key, Kind::SortedSet, |key| {
             let present =
-                key.view().and_then(|view| Some(view.sorted()?.get(member, view.now_ms())?.score()));
+                key.view().and_then(|view| Some(view.sorted()?.member(member, view.now_ms())?.score()));
             if !by.is_finite() || !(present.unwrap_or(0.0) + by).is_finite() {
                 return Err(CacheError::NotFinite);
             }
@@ -87,8 +87,8 @@ impl<'a> SortedSet<'a> {
             key.check_room(element_bytes(member, 0))?;
             let mut members = key.sorted()?;
             members.add(member, Amount::Float(by));
-            let score = members.fields().and_then(|members| members.get(member, now_ms));
-            Ok(score.map_or(by, Field::score))
+            let score = members.fields().and_then(|members| members.member(member, now_ms));
+            Ok(score.map_or(by, Member::score))
         })
         .await
     }
@@ -99,7 +99,7 @@ impl<'a> SortedSet<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn score(&self, member: impl AsRef<[u8]>) -> Result<Option<f64>, CacheError> {
         let score = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            Some(view.sorted()?.get(member.as_ref(), view.now_ms())?.score())
+            Some(view.sorted()?.member(member.as_ref(), view.now_ms())?.score())
         })
         .await?;
         Ok(score.flatten())
@@ -124,7 +124,7 @@ impl<'a> SortedSet<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range_by_rank(&self, ranks: RangeInclusive<usize>) -> Result<Vec<(Bytes, f64)>, CacheError> {
         let members = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            let order = view.sorted().into_iter().flat_map(|members| members.index().iter());
+            let order = view.sorted().into_iter().flat_map(|members| members.index().members());
             let wanted = ranks.end().saturating_add(1).saturating_sub(*ranks.start());
             order.skip(*ranks.start()).take(wanted).map(owned).collect()
         })
@@ -139,7 +139,8 @@ impl<'a> SortedSet<'a> {
     pub async fn range_by_score(&self, scores: RangeInclusive<f64>) -> Result<Vec<(Bytes, f64)>, CacheError> {
         let members = read(self.engine, &self.key, Kind::SortedSet, |view| {
             let (min, max) = (Bound::Included(*scores.start()), Bound::Included(*scores.end()));
-            let order = view.sorted().into_iter().flat_map(|members| members.index().by_score(min, max));
+            let order =
+                view.sorted().into_iter().flat_map(|members| members.index().members_by_score(min, max));
             order.map(owned).collect()
         })
         .await?;
@@ -165,6 +166,6 @@ impl<'a> SortedSet<'a> {
     }
 }
 
-fn owned((score, name): (f64, &FieldName)) -> (Bytes, f64) {
-    (Bytes::copy_from_slice(name), score)
+fn owned((score, name): (f64, Name<'_>)) -> (Bytes, f64) {
+    (Bytes::copy_from_slice(&name), score)
 }

@@ -87,8 +87,8 @@ fn add_inherited(known: &mut Vec<Parent>, inherited: Vec<Parent>) -> bool {
 /// Returns the first time after `after_ms` at which a key, or a field of its hash, expires.
 fn next_expiry(entry: &Entry, after_ms: u64) -> Option<u64> {
     let fields = entry.map().filter(|fields| fields.has_expiries());
-    let fields = fields.into_iter().flat_map(|fields| fields.iter(after_ms));
-    let field_ends = fields.filter_map(|(_, field)| field.expires_at_ms());
+    let fields = fields.into_iter().flat_map(|fields| fields.members(after_ms));
+    let field_ends = fields.filter_map(rumour_crdt::Member::expires_at_ms);
     field_ends.chain(entry.expiry().at_ms).filter(|at_ms| *at_ms > after_ms).min()
 }
 

@@ -1,7 +1,7 @@
 //! Changes to the elements of a collection.
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Contents, Data, Field, Fields, Kind, Origin, Payload, Score, Selection, Stamp};
+use rumour_crdt::{Amount, Contents, Data, Fields, Kind, Member, Origin, Payload, Score, Selection, Stamp};
 
 use crate::replica::clock::NodeClock;
 
@@ -93,15 +93,15 @@ impl<'a, P: Payload> Elements<'a, P> {
     /// Sets the expiry time of an element that was put, in milliseconds since the Unix epoch. `None` removes
     /// the expiry. Returns whether there was such an element, and writes nothing if there was not.
     pub fn expire_at(&mut self, name: &[u8], at_ms: Option<u64>) -> bool {
-        if self.present(name).and_then(Field::top).is_none() {
+        if self.present(name).is_none_or(|member| member.field().top().is_none()) {
             return false;
         }
         let change = self.change(|fields, origin, delta| fields.set_expiry(name, at_ms, origin.stamp, delta));
         change.unwrap_or(false)
     }
 
-    fn present(&self, name: &[u8]) -> Option<&Field<P>> {
-        self.fields()?.get(name, self.now_ms)
+    fn present(&self, name: &[u8]) -> Option<Member<'_, P>> {
+        self.fields()?.member(name, self.now_ms)
     }
 
     /// Applies `change`, which must really change something, because the key gets a new stamp and is sent to
@@ -140,7 +140,7 @@ impl Elements<'_, Bytes> {
         // stamped after the field's expiry would count as a new field and outlive it, so store the total.
         let stamped_ms = self.contents.latest().time.millis();
         if stamped_ms > self.now_ms
-            && let Some(field) = self.present(name).filter(|field| field.is_due(stamped_ms))
+            && let Some(field) = self.present(name).filter(|field| field.field().is_due(stamped_ms))
         {
             let (total, expires_at_ms) = (field.text(), field.expires_at_ms());
             self.put(name, total, expires_at_ms);

@@ -1,7 +1,7 @@
 //! Copies of a key's visible value, to be written under another key.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, FieldName, Fields, HyperLogLog, Kind, List, Score, Stream, Tags};
+use rumour_crdt::{Field, Fields, HyperLogLog, Kind, List, Member, OwnedName, Score, Stream, Tags};
 
 use super::database_tags::rebind;
 use super::elements::Projection;
@@ -28,9 +28,9 @@ pub struct ValueCopy {
 enum Shown {
     Text(Bytes),
     Value(Bytes),
-    Members(Vec<FieldName>),
-    Sorted(Vec<(FieldName, f64)>),
-    Map(Vec<(FieldName, Bytes, Option<u64>)>),
+    Members(Vec<OwnedName>),
+    Sorted(Vec<(OwnedName, f64)>),
+    Map(Vec<(OwnedName, Bytes, Option<u64>)>),
     /// A list, a stream or a HyperLogLog. It shares its memory with the original.
     Shared(Box<Fields<Bytes>>),
 }
@@ -77,18 +77,17 @@ impl ValueCopy {
                 Shown::Value(values.map(Field::text).unwrap_or_default())
             }
             Kind::Set => {
-                let members = view.members().into_iter().flat_map(|members| members.iter(now_ms));
-                Shown::Members(members.map(|(name, _)| name.clone()).collect())
+                let members = view.members().into_iter().flat_map(|set| set.members(now_ms));
+                Shown::Members(members.map(|member| member.name().into()).collect())
             }
             Kind::SortedSet => {
-                let members = view.sorted().into_iter().flat_map(|members| members.iter(now_ms));
-                Shown::Sorted(members.map(|(name, field)| (name.clone(), field.score())).collect())
+                let members = view.sorted().into_iter().flat_map(|set| set.members(now_ms));
+                Shown::Sorted(members.map(|member| (member.name().into(), member.score())).collect())
             }
             Kind::Map => {
-                let fields = view.map().into_iter().flat_map(|fields| fields.iter(now_ms));
-                let field = |(name, field): (&FieldName, &Field<Bytes>)| {
-                    (name.clone(), field.text(), field.expires_at_ms())
-                };
+                let fields = view.map().into_iter().flat_map(|fields| fields.members(now_ms));
+                let field =
+                    |field: Member<'_, Bytes>| (field.name().into(), field.text(), field.expires_at_ms());
                 Shown::Map(fields.map(field).collect())
             }
         };

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use dashmap::DashMap;
 use parking_lot::Mutex;
-use rumour::internals::{Engine, Field, Score, SetOptions};
+use rumour::internals::{Engine, Member, Score, SetOptions};
 
 pub(crate) type Key = [u8; 16];
 
@@ -102,9 +102,9 @@ impl Cache for Elements {
             let (view, name) = (view?, name_in(key));
             match self.1 {
                 Type::String | Type::Counter => black_box(view.text()).map(drop),
-                Type::Hash => black_box(view.map()?.get(name, view.now_ms()).map(Field::text)).map(drop),
-                Type::Set => view.members()?.get(name, view.now_ms()).map(drop),
-                Type::SortedSet => view.sorted()?.get(name, view.now_ms()).map(drop),
+                Type::Hash => black_box(view.map()?.member(name, view.now_ms()).map(Member::text)).map(drop),
+                Type::Set => view.members()?.member(name, view.now_ms()).map(drop),
+                Type::SortedSet => view.sorted()?.member(name, view.now_ms()).map(drop),
             }
         });
         found.is_some()

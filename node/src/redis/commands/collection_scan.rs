@@ -1,6 +1,6 @@
 //! The cursor and the options that `SCAN`, `HSCAN`, `SSCAN` and `ZSCAN` have in common.
 
-use rumour_crdt::{Field, FieldName, Fields, Payload};
+use rumour_crdt::{Fields, Member, Payload};
 
 use crate::base::glob;
 use crate::redis::commands::arguments::integer;
@@ -36,9 +36,9 @@ pub(crate) fn walk<'a, P: Payload>(
     cursor: u64,
     options: &ScanOptions<'_>,
     now_ms: u64,
-) -> (u64, Vec<(&'a FieldName, &'a Field<P>)>) {
-    let (next, mut found) = fields.walk(cursor, options.count.max(SCAN_ELEMENTS_MIN), now_ms);
-    found.retain(|(name, _)| glob::fits(options.pattern, name));
+) -> (u64, Vec<Member<'a, P>>) {
+    let (next, mut found) = fields.scan(cursor, options.count.max(SCAN_ELEMENTS_MIN), now_ms);
+    found.retain(|member| glob::fits(options.pattern, &member.name()));
     (next, found)
 }
 

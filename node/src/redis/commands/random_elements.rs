@@ -3,7 +3,7 @@
 use rand::rngs::SmallRng;
 use rand::seq::index;
 use rand::{RngExt, SeedableRng};
-use rumour_crdt::{Field, FieldName, Fields, Payload};
+use rumour_crdt::{Fields, Member, Payload};
 
 use crate::redis::commands::arguments::element_count;
 use crate::redis::protocol::{Args, CommandError};
@@ -38,7 +38,7 @@ pub(crate) struct Candidates<'a, P: Payload> {
     now_ms: u64,
     /// The list of all elements. `None` if few are chosen and every index holds an element, in which case
     /// they are looked up by index.
-    listed: Option<Vec<(&'a FieldName, &'a Field<P>)>>,
+    listed: Option<Vec<Member<'a, P>>>,
 }
 
 impl<'a, P: Payload> Candidates<'a, P> {
@@ -46,7 +46,7 @@ impl<'a, P: Payload> Candidates<'a, P> {
     /// that will be chosen.
     pub(crate) fn new(fields: &'a Fields<P>, now_ms: u64, choices: u64) -> Self {
         let everywhere = !fields.has_expiries() && fields.len() == fields.places();
-        let listed = (!everywhere || choices > MANY_CHOICES).then(|| fields.iter(now_ms).collect());
+        let listed = (!everywhere || choices > MANY_CHOICES).then(|| fields.members(now_ms).collect());
         Self { fields, now_ms, listed }
     }
 
@@ -56,25 +56,21 @@ impl<'a, P: Payload> Candidates<'a, P> {
     }
 
     /// Returns one random element, or `None` if there are no candidates.
-    pub(crate) fn one(&self, rng: &mut impl RngExt) -> Option<(&'a FieldName, &'a Field<P>)> {
+    pub(crate) fn one(&self, rng: &mut impl RngExt) -> Option<Member<'a, P>> {
         let len = self.len();
         if len == 0 { None } else { self.get(rng.random_range(0..len)) }
     }
 
     /// Returns at most `count` distinct random elements, in no particular order.
-    pub(crate) fn several(
-        &self,
-        count: usize,
-        rng: &mut impl RngExt,
-    ) -> impl Iterator<Item = (&'a FieldName, &'a Field<P>)> {
+    pub(crate) fn several(&self, count: usize, rng: &mut impl RngExt) -> impl Iterator<Item = Member<'a, P>> {
         let chosen = index::sample(rng, self.len(), count.min(self.len()));
         chosen.into_iter().filter_map(|index| self.get(index))
     }
 
-    fn get(&self, index: usize) -> Option<(&'a FieldName, &'a Field<P>)> {
+    fn get(&self, index: usize) -> Option<Member<'a, P>> {
         match &self.listed {
             Some(listed) => listed.get(index).copied(),
-            None => self.fields.at(index, self.now_ms),
+            None => self.fields.member_at(index, self.now_ms),
         }
     }
 }
@@ -99,7 +95,7 @@ impl<T> ChosenElements<T> {
         now_ms: u64,
         wanted: i64,
         rng: &mut impl RngExt,
-        copy: impl Fn((&FieldName, &Field<P>)) -> T,
+        copy: impl Fn(Member<'_, P>) -> T,
     ) -> Self {
         let candidates = Candidates::new(fields, now_ms, wanted.unsigned_abs());
         let count = usize::try_from(wanted.unsigned_abs()).unwrap_or(usize::MAX);

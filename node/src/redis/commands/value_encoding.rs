@@ -30,7 +30,7 @@ pub(crate) fn encoding_of(view: View<'_>) -> &'static str {
         Kind::SortedSet => "skiplist",
         Kind::Set => {
             let Some(members) = view.members() else { return "hashtable" };
-            let integers = || members.iter(now_ms).all(|(name, _)| parse_i64(name).is_some());
+            let integers = || members.members(now_ms).all(|member| parse_i64(&member.name()).is_some());
             match members.len() <= INTEGERS_LIMIT && integers() {
                 true => "intset",
                 false if is_compact(members, now_ms, |()| 0) => "listpack",
@@ -53,7 +53,7 @@ fn encoding_of_string(text: &[u8]) -> &'static str {
 fn is_compact<P: Payload>(fields: &Fields<P>, now_ms: u64, bytes: impl Fn(&P) -> usize) -> bool {
     let fits = |value: usize| value <= COMPACT_BYTES_LIMIT;
     fields.len() <= COMPACT_ELEMENTS_LIMIT
-        && fields
-            .iter(now_ms)
-            .all(|(name, field)| fits(name.len()) && field.top().is_none_or(|put| fits(bytes(&put.value))))
+        && fields.members(now_ms).all(|member| {
+            fits(member.name().len()) && member.field().top().is_none_or(|put| fits(bytes(&put.value)))
+        })
 }

@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use rumour_crdt::{FieldName, Fields, Score};
+use rumour_crdt::{Fields, OwnedName, Score};
 
 use super::geohash::point_of;
 use super::point::write_distance;
@@ -45,7 +45,7 @@ pub(crate) fn georadiusbymember_ro(
 
 /// A member within the searched area.
 struct Match {
-    name: FieldName,
+    name: OwnedName,
     score: f64,
     /// The distance from the centre, in the unit of the request.
     distance: f64,
@@ -82,11 +82,13 @@ fn search(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, form: Form) 
 fn find(fields: &Fields<Score>, query: &Query<'_>) -> Vec<Match> {
     let Some(area) = query.area() else { return Vec::new() };
     let candidates = area.score_ranges().into_iter().flat_map(|scores| {
-        fields.index().by_score(Bound::Included(scores.start as f64), Bound::Excluded(scores.end as f64))
+        fields
+            .index()
+            .members_by_score(Bound::Included(scores.start as f64), Bound::Excluded(scores.end as f64))
     });
     let matches = candidates.filter_map(|(score, name)| {
         let distance = area.distance_m(point_of(score))? / query.unit_m;
-        Some(Match { name: name.clone(), score, distance })
+        Some(Match { name: name.into(), score, distance })
     });
     matches.take(query.count.filter(|_| query.takes_any).unwrap_or(usize::MAX)).collect()
 }

@@ -35,7 +35,7 @@ fn fields_start(args: Args<'_>, at: usize, count: CommandError) -> Result<usize,
 /// Returns the field's optional expiry, or `None` if the field does not exist.
 fn expiry_of(key: &Writer<'_>, field: &[u8]) -> Option<Option<u64>> {
     let view = key.view()?;
-    view.map()?.get(field, view.now_ms()).map(rumour_crdt::Field::expires_at_ms)
+    view.map()?.member(field, view.now_ms()).map(rumour_crdt::Member::expires_at_ms)
 }
 
 /// Calls `change` for each existing field in one atomic write, and replies with the returned codes.
@@ -94,7 +94,7 @@ fn expire(
             // The field is currently a counter. Only a plain value can expire, so replace the counter with
             // its total.
             let view = key.view();
-            let total = view.and_then(|view| Some(view.map()?.get(field, view.now_ms())?.text()));
+            let total = view.and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
             key.map()?.put(field, total.unwrap_or_default(), Some(at_ms));
         }
         Ok(SET)
@@ -141,7 +141,7 @@ fn reply_expiry(
         let found = fields(view)?;
         reply.array(args.len() - first);
         for field in args.from(first) {
-            let field = found.and_then(|(fields, now_ms)| Some((fields.get(field, now_ms)?, now_ms)));
+            let field = found.and_then(|(fields, now_ms)| Some((fields.member(field, now_ms)?, now_ms)));
             reply.integer(match field.map(|(field, now_ms)| (field.expires_at_ms(), now_ms)) {
                 None => NO_FIELD,
                 Some((None, _)) => NO_EXPIRY,

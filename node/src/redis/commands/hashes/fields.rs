@@ -1,7 +1,7 @@
 //! Reading and changing the fields of a hash. Concurrent writes are merged field by field.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, Fields};
+use rumour_crdt::{Fields, Member};
 
 use crate::engine::{View, Writer};
 use crate::redis::protocol::CommandError;
@@ -44,5 +44,5 @@ pub(crate) fn write<R>(
 /// Returns the current value of a field.
 pub(crate) fn present(key: &Writer<'_>, field: &[u8]) -> Option<Bytes> {
     let view = key.view()?;
-    view.map()?.get(field, view.now_ms()).map(Field::text)
+    view.map()?.member(field, view.now_ms()).map(Member::text)
 }

@@ -1,14 +1,15 @@
 //! `HGET`, `HGETALL` and the other commands that read fields.
 
 use bytes::Bytes;
-use rumour_crdt::{Field, Fields};
+use rumour_crdt::{Fields, Member};
 
 use crate::redis::commands::hashes::fields::{fields, read};
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::session::Session;
 
 pub(crate) fn hget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let text = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).map(Field::text))?;
+    let text =
+        read(session, args.at(1), |fields, now_ms| fields.member(args.at(2), now_ms).map(Member::text))?;
     reply.bulk_or_null(text);
     Ok(())
 }
@@ -18,8 +19,8 @@ pub(crate) fn hmget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         let found = fields(view)?;
         reply.array(args.len() - 2);
         for field in args.from(2) {
-            let field = found.and_then(|(fields, now_ms)| fields.get(field, now_ms));
-            reply.bulk_or_null(field.map(Field::text));
+            let field = found.and_then(|(fields, now_ms)| fields.member(field, now_ms));
+            reply.bulk_or_null(field.map(Member::text));
             if reply.overflowed() {
                 break;
             }
@@ -29,7 +30,7 @@ pub(crate) fn hmget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 }
 
 pub(crate) fn hexists(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let there = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).is_some())?;
+    let there = read(session, args.at(1), |fields, now_ms| fields.contains(args.at(2), now_ms))?;
     reply.integer(i64::from(there));
     Ok(())
 }
@@ -40,7 +41,8 @@ pub(crate) fn hlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 pub(crate) fn hstrlen(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let text = read(session, args.at(1), |fields, now_ms| fields.get(args.at(2), now_ms).map(Field::text))?;
+    let text =
+        read(session, args.at(1), |fields, now_ms| fields.member(args.at(2), now_ms).map(Member::text))?;
     reply.count(text.map_or(0, |text| text.len()));
     Ok(())
 }
@@ -53,16 +55,12 @@ pub(crate) enum Parts {
     Both,
 }
 
-pub(crate) fn write_field(
-    reply: &mut Reply<'_>,
-    parts: Parts,
-    field: (&rumour_crdt::FieldName, &Field<Bytes>),
-) {
+pub(crate) fn write_field(reply: &mut Reply<'_>, parts: Parts, field: Member<'_, Bytes>) {
     if parts != Parts::Values {
-        reply.bulk(field.0);
+        reply.bulk(field.name());
     }
     if parts != Parts::Names {
-        reply.bulk(field.1.text());
+        field.with_text(|text| reply.bulk(text));
     }
 }
 
@@ -74,7 +72,7 @@ fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -
             Parts::Both => reply.map(len),
             Parts::Names | Parts::Values => reply.array(len),
         }
-        for field in found.into_iter().flat_map(|(fields, now_ms)| fields.iter(now_ms)) {
+        for field in found.into_iter().flat_map(|(fields, now_ms)| fields.members(now_ms)) {
             write_field(reply, parts, field);
             if reply.overflowed() {
                 break;

@@ -1,5 +1,7 @@
 //! `HRANDFIELD`.
 
+use rumour_crdt::OwnedName;
+
 use crate::redis::commands::hashes::fields::fields;
 use crate::redis::commands::random_elements::{ChosenElements, generator, parse_count};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -10,10 +12,9 @@ pub(crate) fn hrandfield(session: &mut Session, args: Args<'_>, reply: &mut Repl
     let mut rng = generator(session);
     let chosen = session.engine.read(args.at(1), |view| {
         let Some((fields, now_ms)) = fields(view)? else { return Ok(ChosenElements::none()) };
-        let chosen =
-            ChosenElements::choose(fields, now_ms, wanted.unwrap_or(1), &mut rng, |(name, field)| {
-                (name.clone(), with_values.then(|| field.text()))
-            });
+        let chosen = ChosenElements::choose(fields, now_ms, wanted.unwrap_or(1), &mut rng, |field| {
+            (OwnedName::from(field.name()), with_values.then(|| field.text()))
+        });
         Ok::<_, CommandError>(chosen)
     })?;
     if wanted.is_some() {

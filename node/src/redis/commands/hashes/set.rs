@@ -22,7 +22,7 @@ fn put(session: &Session, args: Args<'_>, command: &'static str) -> Result<usize
         let mut new = 0;
         for at in (2..args.len()).step_by(2) {
             let field = args.at(at);
-            new += usize::from(map.fields().is_none_or(|fields| fields.get(field, now_ms).is_none()));
+            new += usize::from(map.fields().is_none_or(|fields| !fields.contains(field, now_ms)));
             map.put(field, owned(args.at(at + 1)), None);
         }
         Ok(new)

@@ -17,15 +17,16 @@ fn payload_of(view: View<'_>) -> Result<Vec<u8>, SerializationError> {
     let now_ms = view.now_ms();
     if let Some(text) = view.text() {
         Ok(payload::string(&text))
-    } else if let Some(members) = view.members() {
-        Ok(payload::set(&Vec::from_iter(members.iter(now_ms).map(|(name, _)| &name[..]))))
-    } else if let Some(members) = view.sorted() {
+    } else if let Some(set) = view.members() {
+        Ok(payload::set(&Vec::from_iter(set.members(now_ms).map(|member| member.name().as_bytes()))))
+    } else if let Some(set) = view.sorted() {
         Ok(payload::sorted_set(&Vec::from_iter(
-            members.iter(now_ms).map(|(name, field)| (&name[..], field.score())),
+            set.members(now_ms).map(|member| (member.name().as_bytes(), member.score())),
         )))
     } else if let Some(fields) = view.map() {
-        let fields =
-            fields.iter(now_ms).map(|(name, field)| (&name[..], field.text(), field.expires_at_ms()));
+        let fields = fields
+            .members(now_ms)
+            .map(|field| (field.name().as_bytes(), field.text(), field.expires_at_ms()));
         Ok(payload::hash(&Vec::from_iter(fields)))
     } else if let Some(list) = view.list() {
         Ok(payload::list(&Vec::from_iter(list.iter().map(|element| element.value))))

@@ -63,7 +63,7 @@ pub(crate) fn smove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     let (source, destination, member) = (args.at(1), args.at(2), args.at(3));
     let there = engine.read(source, |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
-        members(view).map(|fields| fields.map(|fields| fields.get(member, now_ms).is_some()))
+        members(view).map(|fields| fields.map(|fields| fields.contains(member, now_ms)))
     })?;
     let moved = match there {
         None => false,

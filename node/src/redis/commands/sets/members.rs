@@ -1,6 +1,6 @@
 //! `SMEMBERS`, `SISMEMBER`, `SMISMEMBER` and `SCARD`, and helpers shared by the set commands.
 
-use rumour_crdt::{FieldName, Fields};
+use rumour_crdt::{Fields, OwnedName};
 
 use crate::engine::View;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -12,20 +12,24 @@ pub(crate) fn members(view: Option<View<'_>>) -> Result<Option<&Fields<()>>, Com
 }
 
 pub(crate) fn contains(fields: Option<&Fields<()>>, member: &[u8], now_ms: u64) -> bool {
-    fields.is_some_and(|fields| fields.get(member, now_ms).is_some())
+    fields.is_some_and(|fields| fields.contains(member, now_ms))
 }
 
 /// Returns copies of all member names, so that the set is not locked while they are used.
-pub(crate) fn names(session: &Session, key: &[u8]) -> Result<Vec<FieldName>, CommandError> {
+pub(crate) fn names(session: &Session, key: &[u8]) -> Result<Vec<OwnedName>, CommandError> {
     session.engine.read(key, |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
         let fields = members(view)?;
-        Ok(fields.into_iter().flat_map(|fields| fields.iter(now_ms)).map(|(name, _)| name.clone()).collect())
+        Ok(fields
+            .into_iter()
+            .flat_map(|fields| fields.members(now_ms))
+            .map(|member| member.name().into())
+            .collect())
     })
 }
 
 /// Replies with a set of names.
-pub(crate) fn write_set(reply: &mut Reply<'_>, names: &[FieldName]) {
+pub(crate) fn write_set(reply: &mut Reply<'_>, names: &[OwnedName]) {
     reply.set(names.len());
     for name in names {
         reply.bulk(name);

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rumour_crdt::FieldName;
+use rumour_crdt::OwnedName;
 
 use crate::engine::{Engine, Writer};
 use crate::redis::commands::arguments::positive_count;
@@ -28,7 +28,7 @@ struct Popping {
     /// Whether the client gave a count. Without one, the reply is a single member rather than a set.
     is_counted: bool,
     rng: SmallRng,
-    popped: RemovedElements<FieldName>,
+    popped: RemovedElements<OwnedName>,
 }
 
 impl LongChange for Popping {
@@ -38,7 +38,8 @@ impl LongChange for Popping {
             let now_ms = key.now_ms();
             let Some(fields) = members(key.view())? else { return Ok(Vec::new()) };
             let candidates = Candidates::new(fields, now_ms, limit as u64);
-            let popped: Vec<_> = candidates.several(limit, rng).map(|(name, _)| name.clone()).collect();
+            let popped: Vec<OwnedName> =
+                candidates.several(limit, rng).map(|member| member.name().into()).collect();
             if !popped.is_empty() {
                 let mut elements = key.members()?;
                 for name in &popped {

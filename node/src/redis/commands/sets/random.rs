@@ -1,5 +1,7 @@
 //! `SRANDMEMBER`.
 
+use rumour_crdt::OwnedName;
+
 use crate::redis::commands::arguments::element_count;
 use crate::redis::commands::random_elements::{ChosenElements, generator};
 use crate::redis::commands::sets::members::members;
@@ -15,8 +17,9 @@ pub(crate) fn srandmember(session: &mut Session, args: Args<'_>, reply: &mut Rep
     let chosen = session.engine.read(args.at(1), |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
         let Some(fields) = members(view)? else { return Ok(ChosenElements::none()) };
-        let chosen =
-            ChosenElements::choose(fields, now_ms, count.unwrap_or(1), &mut rng, |(name, _)| name.clone());
+        let chosen = ChosenElements::choose(fields, now_ms, count.unwrap_or(1), &mut rng, |member| {
+            OwnedName::from(member.name())
+        });
         Ok::<_, CommandError>(chosen)
     })?;
     if count.is_some() {

@@ -1,5 +1,7 @@
 //! `SSCAN`.
 
+use rumour_crdt::OwnedName;
+
 use crate::redis::commands::collection_scan::{ScanOptions, cursor, walk};
 use crate::redis::commands::sets::members::members;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -12,7 +14,10 @@ pub(crate) fn sscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         let Some(fields) = members(view)? else { return Ok((0, Vec::new())) };
         let options = ScanOptions::parse(args, 3)?.only(false, false)?;
         let (next, found) = walk(fields, cursor, &options, now_ms);
-        Ok::<_, CommandError>((next, found.into_iter().map(|(name, _)| name.clone()).collect::<Vec<_>>()))
+        Ok::<_, CommandError>((
+            next,
+            found.into_iter().map(|member| OwnedName::from(member.name())).collect::<Vec<_>>(),
+        ))
     })?;
     reply.array(2);
     reply.bulk(next.to_string());

@@ -3,7 +3,7 @@
 //! The keys are read one after another, each atomically. An intersection copies only the smallest set, and a
 //! difference only the first. The copied members are then looked up in the other sets.
 
-use rumour_crdt::{FieldName, Fields};
+use rumour_crdt::{Fields, OwnedName};
 
 use crate::engine::{check_payload, element_bytes};
 use crate::redis::commands::arguments::limit_option;
@@ -20,7 +20,7 @@ enum Operation {
 
 impl Operation {
     /// Returns the members of the result.
-    fn of(self, session: &Session, keys: &[&[u8]]) -> Result<Vec<FieldName>, CommandError> {
+    fn of(self, session: &Session, keys: &[&[u8]]) -> Result<Vec<OwnedName>, CommandError> {
         // All types are checked first, even if one key already decides the result.
         let size = |key: &&[u8]| {
             session.engine.read(key, |view| members(view).map(|fields| fields.map_or(0, Fields::len)))
@@ -52,7 +52,7 @@ fn filter_members(
     keys: &[&[u8]],
     of: usize,
     wanted: bool,
-) -> Result<Vec<FieldName>, CommandError> {
+) -> Result<Vec<OwnedName>, CommandError> {
     let Some(first) = keys.get(of) else { return Ok(Vec::new()) };
     let mut left = names(session, first)?;
     for (_, key) in keys.iter().enumerate().filter(|(at, _)| *at != of) {

@@ -2,7 +2,7 @@
 
 use std::ops::{Bound, Range, RangeBounds};
 
-use rumour_crdt::{FieldName, Fields, Score};
+use rumour_crdt::{Fields, Name, Score};
 
 use crate::redis::commands::arguments::integer;
 use crate::redis::commands::sorted_sets::members::Scored;
@@ -41,30 +41,30 @@ impl<'a> Bounds<'a> {
 
     /// Calls `visit` with the members in the range, in ascending order, or in descending order if `reverse`
     /// is set.
-    fn visit<R>(
+    fn visit<'f, R>(
         self,
-        fields: &Fields<Score>,
+        fields: &'f Fields<Score>,
         reverse: bool,
-        visit: impl FnOnce(&mut dyn Iterator<Item = (f64, &FieldName)>) -> R,
+        visit: impl FnOnce(&mut dyn Iterator<Item = (f64, Name<'f>)>) -> R,
     ) -> R {
         let order = fields.index();
         match (self, reverse) {
             (Self::Nowhere, _) => visit(&mut std::iter::empty()),
-            (Self::Score(min, max), false) => visit(&mut order.by_score(min, max)),
-            (Self::Score(min, max), true) => visit(&mut order.by_score(min, max).rev()),
+            (Self::Score(min, max), false) => visit(&mut order.members_by_score(min, max)),
+            (Self::Score(min, max), true) => visit(&mut order.members_by_score(min, max).rev()),
             (Self::Name(min, max), _) => {
                 // If the members have different scores, names outside the bounds may be interleaved with
                 // them.
-                let within = |member: &(f64, &FieldName)| self.has(member.1);
-                let mut members = order.by_name(min, max).filter(within);
+                let within = |member: &(f64, Name<'_>)| self.has(&member.1);
+                let mut members = order.members_by_name(min, max).filter(within);
                 if reverse { visit(&mut members.rev()) } else { visit(&mut members) }
             }
             (Self::Rank(start, stop), _) => {
                 let ranks = ranks(start, stop, fields.len());
                 if reverse {
-                    visit(&mut order.iter().rev().skip(ranks.start).take(ranks.len()))
+                    visit(&mut order.members().rev().skip(ranks.start).take(ranks.len()))
                 } else {
-                    visit(&mut order.iter().skip(ranks.start).take(ranks.len()))
+                    visit(&mut order.members().skip(ranks.start).take(ranks.len()))
                 }
             }
         }
@@ -76,11 +76,11 @@ impl<'a> Bounds<'a> {
         let order = fields.index();
         let (first, last) = match self {
             Self::Nowhere => None,
-            Self::Score(min, max) => ends(order.by_score(min, max)),
-            Self::Name(min, max) => ends(order.by_name(min, max)),
+            Self::Score(min, max) => ends(order.members_by_score(min, max)),
+            Self::Name(min, max) => ends(order.members_by_name(min, max)),
             Self::Rank(start, stop) => {
                 let ranks = ranks(start, stop, fields.len());
-                let at = |rank: usize| order.iter().nth(rank);
+                let at = |rank: usize| order.members().nth(rank);
                 if ranks.is_empty() { None } else { at(ranks.start).zip(at(ranks.end - 1)) }
             }
         }?;
@@ -98,7 +98,7 @@ impl<'a> Bounds<'a> {
     /// Returns the number of members in the range.
     pub(crate) fn count(self, fields: &Fields<Score>) -> usize {
         match self {
-            Self::Score(min, max) => fields.index().by_score(min, max).count(),
+            Self::Score(min, max) => fields.index().members_by_score(min, max).count(),
             other => other.visit(fields, false, |members| members.count()),
         }
     }
@@ -120,8 +120,8 @@ fn ends<T: Copy>(mut members: impl DoubleEndedIterator<Item = T>) -> Option<(T, 
     Some((first, members.next_back().unwrap_or(first)))
 }
 
-fn scored((score, name): (f64, &FieldName)) -> Scored {
-    (name.clone(), score)
+fn scored((score, name): (f64, Name<'_>)) -> Scored {
+    (name.into(), score)
 }
 
 fn score_bound(end: &[u8]) -> Result<Bound<f64>, CommandError> {

@@ -1,13 +1,13 @@
 //! Helpers shared by the sorted-set commands for reading, storing and replying with scored members.
 
-use rumour_crdt::{Field, FieldName, Fields, Score};
+use rumour_crdt::{Fields, Member, OwnedName, Score};
 
 use crate::engine::{View, Writer, check_payload, element_bytes};
 use crate::redis::protocol::{CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 /// A member with its score, copied so that the sorted set is not locked while it is used.
-pub(crate) type Scored = (FieldName, f64);
+pub(crate) type Scored = (OwnedName, f64);
 
 /// Returns the members of a key that must be a sorted set.
 pub(crate) fn sorted(view: Option<View<'_>>) -> Result<Option<&Fields<Score>>, CommandError> {
@@ -15,7 +15,7 @@ pub(crate) fn sorted(view: Option<View<'_>>) -> Result<Option<&Fields<Score>>, C
 }
 
 pub(crate) fn score(fields: Option<&Fields<Score>>, member: &[u8], now_ms: u64) -> Option<f64> {
-    fields.and_then(|fields| fields.get(member, now_ms)).map(Field::score)
+    fields.and_then(|fields| fields.member(member, now_ms)).map(Member::score)
 }
 
 /// Reads a key that must be a sorted set. Returns `nothing` if the key does not exist.
@@ -58,7 +58,7 @@ pub(crate) fn write_members(reply: &mut Reply<'_>, members: &[Scored], scores: b
 }
 
 /// Writes one member of an array, with its score if there is one.
-pub(crate) fn write_member(reply: &mut Reply<'_>, name: &FieldName, score: Option<f64>) {
+pub(crate) fn write_member(reply: &mut Reply<'_>, name: &[u8], score: Option<f64>) {
     reply.pair(score.is_some());
     reply.bulk(name);
     if let Some(score) = score {

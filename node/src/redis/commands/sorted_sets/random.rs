@@ -1,5 +1,7 @@
 //! `ZRANDMEMBER`.
 
+use rumour_crdt::OwnedName;
+
 use crate::redis::commands::random_elements::{ChosenElements, generator, parse_count};
 use crate::redis::commands::sorted_sets::members::{read, write_member};
 use crate::redis::protocol::{Args, CommandResult, Reply};
@@ -9,8 +11,8 @@ pub(crate) fn zrandmember(session: &mut Session, args: Args<'_>, reply: &mut Rep
     let (count, scores) = parse_count(args, b"withscores")?;
     let mut rng = generator(session);
     let chosen = read(session, args.at(1), ChosenElements::none(), |fields, now_ms| {
-        ChosenElements::choose(fields, now_ms, count.unwrap_or(1), &mut rng, |(name, field)| {
-            (name.clone(), field.score())
+        ChosenElements::choose(fields, now_ms, count.unwrap_or(1), &mut rng, |member| {
+            (OwnedName::from(member.name()), member.score())
         })
     })?;
     if count.is_some() {

@@ -27,7 +27,7 @@ fn rank(
     };
     let found = read(session, args.at(1), None, |fields, now_ms| {
         let score = score(Some(fields), args.at(2), now_ms)?;
-        Some((rank_from(fields.index().rank(score, &args.at(2).into()), fields.len()), score))
+        Some((rank_from(fields.index().rank_of(score, args.at(2)), fields.len()), score))
     })?;
     match found {
         Some((rank, score)) if with_score => {

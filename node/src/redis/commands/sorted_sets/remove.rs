@@ -1,7 +1,7 @@
 //! `ZREM`, `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
 
 use bytes::Bytes;
-use rumour_crdt::{FieldName, Score};
+use rumour_crdt::{Name, Score};
 
 use crate::engine::Engine;
 use crate::redis::commands::sorted_sets::bounds::{Bounds, By};
@@ -66,10 +66,11 @@ impl LongChange for RangeRemoval {
                 return Ok(true);
             };
             let order = fields.index();
-            let is_left =
-                |(score, name): &(f64, &FieldName)| (Score(*score), *name) <= (Score(last.1), &last.0);
-            let next = order.iter().skip(order.rank(from.1, &from.0)).take_while(is_left).take(most);
-            let next: Vec<Scored> = next.map(|(score, name)| (name.clone(), score)).collect();
+            let is_left = |(score, name): &(f64, Name<'_>)| {
+                (Score(*score), name.as_bytes()) <= (Score(last.1), &*last.0)
+            };
+            let next = order.members().skip(order.rank_of(from.1, &from.0)).take_while(is_left).take(most);
+            let next: Vec<Scored> = next.map(|(score, name)| (name.into(), score)).collect();
             if next.iter().any(|(name, _)| bounds.has(name)) {
                 let mut elements = key.sorted()?;
                 let removed = next.iter().filter(|(name, _)| bounds.has(name) && elements.remove(name));

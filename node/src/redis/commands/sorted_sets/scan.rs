@@ -12,7 +12,7 @@ pub(crate) fn zscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         let Some(fields) = sorted(view)? else { return Ok((0, Vec::new())) };
         let options = ScanOptions::parse(args, 3)?.only(false, false)?;
         let (next, found) = walk(fields, cursor, &options, now_ms);
-        let found = found.into_iter().map(|(name, field)| (name.clone(), field.score())).collect();
+        let found = found.into_iter().map(|member| (member.name().into(), member.score())).collect();
         Ok::<_, CommandError>((next, found))
     })?;
     let found: Vec<Scored> = found;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use rumour_crdt::{Field, FieldName, Fields};
+use rumour_crdt::{Fields, Member, OwnedName};
 
 use crate::engine::View;
 use crate::redis::commands::arguments::{integer, limit_option};
@@ -59,8 +59,8 @@ struct Source<'a> {
 fn score(view: Option<View<'_>>, member: &[u8]) -> Option<f64> {
     let view = view?;
     match (view.sorted(), view.members()) {
-        (Some(fields), _) => fields.get(member, view.now_ms()).map(Field::score),
-        (None, Some(fields)) => fields.get(member, view.now_ms()).map(|_| 1.0),
+        (Some(fields), _) => fields.member(member, view.now_ms()).map(Member::score),
+        (None, Some(fields)) => fields.member(member, view.now_ms()).map(|_| 1.0),
         (None, None) => None,
     }
 }
@@ -87,10 +87,10 @@ impl<'a> Source<'a> {
             let now_ms = view.now_ms();
             match (view.sorted(), view.members()) {
                 (Some(fields), _) => {
-                    fields.index().iter().map(|(score, name)| (name.clone(), weighted(score))).collect()
+                    fields.index().members().map(|(score, name)| (name.into(), weighted(score))).collect()
                 }
                 (None, Some(fields)) => {
-                    fields.iter(now_ms).map(|(name, _)| (name.clone(), weighted(1.0))).collect()
+                    fields.members(now_ms).map(|member| (member.name().into(), weighted(1.0))).collect()
                 }
                 (None, None) => Vec::new(),
             }
@@ -176,7 +176,7 @@ impl<'a> Request<'a> {
     }
 
     fn union(&self, session: &Session) -> Vec<Scored> {
-        let mut all: BTreeMap<FieldName, f64> = BTreeMap::new();
+        let mut all: BTreeMap<OwnedName, f64> = BTreeMap::new();
         for (name, score) in self.sources.iter().flat_map(|source| source.scored(session)) {
             all.entry(name).and_modify(|sum| *sum = self.aggregate.join(*sum, score)).or_insert(score);
         }

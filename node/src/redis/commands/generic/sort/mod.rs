@@ -80,11 +80,12 @@ impl<'a> Sorter<'a> {
         let elements: Option<Vec<Bytes>> = match view.value_type() {
             ValueType::List => view.list().map(|list| copy(&mut list.iter().map(|element| element.value))),
             ValueType::SortedSet => {
-                view.sorted().map(|set| copy(&mut set.index().iter().map(|(_, name)| &name[..])))
+                view.sorted().map(|set| copy(&mut set.index().members().map(|(_, name)| name.as_bytes())))
             }
             ValueType::Set => view.members().map(|set| {
                 // A set has no order of its own, and all nodes must give the same result.
-                let mut members: Vec<&[u8]> = set.iter(view.now_ms()).map(|(name, _)| &name[..]).collect();
+                let mut members: Vec<&[u8]> =
+                    set.members(view.now_ms()).map(|member| member.name().as_bytes()).collect();
                 members.sort_unstable();
                 copy(&mut members.into_iter())
             }),

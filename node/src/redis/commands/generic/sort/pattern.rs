@@ -4,7 +4,7 @@
 //! because treating it as missing would give a wrong result.
 
 use bytes::Bytes;
-use rumour_crdt::Field;
+use rumour_crdt::Member;
 
 use crate::base::consistency::Consistency;
 use crate::base::database::{database_of, key_in};
@@ -50,7 +50,7 @@ impl<'a> Pattern<'a> {
         Ok(engine.read(&key, |view| {
             let view = view?;
             match self.field {
-                Some(field) => view.map()?.get(field, view.now_ms()).map(Field::text),
+                Some(field) => view.map()?.member(field, view.now_ms()).map(Member::text),
                 None => view.text(),
             }
         }))

@@ -1,0 +1,68 @@
+//! Checks that an excerpt lets a replica rebuild another's entry.
+
+use rumour_crdt::{Amount, Data, Entry, Fields, Hlc, Kind, Minter, Position, Score, Stamp};
+
+use super::{NOW_MS, minter, origin, over_the_wire};
+
+const KINDS: [Kind; 4] = [Kind::Set, Kind::SortedSet, Kind::Map, Kind::Values];
+
+/// Adds an element, and with `removes` also removes one that [`filled`] added.
+fn write(entry: &mut Entry, minter: &mut Minter, removes: bool) {
+    let origin = origin(minter, NOW_MS);
+    let name = Position::tail(origin.stamp);
+    let (name, contents) = (name.as_ref(), entry.contents_mut().expect("it was grounded"));
+    match contents.data_mut(origin.stamp) {
+        Data::Set(set) => set.put(name, (), None, origin, &mut Fields::delta()),
+        Data::SortedSet(set) if removes => set.add(name, Amount::Float(1.0), origin, &mut Fields::delta()),
+        Data::SortedSet(set) => set.put(name, Score(1.0), None, origin, &mut Fields::delta()),
+        Data::Map(map) | Data::Values(map) => map.put(name, "v".into(), None, origin, &mut Fields::delta()),
+        Data::Counter(_) => unreachable!("it is a collection"),
+    }
+    if removes {
+        let seq = origin.stamp.seq;
+        let name = Position::tail(Stamp { time: Hlc::from_parts(NOW_MS, seq as u16), ..Stamp::ZERO });
+        let name = name.as_ref();
+        assert!(match contents.data_mut(origin.stamp) {
+            Data::Set(set) => set.remove(name, &mut Fields::delta()),
+            Data::SortedSet(set) => set.remove(name, &mut Fields::delta()),
+            Data::Map(map) | Data::Values(map) => map.remove(name, &mut Fields::delta()),
+            Data::Counter(_) => false,
+        });
+    }
+}
+
+/// Returns a collection that actor 0 has filled.
+fn filled(kind: Kind, len: usize) -> Entry {
+    let (mut entry, mut minter) = (Entry::grounded(None, kind, Stamp::ZERO), minter(0));
+    (0..len).for_each(|_| write(&mut entry, &mut minter, false));
+    entry
+}
+
+#[test]
+fn excerpt_rebuilds_the_entry_including_its_removals() {
+    for kind in KINDS {
+        let mut ours = filled(kind, 2_000);
+        let (mut theirs, mut minter) = (over_the_wire(&ours), minter(1));
+        (0..3).for_each(|_| write(&mut theirs, &mut minter, true));
+        write(&mut ours, &mut super::minter(2), false);
+        let excerpt = over_the_wire(&theirs.excerpt(&ours.range_fingerprints()).expect("few ranges differ"));
+        assert!(excerpt.entry().contents().is_some_and(|contents| contents.data().len() < 200));
+        let rebuilt = ours.completed(&excerpt).expect("it answers these fingerprints");
+        assert!(rebuilt == theirs && rebuilt.version() == theirs.version(), "{kind}");
+
+        assert!(filled(kind, 1_900).completed(&excerpt).is_none(), "a state that lacks elements");
+        assert!(filled(kind, 2_100).completed(&excerpt).is_none(), "a state with other elements");
+        let other = KINDS.into_iter().find(|other| *other != kind).expect("there are several");
+        assert!(filled(other, 2_000).completed(&excerpt).is_none(), "another type");
+    }
+}
+
+#[test]
+fn excerpt_is_refused_where_it_would_not_help() {
+    let (small, large) = (filled(Kind::Set, 128), filled(Kind::Set, 1_000));
+    assert!(small.range_fingerprints().is_empty() && small.excerpt(&large.range_fingerprints()).is_none());
+    assert!([0, 1, 63, 64, 1_025].into_iter().all(|count| large.excerpt(&vec![0; count]).is_none()));
+    let mut delta = large.clone();
+    delta.unsettle();
+    assert!(delta.range_fingerprints().is_empty() && delta.excerpt(&large.range_fingerprints()).is_none());
+}
