@@ -6,9 +6,11 @@
 mod compression;
 mod conflict;
 mod contribute;
+mod draft;
 mod epochs;
 mod excerpt;
 mod expiry;
+mod header;
 mod lives;
 mod merge;
 mod packed;
@@ -18,6 +20,7 @@ mod tags;
 #[cfg(test)]
 mod tests;
 mod wire;
+mod write_record;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -26,13 +29,16 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{Contents, Stamp, VersionVector};
 pub use compression::UNCOMPRESSED_BYTES;
 pub use conflict::{Conflict, Merged, Side, Written};
+pub use draft::{Draft, Scratch};
 pub use excerpt::Excerpt;
 use expiry::ExpiryRegister;
 pub use expiry::{ExpiryPolicy, UnknownExpiryPolicy};
+pub use header::Header;
 pub use merge::BrokenInvariant;
 pub use packed::PackedEntry;
 pub use tags::{Parent, TAGS_LIMIT, Tags};
 pub use wire::{EntryRef, MalformedEntry, ValueRef};
+pub use write_record::{MalformedRecord, RECORD_BYTES_LIMIT, WriteRecord};
 
 /// Maximum number of writers in an entry's version vector: the current value's writer and the most recent
 /// others.

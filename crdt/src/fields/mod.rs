@@ -5,8 +5,10 @@
 //! Almeida, Shoker and Baquero (Delta State Replicated Data Types, 2018): a delta is a state of the same type
 //! that lists only the affected elements.
 
+pub(crate) mod borrowed;
 mod compact;
 mod field;
+pub(crate) mod in_place;
 mod index;
 mod large;
 mod member;
@@ -18,6 +20,7 @@ mod ranges;
 mod read;
 mod removal;
 mod small;
+pub(crate) mod splice;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -322,6 +325,11 @@ impl<P: Payload> Fields<P> {
     /// Returns whether [`purge`](Self::purge) would remove anything at `now_ms` (Unix milliseconds).
     pub fn may_be_due(&self, now_ms: u64) -> bool {
         self.ends.at(0).is_some_and(|first| first.key() <= now_ms)
+    }
+
+    /// Returns the earliest expiry of an element that is not before `from_ms`. Both are in Unix milliseconds.
+    pub fn next_expiry(&self, from_ms: u64) -> Option<u64> {
+        self.ends.at(self.ends.rank_of_key(from_ms, false)).map(tree::Record::key)
     }
 
     /// Returns whether any element has an expiry.

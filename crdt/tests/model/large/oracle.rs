@@ -49,6 +49,10 @@ impl<P: Payload> Twins<P> {
         let add = |sum: [u64; 4], one: [u64; 4]| std::array::from_fn(|at| sum[at].wrapping_add(one[at]));
         assert_eq!(totals(large), groups.iter().map(totals).fold([0; 4], add));
         assert_eq!(large.may_be_due(now_ms), groups.iter().any(|group| group.may_be_due(now_ms)));
+        assert_eq!(
+            large.next_expiry(now_ms),
+            groups.iter().filter_map(|group| group.next_expiry(now_ms)).min()
+        );
         let (bytes, mut names) = (large.heap_bytes(), BTreeSet::new());
         for (name, field) in groups.iter().flat_map(|group| group.iter(now_ms)) {
             let member = large.member(name, now_ms).expect("the oracle has it");
