@@ -9,6 +9,7 @@ mod history;
 mod hostile;
 mod hyperloglog;
 mod in_place;
+mod large;
 mod lattice;
 mod laws;
 mod lists;
