@@ -50,6 +50,7 @@ mod sources;
 mod swarm;
 mod traces;
 mod transfer;
+mod units;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -203,6 +204,7 @@ pub fn all() -> &'static [Scenario] {
         near_copies::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
+        units::SCENARIO,
         join::SCENARIO,
         leave::SCENARIO,
         maintenance::SCENARIO,

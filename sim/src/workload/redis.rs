@@ -41,6 +41,13 @@ impl RedisClient {
         self.exchange(command).await
     }
 
+    /// Sends the commands at once, at the level that an earlier [`call`](Self::call) has selected.
+    pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
+        let requests = String::from_iter(commands.iter().copied().map(encode));
+        let mut replies = self.connection.exchange(requests.as_bytes()).await;
+        commands.iter().map(|_| parse(&mut replies)).collect()
+    }
+
     /// Waits for pushed replies. Returns `None` once the node has closed the connection.
     pub(super) async fn pushes(&mut self) -> Result<Option<Vec<Reply>>, Failed> {
         let Some(mut input) = self.connection.pushes().await else { return Ok(None) };
@@ -62,6 +69,11 @@ impl RedisClient {
     async fn exchange(&mut self, command: &[&str]) -> Result<Reply, Failed> {
         parse(&mut self.connection.exchange(encode(command).as_bytes()).await)
     }
+}
+
+/// Returns the size of the commands in the Redis protocol.
+pub(crate) fn request_bytes(commands: &[&[&str]]) -> usize {
+    commands.iter().map(|command| encode(command).len()).sum()
 }
 
 fn encode(command: &[&str]) -> String {

@@ -1,12 +1,14 @@
 //! The helpers of the process tests: the shared launcher and client, and what only these tests need.
 
 mod keys;
+mod writer;
 
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 pub(crate) use keys::{Contents, Type, wait_all_hold, write_keys, written};
+pub(crate) use writer::Writer;
 
 pub(crate) use crate::shared::node::{
     Node, Spec, cluster, cluster_with, is_caught_up, keygen, rumour, run, run_line, wait_all_list,

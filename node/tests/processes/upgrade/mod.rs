@@ -5,6 +5,7 @@
 mod crash;
 mod full_cache;
 mod locks_and_queues;
+mod quorum_writes;
 mod reused_keys;
 
 use std::path::PathBuf;
@@ -43,10 +44,18 @@ fn start_released(spec: &Spec) -> Node {
 
 /// Starts three nodes of the previous release with one more flag. Returns them, and the specs with which they restart.
 fn start_released_cluster(dir: &TempDir, (flag, value): (&str, &str)) -> (Vec<Spec>, Vec<Node>) {
-    let spec = |name| Spec::keyed(dir, name).with(flag, value);
+    start_released_nodes(dir, 3, |spec| spec.with(flag, value))
+}
+
+fn start_released_nodes(
+    dir: &TempDir,
+    count: usize,
+    settings: impl Fn(Spec) -> Spec,
+) -> (Vec<Spec>, Vec<Node>) {
+    let spec = |name| settings(Spec::keyed(dir, name));
     let mut specs = vec![spec("a")];
     let seed = specs[0].peer();
-    specs.extend(["b", "c"].map(|name| spec(name).seed(seed)));
+    specs.extend(["b", "c", "d"].into_iter().take(count - 1).map(|name| spec(name).seed(seed)));
     let nodes: Vec<Node> = specs.iter().map(start_released).collect();
     // The founder needs a seed from now on, or it would found another cluster.
     specs[0] = specs[0].clone().seed(specs[1].peer());
@@ -103,17 +112,17 @@ fn words(reply: Reply) -> Vec<String> {
     }
 }
 
-/// Restarts the three nodes in turn with each of `versions`, while every running node has a client. A client
+/// Restarts the nodes in turn with each of `versions`, while every running node has a client. A client
 /// repeats `round` with its own state and its node's port. `observe` is called for every mix of versions, and the
 /// clients continue until it returns.
-fn replace_under_load<T: Send>(
+fn replace_under_load<T: Send, const N: usize>(
     (specs, nodes): (&[Spec], &mut [Node]),
     versions: &[fn(&Spec) -> Node],
-    (clients, round): (&mut [T; 3], impl Fn(&mut T, u16) + Sync),
+    (clients, round): (&mut [T; N], impl Fn(&mut T, u16) + Sync),
     observe: impl Fn(&[Node]),
 ) {
     // A node's client holds its lock during a round, and the test holds it during the restart.
-    let (turns, is_over) = (<[Mutex<()>; 3]>::default(), AtomicBool::new(false));
+    let (turns, is_over) = ([const { Mutex::new(()) }; N], AtomicBool::new(false));
     std::thread::scope(|scope| {
         let (_stop, round, is_over) = (StopGuard(&is_over), &round, &is_over);
         for ((client, turn), port) in clients.iter_mut().zip(&turns).zip(specs.iter().map(Spec::redis)) {

@@ -26,8 +26,8 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
             moved.set(moved.get() + amount);
             let balances = client.call(&["MGET", &from, &to]).await?.items()?;
             let balances = balances.into_iter().map(Reply::number).collect::<Result<Vec<_>, _>>()?;
-            // The two keys replicate separately, so a crash or a merge can show one of them first.
-            let is_balanced = balances.iter().sum::<i64>() == 0 || !fault.is_graceful();
+            // After a split, sync merges the two keys separately.
+            let is_balanced = balances.iter().sum::<i64>() == 0 || fault.splits();
             require(cluster, is_balanced, "a script is atomic", || format!("{fault:?}: {balances:?}"));
             Ok(())
         };

@@ -4,6 +4,7 @@
 //!
 //! Each probe starts on a settled cluster, and a seed runs a few of them in a random order.
 
+mod bandwidth;
 mod collection;
 mod eviction;
 mod idle;
@@ -30,6 +31,8 @@ enum Probe {
     Sequential,
     Reuse,
     Replication,
+    Bandwidth,
+    ForeignWrites,
     ReadRepair,
     ShortOutage,
     Overflow,
@@ -70,7 +73,10 @@ impl Probe {
         if stage.is_full() {
             probes.extend([Self::HotKeys, Self::Purge].repeat(2));
         } else {
-            probes.push(Self::FutureStamps);
+            probes.extend([Self::FutureStamps, Self::Bandwidth]);
+            if stage.cluster.owners() < stage.setup.nodes {
+                probes.extend([Self::ForeignWrites; 2]);
+            }
         }
         if (stage.setup.nodes, stage.cluster.owners()) == (5, 3) {
             probes.extend([Self::Suspension; 2]);
@@ -79,8 +85,11 @@ impl Probe {
     }
 
     fn injects_fault(self) -> bool {
-        use Probe::{Collection, HotKeys, Idle, Invalidation, Replication, Reuse, Sequential};
-        !matches!(self, Sequential | Reuse | Replication | Invalidation | Collection | Idle | HotKeys)
+        use Probe::{Bandwidth, Collection, HotKeys, Idle, Invalidation, Replication, Reuse, Sequential};
+        !matches!(
+            self,
+            Sequential | Reuse | Replication | Bandwidth | Invalidation | Collection | Idle | HotKeys
+        )
     }
 
     async fn run(self, stage: &mut Stage) -> Checked {
@@ -88,6 +97,8 @@ impl Probe {
             Self::Sequential => sequential::probe(stage).await,
             Self::Reuse => sequential::probe_reuse(stage).await,
             Self::Replication => replication::probe_delivery(stage).await,
+            Self::Bandwidth => bandwidth::probe(stage).await,
+            Self::ForeignWrites => replication::probe_foreign_writes(stage).await,
             Self::ReadRepair => replication::probe_read_repair(stage).await,
             Self::ShortOutage => replication::probe_short_outage(stage).await,
             Self::Overflow => replication::probe_overflow(stage).await,

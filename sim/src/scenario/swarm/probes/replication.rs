@@ -12,11 +12,12 @@ use tokio::time::{Instant, sleep};
 use super::stage::{Stage, Written, require_elapsed};
 use crate::check::{Checked, require, require_in};
 use crate::cluster::{Count, Cut, node_name};
+use crate::workload::Session;
 
 /// The bytes that a replicated entry may take on the wire besides its value.
 const ENTRY_BYTES_MAX: u64 = 120;
 /// The bytes of acknowledgements and of the background traffic that may fall into a short measurement.
-const NOISE_BYTES_MAX: u64 = 20_000;
+pub(super) const NOISE_BYTES_MAX: u64 = 20_000;
 /// How long QUIC delays the acknowledgement of a single packet. An earlier partition may have shrunk the congestion
 /// window to that size.
 const LONE_PACKET_DELAY: Duration = Duration::from_millis(25);
@@ -27,7 +28,7 @@ fn copies_owed(stage: &Stage, writer: usize, written: &[Written]) -> u64 {
 }
 
 /// Describes a node that still has changes in its queues.
-fn undrained(stage: &Stage) -> Option<String> {
+pub(super) fn undrained(stage: &Stage) -> Option<String> {
     stage.engines().find_map(|(node, engine)| {
         let queued = engine.status().replication.queued;
         (queued > 0).then(|| format!("{} has {queued} keys queued", node_name(node)))
@@ -216,6 +217,29 @@ pub(super) async fn probe_overflow(stage: &mut Stage) -> Checked {
         work.require(RULE, Count::SYNC_REQUESTS, 0..=8 * work.get(Count::Sessions))?;
         work.require(RULE, Count::ListedSlots, 0..=SLOTS as u64 / 4)?;
     }
+    stage.check_members_unchanged(&meter)
+}
+
+/// A node that cannot reach the owners takes more writes than its queues hold. No owner can get them through
+/// anti-entropy, so the node must keep them all.
+pub(super) async fn probe_foreign_writes(stage: &mut Stage) -> Checked {
+    const RULE: &str = "a node keeps foreign writes until an owner has them";
+    let ([writer], prefix) = (stage.pick(), stage.name("foreign"));
+    let (cache, limit) = (stage.cache(writer)?, stage.cluster.tuning().outbox_keys_limit);
+    let keys = (0..).map(|number| format!("{prefix}{number}"));
+    let keys = keys.filter(|key| !cache.engine().holds(key.as_bytes())).take(2 * limit);
+    let (meter, mut written) = (stage.cluster.meter(), Vec::new());
+    stage.cluster.stall(writer);
+    for key in keys {
+        let padding = if stage.rng.random_ratio(1, 50) { 20_000 } else { 0 };
+        let value = format!("{key}{}", ".".repeat(padding));
+        Session::draw(&cache, Consistency::One, &mut stage.rng).set(&key, &value, &[]).await?;
+        written.push(Written { key, value: value.into() });
+    }
+    sleep(Duration::from_millis(stage.rng.random_range(100..900))).await;
+    stage.cluster.resume(writer);
+    let bound = Duration::from_secs(2) + stage.trips(60);
+    stage.within(RULE, bound, || stage.undelivered(&written).or_else(|| undrained(stage))).await?;
     stage.check_members_unchanged(&meter)
 }
 

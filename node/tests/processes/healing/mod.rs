@@ -1,6 +1,8 @@
 //! Tests that the cluster recovers by itself from overlapping failures, and reports what it is waiting for in
 //! the meantime.
 
+mod outage;
+
 use std::time::{Duration, Instant};
 
 use crate::admin::{get, wait_readyz};

@@ -1,0 +1,88 @@
+//! Probes of the bandwidth that replication needs for keys that are written again and again.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::replication::{NOISE_BYTES_MAX, undrained};
+use super::stage::Stage;
+use crate::check::{Checked, SEQUENTIAL_MARK, require_in};
+use crate::cluster::Count;
+use crate::workload::request_bytes;
+use crate::workload::routed::RoutedClient;
+
+/// The number of writes that are queued at once. It is below every outbox limit.
+const BURST: usize = 32;
+const LARGE_BYTES: usize = 20_000;
+const DRAIN_BOUND: Duration = Duration::from_secs(2);
+
+/// Commands that take turns on one key, for which `K` stands. `N` stands for the number of the turn.
+const SMALL_WRITES: [&[&str]; 8] = [
+    &["SET K value-N"],
+    &["INCR K"],
+    &["SET K value-N", "EXPIRE K 100000"],
+    &["HSET K field value-N", "HINCRBY K hits 1"],
+    &["ZADD K N member", "ZINCRBY K 1 other"],
+    &["SADD K lasting member", "SREM K member"],
+    &["RPUSH K element-N", "RPUSH K element-N", "LPOP K"],
+    &["SET K value-N", "DEL K"],
+];
+
+pub(super) async fn probe(stage: &mut Stage) -> Checked {
+    let ([writer], meter) = (stage.pick(), stage.cluster.meter());
+    check_large(stage, writer).await?;
+    for commands in SMALL_WRITES {
+        check_small(stage, writer, commands).await?;
+    }
+    stage.check_undisturbed(&meter)
+}
+
+/// Checks that of the large values that a key had during a burst, only the last is sent.
+async fn check_large(stage: &mut Stage, writer: usize) -> Checked {
+    const RULE: &str = "large values coalesce";
+    let keys = [stage.key_of("large", &[writer])?, stage.key_of("large", &[writer])?];
+    let (meter, mut written) = (stage.cluster.meter(), Vec::new());
+    for key in keys.iter().cycle().take(BURST) {
+        written.push(stage.write(writer, key.clone(), LARGE_BYTES)?);
+    }
+    let last = &written[BURST - keys.len()..];
+    stage.within(RULE, DRAIN_BOUND, || stage.undelivered(last).or_else(|| undrained(stage))).await?;
+    let copies: usize = keys.iter().map(|key| stage.owners(key).len() - 1).sum();
+    // A sync session may send a value too.
+    meter.read().require(RULE, Count::Bytes, 0..=(3 * copies * LARGE_BYTES) as u64 + NOISE_BYTES_MAX)
+}
+
+/// Checks that no link between the owners carries twice the bytes of a pipeline. Redis sends the commands themselves
+/// to its replicas.
+async fn check_small(stage: &mut Stage, writer: usize, commands: &[&str]) -> Checked {
+    const RULE: &str = "a small write costs less than twice its command";
+    let key = stage.key_of(&format!("{SEQUENTIAL_MARK}hot-key"), &[writer])?;
+    let turns = commands.iter().cycle().take(BURST).enumerate();
+    let texts = Vec::from_iter(turns.map(|(turn, command)| {
+        Vec::from_iter(command.split(' ').map(|word| match word {
+            "K" => key.clone(),
+            _ if word.ends_with('N') => word.replace('N', &turn.to_string()),
+            _ => word.to_owned(),
+        }))
+    }));
+    let words = Vec::from_iter(texts.iter().map(|words| Vec::from_iter(words.iter().map(String::as_str))));
+    let pipeline = Vec::from_iter(words.iter().map(Vec::as_slice));
+    let (cluster, owners) = (&stage.cluster, stage.owners(&key));
+    let sent = || {
+        let links = owners.iter().flat_map(|from| owners.iter().map(move |to| (*from, *to)));
+        let bytes =
+            |(from, to)| cluster.world().network().link_bytes(cluster.address(from), cluster.address(to));
+        Vec::from_iter(links.map(bytes))
+    };
+    let (mut client, mut least) = (RoutedClient::connect(cluster, writer, "local").await?, u64::MAX);
+    // The cheapest attempt has the least background traffic.
+    for _ in 0..3 {
+        let before = sent();
+        client.pipeline(&pipeline).await?;
+        sleep(stage.trips(2)).await;
+        stage.within("queues drain", DRAIN_BOUND, || undrained(stage)).await?;
+        let grown = sent().into_iter().zip(before).map(|(after, before)| after - before);
+        least = least.min(grown.max().unwrap_or(0));
+    }
+    require_in(RULE, format_args!("{commands:?}"), least, 0..=2 * request_bytes(&pipeline) as u64 - 1)
+}

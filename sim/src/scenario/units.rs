@@ -1,0 +1,186 @@
+//! A transaction, a script or a command with several keys changes them as one unit. The other owners must show all
+//! of its changes or none, at every moment and also after the writer has crashed.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom;
+use rumour::Tuning;
+use tokio::time::sleep;
+
+use super::common::{pass, start_settled};
+use super::evidence::{RECEIVED_PART, WRITE};
+use super::{Figures, Scenario, Script};
+use crate::check::{Broken, Checked, SEQUENTIAL_MARK, require};
+use crate::cluster::{Cluster, Writers, node_name};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::workload::routed::RoutedClient;
+use crate::workload::{Failed, Reply};
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "units",
+    summary: "owners show all changes of a transaction, script or command or none, also if its node crashes",
+    nodes_default: 4,
+    nodes_min: 3,
+    evidence: &[WRITE, RECEIVED_PART],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+/// If it owns every key, this node is also the primary that runs the scripts.
+const WRITER: usize = 0;
+const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
+const VALUE_BYTES: [usize; 6] = [10, 10, 10, 2_000, 20_000, 150_000];
+/// The time in which everything that the writer sent before its crash arrives.
+const AFTERMATH: Duration = Duration::from_millis(500);
+const SCRIPT: &str = "redis.call('SET', KEYS[1], ARGV[1]) redis.call('INCR', KEYS[2]) \
+    redis.call('HSET', KEYS[3], ARGV[2], ARGV[3])";
+
+/// How a client changes its three keys together.
+#[derive(Debug, Clone, Copy)]
+enum Via {
+    Mset,
+    Transaction,
+    Script,
+    Rename,
+}
+
+/// A client at the writer. Its units are numbered, and every value starts with the number of its unit.
+struct Client {
+    via: Via,
+    keys: [String; 3],
+    units: Cell<u64>,
+}
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let mut rng = world.rng("units");
+    // Sync copies single keys, so it must not run.
+    let mut tuning = Tuning { sync_interval: Duration::from_secs(3_600), ..Tuning::default() };
+    if rng.random() {
+        tuning.whole_entry_bytes = rng.random_range(2_000..=50_000);
+    }
+    let nodes = rng.random_range(3..=nodes);
+    world.parameter("cluster_nodes", nodes);
+    let cluster = Cluster::new(world.clone().with_replicas(OWNERS), nodes, tuning, Writers::Anyone);
+    start_settled(&cluster).await;
+    // Wait out the sync sessions that follow the start.
+    pass(&cluster, Duration::from_secs(10)).await;
+    cluster.lower_limits();
+    // The tag decides whether the writer is an owner.
+    let tag: u16 = rng.random();
+    let clients = [Via::Mset, Via::Transaction, Via::Script, Via::Rename].map(|via| Client {
+        via,
+        keys: [0, 1, 2].map(|key| format!("{SEQUENTIAL_MARK}{{{tag}}}{via:?}-{key}")),
+        units: Cell::new(0),
+    });
+    if let Err(Broken { rule, detail }) = check(&cluster, &clients, &mut rng).await {
+        cluster.violation(rule, detail);
+    }
+    let parts_received = cluster.parts_received();
+    cluster.end().await;
+    let acked_writes = clients.iter().map(|client| client.units.get()).sum();
+    Figures { acked_writes, parts_received, ..Figures::default() }
+}
+
+async fn check(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Checked {
+    let links = LinkFaults {
+        latency_ms: rng.random_range(1..=10),
+        loss_share: if rng.random() { 0.005 } else { 0.0 },
+        ..LinkFaults::NONE
+    };
+    cluster.world().parameter("links", links);
+    cluster.world().network().set_faults(links);
+    let is_owner =
+        |node: &usize| cluster.engine(*node).is_some_and(|it| it.holds(clients[0].keys[0].as_bytes()));
+    let owners = (0..cluster.len()).filter(|node| *node != WRITER).filter(is_owner);
+    let lasting = Duration::from_millis(rng.random_range(100..1_000));
+    let write_and_crash = async {
+        tokio::select! {
+            biased;
+            failed = try_join_all(clients.iter().map(|client| client.write(cluster))) => drop(failed?),
+            () = sleep(lasting) => {}
+        }
+        cluster.crash(WRITER);
+        sleep(AFTERMATH).await;
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        broken = try_join_all(owners.map(|node| observe(cluster, node, clients))) => broken.map(drop),
+        written = write_and_crash => written,
+    }
+}
+
+/// Reads the keys of all clients at one owner every millisecond, until it finds a part of a unit.
+async fn observe(cluster: &Cluster, node: usize, clients: &[Client]) -> Result<Infallible, Broken> {
+    let mut connection = RoutedClient::connect(cluster, node, "local").await?;
+    loop {
+        for client in clients {
+            let shown = client.read(&mut connection).await?;
+            require(shown.iter().all(|unit| *unit == shown[0]), "a unit shows whole or not at all", || {
+                format!("the keys of {:?} at {} show the units {shown:?}", client.via, node_name(node))
+            })?;
+        }
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
+impl Client {
+    async fn write(&self, cluster: &Cluster) -> Result<Infallible, Failed> {
+        let mut rng = cluster.world().rng(&format!("{:?}", self.via));
+        let mut connection = RoutedClient::connect(cluster, WRITER, "local").await?;
+        loop {
+            self.write_unit(&mut connection, &mut rng).await?;
+            self.units.set(self.units.get() + 1);
+            sleep(Duration::from_millis(rng.random_range(0..60))).await;
+        }
+    }
+
+    async fn write_unit(&self, connection: &mut RoutedClient, rng: &mut SmallRng) -> Result<(), Failed> {
+        let ([first, second, third], unit) = (self.keys.each_ref().map(String::as_str), self.units.get() + 1);
+        let [one, other, last] = [(); 3].map(|()| value(unit, rng));
+        let field = unit.to_string();
+        let commands: &[&[&str]] = match self.via {
+            // A large value that is read only when it is sent must not reveal the unit that follows it.
+            Via::Mset => &[&["MSET", first, &one, second, &other, third, &field], &["SET", first, &last]],
+            Via::Transaction => &[
+                &["MULTI"],
+                &["SET", first, &one],
+                &["INCR", second],
+                &["HSET", third, &field, &other],
+                &["EXEC"],
+            ],
+            Via::Script => &[&["EVAL", SCRIPT, "3", first, second, third, &one, &field, &other]],
+            Via::Rename if unit == 1 => &[&["MSET", first, &one, third, "1"]],
+            Via::Rename if unit.is_multiple_of(2) => &[&["RENAME", first, second]],
+            Via::Rename => &[&["RENAME", second, first]],
+        };
+        connection.pipeline(commands).await.map(drop)
+    }
+
+    /// Returns numbers that are equal unless the node shows a part of a unit. The pipeline runs without yielding.
+    async fn read(&self, connection: &mut RoutedClient) -> Result<Vec<i64>, Failed> {
+        let [first, second, third] = self.keys.each_ref().map(String::as_str);
+        let start = |key| ["GETRANGE", key, "0", "7"];
+        let commands: &[&[&str]] = match self.via {
+            Via::Mset => &[&start(first), &start(second), &["GET", third]],
+            Via::Transaction | Via::Script => &[&start(first), &["GET", second], &["HLEN", third]],
+            Via::Rename => &[&["EXISTS", first, second], &["EXISTS", third]],
+        };
+        let number = |reply| match reply {
+            Reply::Bulk(Some(start)) if start.is_empty() => Ok(0),
+            reply => reply.number(),
+        };
+        connection.pipeline(commands).await?.into_iter().map(number).collect()
+    }
+}
+
+/// Returns a value of a random size whose first eight bytes are the number of its unit.
+fn value(unit: u64, rng: &mut SmallRng) -> String {
+    format!("{unit:08}{}", ".".repeat(*VALUE_BYTES.choose(rng).unwrap_or(&0)))
+}
