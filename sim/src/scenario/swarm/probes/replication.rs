@@ -238,7 +238,8 @@ pub(super) async fn probe_foreign_writes(stage: &mut Stage) -> Checked {
     }
     sleep(Duration::from_millis(stage.rng.random_range(100..900))).await;
     stage.cluster.resume(writer);
-    let bound = Duration::from_secs(2) + stage.trips(60);
+    // The writes that overflowed are offered again in later passes.
+    let bound = 2 * stage.cluster.tuning().sync_interval;
     stage.within(RULE, bound, || stage.undelivered(&written).or_else(|| undrained(stage))).await?;
     stage.check_members_unchanged(&meter)
 }
