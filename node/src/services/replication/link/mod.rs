@@ -3,6 +3,8 @@
 mod acknowledgement;
 mod frame;
 #[cfg(test)]
+mod promises;
+#[cfg(test)]
 pub(crate) mod testing;
 
 use std::collections::{BTreeSet, VecDeque};
