@@ -68,6 +68,8 @@ pub const MESSAGES: &[Recode] = [
     rpc::<locks::GroupRequest>(),
     rpc::<reads::QueryRequest>(),
     rpc::<reads::Forward>(),
+    rpc::<reads::ForwardUpdates>(),
+    rpc::<reads::Spread>(),
     [recode::<Traced>, recode::<Ack>],
 ]
 .as_flattened();

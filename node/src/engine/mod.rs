@@ -12,6 +12,8 @@ mod copy_on_write;
 mod database_tags;
 mod dependants;
 mod elements;
+#[cfg(feature = "redis")]
+mod forwarding;
 mod hyperloglog;
 mod hyperloglog_writer;
 mod invalidation;
@@ -26,8 +28,6 @@ mod namespaces;
 #[cfg(any(test, feature = "redis"))]
 mod offline;
 mod operator;
-#[cfg(feature = "redis")]
-mod query;
 mod read_through;
 mod remote_read;
 mod replicas;
@@ -54,7 +54,6 @@ mod value_copy;
 mod value_types;
 mod writer;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
@@ -63,6 +62,7 @@ use parking_lot::Mutex;
 use crate::base::counters::Lookups;
 use crate::base::traces::TraceParent;
 use crate::caching::tracked_keys::{ListenerGuard, Recipient};
+use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
 use crate::replica::outbox::AckTracker;
 use crate::services::Services;
@@ -74,7 +74,7 @@ pub use crate::replica::{Condition, SetExpiry, SetOptions, Ttl, Version, View};
 pub use crate::services::reads::Access;
 pub(crate) use crate::services::reads::Intent;
 #[cfg(feature = "redis")]
-pub(crate) use crate::services::reads::{Outcome, Query, QueryAnswer};
+pub(crate) use crate::services::reads::{Answer, ForwardedCommands, Outcome, Query};
 pub use consistency_levels::Levels;
 pub(crate) use control::Control;
 #[cfg(feature = "redis")]
@@ -131,7 +131,7 @@ pub struct Engine {
     tracker: Option<Arc<AckTracker>>,
     /// The slots written through this handle, if the caller may later [wait](Self::wait_for) for their
     /// replication.
-    written: Option<Arc<Mutex<BTreeSet<u16>>>>,
+    written: Option<Arc<Mutex<Option<SlotSet>>>>,
     /// The cached current time, while the time is [held](Self::freeze_time).
     held_ms: Option<u64>,
     /// The listener ID of the client that writes through this handle, if that client tracks changes.

@@ -10,6 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Engine;
 use crate::cluster::placement::{Configuration, Share};
+use crate::cluster::slot_set::SlotSet;
 use crate::replica::Replica;
 use crate::replica::outbox::{AckTracker, Behind};
 use crate::services::routing::Holders;
@@ -39,7 +40,7 @@ impl Engine {
     #[inline]
     pub(crate) fn remember(&self, slot: impl FnOnce() -> u16) {
         if let Some(written) = self.written.as_ref().filter(|_| !self.inner.store.holds_all()) {
-            written.lock().insert(slot());
+            written.lock().get_or_insert_with(SlotSet::none).insert(slot());
         }
     }
 
@@ -52,18 +53,45 @@ impl Engine {
         members: usize,
         deadline: Option<Instant>,
     ) -> Option<usize> {
+        let slots = self.written_slots().unwrap_or_else(SlotSet::none);
+        Self::ask_for_holders(&self.routing().member(primary)?, slots, members, deadline).await
+    }
+
+    /// Like [`wait_at`](Self::wait_at), for the updates of `slots` that the incarnation `owner` has executed.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn wait_at_owner(
+        &self,
+        owner: u64,
+        slots: SlotSet,
+        members: usize,
+        deadline: Option<Instant>,
+    ) -> Option<usize> {
+        Self::ask_for_holders(&self.services().peers.by_incarnation(owner)?, slots, members, deadline).await
+    }
+
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_connected_to(&self, incarnation: u64) -> bool {
+        self.services().peers.by_incarnation(incarnation).is_some()
+    }
+
+    #[cfg(feature = "redis")]
+    async fn ask_for_holders(
+        peer: &rumour_transport::Peer,
+        slots: SlotSet,
+        members: usize,
+        deadline: Option<Instant>,
+    ) -> Option<usize> {
         use crate::peers::Rpc;
         /// The longest wait of one request, so that a request does not outlast its client for long.
         const PATIENCE_LIMIT: Duration = Duration::from_secs(1);
-        let peer = self.routing().member(primary)?;
         loop {
             let patience = deadline.map_or(PATIENCE_LIMIT, |at| PATIENCE_LIMIT.min(at - Instant::now()));
             let request = Holders {
                 members: u32::try_from(members).unwrap_or(u32::MAX),
                 patience_ms: patience.as_millis() as u16,
-                slots: self.written.iter().flat_map(|written| written.lock().clone()).collect(),
+                slots: slots.clone(),
             };
-            let holders = request.send(&peer, patience + PATIENCE_LIMIT).await.ok()? as usize;
+            let holders = request.send(peer, patience + PATIENCE_LIMIT).await.ok()? as usize;
             if holders >= members || patience < PATIENCE_LIMIT {
                 return Some(holders);
             }
@@ -72,15 +100,19 @@ impl Engine {
 
     /// Counts the members that hold the writes of this node, for a peer whose client has sent `WAIT`.
     pub(crate) async fn count_holders(self, Holders { members, patience_ms, slots }: Holders) -> u32 {
-        let engine = Self { written: Some(Arc::new(BTreeSet::from_iter(slots.iter()).into())), ..self };
+        let engine = Self { written: Some(Arc::new(Some(slots).into())), ..self };
         engine.wait_for(members as usize, Some(Duration::from_millis(patience_ms.into()))).await as u32
+    }
+
+    fn written_slots(&self) -> Option<SlotSet> {
+        self.written.as_ref()?.lock().clone()
     }
 
     fn holders(&self, others: &Others<'_>) -> usize {
         let nodes = others.up_to_date();
-        let written = self.written.as_ref().map(|written| written.lock().clone()).unwrap_or_default();
+        let written = self.written_slots();
         let cluster = self.inner.cluster.lock();
-        let owners = written.iter().map(|slot| cluster.owners_among(*slot, &nodes));
+        let owners = written.iter().flat_map(SlotSet::iter).map(|slot| cluster.owners_among(slot, &nodes));
         owners.min().unwrap_or(nodes.len())
     }
 

@@ -266,6 +266,11 @@ impl Replica {
         self.fanout.holds(key) || self.is_unqueued(key)
     }
 
+    /// Returns whether the owner `incarnation` has this node's state of a key once it has acknowledged its queue.
+    pub(crate) fn queues_all_for(&self, key: &[u8], incarnation: u64) -> bool {
+        self.fanout.is_up_to_date(key, incarnation) && !self.is_unqueued(key)
+    }
+
     /// Returns whether this node has yet to queue a key for its owners.
     fn is_unqueued(&self, key: &[u8]) -> bool {
         let departing = self.departing.lock();

@@ -23,7 +23,9 @@ use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
-use crate::services::reads::{Forward, ForwardReply, KeysRequest, QueryReply, QueryRequest, ReadRequest};
+use crate::services::reads::{
+    Forward, ForwardReply, ForwardUpdates, KeysRequest, QueryReply, QueryRequest, ReadRequest, Spread,
+};
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
     Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
@@ -34,7 +36,7 @@ use crate::snapshot::protocol;
 
 /// Maximum number of commands in one request.
 #[cfg(feature = "redis")]
-const QUERIES_LIMIT: usize = 1024;
+const QUERIES_LIMIT: usize = crate::services::reads::COMMANDS_LIMIT;
 
 impl Runtime {
     /// Two requests with the same kind make a pattern unreachable, which fails the lints.
@@ -92,6 +94,12 @@ impl Runtime {
             GroupRequest::KIND => request.serve::<GroupRequest>(locks).await,
             QueryRequest::KIND => self.count_reply(request.serve::<QueryRequest>(self).await?),
             Forward::KIND => self.count_reply(request.serve::<Forward>(self).await?),
+            ForwardUpdates::KIND => {
+                // The outcome of an update must be sent in any case.
+                let reply = request.serve::<ForwardUpdates>(self).await?;
+                self.count_reply(reply.clone()).or(Ok(reply))
+            }
+            Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
             Census::KIND => request.serve::<Census>(pubsub).await,
@@ -168,6 +176,36 @@ impl Serve<Forward> for Runtime {
     #[cfg(not(feature = "redis"))]
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: Forward) -> Result<ForwardReply, RequestRefused> {
         Err(unavailable("this node was built without Redis commands"))
+    }
+}
+
+impl Serve<ForwardUpdates> for Runtime {
+    #[cfg(feature = "redis")]
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        ForwardUpdates(Forward { clock, flushed, resp3, commands }): ForwardUpdates,
+    ) -> Result<ForwardReply, RequestRefused> {
+        self.replica.follow(clock, flushed);
+        let executed = self.answerer().execute_updates(commands, resp3, QUERIES_LIMIT, clock);
+        let (outcomes, replies) = executed.map_err(unavailable)?;
+        Ok(ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies })
+    }
+
+    #[cfg(not(feature = "redis"))]
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        _: ForwardUpdates,
+    ) -> Result<ForwardReply, RequestRefused> {
+        Err(unavailable("this node was built without Redis commands"))
+    }
+}
+
+impl Serve<Spread> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: Spread) -> Result<(), RequestRefused> {
+        self.services.routing.await_members().await;
+        Ok(())
     }
 }
 

@@ -27,6 +27,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 const DRAIN_LIMIT: Duration = Duration::from_secs(7);
 const DRAIN_TICK: Duration = Duration::from_millis(20);
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stop waits for the replies to forwarded commands. It is shorter than `GOODBYE_TIMEOUT`.
+const FORWARDED_TIMEOUT: Duration = Duration::from_millis(500);
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A future that completes when the node must stop quickly.
@@ -144,6 +146,7 @@ impl Runtime {
         self.replica.phase.close();
         #[cfg(feature = "redis")]
         self.services.routing.await_routed().await;
+        self.services.reads.drain_forwarded(None, FORWARDED_TIMEOUT).await;
         self.services.locks.retire().await;
         self.replica.cluster.lock().close();
         self.report(if for_good { Reported::Leaving } else { Reported::Stopping }).await;
@@ -279,6 +282,8 @@ impl Serve<Goodbye> for Runtime {
         let reported = if for_good { Reported::Leaving } else { Reported::Stopping };
         let events = self.peers.view.lock().reported(from, reported, Instant::now());
         self.view_changed(events);
+        // The peer closes the connection after this reply, which would leave updates in doubt.
+        self.services.reads.drain_forwarded(Some(from.incarnation), FORWARDED_TIMEOUT).await;
         Ok(())
     }
 }

@@ -67,7 +67,8 @@ impl Services {
         let invalidation = Arc::new(InvalidationService::new(&peers));
         let reads = Arc::new(ReadService::new(&peers, invalidation.clone()));
         let sync = Arc::new(SyncService::new(&peers, invalidation.clone(), sync_kicks, tuning.sync_rate));
-        let routing = Arc::new(RoutingService::new(&peers, sync.clone(), invalidation.clone()));
+        let routing =
+            Arc::new(RoutingService::new(&peers, sync.clone(), reads.clone(), invalidation.clone()));
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             scripts: Arc::new(ScriptService::new(&peers)),

@@ -332,6 +332,12 @@ impl TrackedKeys {
         }
     }
 
+    /// Returns `false` if there is certainly no listener.
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_listeners(&self) -> bool {
+        self.has_any.load(SeqCst)
+    }
+
     /// Notifies all listeners that any key may have changed.
     pub(crate) fn all_changed(&self, reason: Reason) {
         if self.has_any.load(SeqCst) {

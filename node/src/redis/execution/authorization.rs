@@ -29,7 +29,6 @@ pub(super) fn authorize(session: &Session, command: &'static Command, args: Args
 }
 
 /// Like [`authorize`], without recording a denial.
-#[cfg(feature = "scripts")]
 pub(super) fn is_permitted(session: &Session, command: &'static Command, args: Args<'_>) -> bool {
     session.user.check(&Asked { command, args }).is_ok()
 }

@@ -34,6 +34,11 @@ impl CommandSpans {
         }
     }
 
+    /// Returns the number of requests before the next one that is sampled.
+    pub(super) fn unsampled(&self) -> usize {
+        usize::try_from(self.until_next.saturating_sub(1)).unwrap_or(usize::MAX)
+    }
+
     #[cold]
     fn begin(&mut self, session: &Session, args: Args<'_>) {
         let tracer = session.engine.tracer();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
 use super::connection_stats::ConnectionStats;
@@ -13,7 +13,7 @@ use super::transaction::{Queued, TransactionState};
 use super::{sources, strong};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::base::worker;
-use crate::engine::{Engine, Intent, PinGuard, QueryAnswer};
+use crate::engine::{Engine, Intent, PinGuard};
 use crate::error::CacheError;
 use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
@@ -33,7 +33,7 @@ pub(crate) struct Executor {
     pub(crate) transaction: TransactionState,
     pub(crate) stats: ConnectionStats,
     /// An owner's reply to the current request. If set, the request is not executed locally.
-    pub(crate) answer: Option<QueryAnswer>,
+    pub(crate) answer: Option<Bytes>,
     /// Whether the current request is a further attempt of a blocked one, which is not counted or shown again.
     pub(super) is_repeating: bool,
     pub(super) finder: CommandFinder,
@@ -221,7 +221,8 @@ impl Executor {
         }
         self.stats.begin(&self.session.engine, command, args);
         let result = match answer {
-            Some(answer) => self.relay_reply(&answer, command.key_args(args).next(), reply),
+            // An owner has just reported the key as large, so it exists.
+            Some(answer) => self.relay_reply((&answer, true), command.key_args(args).next(), reply),
             None if strong::is_strong(&self.session.engine, command, args) => {
                 strong::defer(&mut self.session, &self.transaction, command, args, reply)
             }
@@ -318,18 +319,18 @@ impl Executor {
         args.len() > MANY_ARGUMENTS || command.may_read_all_elements() && command.key_args(args).any(is_large)
     }
 
-    /// Relays an owner's reply for `key` to the client.
-    fn relay_reply(
+    /// Relays an owner's reply for `key` to the client. `is_hit` says whether the key existed.
+    pub(super) fn relay_reply(
         &self,
-        QueryAnswer { reply: answer, is_hit }: &QueryAnswer,
+        (answer, is_hit): (&[u8], bool),
         key: Option<&[u8]>,
         reply: &mut Reply<'_>,
     ) -> CommandResult {
         key.into_iter().for_each(|key| self.session.engine.record_remote_read(key));
-        if self.stats.lookups().looked(|| *is_hit).is_some()
+        if self.stats.lookups().looked(|| is_hit).is_some()
             && let Some(key) = key
         {
-            self.session.engine.count_lookup(key, *is_hit);
+            self.session.engine.count_lookup(key, is_hit);
         }
         match answer.strip_prefix(b"-") {
             Some(error) => Err(CommandError::Answered(String::from_utf8_lossy(error).trim_end().to_owned())),

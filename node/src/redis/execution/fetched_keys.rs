@@ -2,8 +2,10 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
 use super::transaction::TransactionState;
-use crate::engine::{PinGuard, QueryAnswer};
+use crate::engine::PinGuard;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::COMMANDS;
@@ -15,7 +17,7 @@ pub(crate) struct FetchedKeys {
     /// The number of following requests whose keys are already fetched or not needed.
     pub(crate) followers: usize,
     /// For each request, the owner's reply if the owner sent a reply instead of the key.
-    pub(crate) answers: VecDeque<Option<QueryAnswer>>,
+    pub(crate) answers: VecDeque<Option<Bytes>>,
     /// A guard that prevents eviction of the keys until the writes are confirmed, or the error from fetching
     /// them.
     pub(crate) pins: Option<Result<PinGuard, CacheError>>,

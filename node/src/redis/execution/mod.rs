@@ -1,5 +1,5 @@
 //! Executes requests: finds their commands, queues transactions, fetches keys that this node does not hold,
-//! and routes commands to their primary.
+//! forwards commands to owners, and routes commands to their primary.
 //!
 //! A `Pipeline` holds the requests of one connection in order, makes a `Plan` for each, and passes those that
 //! run here to its `Executor`.
@@ -12,13 +12,13 @@ mod connection_stats;
 mod databases;
 mod executor;
 mod fetched_keys;
+mod forwardable;
 mod job_options;
 mod notifications;
 mod pending_request;
 mod pipeline;
 mod plan;
 mod relay;
-mod remote_read;
 mod route_choice;
 #[cfg(feature = "scripts")]
 mod scripts;

@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::fetched_keys::FetchedKeys;
-use super::remote_read::query_for_owner;
+use super::forwardable::query_for_owner;
 use super::strong::{is_strong, is_strong_transaction};
 use super::transaction::TransactionState;
 use crate::base::consistency::Consistency;
@@ -18,13 +18,38 @@ use crate::redis::session::Session;
 /// The keys of a request. Most requests have one.
 type KeyList<'a> = SmallVec<[&'a [u8]; 4]>;
 
+/// Copies of keys in one buffer.
+#[derive(Debug, Default)]
+struct PackedKeys {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl PackedKeys {
+    fn add(&mut self, keys: &[&[u8]]) {
+        if self.ends.is_empty() {
+            // Most fetches are for a pipeline of short keys.
+            self.bytes.reserve(512);
+            self.ends.reserve(16);
+        }
+        for key in keys {
+            self.bytes.extend_from_slice(key);
+            self.ends.push(self.bytes.len());
+        }
+    }
+
+    fn get(&self, index: usize) -> &[u8] {
+        &self.bytes[index.checked_sub(1).map_or(0, |previous| self.ends[previous])..self.ends[index]]
+    }
+}
+
 /// A request that is executed once its keys have been fetched.
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
     pub(crate) args: OwnedArgs,
-    keys: Vec<Bytes>,
-    /// For this request and each follower, the query that an owner can answer instead of sending the key, if
-    /// any. The key of a query is not in `keys`.
+    keys: PackedKeys,
+    /// For this request and each follower, the query that an owner can answer instead of sending a large key,
+    /// if any. The key of a query is not in `keys`.
     queries: Vec<Option<Query>>,
     /// The spare room for further queries.
     buffer: BytesMut,
@@ -102,11 +127,10 @@ impl PendingRequest {
         if keys.is_empty() || level == Consistency::One && is_ready() {
             return None;
         }
-        let owned = |keys: KeyList<'_>| keys.into_iter().map(Bytes::copy_from_slice).collect();
-        let (keys, depends) = (owned(keys), owned(depending));
+        let depends = depending.into_iter().map(Bytes::copy_from_slice).collect();
         let mut pending = Box::new(Self {
             args: args.to_owned(),
-            keys,
+            keys: PackedKeys::default(),
             queries: Vec::new(),
             buffer: BytesMut::new(),
             intent,
@@ -115,8 +139,8 @@ impl PendingRequest {
             fetched: FetchedKeys::default(),
         });
         let query = pending.query_of(args, engine).filter(|_| transaction.open().is_none());
-        if query.is_some() {
-            pending.keys.clear();
+        if query.is_none() {
+            pending.keys.add(&keys);
         }
         pending.queries.push(query);
         Some(pending)
@@ -146,7 +170,7 @@ impl PendingRequest {
             }
             let query = self.query_of(args, engine);
             if query.is_none() {
-                self.keys.extend(keys.into_iter().map(Bytes::copy_from_slice));
+                self.keys.add(&keys);
             }
             self.queries.push(query);
             self.fetched.followers += 1;
@@ -160,15 +184,13 @@ impl PendingRequest {
         may_ask.then(|| query_for_owner(args, &mut self.buffer)).flatten()
     }
 
-    /// Fetches the keys. `is_tracking` says whether the client tracks the keys that it reads.
-    pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol, is_tracking: bool) {
-        // An owner sends change notices only for the keys that were fetched from it.
-        let forwards = !is_tracking && engine.may_forward();
-        let keys = self.keys.iter().map(|key| &key[..]);
+    /// Fetches the keys.
+    pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol) {
+        let keys = Vec::from_iter((0..self.keys.ends.len()).map(|index| self.keys.get(index)));
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
         let (pins, (answered, answers)) = tokio::join!(
             engine.prepare_for(keys, self.intent, self.level),
-            engine.forward(&queries, self.intent, protocol == Protocol::Resp3, forwards),
+            engine.fetch_or_query(&queries, self.intent, protocol == Protocol::Resp3),
         );
         let mut answers = answers.into_iter();
         self.fetched.answers =

@@ -15,7 +15,7 @@ use crate::redis::protocol::Args;
 pub(super) enum Plan {
     /// Execute it on this node now.
     Run,
-    /// Fetch its keys, recall them or forward its read first.
+    /// Fetch its keys, recall them or query an owner of a large key first.
     Fetch(Box<PendingRequest>),
     /// Hold it until the peers were asked for its scripts.
     FetchScripts,

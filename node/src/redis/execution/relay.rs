@@ -1,14 +1,39 @@
-//! Completes a request at the node that received it, after its primary has replied.
+//! Completes a request at the node that received it, after its primary or an owner has replied.
+
+use bytes::BytesMut;
 
 use super::executor::Executor;
 use super::route_choice::runs_at_receiver;
+use crate::engine::Answer;
 use crate::redis::command::{Command, category, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::commands::arguments::database_index;
-use crate::redis::protocol::{Args, Reply, split_reply};
+use crate::redis::protocol::{Args, CommandError, Reply, split_reply};
 use crate::redis::session::ForwardedTracking;
 
 impl Executor {
+    /// Passes an owner's `answer` to the client. The request was admitted before it was forwarded, and cannot be
+    /// refused any more.
+    pub(super) fn relay_forwarded(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        answer: Answer<'_>,
+        output: &mut BytesMut,
+    ) {
+        (self.session.last_command, self.session.last_executed) = (command.name, command.name);
+        self.stats.begin(&self.session.engine, command, args);
+        let error = Reply::new(output, self.session.protocol).complete(|out| match answer {
+            Answer::Reply { reply, is_hit, .. } => {
+                self.relay_reply((reply, is_hit), command.key_args(args).next(), out)
+            }
+            Answer::Lost => Err(CommandError::OwnerLost),
+        });
+        self.finish(command, args, error.is_some());
+        self.stats.error(error.as_deref());
+        self.session.set_caching(false);
+    }
+
     /// Passes the primary's `answer` to the client.
     pub(super) fn relay(
         &mut self,

@@ -250,6 +250,8 @@ pub(crate) enum CommandError {
     /// The command may have been executed.
     #[error("UNCONFIRMED the primary did not reply; the command may have been executed")]
     PrimaryLost,
+    #[error("UNCONFIRMED the owner of the key did not reply; the command may have been executed")]
+    OwnerLost,
     #[error("ERR strong and ordinary keys cannot be used in one command or transaction")]
     MixedKeys,
     #[error(

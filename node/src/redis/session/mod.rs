@@ -2,6 +2,7 @@
 
 mod deferred;
 mod forwarded_tracking;
+mod forwarded_writes;
 mod identity;
 mod invalidations;
 mod key_log;
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use forwarded_writes::ForwardedWrites;
 use long_change::{FIRST_STEP_ELEMENTS, finish_long_change};
 use messages::Outgoing;
 use rumour_transport::NodeId;
@@ -72,8 +74,9 @@ pub(crate) struct Session {
     pub(crate) route: Option<Route>,
     /// Whether this node executes the current command as its primary.
     pub(crate) is_routed: bool,
-    /// The primaries that have executed forwarded writes of this connection.
+    /// The primaries that have executed routed writes of this connection.
     pub(crate) written_at: BTreeSet<NodeId>,
+    pub(crate) forwarded_writes: ForwardedWrites,
     /// The watched strong keys, each with its version when it was first watched.
     pub(crate) strong_watches: BTreeMap<Bytes, u64>,
     /// The selected database. Handlers receive keys that already carry its prefix.
@@ -122,6 +125,7 @@ impl Session {
             route: None,
             is_routed: false,
             written_at: BTreeSet::new(),
+            forwarded_writes: ForwardedWrites::default(),
             strong_watches: BTreeMap::new(),
             database: 0,
             tracking: None,

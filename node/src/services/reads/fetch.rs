@@ -61,6 +61,11 @@ impl Drop for Asking<'_> {
 }
 
 impl ReadService {
+    #[cfg(feature = "redis")]
+    pub(crate) fn has_fetches(&self) -> bool {
+        !self.fetches.lock().is_empty()
+    }
+
     /// Keeps later reads of changed keys from sharing a fetch that began before the change.
     pub(crate) fn mark_fetches_stale(&self, changed: &Notices) {
         let mut fetches = self.fetches.lock();

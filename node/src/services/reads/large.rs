@@ -23,6 +23,10 @@ impl Large {
         self.places.insert(hash % KEYS_LIMIT, (hash, now));
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.places.is_empty()
+    }
+
     pub(crate) fn contains(&self, hash: u64, now: Instant) -> bool {
         let noted = self.places.get(&(hash % KEYS_LIMIT));
         noted.is_some_and(|(noted, at)| *noted == hash && now.saturating_duration_since(*at) < LARGE_KEY_TTL)

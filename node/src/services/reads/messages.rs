@@ -7,7 +7,7 @@ use rumour_crdt::{Entry, Hlc, Stamp, ValueType};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::configuration::ConfigProgress;
-use crate::peers::{Rpc, VERSION_3};
+use crate::peers::{Rpc, VERSION_3, VERSION_4};
 use crate::store::Doubt;
 
 /// A request for keys that the sender has evicted, or that it reads from other owners.
@@ -147,11 +147,33 @@ impl Rpc for Forward {
     type Reply = ForwardReply;
 }
 
+/// Like a [`Forward`], with commands that may change their keys. A refusal means that none was executed. After a
+/// command that the owner leaves out, it leaves out all later commands on the same key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ForwardUpdates(pub(crate) Forward);
+
+impl Rpc for ForwardUpdates {
+    const KIND: u8 = 70;
+    const SINCE: u16 = VERSION_4;
+    const NEEDS_DATA: bool = true;
+    type Reply = ForwardReply;
+}
+
+/// Asks an owner that has executed updates to reply once the connected members have its writes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Spread;
+
+impl Rpc for Spread {
+    const KIND: u8 = 71;
+    const SINCE: u16 = VERSION_4;
+    type Reply = ();
+}
+
 /// The response to a [`Forward`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardReply {
     pub(crate) clock: Hlc,
-    /// The outcome of each command. `None` means that the sender must read the key in another way.
+    /// The outcome of each command. `None` means that the sender must execute it in another way.
     pub(crate) outcomes: Vec<Option<Outcome>>,
     /// The RESP-encoded replies, one after the other.
     pub(crate) replies: Bytes,

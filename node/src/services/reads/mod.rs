@@ -14,7 +14,7 @@
 mod batch;
 mod evicted;
 mod fetch;
-#[cfg(feature = "redis")]
+#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards nothing"))]
 mod forward;
 mod large;
 mod messages;
@@ -49,15 +49,16 @@ use crate::replica::Replica;
 use crate::store::{Delivery, Doubt};
 
 pub(crate) use messages::{
-    Forward, ForwardReply, KeyState, KeysReply, KeysRequest, QueryReply, QueryRequest, ReadReply,
-    ReadRequest, RequestedKey, Wanted,
+    Forward, ForwardReply, ForwardUpdates, KeyState, KeysReply, KeysRequest, QueryReply, QueryRequest,
+    ReadReply, ReadRequest, RequestedKey, Spread, Wanted,
 };
 pub use outcome::Access;
 pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
 #[cfg(feature = "redis")]
 pub(crate) use {
+    forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_AGE_LIMIT},
     messages::Outcome,
-    query::{Query, QueryAnswer},
+    query::Query,
 };
 
 /// Maximum number of keys in one request.
@@ -111,8 +112,7 @@ pub(crate) struct ReadService {
     invalidation: Arc<InvalidationService>,
     fetches: Mutex<Fetches>,
     batches: Mutex<Batches<Wanted>>,
-    #[cfg(feature = "redis")]
-    forwarded: Mutex<Batches<forward::Protocol>>,
+    forwarded: forward::Forwarded,
     paces: RankedMutex<PeerLatencies>,
     large: Mutex<Large>,
     /// The owners that left a recall unanswered, and are skipped until they answer a probe.
@@ -129,17 +129,17 @@ impl ReadService {
             invalidation,
             fetches,
             batches,
-            #[cfg(feature = "redis")]
-            forwarded: Mutex::default(),
+            forwarded: forward::Forwarded::default(),
             paces,
             large,
             probes,
         }
     }
 
-    /// Forgets the response times of a peer whose connection has closed.
+    /// Forgets the response times and the link of a peer whose connection has closed.
     pub(crate) fn disconnected(&self, peer: &NodeId) {
         self.paces.lock().forget(peer);
+        self.drop_link(peer);
     }
 
     /// Orders peers from the best to ask to the worst: the nearest first, and last those that were recently late

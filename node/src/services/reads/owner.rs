@@ -147,6 +147,8 @@ impl ReadService {
             let sources = by_slot.get(&slot_of(&key)).cloned().unwrap_or_default();
             search.add(key, sources, &paces, now);
         }
+        drop(paces);
+        self.prefer_updated_owners(&mut search, now);
         search
     }
 

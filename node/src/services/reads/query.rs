@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rumour_crdt::Stamp;
-use rumour_transport::{NodeId, Peer};
+use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{QueryRequest, ReadService};
@@ -24,15 +24,6 @@ pub(crate) struct Query {
     pub(crate) key: Bytes,
     /// The command as a Redis client sends it.
     pub(crate) command: Bytes,
-}
-
-/// An owner's answer to a [`Query`].
-#[derive(Debug, Clone)]
-pub(crate) struct QueryAnswer {
-    /// The RESP-encoded reply.
-    pub(crate) reply: Bytes,
-    /// Whether the key exists.
-    pub(crate) is_hit: bool,
 }
 
 impl ReadService {
@@ -77,14 +68,6 @@ impl ReadService {
             self.run_search(search, deadline, ask, take).await;
             answers
         })
-    }
-
-    /// Sends an owner the invalidations that it lacks, because it would return invalidated data otherwise.
-    pub(super) async fn prepare_to_forward(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
-        match self.invalidation.bring_up_to_date(owner, deadline).await {
-            true => Ok(()),
-            false => Err(PeerError::Protocol("the owner has not acknowledged all invalidations")),
-        }
     }
 
     /// Sends commands to one owner for execution. Returns `None` for each command that the owner cannot

@@ -32,8 +32,14 @@ impl RoutingService {
         self.writes.fetch_add(1, Relaxed);
     }
 
-    /// Waits until the connected members that do not lag have this node's writes, invalidations and flushes.
+    /// Like [`await_members`](Self::await_members), and also for the updates that owners have executed for this node.
     pub(crate) async fn barrier(self: &Arc<Self>) {
+        self.reads.await_spread().await;
+        self.await_members().await;
+    }
+
+    /// Waits until the connected members that do not lag have this node's writes, invalidations and flushes.
+    pub(crate) async fn await_members(self: &Arc<Self>) {
         self.activate();
         let (peers, flushed) = (self.state.read().connected.clone(), self.peers.replica.store.flushed());
         let sends_flush = flushed > self.barrier.flushed.lock().unwrap_or(Stamp::ZERO);

@@ -21,6 +21,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use super::invalidation::InvalidationService;
+use super::reads::ReadService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use capability::Capability;
@@ -41,6 +42,7 @@ pub(crate) type TermGuard = Arc<()>;
 pub(crate) struct RoutingService {
     peers: Arc<Peers>,
     sync: Arc<SyncService>,
+    reads: Arc<ReadService>,
     is_active: AtomicBool,
     has_resigned: AtomicBool,
     state: RwLock<State>,
@@ -74,12 +76,14 @@ impl RoutingService {
     pub(super) fn new(
         peers: &Arc<Peers>,
         sync: Arc<SyncService>,
+        reads: Arc<ReadService>,
         invalidation: Arc<InvalidationService>,
     ) -> Self {
         let primaries = Primaries::new(peers.me.node.clone(), Capability::OWN);
         Self {
             peers: peers.clone(),
             sync,
+            reads,
             is_active: AtomicBool::new(false),
             has_resigned: AtomicBool::new(false),
             state: RwLock::new(State {

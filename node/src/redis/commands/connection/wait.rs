@@ -25,10 +25,12 @@ pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let wait = DeferredReply::new(move |session, reply| {
         Box::pin(async move {
             let (engine, deadline) = (&session.engine, timeout.and_then(|it| Instant::now().checked_add(it)));
+            let at_owners = session.forwarded_writes.wait(engine, members, deadline).await;
+            let timeout = deadline.map(|deadline| deadline - Instant::now());
             let forwarded =
                 session.written_at.iter().map(|primary| engine.wait_at(primary, members, deadline));
             let (own, forwarded) = join(engine.wait_for(members, timeout), join_all(forwarded)).await;
-            reply.count(forwarded.into_iter().flatten().fold(own, usize::min));
+            reply.count(forwarded.into_iter().chain([at_owners]).flatten().fold(own, usize::min));
             Ok(())
         })
     });
@@ -37,7 +39,7 @@ pub(crate) fn wait(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
 }
 
 fn write_up_to_date(session: &Session, reply: &mut Reply<'_>) {
-    reply.count(session.engine.up_to_date());
+    reply.count(session.forwarded_writes.holders().into_iter().fold(session.engine.up_to_date(), usize::min));
 }
 
 /// Answers as a Redis server without an append-only file does, whose replicas have none either.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::BytesMut;
 use tokio::time::Instant;
 
+use super::forwarded::Stepped;
 use super::runs::Run;
 use super::{Batch, Pipeline};
 use crate::base::execution_lock::ExecutionGuard;
@@ -36,6 +37,9 @@ impl Pipeline {
         let (began, mut ended) = (Instant::now(), None);
         let (mut commands, routes_by_default) = (0, self.executor.session.engine.routes_any());
         self.executor.session.is_routed = false;
+        if self.window.is_open() {
+            self.executor.session.engine.freeze_time();
+        }
         if let Some(pending) = self.pending.take().filter(|_| !self.executor.session.closing) {
             commands +=
                 u64::from(self.resume_pending(*pending, routes_by_default, output, &mut guard, began));
@@ -45,6 +49,9 @@ impl Pipeline {
                 break batch;
             }
             let (ahead, database) = self.look_ahead(parser, input);
+            if self.may_open_window() && self.open_window(parser.ahead(input), database, routes_by_default) {
+                break Batch::Forwarded;
+            }
             let args = match parser.next(input, self.executor.session.authenticated) {
                 Ok(Some(args)) => args,
                 Ok(None) if commands > 0 && self.defers_for_backlog() => continue,
@@ -62,8 +69,14 @@ impl Pipeline {
             let args = rewritten.as_ref().map_or(args, OwnedArgs::args);
             self.spans.arrive(&self.executor.session, args);
             let coordinated = self.executor.coordinated(args).filter(|_| refused.is_none());
-            let plan =
-                if refused.is_some() { Plan::Run } else { self.plan(args, coordinated, routes_by_default) };
+            let plan = match self.step(args, output) {
+                Stepped::Relayed => {
+                    commands += 1;
+                    continue;
+                }
+                Stepped::Unplanned if refused.is_none() => self.plan(args, coordinated, routes_by_default),
+                Stepped::Unplanned | Stepped::Ready => Plan::Run,
+            };
             match plan {
                 Plan::Run => {
                     self.fetched.followers = self.fetched.followers.saturating_sub(1);
@@ -168,7 +181,7 @@ impl Pipeline {
         next: impl Iterator<Item = Args<'a>>,
         database: u8,
     ) {
-        let engine = &self.executor.session.engine;
+        let (engine, next) = (&self.executor.session.engine, self.window.unanswered(next));
         match database {
             0 => pending.add_following_keys(next, engine),
             _ => pending

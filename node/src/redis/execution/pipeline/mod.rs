@@ -5,6 +5,7 @@
 
 mod batch;
 mod blocking;
+mod forwarded;
 mod primary;
 mod request;
 mod routed;
@@ -33,6 +34,8 @@ pub(crate) enum Batch {
     Full,
     /// Write the replies, fetch the keys of the next request, and continue.
     LacksKeys,
+    /// Write the replies, forward some of the next requests to owners of their keys, and continue.
+    Forwarded,
     /// Confirm what the latest requests wrote, and continue.
     Unconfirmed,
     /// Write the replies, finish the latest one, and continue.
@@ -61,6 +64,7 @@ pub(crate) struct Pipeline {
     pending: Option<Box<PendingRequest>>,
     /// The fetched keys of the current request and its followers.
     pub(super) fetched: FetchedKeys,
+    window: forwarded::Window,
     unconfirmed: Unconfirmed,
     /// The number of requests executed and not yet [counted](Self::take_requests).
     requests: u64,
@@ -78,6 +82,7 @@ impl Pipeline {
             executor: Executor::new(server, client),
             pending: None,
             fetched: FetchedKeys::default(),
+            window: forwarded::Window::default(),
             unconfirmed: Unconfirmed::default(),
             requests: 0,
             routing: routed::Routing::default(),

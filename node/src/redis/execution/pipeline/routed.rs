@@ -55,7 +55,7 @@ impl Routing {
 }
 
 impl Pipeline {
-    fn slot_of(&self, args: Args<'_>) -> Option<(&'static Command, u16)> {
+    pub(super) fn slot_of(&self, args: Args<'_>) -> Option<(&'static Command, u16)> {
         let (command, executor) = (COMMANDS.named(args)?, &self.executor);
         let slot = self.routing.routed_for;
         Some((
@@ -129,7 +129,8 @@ impl Pipeline {
         let may_follow = |args: Args<'_>| {
             COMMANDS.named(args).is_some_and(|command| !command.never_queued && !command.has(flag::BLOCKING))
         };
-        if !self.routing.held.iter().all(|held| may_follow(held.args())) {
+        // An owner may have executed the requests of an open window.
+        if self.window.is_open() || !self.routing.held.iter().all(|held| may_follow(held.args())) {
             return;
         }
         while self.routing.held.len() < HELD_LIMIT {

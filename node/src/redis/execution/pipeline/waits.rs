@@ -37,6 +37,7 @@ impl Pipeline {
         match batch {
             Batch::Drained | Batch::Full | Batch::Closing => {}
             Batch::LacksKeys => self.fetch().await,
+            Batch::Forwarded => self.forward().await,
             Batch::Unconfirmed => self.confirm(output).await,
             Batch::Routed => {
                 Box::pin(self.route(output)).await;
@@ -81,8 +82,7 @@ impl Pipeline {
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
-            let is_tracking = session.tracking.is_some() || session.key_log.is_some();
-            pending.fetch(&session.engine, session.protocol, is_tracking).await;
+            pending.fetch(&session.engine, session.protocol).await;
         }
     }
 

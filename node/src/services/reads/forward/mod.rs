@@ -1,0 +1,295 @@
+//! Forwards commands with one key to an owner of that key, which costs much less than fetching a foreign copy.
+//!
+//! One owner is tried, and an update is sent at most once. If that owner is late or declines, the caller fetches the
+//! key, which tries the others.
+
+mod commands;
+mod links;
+mod queue;
+mod sender;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rumour_transport::{NodeId, Peer};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use self::commands::Part;
+use self::links::{Affinity, Links};
+use self::queue::{Health, Patience};
+use self::sender::Sender;
+use super::search::Search;
+use super::{ReadService, Spread};
+use crate::cluster::slot::slot_of;
+use crate::peers::{PeerError, Rpc};
+
+#[cfg(feature = "redis")]
+pub(crate) use self::{commands::Answer, queue::COMMANDS_LIMIT, sender::UPDATE_AGE_LIMIT};
+pub(crate) use commands::ForwardedCommands;
+
+/// How long an owner may take to reply, and an update to reach the other owners, besides three round trips.
+const LAG_LIMIT: Duration = Duration::from_millis(250);
+/// How long an owner may take to confirm that it has replicated its updates, besides its lag limit.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The state of forwarding that all clients of a node share.
+#[derive(Default)]
+pub(super) struct Forwarded {
+    /// Only `paces` may be locked under this lock.
+    links: Mutex<Links>,
+    /// Held while the owners are asked to spread their updates, so that callers share these requests.
+    spreading: tokio::sync::Mutex<()>,
+}
+
+impl ReadService {
+    /// Lets owners execute the commands, whose keys are foreign. Afterwards each has its
+    /// [answer](ForwardedCommands::answer).
+    pub(crate) async fn forward(self: &Arc<Self>, forwarded: &mut ForwardedCommands, resp3: bool) {
+        self.assign_owners(forwarded, Instant::now());
+        if forwarded.commands.iter().any(|command| command.has_copy) {
+            Box::pin(self.deliver_own_writes(forwarded)).await;
+        }
+        let asked_at = Instant::now();
+        self.submit(forwarded, resp3, asked_at);
+        for part in &mut forwarded.parts {
+            self.await_result(part, asked_at).await;
+        }
+        if forwarded.parts.iter().any(|part| part.has_updates) {
+            self.note_updates(forwarded);
+        }
+    }
+
+    fn rank_owners(&self, now: Instant) {
+        let mut peers = self.peers.met();
+        self.sort_by_preference(&mut peers, |peer| peer);
+        let owners = {
+            let cluster = self.replica.cluster.lock();
+            peers.sort_by_key(|peer| !cluster.is_caught_up(peer.info().incarnation));
+            cluster.owners().cloned()
+        };
+        let mut links = self.forwarded.links.lock();
+        links.rank(peers, owners, now);
+        for link in &mut links.all {
+            let silent = LAG_LIMIT + 3 * link.peer.rtt();
+            link.queue.patience = Patience { late: self.paces.lock().late_after(link.peer.node()), silent };
+        }
+    }
+
+    /// Groups the commands by owner. All commands of a slot get the same owner, or none.
+    fn assign_owners(
+        &self,
+        ForwardedCommands { bytes, commands, parts }: &mut ForwardedCommands,
+        now: Instant,
+    ) {
+        // An owner would decline a long reply, but asking it keeps the read in order with the updates.
+        let skips_large = !commands.iter().any(|command| command.is_update) && !self.large.lock().is_empty();
+        let mut is_large = Vec::new();
+        for command in commands.iter_mut() {
+            let key = &bytes[command.key.clone()];
+            command.has_copy = self.replica.store.version(key).is_some();
+            is_large.extend(skips_large.then(|| self.is_large(key)));
+        }
+        let mut links = self.forwarded.links.lock();
+        if links.needs_ranking(now) {
+            drop(links);
+            self.rank_owners(now);
+            links = self.forwarded.links.lock();
+        }
+        for at in (0..commands.len()).filter(|at| is_large.get(*at) != Some(&true)) {
+            let (slot, is_update) = (commands[at].slot, commands[at].is_update);
+            let index = match commands[..at].iter().rfind(|earlier| earlier.slot == slot) {
+                Some(earlier) => earlier.part.filter(|index| parts[*index].takes_updates || !is_update),
+                None => links.choose(slot, is_update, now).map(|link| {
+                    parts.iter().position(|part| part.incarnation == link.incarnation).unwrap_or_else(|| {
+                        parts.push(Part {
+                            owner: link.peer.node().clone(),
+                            incarnation: link.incarnation,
+                            patience: link.queue.patience,
+                            takes_updates: link.takes_updates,
+                            has_updates: false,
+                            count: 0,
+                            settles_at: now,
+                            result: None,
+                        });
+                        parts.len() - 1
+                    })
+                }),
+            };
+            commands[at].part = index;
+            let Some(part) = index.map(|index| &mut parts[index]) else { continue };
+            part.count += 1;
+            part.has_updates |= is_update;
+            if is_update {
+                links.set_affinity(slot, affinity_for(part, now));
+            } else if let Some(affinity) = links.affinity(slot, now) {
+                part.settles_at = part.settles_at.max(affinity.settles_at);
+            }
+        }
+    }
+
+    /// Waits until the chosen owners have this node's writes to the keys, so that no command overtakes them. An
+    /// owner that may lack one gets no commands.
+    async fn deliver_own_writes(&self, ForwardedCommands { bytes, commands, parts }: &mut ForwardedCommands) {
+        let copies = |index: usize| commands.iter().filter(move |it| it.has_copy && it.part == Some(index));
+        let (replica, began) = (&self.replica, Instant::now());
+        let affected = parts.iter_mut().enumerate().filter(|(index, _)| copies(*index).next().is_some());
+        let queued = affected.map(|(index, part)| (index, replica.fanout.track_queued(&part.owner), part));
+        for (index, tracker, part) in Vec::from_iter(queued) {
+            // Reads can fetch the key at once, but the fetch for an update would leave the next copy behind.
+            let patience = if part.has_updates { part.patience.silent } else { part.patience.late };
+            let has_arrived = match tracker {
+                Some(tracker) => {
+                    timeout_at(began + patience, tracker.held_by(part.incarnation)).await.is_ok()
+                }
+                None => true,
+            };
+            let is_queued = |key: &[u8]| replica.queues_all_for(key, part.incarnation);
+            if !has_arrived || !copies(index).all(|command| is_queued(&bytes[command.key.clone()])) {
+                part.count = 0;
+            }
+        }
+    }
+
+    /// Appends each part to a batch for its owner.
+    fn submit(self: &Arc<Self>, forwarded: &mut ForwardedCommands, resp3: bool, now: Instant) {
+        let ForwardedCommands { bytes, commands, parts } = forwarded;
+        let (mut links, mut new_senders) = (self.forwarded.links.lock(), Vec::new());
+        for (index, part) in parts.iter_mut().enumerate().filter(|(_, part)| part.count > 0) {
+            let Some(link) = links.to(part.incarnation) else { continue };
+            let batch = link.queue.open(resp3, part.count, now);
+            let is_new = batch.count == 0;
+            for command in commands.iter_mut().filter(|command| command.part == Some(index)) {
+                command.index = batch.push(&bytes[command.request.clone()], command.is_update);
+            }
+            part.result = Some(batch.result.clone());
+            match &link.sender {
+                Some(wake) if is_new => wake.notify_one(),
+                Some(_) => {}
+                None => new_senders.push((link.peer.clone(), link.sender.insert(Arc::default()).clone())),
+            }
+        }
+        drop(links);
+        for (peer, wake) in new_senders {
+            self.peers.spawn(Sender { service: self.clone(), peer, wake }.run());
+        }
+        let mut paces = self.paces.lock();
+        parts.iter().for_each(|_| paces.asks());
+    }
+
+    /// Waits for the result of a part. If it only reads, gives up once another owner should be tried.
+    async fn await_result(&self, part: &mut Part, asked_at: Instant) {
+        let Some(result) = part.result.as_ref().filter(|result| result.get().is_none()) else { return };
+        if part.has_updates {
+            return result.wait().await;
+        }
+        // An owner that lacks invalidations gets them first. That round trip does not make it late.
+        let trips = if self.replica.store.invalidations().has_any() { 2 } else { 1 };
+        let mut late_at = part.settles_at.max(asked_at + trips * part.patience.late);
+        while timeout_at(late_at, result.wait()).await.is_err() {
+            if self.paces.lock().try_hedge([&part.owner], Instant::now()) {
+                part.result = None;
+                return;
+            }
+            late_at = Instant::now() + part.patience.late;
+        }
+    }
+
+    /// Records which owners have executed updates.
+    fn note_updates(&self, forwarded: &ForwardedCommands) {
+        let (now, mut links) = (Instant::now(), self.forwarded.links.lock());
+        for (at, command) in forwarded.commands.iter().enumerate().filter(|(_, command)| command.is_update) {
+            match (forwarded.answer(at), command.part) {
+                (Some(commands::Answer::Lost), _) => self.replica.counters.unconfirmed.add(1),
+                (Some(_), Some(part)) => {
+                    links.set_affinity(command.slot, affinity_for(&forwarded.parts[part], now));
+                }
+                _ => {}
+            }
+        }
+        links.updates += 1;
+        let updates = links.updates;
+        for part in forwarded.parts.iter().filter(|part| part.has_updates) {
+            links.to(part.incarnation).into_iter().for_each(|link| link.last_updates = updates);
+        }
+    }
+
+    /// Makes a search begin with the owners that have executed this node's updates of the keys' slots.
+    pub(super) fn prefer_updated_owners(&self, search: &mut Search, now: Instant) {
+        let links = self.forwarded.links.lock();
+        if links.updates == 0 {
+            return;
+        }
+        search.prefer(|key| {
+            let Affinity { incarnation, settles_at } = links.affinity(slot_of(key), now)?;
+            let owner = links.all.iter().find(|link| link.incarnation == incarnation)?.peer.node();
+            (now < settles_at || !self.paces.lock().is_penalized(owner, now)).then_some((owner, settles_at))
+        });
+    }
+
+    /// Waits until the owners that respond have replicated the updates that they have executed for this node.
+    pub(crate) async fn await_spread(&self) {
+        let (wanted, spread) = {
+            let links = self.forwarded.links.lock();
+            (links.updates, links.spread)
+        };
+        if spread < wanted {
+            Box::pin(self.request_spread(wanted)).await;
+        }
+    }
+
+    async fn request_spread(&self, wanted: u64) {
+        let _turn = self.forwarded.spreading.lock().await;
+        let (owners, updates) = {
+            let (now, links) = (Instant::now(), self.forwarded.links.lock());
+            if links.spread >= wanted {
+                return;
+            }
+            let owners = links.all.iter().filter(|link| link.last_updates > links.spread);
+            let owners = owners.filter(|link| link.queue.health(now) != Health::Silent);
+            (
+                Vec::from_iter(owners.map(|link| (link.peer.clone(), link.queue.patience.silent))),
+                links.updates,
+            )
+        };
+        join_all(owners.iter().map(|(peer, lag)| Spread.send(peer, SPREAD_TIMEOUT + *lag))).await;
+        self.forwarded.links.lock().spread = updates;
+    }
+
+    /// Waits up to `patience` for the replies to the forwarded commands, before connections close. If the incarnation
+    /// of a `stopping` owner is given, waits only for that owner, and sends it nothing more.
+    pub(crate) async fn drain_forwarded(&self, stopping: Option<u64>, patience: Duration) {
+        if let Some(incarnation) = stopping {
+            self.forwarded.links.lock().to(incarnation).into_iter().for_each(|link| link.queue.suspend());
+        }
+        let is_awaited = || {
+            let links = self.forwarded.links.lock();
+            links
+                .all
+                .iter()
+                .any(|it| stopping.is_none_or(|only| only == it.incarnation) && it.queue.awaits_reply())
+        };
+        let deadline = Instant::now() + patience;
+        while is_awaited() && Instant::now() < deadline {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Sends an owner the invalidations that it lacks, because it would return invalidated data otherwise.
+    pub(super) async fn prepare_to_forward(&self, owner: &Peer, deadline: Instant) -> Result<(), PeerError> {
+        match self.invalidation.bring_up_to_date(owner, deadline).await {
+            true => Ok(()),
+            false => Err(PeerError::Protocol("the owner has not acknowledged all invalidations")),
+        }
+    }
+
+    /// Gives the unsent commands for a disconnected peer back to their clients.
+    pub(super) fn drop_link(&self, peer: &NodeId) {
+        self.forwarded.links.lock().all.retain(|link| link.peer.node() != peer);
+    }
+}
+
+fn affinity_for(part: &Part, now: Instant) -> Affinity {
+    Affinity { incarnation: part.incarnation, settles_at: now + part.patience.silent }
+}
