@@ -17,6 +17,7 @@ mod copying;
 mod databases;
 mod differential;
 mod door;
+mod forwarding;
 mod full_key;
 mod geo;
 mod hash_expiry;

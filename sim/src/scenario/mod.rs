@@ -13,6 +13,7 @@ mod eviction;
 mod evidence;
 mod formation;
 mod former_owners;
+mod forwarding;
 mod founder;
 mod full_cache;
 mod history;
@@ -230,6 +231,7 @@ pub fn all() -> &'static [Scenario] {
         quorum::SKEWED,
         quorum::AMNESIA,
         costs::SCENARIO,
+        forwarding::SCENARIO,
         minority::SCENARIO,
         placement::PLACEMENT,
         placement::REBALANCE,

@@ -41,6 +41,13 @@ impl RedisClient {
         self.exchange(command).await
     }
 
+    /// Sends commands as one pipeline, after an earlier [call](Self::call). Fails if any of them does.
+    pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
+        let requests = String::from_iter(commands.iter().copied().map(encode));
+        let mut replies = self.connection.exchange(requests.as_bytes()).await;
+        commands.iter().map(|_| parse(&mut replies)).collect()
+    }
+
     /// Waits for pushed replies. Returns `None` once the node has closed the connection.
     pub(super) async fn pushes(&mut self) -> Result<Option<Vec<Reply>>, Failed> {
         let Some(mut input) = self.connection.pushes().await else { return Ok(None) };

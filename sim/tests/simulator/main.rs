@@ -9,6 +9,7 @@ mod contract;
 mod determinism;
 mod evicted;
 mod explain;
+mod forwarding;
 mod parts;
 mod quorums;
 mod runner;

@@ -101,12 +101,15 @@ impl OwnedArgs {
 
     /// Removes an [encoded](Args::encode) request from `rest`. Returns `None` if it is malformed.
     pub(crate) fn decode(rest: &mut &[u8]) -> Option<Self> {
-        let mut words = Vec::new();
-        for _ in 0..rest.try_get_u32().ok()? {
+        let (encoded, count) = (*rest, rest.try_get_u32().ok()? as usize);
+        // Each argument takes at least the bytes of its length.
+        let mut spans = Vec::with_capacity(count.min(rest.len() / size_of::<u32>()));
+        for _ in 0..count {
             let len = rest.try_get_u32().ok()? as usize;
-            words.push(rest.split_off(..len)?);
+            let start = encoded.len() - rest.len();
+            spans.push(Span::new(start, start + rest.split_off(..len)?.len()));
         }
-        Some(Self::of(&words))
+        Some(Self { request: encoded[..encoded.len() - rest.len()].into(), spans: spans.into() })
     }
 
     pub(crate) fn args(&self) -> Args<'_> {

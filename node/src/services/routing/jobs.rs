@@ -156,6 +156,12 @@ impl RoutingService {
         }
     }
 
+    /// Returns whether [`primary_for`](Self::primary_for) would choose the peer `node`, if that is still connected.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_primary(&self, node: &NodeId, slot: u16, needed: Capability) -> bool {
+        self.state.read().primaries.choose_for(slot, needed) == Choice::Other(node)
+    }
+
     #[cfg(feature = "redis")]
     pub(crate) fn member(&self, node: &NodeId) -> Option<Peer> {
         self.peers.by_name(node)

@@ -229,6 +229,7 @@ impl Pipeline {
         if std::mem::take(&mut self.routing.shows_unqueued) {
             guard.exclusive(|| ());
         }
+        self.routing.led = None;
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();
     }

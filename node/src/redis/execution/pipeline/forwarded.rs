@@ -16,6 +16,7 @@ use crate::redis::execution::authorization::is_permitted;
 use crate::redis::execution::databases::in_database;
 use crate::redis::execution::forwardable::{encode, is_forwardable, single_key};
 use crate::redis::protocol::{Args, OwnedArgs, Protocol};
+use crate::redis::session::Session;
 
 /// Maximum size of a forwarded request. A longer one would delay the others in its batch.
 const REQUEST_BYTES_LIMIT: usize = 64 * 1024;
@@ -135,11 +136,13 @@ impl Pipeline {
 
     /// Lets the owners execute their part of the window.
     pub(super) async fn forward(&mut self) {
-        let (session, forwarded) = (&self.executor.session, &mut self.window.forwarded);
-        session.engine.forward(forwarded, session.protocol == Protocol::Resp3).await;
-        if session.tracking.is_some() {
+        let (Session { engine, protocol, tracking, .. }, forwarded) =
+            (&self.executor.session, &mut self.window.forwarded);
+        let is_tracking = tracking.is_some();
+        engine.forward(forwarded, *protocol == Protocol::Resp3).await;
+        if is_tracking {
             // The owner reports the change too, but the client could read its old copy until then.
-            session.engine.forget_copies(forwarded.updated_keys());
+            engine.forget_copies(forwarded.updated_keys());
         }
     }
 

@@ -38,6 +38,8 @@ pub(super) struct Routing {
     held_since: Option<Instant>,
     /// If another node routed the requests, the slot that this node must lead to execute them.
     pub(super) routed_for: Option<u16>,
+    /// The slot that this node was last found to lead in this batch, and for which commands.
+    pub(super) led: Option<(u16, Capability)>,
     /// Delays a handover until the end of the batch, and until its messages are delivered.
     pub(super) term: Option<TermGuard>,
     /// Whether the replies must wait until the other nodes have what they show.
@@ -87,8 +89,13 @@ impl Pipeline {
             self.routing.needs_barrier |= COMMANDS.named(args).is_some_and(|it| it.has(flag::FLUSHES));
             return true;
         };
-        let Primary::Here(term) = self.primary(command, slot) else { return false };
-        self.routing.term.get_or_insert(term);
+        let led = Some((slot, self.capability_for(command)));
+        // The guard of the term keeps the slot here until the batch ends.
+        if self.routing.led != led {
+            let Primary::Here(term) = self.primary(command, slot) else { return false };
+            self.routing.term.get_or_insert(term);
+            self.routing.led = led;
+        }
         let writes = command.may_write() || command.is(Control::Exec);
         self.routing.has_written |= writes;
         self.routing.needs_barrier |= writes;
@@ -309,10 +316,12 @@ impl Pipeline {
             }
             (transaction, count) = (Some(self.executor.transaction.watched_versions()), 1);
         }
+        let has_one_primary = self.executor.session.engine.routing().has_one_primary();
         for args in held.iter().skip(count).map(OwnedArgs::args) {
             let Some((command, own)) = self.slot_of(args) else { break };
-            let shares_primary = own == slot && self.capability_for(command) == Capability::Commands
-                || matches!(self.primary(command, own), Primary::Other(other) if other.node() == primary.node());
+            let needed = self.capability_for(command);
+            let shares_primary = (has_one_primary || own == slot) && needed == Capability::Commands
+                || self.executor.session.engine.routing().is_primary(primary.node(), own, needed);
             if count > 0 && (!shares_primary || self.executor.admit(args).is_err()) {
                 break;
             }

@@ -26,8 +26,8 @@ use crate::cluster::slot::slot_of;
 use crate::peers::{PeerError, Rpc};
 
 #[cfg(feature = "redis")]
-pub(crate) use self::{commands::Answer, queue::COMMANDS_LIMIT, sender::UPDATE_AGE_LIMIT};
-pub(crate) use commands::ForwardedCommands;
+pub(crate) use self::{queue::COMMANDS_LIMIT, sender::UPDATE_AGE_LIMIT};
+pub(crate) use commands::{Answer, ForwardedCommands};
 
 /// How long an owner may take to reply, and an update to reach the other owners, besides three round trips.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
@@ -201,7 +201,7 @@ impl ReadService {
         let (now, mut links) = (Instant::now(), self.forwarded.links.lock());
         for (at, command) in forwarded.commands.iter().enumerate().filter(|(_, command)| command.is_update) {
             match (forwarded.answer(at), command.part) {
-                (Some(commands::Answer::Lost), _) => self.replica.counters.unconfirmed.add(1),
+                (Some(Answer::Lost), _) => self.replica.counters.unconfirmed.add(1),
                 (Some(_), Some(part)) => {
                     links.set_affinity(command.slot, affinity_for(&forwarded.parts[part], now));
                 }

@@ -1,0 +1,273 @@
+//! Redis clients that update keys through a node that does not own them.
+//!
+//! All keys start with [`SEQUENTIAL_MARK`], so the ledger ignores them and the script checks their values.
+
+use std::num::NonZeroU16;
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use rand::Rng;
+use rumour::Tuning;
+use tokio::time::{Instant, sleep};
+
+use super::common::{all_settled, require, start_settled};
+use super::{Figures, Scenario, Script};
+use crate::check::SEQUENTIAL_MARK;
+use crate::cluster::{Cluster, Cut, Writers};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::workload::Failed;
+use crate::workload::routed::RoutedClient;
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "forwarding",
+    summary: "an update through a node that does not own its key moves few bytes, keeps its order, runs at most \
+              once, and fails with its owner only if it was in flight",
+    nodes_default: 5,
+    nodes_min: 4,
+    evidence: &[],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const SECOND: Duration = Duration::from_secs(1);
+/// A link between owners that requests from the receiver overtake. It stays below the limit at which a member lags.
+const SLOW: LinkFaults = LinkFaults { latency_ms: 90, ..LinkFaults::NONE };
+/// A link on which a command often overtakes the write that was sent before it, and replies are often late.
+const SHUFFLING: LinkFaults = LinkFaults { reorder_share: 0.3, hold_back_ms_max: 30, ..LinkFaults::NONE };
+/// The most that all links together may carry for one small update of a large key.
+const UPDATE_BYTES_BOUND: u64 = 6_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    Crash,
+    CrashWhileIdle,
+    Stop,
+}
+
+/// The node to which the clients are connected.
+struct Receiver<'a> {
+    cluster: &'a Cluster,
+    node: usize,
+}
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let node = world.rng("receiver").random_range(0..nodes);
+    let three = NonZeroU16::MIN.saturating_add(2);
+    let cluster = Cluster::new(world.with_replicas(three), nodes, Tuning::default(), Writers::Anyone);
+    start_settled(&cluster).await;
+    sleep(cluster.tuning().sync_interval).await;
+    if let Err(error) = (Receiver { cluster: &cluster, node }).check().await {
+        cluster.violation("a healthy cluster serves its clients", error.to_string());
+    }
+    cluster.heal();
+    cluster.converge(90 * SECOND).await;
+    cluster.end().await;
+    Figures::default()
+}
+
+impl Receiver<'_> {
+    async fn check(&self) -> Result<(), Failed> {
+        self.check_bytes().await?;
+        self.set_links(Some(SLOW), None).await;
+        self.check_replication().await?;
+        self.set_links(Some(SLOW), Some(SHUFFLING)).await;
+        self.check_order().await?;
+        self.check_lost_reply().await?;
+        for fault in [Fault::Crash, Fault::CrashWhileIdle, Fault::Stop] {
+            self.check_failure(fault).await?;
+        }
+        Ok(())
+    }
+
+    async fn connect(&self) -> Result<RoutedClient, Failed> {
+        RoutedClient::connect(self.cluster, self.node, "local").await
+    }
+
+    /// Returns a key that the receiver owns or does not own. Appending to it keeps its slot.
+    fn key(&self, name: impl std::fmt::Display, is_owned: bool) -> String {
+        let mut keys = (0..1_000).map(|number| format!("{SEQUENTIAL_MARK}{{{name}-{number}}}"));
+        let engine = self.cluster.engine(self.node);
+        let fits = |key: &String| engine.as_ref().is_some_and(|it| it.holds(key.as_bytes()) == is_owned);
+        keys.find(fits).unwrap_or_default()
+    }
+
+    fn links(&self) -> impl Iterator<Item = (usize, usize)> {
+        let nodes = self.cluster.len();
+        (0..nodes).flat_map(move |from| (0..nodes).map(move |to| (from, to))).filter(|(from, to)| from != to)
+    }
+
+    /// Sets the faults of the links among the other nodes, and of the receiver's `own` links.
+    async fn set_links(&self, others: Option<LinkFaults>, own: Option<LinkFaults>) {
+        for (from, to) in self.links() {
+            self.cluster.slow_down(from, to, if from == self.node || to == self.node { own } else { others });
+        }
+        sleep(SECOND).await;
+    }
+
+    fn holders(&self, key: &str) -> Vec<usize> {
+        let has_key = |node: &usize| self.cluster.engine(*node).is_some_and(|it| it.exists(key.as_bytes()));
+        (0..self.cluster.len()).filter(|node| *node != self.node).filter(has_key).collect()
+    }
+
+    /// Increments a new key, and returns the owner that has executed that.
+    async fn find_owner(&self, key: &str) -> Result<usize, Failed> {
+        self.set_links(Some(SLOW), None).await;
+        self.connect().await?.call(&["INCR", key]).await?;
+        let holders = self.holders(key);
+        self.set_links(None, None).await;
+        match holders[..] {
+            [owner] => Ok(owner),
+            _ => Err(Failed::Other(format!("one owner should have executed the update, not {holders:?}"))),
+        }
+    }
+
+    async fn check_bytes(&self) -> Result<(), Failed> {
+        let (mut client, key, value) = (self.connect().await?, self.key("large", false), "x".repeat(100));
+        let names = Vec::from_iter((0..500).map(|field| format!("field:{field}")));
+        for names in names.chunks(100) {
+            let fields = names.iter().flat_map(|name| [name.as_str(), value.as_str()]);
+            client.call(&Vec::from_iter(["HSET", key.as_str()].into_iter().chain(fields))).await?;
+        }
+        let (network, address) = (self.cluster.world().network(), |node| self.cluster.address(node));
+        let sent =
+            || self.links().map(|(from, to)| network.link_bytes(address(from), address(to))).sum::<u64>();
+        // Take the minimum, because gossip and sync use the links too.
+        let mut least = u64::MAX;
+        for name in &names[..10] {
+            sleep(SECOND / 7).await;
+            let before = sent();
+            client.call(&["HSET", &key, name, "new"]).await?;
+            sleep(SECOND / 50).await;
+            least = least.min(sent() - before);
+        }
+        let rule = "an update through a non-owner does not move its key";
+        require(self.cluster, least < UPDATE_BYTES_BOUND, rule, || format!("it took {least} bytes"));
+        Ok(())
+    }
+
+    /// Checks the commands that promise that earlier updates have been replicated.
+    async fn check_replication(&self) -> Result<(), Failed> {
+        let mut client = self.connect().await?;
+        for round in 0..8 {
+            let (counted, job) = (self.key(round, false), self.key(format_args!("job-{round}"), false));
+            client.call(&["INCR", &counted]).await?;
+            let (reported, holders) =
+                (client.call(&["WAIT", "3", "5000"]).await?.number()?, self.holders(&counted));
+            require(
+                self.cluster,
+                reported == 3 && holders.len() == 3,
+                "WAIT covers forwarded updates",
+                || format!("it returned {reported}, and {holders:?} have the key"),
+            );
+            // Only the receiver replicates a push before a slow link delivers the job, and it leads some of these lists.
+            let queue = self.key(format_args!("queue-{round}"), true);
+            client.call(&["HSET", &job, "field", "value"]).await?;
+            client.call(&["RPUSH", &queue, &job]).await?;
+            let holders = self.holders(&job);
+            require(self.cluster, holders.len() == 3, "a routed write follows the updates before it", || {
+                format!("only {holders:?} have the job")
+            });
+        }
+        Ok(())
+    }
+
+    async fn check_order(&self) -> Result<(), Failed> {
+        let mut client = self.connect().await?;
+        for round in 0..12 {
+            let key = self.key(format_args!("order-{round}"), false);
+            let steps: [(&[&str], Option<i64>); 11] = [
+                (&["INCR", &key], Some(1)),
+                (&["GET", &key], Some(1)),
+                (&["SET", &key, "10"], None),
+                (&["INCR", &key], Some(11)),
+                (&["GET", &key], Some(11)),
+                (&["DEL", &key], Some(1)),
+                // A command with two keys fetches them.
+                (&["EXISTS", &key, &key], Some(0)),
+                (&["INCRBY", &key, "5"], Some(5)),
+                (&["EXISTS", &key, &key], Some(2)),
+                (&["INCR", &key], Some(6)),
+                (&["GET", &key], Some(6)),
+            ];
+            let (commands, mut replies) = (steps.map(|(command, _)| command), Vec::new());
+            for pipeline in commands.chunks(if round % 2 == 0 { 1 } else { commands.len() }) {
+                replies.extend(client.pipeline(pipeline).await?.into_iter().map(|reply| reply.number().ok()));
+            }
+            let is_right = replies == steps.map(|(_, expected)| expected);
+            require(
+                self.cluster,
+                is_right,
+                "a client reads its writes, and a pipeline keeps its order",
+                || format!("{commands:?} returned {replies:?}"),
+            );
+        }
+        Ok(())
+    }
+
+    async fn check_lost_reply(&self) -> Result<(), Failed> {
+        let (mut client, key) = (self.connect().await?, self.key("lost", false));
+        let owner = self.find_owner(&key).await?;
+        // An idle owner would be probed first.
+        client.call(&["INCR", &key]).await?;
+        self.cluster.cut(Cut::OneWay, &[owner], &[self.node]);
+        let reply = client.call(&["INCR", &key]).await;
+        self.cluster.join_sides();
+        sleep(20 * SECOND).await;
+        let total = client.call(&["GET", &key]).await?.number()?;
+        let is_right = total == 3 && matches!(reply, Err(Failed::Unconfirmed(_)));
+        require(self.cluster, is_right, "an update whose reply is lost is not repeated", || {
+            format!("the third increment returned {reply:?}, and the total is {total}")
+        });
+        Ok(())
+    }
+
+    async fn check_failure(&self, fault: Fault) -> Result<(), Failed> {
+        let (cluster, slot) = (self.cluster, self.key(format_args!("{fault:?}"), false));
+        let owner = self.find_owner(&slot).await?;
+        if fault == Fault::CrashWhileIdle {
+            cluster.crash(owner);
+        }
+        // The last client begins once the failure must have been noticed.
+        let clients = [0, 3, 6, 1_000].map(|delay_ms| self.count(format!("{slot}{delay_ms}"), delay_ms));
+        let strike = async {
+            sleep(SECOND / 5).await;
+            match fault {
+                Fault::Crash => cluster.crash(owner),
+                Fault::CrashWhileIdle => {}
+                Fault::Stop => drop(cluster.stop(owner).await),
+            }
+        };
+        let (failures, ()) = join(join_all(clients), strike).await;
+        let failures = failures.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let allowed = if fault == Fault::Crash { [1, 1, 1, 0] } else { [0; 4] };
+        let is_right = failures.iter().zip(allowed).all(|(failed, allowed)| *failed <= allowed);
+        require(cluster, is_right, "only the updates in flight fail with their owner", || {
+            format!("after {fault:?}, the clients had {failures:?} errors")
+        });
+        cluster.start(owner).await.map_err(|error| Failed::Other(error.to_string()))?;
+        all_settled(cluster, &cluster.running()).await;
+        sleep(cluster.tuning().sync_interval).await;
+        Ok(())
+    }
+
+    /// Increments a key for longer than a reply may take. Returns the number of increments that were left in doubt.
+    async fn count(&self, key: String, delay_ms: u64) -> Result<i64, Failed> {
+        sleep(Duration::from_millis(delay_ms)).await;
+        let (mut client, began) = (self.connect().await?, Instant::now());
+        let (mut sent, mut in_doubt) = (0, 0);
+        while began.elapsed() < 7 * SECOND {
+            sent += 1;
+            match client.call(&["INCR", &key]).await {
+                Err(Failed::Unconfirmed(_)) => in_doubt += 1,
+                reply => {
+                    let total = reply?.number()?;
+                    require(self.cluster, total <= sent, "an update runs at most once", || {
+                        format!("{sent} increments have counted {total}")
+                    });
+                }
+            }
+            sleep(if began.elapsed() < SECOND / 2 { SECOND / 100 } else { SECOND / 4 }).await;
+        }
+        Ok(in_doubt)
+    }
+}
