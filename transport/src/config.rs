@@ -113,7 +113,8 @@ pub struct Limits {
     pub handshakes_in_flight: usize,
     /// Maximum number of connected peers. Further peers are refused. Default 1024.
     pub peers: usize,
-    /// Maximum number of requests and channels that one peer may have open to this node. Default 1024.
+    /// Maximum number of requests and channels that one peer may have open to this node. The same limit
+    /// applies to each kind of [streamed](crate::Peer::request_streamed) request. Default 1024.
     pub streams_per_peer: u32,
     /// Maximum number of channels that one peer may have open to this node. Default 8.
     pub channels_per_peer: usize,

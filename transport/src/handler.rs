@@ -45,6 +45,13 @@ pub trait Handler: Send + Sync + 'static {
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, RequestRefused>>;
 
+    /// Returns whether requests of this kind never compute or block for long. Such a
+    /// [streamed](Peer::request_streamed) request gets a task of its own only if it has to wait. Until then it
+    /// delays the next requests of its kind.
+    fn is_brief(&self, _kind: u8) -> bool {
+        false
+    }
+
     /// Called when the peer opens a channel. `rx` yields the peer's frames and `tx` sends frames back.
     fn channel(&self, from: PeerInfo, tx: FrameSender, rx: FrameReceiver);
 }

@@ -28,6 +28,7 @@ mod hello;
 mod id;
 mod identity;
 mod key;
+mod lanes;
 mod links;
 mod peer;
 mod pending_dials;

@@ -3,9 +3,10 @@
 use crate::codec;
 use crate::config::Limits;
 use crate::error::{FrameError, RequestError, RequestRefused, StreamError};
-use crate::frame::{LAYOUT_VERSION, MAX_BODY_BYTES};
+use crate::frame::{Frame, LAYOUT_VERSION, MAX_BODY_BYTES};
 use crate::hello::{PeerInfo, plain};
 use crate::id::NodeId;
+use crate::lanes::{LANE_BODY_BYTES_MAX, LANES_SINCE, Lanes};
 use crate::stats::{Counters, Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, StreamKind};
 use crate::tasks::Tasks;
@@ -32,6 +33,7 @@ struct Inner {
     dialed: bool,
     since: Instant,
     gossip_streams: Arc<Semaphore>,
+    lanes: Lanes,
     limits: Limits,
     counters: Arc<Counters>,
     tasks: Tasks,
@@ -40,6 +42,7 @@ struct Inner {
 /// The frame kinds of a reply.
 pub(crate) const REPLY_OK: u8 = 0;
 pub(crate) const REPLY_REFUSED: u8 = 1;
+pub(crate) const REPLY_TOO_LARGE: u8 = 2;
 
 /// QUIC application error codes for closing a connection.
 pub(crate) mod close_code {
@@ -112,6 +115,24 @@ impl Peer {
         }
     }
 
+    /// Like [`request`](Self::request), for frequent requests. Those of one kind share a long-lived stream, which
+    /// costs much less, and are answered in any order. A lost packet delays all of them. Large requests, and
+    /// requests to a peer of an earlier protocol version, still get a stream each.
+    ///
+    /// # Errors
+    /// As for [`request`](Self::request).
+    pub async fn request_streamed(
+        &self,
+        kind: u8,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, RequestError> {
+        if self.0.protocol_version < LANES_SINCE || body.len() > LANE_BODY_BYTES_MAX {
+            return self.request(kind, body, timeout).await;
+        }
+        self.0.lanes.request(self, kind, body, timeout).await
+    }
+
     async fn exchange(
         &self,
         kind: u8,
@@ -120,7 +141,7 @@ impl Peer {
     ) -> Result<Result<Bytes, RequestError>, StreamError> {
         let (tx, rx) = self.0.connection.open_bi().await?;
         *sent = true;
-        add(&self.0.counters.requests_out, 1);
+        self.count_request();
         let mut tx = FrameSender::new(tx);
         let mut rx = self.receiver(rx);
         // A peer that refuses a request without reading all of it stops the stream, but still replies.
@@ -129,20 +150,10 @@ impl Peer {
             Err(StreamError::Reset { .. }) => drop(tx),
             Err(error) => return Err(error),
         }
-        Ok(match rx.recv().await? {
-            Some(reply) if reply.kind == REPLY_OK => Ok(reply.body),
-            Some(reply) if reply.kind == REPLY_REFUSED => {
-                match codec::decode::<RequestRefused>(&reply.body) {
-                    Ok(refused) => Err(RequestError::Refused(RequestRefused {
-                        code: refused.code,
-                        text: plain(&refused.text),
-                    })),
-                    Err(error) => Err(RequestError::BadReply(error.to_string())),
-                }
-            }
-            Some(reply) => Err(RequestError::BadReply(format!("kind {} is unknown", reply.kind))),
-            None => Err(RequestError::BadReply("it is missing".to_owned())),
-        })
+        Ok(rx
+            .recv()
+            .await?
+            .map_or_else(|| Err(RequestError::BadReply("it is missing".to_owned())), outcome_of))
     }
 
     /// Sends a gossip message of at most [`MAX_GOSSIP_BYTES`], as a datagram if it fits and otherwise on its
@@ -203,15 +214,34 @@ impl Peer {
     /// # Errors
     /// [`StreamError::Closed`] if the connection is closed.
     pub async fn open_channel(&self) -> Result<(FrameSender, FrameReceiver), StreamError> {
+        self.open_stream(StreamKind::Channel).await
+    }
+
+    pub(crate) async fn open_stream(
+        &self,
+        mark: StreamKind,
+    ) -> Result<(FrameSender, FrameReceiver), StreamError> {
         let (tx, rx) = self.0.connection.open_bi().await?;
         let mut tx = FrameSender::new(tx);
         // The peer only sees a new QUIC stream once data is sent on it.
-        tx.begin(StreamKind::Channel, None).await?;
+        tx.begin(mark, None).await?;
         Ok((tx, self.receiver(rx)))
     }
 
     fn receiver(&self, stream: quinn::RecvStream) -> FrameReceiver {
         FrameReceiver::new(stream, MAX_BODY_BYTES, Some(self.0.counters.clone()), self.0.info.addr)
+    }
+
+    pub(crate) fn lanes(&self) -> &Lanes {
+        &self.0.lanes
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.0.tasks.spawn(task);
+    }
+
+    pub(crate) fn count_request(&self) {
+        add(&self.0.counters.requests_out, 1);
     }
 
     pub(crate) fn connection(&self) -> &Connection {
@@ -254,6 +284,7 @@ impl Peer {
             dialed,
             since: Instant::now(),
             gossip_streams: Arc::new(Semaphore::new(limits.gossip_streams)),
+            lanes: Lanes::default(),
             limits: limits.clone(),
             counters: counters.clone(),
             tasks: tasks.clone(),
@@ -267,6 +298,21 @@ impl fmt::Debug for Peer {
             .field("info", &self.0.info)
             .field("open", &self.is_open())
             .finish_non_exhaustive()
+    }
+}
+
+/// Returns what a reply means for its request.
+pub(crate) fn outcome_of(reply: Frame) -> Result<Bytes, RequestError> {
+    match reply.kind {
+        REPLY_OK => Ok(reply.body),
+        REPLY_REFUSED => Err(match codec::decode(&reply.body) {
+            Ok(RequestRefused { code, text }) => {
+                RequestError::Refused(RequestRefused { code, text: plain(&text) })
+            }
+            Err(error) => RequestError::BadReply(error.to_string()),
+        }),
+        REPLY_TOO_LARGE => Err(RequestError::BadReply("it exceeds the frame size limit".to_owned())),
+        kind => Err(RequestError::BadReply(format!("kind {kind} is unknown"))),
     }
 }
 

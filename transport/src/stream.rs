@@ -39,6 +39,8 @@ pub(crate) enum StreamKind {
     Request = 1,
     Channel = 2,
     Gossip = 3,
+    Lane = 4,
+    LargeReply = 5,
 }
 
 /// QUIC application error codes for aborting a stream.
@@ -61,6 +63,18 @@ impl FrameSender {
     pub async fn send(&mut self, kind: u8, body: Bytes) -> Result<(), StreamError> {
         let header = header(kind, body.len())?;
         self.write(&mut [Bytes::copy_from_slice(&header), body]).await
+    }
+
+    /// Like [`send`](Self::send), with the number of a request before the body.
+    pub(crate) async fn send_numbered(
+        &mut self,
+        kind: u8,
+        number: u64,
+        body: Bytes,
+    ) -> Result<(), StreamError> {
+        let number = number.to_be_bytes();
+        let head = [&header(kind, number.len() + body.len())?[..], &number].concat();
+        self.write(&mut [head.into(), body]).await
     }
 
     /// Writes the stream kind byte, together with the first frame if there is one.

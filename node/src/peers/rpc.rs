@@ -38,6 +38,8 @@ pub(crate) trait Rpc: Serialize {
     const MEMBERS_ONLY: bool = true;
     /// Whether the request is refused until the receiver knows if it starts from a snapshot.
     const NEEDS_DATA: bool = false;
+    /// Whether it is so frequent that it shares a [long-lived stream](Peer::request_streamed).
+    const STREAMED: bool = false;
     /// The name of its spans, if it is sent with [`Peers::call_traced`].
     const SPAN: &'static str = "read";
     type Reply: Serialize + DeserializeOwned;
@@ -74,7 +76,7 @@ pub(crate) trait Rpc: Serialize {
         async move {
             let body = body?;
             let sent = body.len();
-            let reply = peer.request(Self::KIND, body, timeout).await?;
+            let reply = request(peer, (Self::KIND, Self::STREAMED), body, timeout).await?;
             Ok((Self::decode_reply(&reply)?, sent + reply.len()))
         }
     }
@@ -155,6 +157,18 @@ fn encode_for<R: Rpc + ?Sized>(request: &R, peer: &Peer) -> Result<Bytes, PeerEr
     Ok(codec::encode(request)?)
 }
 
+async fn request(
+    peer: &Peer,
+    (kind, is_streamed): (u8, bool),
+    body: Bytes,
+    timeout: Duration,
+) -> Result<Bytes, RequestError> {
+    match is_streamed {
+        true => peer.request_streamed(kind, body, timeout).await,
+        false => peer.request(kind, body, timeout).await,
+    }
+}
+
 impl Peers {
     /// Sends a request about these keys, as part of the traces that follow any of them.
     pub(crate) async fn call_traced<R: Rpc>(
@@ -174,7 +188,7 @@ impl Peers {
             Some(parents) => (TRACED, codec::encode(&Traced { parents, kind: R::KIND, body })?),
             None => (R::KIND, body),
         };
-        let reply = peer.request(kind, body, timeout).await;
+        let reply = self::request(peer, (kind, R::STREAMED), body, timeout).await;
         spans.end(reply.as_ref().err().map(ToString::to_string).as_deref());
         R::decode_reply(&reply?)
     }

@@ -37,6 +37,11 @@ use crate::snapshot::protocol;
 const QUERIES_LIMIT: usize = 1024;
 
 impl Runtime {
+    /// Returns whether the answer to a request of this kind takes so little work that it needs no task.
+    pub(super) fn is_brief(kind: u8) -> bool {
+        matches!(kind, ReadRequest::KIND | Forward::KIND)
+    }
+
     /// Two requests with the same kind make a pattern unreachable, which fails the lints.
     pub(super) async fn dispatch(
         self: &Arc<Self>,

@@ -94,6 +94,10 @@ impl Handler for Inbox {
         }))
     }
 
+    fn is_brief(&self, kind: u8) -> bool {
+        Runtime::is_brief(kind)
+    }
+
     fn channel(&self, from: PeerInfo, tx: FrameSender, rx: FrameReceiver) {
         if let Some(runtime) = self.runtime().filter(|runtime| runtime.peers.is_met(&from.node)) {
             let replica = runtime.replica.clone();

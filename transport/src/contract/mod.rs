@@ -6,6 +6,7 @@
 
 mod exchange;
 mod hostile;
+mod lanes;
 mod lifecycle;
 mod node;
 mod refusals;
@@ -13,6 +14,7 @@ mod stranger;
 
 pub use exchange::*;
 pub use hostile::*;
+pub use lanes::*;
 pub use lifecycle::*;
 pub use refusals::*;
 
@@ -60,6 +62,9 @@ macro_rules! contract_cases {
         $case!(many_requests_run_at_once);
         $case!(a_refused_request_says_why);
         $case!(a_request_without_reply_times_out);
+        $case!(a_slow_streamed_request_does_not_delay_others);
+        $case!(streamed_requests_and_replies_may_be_large);
+        $case!(a_streamed_request_reports_whether_it_may_have_run);
         $case!(frames_up_to_the_limit_pass);
         $case!(datagrams_grow_to_what_the_network_carries);
         $case!(gossip_passes_by_datagram_and_by_stream);

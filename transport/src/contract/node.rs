@@ -23,6 +23,10 @@ pub(super) const ECHO: u8 = 1;
 pub(super) const REFUSE: u8 = 2;
 pub(super) const HANG: u8 = 3;
 pub(super) const SLOW: u8 = 4;
+/// The body's first byte is the kind that decides the response.
+pub(super) const MIXED: u8 = 5;
+/// The reply has as many KiB as the request has bytes.
+pub(super) const GROW: u8 = 6;
 
 /// A timeout long enough for anything that is expected to happen.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -216,9 +220,11 @@ impl Handler for Recorder {
         kind: u8,
         body: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, RequestRefused>> {
+        let kind = body.first().copied().filter(|_| kind == MIXED).unwrap_or(kind);
         Box::pin(async move {
             match kind {
                 ECHO => Ok(body),
+                GROW => Ok(vec![0; body.len() << 10].into()),
                 SLOW => {
                     tokio::time::sleep(Duration::from_millis(200)).await;
                     Ok(body)
@@ -228,6 +234,10 @@ impl Handler for Recorder {
                 _ => Err(RequestRefused { code: 0, text: "unknown".to_owned() }),
             }
         })
+    }
+
+    fn is_brief(&self, kind: u8) -> bool {
+        kind == MIXED
     }
 
     /// Sends every frame back with the next higher kind.

@@ -22,6 +22,7 @@ impl Rpc for ReadRequest {
     const KIND: u8 = 26;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
     type Reply = ReadReply;
 }
 
@@ -144,6 +145,7 @@ impl Rpc for Forward {
     const KIND: u8 = 34;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
     type Reply = ForwardReply;
 }
 

@@ -113,6 +113,7 @@ impl Rpc for RoutedRequest {
     const KIND: u8 = 40;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
     type Reply = RoutedReply;
 }
 

@@ -1,5 +1,7 @@
 //! Serves one connection, passing everything that the peer sends to the node until the connection closes.
 
+mod lane;
+
 use crate::codec;
 use crate::error::{FrameError, RequestRefused, StreamError};
 use crate::frame::{Frame, MAX_BODY_BYTES};
@@ -9,6 +11,7 @@ use crate::peer::{MAX_GOSSIP_BYTES, Peer, REPLY_OK, REPLY_REFUSED, gossip_body};
 use crate::shared::Shared;
 use crate::stats::{Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, OVERFLOW, StreamKind, UNREADABLE};
+use bytes::Bytes;
 use quinn::{RecvStream, SendStream};
 use std::future::Future;
 use std::sync::Arc;
@@ -20,6 +23,7 @@ pub(crate) async fn serve(shared: Arc<Shared>, peer: Peer, handler: Arc<dyn Hand
     let serving = Arc::new(Serving {
         request_units: Arc::new(Semaphore::new(units(shared.limits.request_bytes_per_peer))),
         channels: Arc::new(Semaphore::new(shared.limits.channels_per_peer)),
+        lanes: Semaphore::new(lane::LANES_MAX),
         shared,
         peer,
         handler,
@@ -47,6 +51,7 @@ struct Serving {
     handler: Arc<dyn Handler>,
     request_units: Arc<Semaphore>,
     channels: Arc<Semaphore>,
+    lanes: Semaphore,
 }
 
 /// Bytes per semaphore permit. Permits are not single bytes because a semaphore acquires 32-bit amounts.
@@ -117,13 +122,18 @@ impl Serving {
         }
     }
 
-    /// Serves a stream that the peer opened for a request or a channel.
+    /// Serves a stream that the peer has opened.
     async fn stream(self: Arc<Self>, tx: SendStream, rx: RecvStream) {
         let tx = FrameSender::new(tx);
         let mut rx = self.receiver(rx, MAX_BODY_BYTES);
         match self.in_time(rx.mark()).await {
             Some(Ok(mark)) if mark == StreamKind::Request as u8 => self.request(tx, rx).await,
             Some(Ok(mark)) if mark == StreamKind::Channel as u8 => self.channel(tx, rx),
+            Some(Ok(mark)) if mark == StreamKind::Lane as u8 => self.lane(tx, rx).await,
+            // The request's own timeout reports a reply that does not arrive.
+            Some(Ok(mark)) if mark == StreamKind::LargeReply as u8 => {
+                let _ = self.in_time(self.large_reply(&mut rx)).await;
+            }
             Some(Ok(mark)) => {
                 let _ = self.unknown_kind::<()>(mark);
                 abandon(tx, rx);
@@ -139,27 +149,10 @@ impl Serving {
         };
         add(&self.shared.counters.requests_in, 1);
         let outcome = self.handler.request(self.peer.info().clone(), frame.kind, frame.body).await;
-        let sent = match outcome {
-            Ok(body) if body.len() <= MAX_BODY_BYTES => tx.send(REPLY_OK, body).await,
-            Ok(body) => {
-                tracing::error!(bytes = body.len(), "a reply exceeds the frame size limit and was not sent");
-                tx.abandon(UNREADABLE);
-                return;
-            }
-            Err(refused) => self.send_refused(&mut tx, refused).await,
-        };
+        let Some(reply) = reply_frame(outcome) else { return tx.abandon(UNREADABLE) };
         // If sending failed, the requester is gone and there is nobody to notify.
-        if sent.is_ok() {
+        if tx.send(reply.kind, reply.body).await.is_ok() {
             tx.finish();
-        }
-    }
-
-    async fn send_refused(&self, tx: &mut FrameSender, refused: RequestRefused) -> Result<(), StreamError> {
-        let refused = RequestRefused { code: refused.code, text: plain(&refused.text) };
-        match codec::encode(&refused) {
-            Ok(body) => tx.send(REPLY_REFUSED, body).await,
-            // A number and 512 bytes of text always fit.
-            Err(_) => Ok(()),
         }
     }
 
@@ -170,11 +163,16 @@ impl Serving {
         rx: &mut FrameReceiver,
     ) -> Result<(Frame, OwnedSemaphorePermit), StreamError> {
         let bytes = rx.announced_bytes().await?.ok_or_else(|| self.missing())?;
-        let wanted = u32::try_from(units(bytes)).unwrap_or(u32::MAX);
-        let closed = || StreamError::Closed("the transport is closing".to_owned());
-        let permit = self.request_units.clone().acquire_many_owned(wanted).await.map_err(|_| closed())?;
+        let permit = self.reserve(bytes).await?;
         let frame = rx.recv().await?.ok_or_else(|| self.missing())?;
         Ok((frame, permit))
+    }
+
+    /// Waits until the peer's memory budget has room for a request of this size.
+    async fn reserve(&self, bytes: usize) -> Result<OwnedSemaphorePermit, StreamError> {
+        let wanted = u32::try_from(units(bytes)).unwrap_or(u32::MAX);
+        let permit = self.request_units.clone().acquire_many_owned(wanted).await;
+        permit.map_err(|_| StreamError::Closed("the transport is closing".to_owned()))
     }
 
     fn channel(&self, tx: FrameSender, mut rx: FrameReceiver) {
@@ -215,6 +213,21 @@ impl Serving {
 
     fn refuse(&self, reason: Reason, why: &str) {
         self.shared.counters.refuse(reason, self.peer.remote_addr(), why);
+    }
+}
+
+/// Returns the frame that carries a handler's outcome, or `None` if it is too large.
+fn reply_frame(outcome: Result<Bytes, RequestRefused>) -> Option<Frame> {
+    match outcome {
+        Ok(body) if body.len() <= MAX_BODY_BYTES => Some(Frame { kind: REPLY_OK, body }),
+        Ok(body) => {
+            tracing::error!(bytes = body.len(), "a reply exceeds the frame size limit and was not sent");
+            None
+        }
+        Err(RequestRefused { code, text }) => {
+            let body = codec::encode(&RequestRefused { code, text: plain(&text) }).ok()?;
+            Some(Frame { kind: REPLY_REFUSED, body })
+        }
     }
 }
 
