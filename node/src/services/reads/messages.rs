@@ -158,6 +158,7 @@ impl Rpc for ForwardUpdates {
     const KIND: u8 = 70;
     const SINCE: u16 = VERSION_4;
     const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
     type Reply = ForwardReply;
 }
 

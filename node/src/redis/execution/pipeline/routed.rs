@@ -316,11 +316,10 @@ impl Pipeline {
             }
             (transaction, count) = (Some(self.executor.transaction.watched_versions()), 1);
         }
-        let has_one_primary = self.executor.session.engine.routing().has_one_primary();
         for args in held.iter().skip(count).map(OwnedArgs::args) {
             let Some((command, own)) = self.slot_of(args) else { break };
             let needed = self.capability_for(command);
-            let shares_primary = (has_one_primary || own == slot) && needed == Capability::Commands
+            let shares_primary = own == slot && needed == Capability::Commands
                 || self.executor.session.engine.routing().is_primary(primary.node(), own, needed);
             if count > 0 && (!shares_primary || self.executor.admit(args).is_err()) {
                 break;
