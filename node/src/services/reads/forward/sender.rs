@@ -75,7 +75,7 @@ impl Sender {
         match result {
             Ok(result) => return batch.resolve(result),
             Err(error) => {
-                tracing::debug!(peer = %owner, %error, "an owner did not answer forwarded commands")
+                tracing::debug!(peer = %owner, %error, "an owner did not answer forwarded commands");
             }
         }
         drop(batch);
