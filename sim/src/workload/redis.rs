@@ -41,7 +41,7 @@ impl RedisClient {
         self.exchange(command).await
     }
 
-    /// Sends commands as one pipeline, after an earlier [call](Self::call). Fails if any of them does.
+    /// Sends the commands at once, at the level that an earlier [`call`](Self::call) has selected.
     pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
         let requests = String::from_iter(commands.iter().copied().map(encode));
         let mut replies = self.connection.exchange(requests.as_bytes()).await;

@@ -38,10 +38,10 @@ impl RoutedClient {
         reply.map_err(|_| Failed::Other(format!("no reply to {command:?} within {REPLY_BOUND:?}")))?
     }
 
-    /// Like [`call`](Self::call), for a pipeline.
+    /// Like [`call`](Self::call), for several commands at once. Fails with the first error.
     pub(crate) async fn pipeline(&mut self, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
         let replies = timeout(REPLY_BOUND, self.0.pipeline(commands)).await;
-        replies.map_err(|_| Failed::Other(format!("no reply to {commands:?} within {REPLY_BOUND:?}")))?
+        replies.map_err(|_| Failed::Other(format!("no reply to a pipeline within {REPLY_BOUND:?}")))?
     }
 
     /// Sends a blocking command, and disconnects once a future of `has_left` completes. Returns `None` if the node
