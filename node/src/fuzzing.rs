@@ -70,12 +70,19 @@ pub const MESSAGES: &[Recode] = [
     rpc::<reads::Forward>(),
     rpc::<reads::ForwardUpdates>(),
     rpc::<reads::Spread>(),
+    rpc::<reads::PositionsRequest>(),
+    rpc::<reads::Prompt>(),
+    rpc::<reads::CompareRequest>(),
+    rpc::<reads::PullRequest>(),
     [recode::<Traced>, recode::<Ack>],
 ]
 .as_flattened();
 
 const fn rpc<R: Rpc + DeserializeOwned>() -> [Recode; 2] {
-    [recode::<R>, |body| R::encode_reply(&R::decode_reply(body).ok()?).ok()]
+    [
+        |body| codec::encode(&R::decode(&Bytes::copy_from_slice(body)).ok()?).ok(),
+        |body| R::encode_reply(&R::decode_reply(body).ok()?).ok(),
+    ]
 }
 
 /// The [`Recode`] function of a type.

@@ -1,14 +1,17 @@
 //! Reads and writes at consistency levels that involve other owners.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
+use smallvec::SmallVec;
 
 use super::{Access, Engine, Intent, PinGuard};
 use crate::base::consistency::Consistency;
 use crate::error::CacheError;
-use crate::replica::outbox::AckTracker;
-use crate::services::reads::Wanted;
+use crate::replica::outbox::{AckTracker, Change};
+use crate::services::reads::{Key, Keys, QuorumRead, Wanted};
 
 /// The consistency levels that a handle or a connection requests. `None` uses the level of the key's
 /// [namespace](crate::Namespace).
@@ -106,7 +109,8 @@ impl Engine {
     }
 
     /// Reads `keys` from as many owners as `level` requires, and merges the results along with state that was
-    /// [evicted](Self::recall) here. The keys are not evicted until the returned guard is dropped.
+    /// [evicted](Self::recall) here. Once any node has evicted, the keys are not evicted until the returned
+    /// guard is dropped.
     ///
     /// # Errors
     /// [`CacheError::NoQuorum`] if too few owners respond in time. The responses that did arrive are merged,
@@ -132,17 +136,53 @@ impl Engine {
             return Ok(self.fetch(keys, intent, Wanted::Latest).await);
         }
         self.check_serving()?;
-        let keys: Vec<Bytes> = keys.into_iter().map(Bytes::copy_from_slice).collect();
+        let keys = Key::copy_all(&self.inner.store, &SmallVec::<[&[u8]; 16]>::from_iter(keys));
         if keys.is_empty() {
             return Ok(PinGuard::none());
         }
-        let mut kept = PinGuard::new(&self.inner, keys.clone());
-        self.inner.read_keys_from_disk(&keys).await;
-        let answered = self.services().reads.read_quorum(keys.clone(), level, intent).await;
-        let (differing, mut fetched) = answered.map_err(|tally| {
+        // No key can be evicted or released unnoticed, so a read needs no pins.
+        let is_stable = || !self.has_evicted_keys() && self.serves_all();
+        if intent != Intent::Write && is_stable() {
+            let (differing, _) = self.read_quorum(&keys, level, intent).await?;
+            if is_stable() {
+                self.note_differing(differing);
+                return Ok(PinGuard::while_serving(&self.inner));
+            }
+        }
+        Box::pin(self.prepare_pinned(&keys, intent, level)).await
+    }
+
+    async fn read_quorum(
+        &self,
+        keys: &Keys,
+        level: Consistency,
+        intent: Intent,
+    ) -> Result<QuorumRead, CacheError> {
+        self.services().reads.read_quorum(keys, level, intent).await.map_err(|tally| {
             self.inner.counters.no_quorum.add(1);
             CacheError::NoQuorum { level, tally }
-        })?;
+        })
+    }
+
+    /// Records that the next write follows a read, and the keys on which the owners differed in that read.
+    fn note_differing(&self, mut keys: BTreeSet<Bytes>) {
+        let (Some(tracker), store) = (&self.tracker, &self.inner.store) else { return };
+        let is_large = |key: &Bytes| store.serves(key) && store.is_large_at(store.position(key));
+        let large = keys.extract_if(.., is_large).collect();
+        tracker.set_blind_write(None);
+        tracker.doubt(keys, large);
+    }
+
+    async fn prepare_pinned(
+        &self,
+        located: &Keys,
+        intent: Intent,
+        level: Consistency,
+    ) -> Result<PinGuard, CacheError> {
+        let keys = Vec::from_iter(located.iter().map(|key| key.name.clone()));
+        let mut kept = PinGuard::new(&self.inner, keys.clone());
+        self.inner.read_keys_from_disk(&keys).await;
+        let (differing, mut fetched) = self.read_quorum(located, level, intent).await?;
         if !self.serves_all() {
             let others = || keys.iter().filter(|key| !self.inner.store.serves(key));
             // Owners that differed are being sent the local copy, which is dropped once they have it.
@@ -153,10 +193,7 @@ impl Engine {
             let answered: Vec<Bytes> = others().filter(is_open).cloned().collect();
             fetched.absent.extend(answered);
         }
-        if let Some(tracker) = &self.tracker {
-            tracker.set_blind_write(None);
-            tracker.doubt(differing);
-        }
+        self.note_differing(differing);
         self.apply_fetched(&mut kept, fetched, intent);
         if intent == Intent::Write {
             self.note_absent_keys(&keys);
@@ -194,6 +231,12 @@ impl Engine {
     /// [`CacheError::Unconfirmed`] if too few owners acknowledge in time. The write is not rolled back and
     /// may still reach the others.
     pub async fn confirm(&mut self) -> Result<(), CacheError> {
+        if let Some(tracker) = &self.tracker {
+            let unshared = tracker.take_unshared();
+            if !unshared.is_empty() {
+                Box::pin(self.share(unshared, tracker.level())).await;
+            }
+        }
         let Some(tracker) = self.tracker.take().filter(|tracker| tracker.has_changes()) else {
             *self = self.at(self.levels);
             return Ok(());
@@ -206,9 +249,21 @@ impl Engine {
         if tracker.has_cascaded() { self.confirm_invalidations(tracker.level()).await } else { Ok(()) }
     }
 
+    /// Lets the other owners read these large keys from this node. Sends a key whole if too few of them can.
+    async fn share(&self, keys: Vec<Bytes>, level: Consistency) {
+        let reads = &self.services().reads;
+        for (key, is_shared) in
+            keys.iter().zip(join_all(keys.iter().map(|key| reads.share(key, level))).await)
+        {
+            if !is_shared {
+                self.replicate(key, Some(Change::Whole));
+            }
+        }
+    }
+
     /// Returns the incarnations that hold the writes made with this handle.
     #[cfg(test)]
-    pub(crate) fn held_by(&self) -> std::collections::BTreeSet<u64> {
+    pub(crate) fn held_by(&self) -> BTreeSet<u64> {
         let held = self.tracker.iter().flat_map(|tracker| tracker.holders(&self.inner.cluster.lock()));
         held.flat_map(|(_, holders)| holders.into_keys()).collect()
     }
@@ -216,8 +271,8 @@ impl Engine {
     /// Marks `key` as differing on other owners.
     #[cfg(test)]
     pub(crate) fn doubt(&self, key: &'static [u8]) {
-        let keys = std::collections::BTreeSet::from([Bytes::from_static(key)]);
-        self.tracker.iter().for_each(|tracker| tracker.doubt(keys.clone()));
+        let keys = BTreeSet::from([Bytes::from_static(key)]);
+        self.tracker.iter().for_each(|tracker| tracker.doubt(keys.clone(), BTreeSet::new()));
     }
 
     /// Returns whether this handle has writes that still have to be [confirmed](Self::confirm).

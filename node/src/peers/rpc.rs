@@ -44,6 +44,13 @@ pub(crate) trait Rpc: Serialize {
     const SPAN: &'static str = "read";
     type Reply: Serialize + DeserializeOwned;
 
+    fn decode(body: &Bytes) -> Result<Self, CodecError>
+    where
+        Self: DeserializeOwned,
+    {
+        codec::decode(body)
+    }
+
     fn encode_reply(reply: &Self::Reply) -> Result<Bytes, PeerError> {
         Ok(codec::encode(reply)?)
     }
@@ -230,7 +237,7 @@ impl<'a> Incoming<'a> {
         let spans = self.spans(R::SPAN);
         let answer = async {
             self.check(R::NEEDS_DATA, R::MEMBERS_ONLY)?;
-            let request = codec::decode(&self.body).map_err(malformed)?;
+            let request = R::decode(&self.body).map_err(malformed)?;
             let faults = self.peers.replica.store.fault_points();
             faults.pass(FaultPoint::Request(R::KIND)).await.map_err(unavailable)?;
             let reply = R::encode_reply(&service.serve(self.from, request).await?).map_err(malformed)?;

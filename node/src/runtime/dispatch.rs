@@ -24,7 +24,8 @@ use crate::services::locks::{GroupRequest, RaftRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
-    Forward, ForwardReply, ForwardUpdates, KeysRequest, QueryReply, QueryRequest, ReadRequest, Spread,
+    CompareRequest, Forward, ForwardReply, ForwardUpdates, KeysRequest, PositionsRequest, Prompt,
+    PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
@@ -41,7 +42,7 @@ const QUERIES_LIMIT: usize = crate::services::reads::COMMANDS_LIMIT;
 impl Runtime {
     /// Returns whether the answer to a request of this kind takes so little work that it needs no task.
     pub(super) fn is_brief(kind: u8) -> bool {
-        matches!(kind, ReadRequest::KIND | Forward::KIND)
+        matches!(kind, ReadRequest::KIND | PositionsRequest::KIND | Forward::KIND)
     }
 
     /// Two requests with the same kind make a pattern unreachable, which fails the lints.
@@ -82,6 +83,10 @@ impl Runtime {
             FiguresRequest::KIND => request.serve::<FiguresRequest>(self).await,
             protocol::Request::KIND => request.serve::<protocol::Request>(self).await,
             ReadRequest::KIND => request.serve::<ReadRequest>(reads).await,
+            PositionsRequest::KIND => request.serve::<PositionsRequest>(reads).await,
+            Prompt::KIND => request.serve::<Prompt>(reads).await,
+            CompareRequest::KIND => request.serve::<CompareRequest>(reads).await,
+            PullRequest::KIND => request.serve::<PullRequest>(reads).await,
             KeysRequest::KIND => request.serve::<KeysRequest>(reads).await,
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,

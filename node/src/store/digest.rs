@@ -180,7 +180,12 @@ impl Store {
 
     /// Returns the version of the entry in memory at a position, if there is one.
     pub(crate) fn version_at(&self, at: Position) -> Option<u64> {
-        self.look_at(at, |place| place.records().next().map(|record| record.version(place.actors)))
+        self.record_at(at, Record::version)
+    }
+
+    /// Calls `read` with the record in memory at a position, if there is one.
+    pub(super) fn record_at<R>(&self, at: Position, read: impl FnOnce(&Record, &Actors) -> R) -> Option<R> {
+        self.look_at(at, |place| place.records().next().map(|record| read(record, place.actors)))
     }
 
     /// Returns the approximate size in a message of the entries at a position.

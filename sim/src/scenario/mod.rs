@@ -20,6 +20,7 @@ mod history;
 mod idle_expiry;
 mod invalidation;
 mod join;
+mod large_keys;
 mod last_copy;
 mod late;
 mod leases;
@@ -230,6 +231,7 @@ pub fn all() -> &'static [Scenario] {
         quorum::SCENARIO,
         quorum::SKEWED,
         quorum::AMNESIA,
+        large_keys::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,
         minority::SCENARIO,

@@ -10,6 +10,7 @@ mod determinism;
 mod evicted;
 mod explain;
 mod forwarding;
+mod large_keys;
 mod parts;
 mod quorums;
 mod runner;

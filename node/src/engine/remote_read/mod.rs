@@ -212,6 +212,9 @@ impl Engine {
 #[must_use = "the keys may be evicted again before they are used"]
 pub struct PinGuard {
     keys: Option<(Arc<Replica>, Vec<Bytes>)>,
+    /// Set if the keys were read from other owners without being pinned. They may be released once this node
+    /// stops serving them.
+    unpinned: Option<Arc<Replica>>,
     /// The foreign copies, each with the version that its owners also have.
     pub(super) copies: Vec<(Bytes, u64)>,
     /// The keys whose local state may be incomplete.
@@ -228,9 +231,22 @@ impl PinGuard {
         kept
     }
 
+    /// Returns a guard that pins nothing, and [vouches](Self::check) for a key only while this node serves it.
+    pub(super) fn while_serving(replica: &Arc<Replica>) -> Self {
+        let mut kept = Self::none();
+        kept.unpinned = Some(Arc::clone(replica));
+        kept
+    }
+
     /// Returns a guard that pins nothing.
     pub(super) fn none() -> Self {
-        Self { keys: None, copies: Vec::new(), unsure: BTreeSet::new(), large: BTreeSet::new() }
+        Self {
+            keys: None,
+            unpinned: None,
+            copies: Vec::new(),
+            unsure: BTreeSet::new(),
+            large: BTreeSet::new(),
+        }
     }
 
     /// Takes over the pins of `other`.
@@ -249,13 +265,14 @@ impl PinGuard {
     /// # Errors
     /// [`CacheError::Unanswered`] if a reachable owner did not respond in time, or no owner is reachable.
     pub fn check(&self, key: &[u8]) -> Result<(), CacheError> {
-        if self.unsure.contains(key) { Err(CacheError::Unanswered) } else { Ok(()) }
+        let is_given_up = self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves(key));
+        if is_given_up || self.unsure.contains(key) { Err(CacheError::Unanswered) } else { Ok(()) }
     }
 
-    /// Returns whether [`check`](Self::check) fails for any key.
+    /// Returns whether [`check`](Self::check) may fail for any key.
     #[cfg(feature = "redis")]
     pub(crate) fn is_in_doubt(&self) -> bool {
-        !self.unsure.is_empty()
+        !self.unsure.is_empty() || self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves_all())
     }
 }
 

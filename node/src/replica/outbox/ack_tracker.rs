@@ -23,6 +23,10 @@ struct State {
     level: Consistency,
     /// Keys whose state on other replicas differs from the local state.
     doubted: BTreeSet<Bytes>,
+    /// Like `doubted`, for keys that are too large to send.
+    doubted_large: BTreeSet<Bytes>,
+    /// The large keys that other replicas must read from this node before a write counts as done.
+    unshared: Vec<Bytes>,
     /// The changes by slot, because each slot has its own owners.
     changes: BTreeMap<u16, Changes>,
     /// This node's configuration progress when the next write was allowed to be blind, that is, to skip
@@ -94,14 +98,23 @@ impl AckTracker {
     }
 
     /// Records which keys of the next operation differ on other replicas.
-    pub(crate) fn doubt(&self, keys: BTreeSet<Bytes>) {
-        self.state.lock().doubted = keys;
+    pub(crate) fn doubt(&self, keys: BTreeSet<Bytes>, large: BTreeSet<Bytes>) {
+        let mut state = self.state.lock();
+        (state.doubted, state.doubted_large) = (keys, large);
     }
 
     /// Returns whether `key` differs on other replicas, and clears the mark because the caller then sends
-    /// them the key.
+    /// them the key. A large key is [left to be shared](Self::take_unshared) instead.
     pub(crate) fn take_diverged(&self, key: &[u8]) -> bool {
-        self.state.lock().doubted.remove(key)
+        let mut state = self.state.lock();
+        let large = state.doubted_large.take(key);
+        state.unshared.extend(large);
+        state.doubted.remove(key)
+    }
+
+    /// Removes and returns the large keys that differ on other replicas, and that a write has left unchanged.
+    pub(crate) fn take_unshared(&self) -> Vec<Bytes> {
+        std::mem::take(&mut self.state.lock().unshared)
     }
 
     /// Records one more change in `slot` that peers must acknowledge.
@@ -169,7 +182,8 @@ impl AckTracker {
 
     /// Returns whether there are any changes to wait for.
     pub(crate) fn has_changes(&self) -> bool {
-        !self.state.lock().changes.is_empty()
+        let state = self.state.lock();
+        !state.changes.is_empty() || !state.unshared.is_empty()
     }
 
     /// Returns the changed slots with the incarnations that have acknowledged all their changes, and their

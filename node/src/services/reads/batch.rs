@@ -4,20 +4,17 @@
 //! flight, further reads from that peer are therefore queued and sent as one request.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
-use parking_lot::Mutex;
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use rumour_transport::Peer;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
-use super::{Given, KEYS_LIMIT, ReadService, RequestedKey, Wanted};
+use super::request::LargeKeys;
+use super::{Given, KEYS_LIMIT, Keys, ReadService, Wanted};
 use crate::peers::PeerError;
-use crate::store::PREFETCH_LIMIT;
 
 /// Number of in-flight requests to a peer at which further reads are queued.
 const IN_FLIGHT_LIMIT: usize = 2;
@@ -28,152 +25,100 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// large value for one of them may be delaying the rest.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A kind of read. Reads of equal kinds to the same peer can share a request. A read consists of items, which
-/// are keys or commands.
-pub(super) trait Read: Copy + Ord + Send + Sync + 'static {
-    /// The peer's answer for a list of items.
-    type Answer: Send;
+/// A peer's incarnation, and what is wanted from it.
+type Target = (u64, Wanted);
 
-    fn batches(service: &ReadService) -> &Mutex<Batches<Self>>;
+/// The pending reads of each target.
+pub(super) type Batches = BTreeMap<Target, Batch>;
 
-    /// Sends these items and returns the answer for all of them.
-    fn send(
-        self,
-        service: &ReadService,
-        peer: &Peer,
-        items: Vec<Bytes>,
-        deadline: Instant,
-    ) -> impl Future<Output = Result<Self::Answer, PeerError>> + Send;
-
-    /// Removes the answer for the last `items` items and returns it.
-    fn split_off(answer: &mut Self::Answer, items: usize) -> Self::Answer;
-}
-
-/// Pending reads, by the peer's incarnation and the kind of read.
-pub(super) type Batches<R> = BTreeMap<(u64, R), Batch<R>>;
-
-pub(super) struct Batch<R: Read> {
+#[derive(Default)]
+pub(super) struct Batch {
     /// Number of in-flight requests that queued reads wait for.
     under_way: usize,
-    waiting: VecDeque<Question<R>>,
+    waiting: VecDeque<Question>,
 }
 
-struct Question<R: Read> {
+struct Question {
     peer: Peer,
-    items: Vec<Bytes>,
+    keys: Keys,
     deadline: Instant,
-    answer: oneshot::Sender<Result<R::Answer, PeerError>>,
+    answer: oneshot::Sender<Result<Given, PeerError>>,
 }
 
-impl<R: Read> Batch<R> {
+impl Batch {
     /// Takes the reads for the next request. Returns an empty list if none are queued.
-    fn next(&mut self) -> Vec<Question<R>> {
+    fn next(&mut self) -> Vec<Question> {
         // The caller may already have enough answers.
         self.waiting.retain(|question| !question.answer.is_closed());
-        let (mut questions, mut items) = (Vec::new(), 0);
-        while let Some(question) =
-            self.waiting.pop_front_if(|question| items == 0 || items + question.items.len() <= KEYS_LIMIT)
-        {
-            items += question.items.len();
-            questions.push(question);
-        }
-        questions
-    }
-}
-
-/// Fetches a peer's latest state of some keys where it differs from this node's, and merges it.
-impl Read for Wanted {
-    type Answer = Given;
-
-    fn batches(service: &ReadService) -> &Mutex<Batches<Self>> {
-        &service.batches
-    }
-
-    async fn send(
-        self,
-        service: &ReadService,
-        peer: &Peer,
-        keys: Vec<Bytes>,
-        deadline: Instant,
-    ) -> Result<Given, PeerError> {
-        let (store, mut keys) = (&service.replica.store, keys.into_iter());
-        let mut asked = VecDeque::with_capacity(keys.len());
-        while keys.len() > 0 {
-            store.prefetch(keys.as_slice().iter().map(|key| &key[..]));
-            let requested = |key: Bytes| RequestedKey { held: store.version_at(store.position(&key)), key };
-            asked.extend(keys.by_ref().take(PREFETCH_LIMIT).map(requested));
-        }
-        service.fetch_from_peer(peer, asked, self, deadline).await
-    }
-
-    fn split_off(Given { progress, held, large }: &mut Given, items: usize) -> Given {
-        let held = held.split_off(held.len().saturating_sub(items));
-        Given { progress: *progress, held, large: large.clone() }
+        let mut keys = 0;
+        let fits = |question: &&Question| {
+            let is_first = keys == 0;
+            keys += question.keys.len();
+            is_first || keys <= KEYS_LIMIT
+        };
+        let count = self.waiting.iter().take_while(fits).count();
+        self.waiting.drain(..count).collect()
     }
 }
 
 impl ReadService {
-    /// Fetches and merges a peer's state of keys that the caller has pinned.
+    /// Fetches and merges a peer's state of keys, as part of the next request to that peer. The peer reads its
+    /// state after this call starts. The caller pins the keys that may be evicted or released, and enforces the
+    /// deadline.
     pub(super) async fn fetch_batched(
         self: &Arc<Self>,
         peer: &Peer,
-        keys: &[Bytes],
+        keys: &Keys,
         wanted: Wanted,
         deadline: Instant,
     ) -> Result<Given, PeerError> {
-        let given = self.send_batched(peer, keys.to_vec(), wanted, deadline).await?;
+        let ((answer, answered), target) = (oneshot::channel(), (peer.info().incarnation, wanted));
+        self.enqueue(target, Question { peer: peer.clone(), keys: keys.clone(), deadline, answer });
+        let given = tokio::select! {
+            biased;
+            given = answered => given.map_err(|_| PeerError::Stopping)??,
+            // No task may be left to send the request.
+            () = self.peers.stop.cancelled() => return Err(PeerError::Stopping),
+        };
+        let answers = || keys.iter().zip(&given.held);
+        // Each read waits by itself, so that a large key does not delay the rest of its batch.
+        let mut lags = Vec::new();
+        for (key, answer) in answers() {
+            lags.extend(answer.lag.as_deref().map(|lag| self.catch_up(peer, key, lag, deadline)));
+        }
+        try_join_all(lags).await?;
         // This must not happen for an abandoned request: without the pin, this node may have written and
         // released the key after the peer read it.
-        for (key, answer) in keys.iter().zip(&given.held) {
-            if answer.has_contents && self.replica.store.is_foreign(key) {
-                self.replica.note_fetched(key, peer.info().incarnation);
+        if !self.replica.store.holds_all() {
+            for (key, answer) in answers() {
+                if answer.has_contents && self.replica.store.is_foreign(&key.name) {
+                    self.replica.note_fetched(&key.name, peer.info().incarnation);
+                }
             }
         }
         Ok(given)
     }
 
-    /// Sends a read as part of the next request of its kind. The peer reads its state after this call starts.
-    pub(super) async fn send_batched<R: Read>(
-        self: &Arc<Self>,
-        peer: &Peer,
-        items: Vec<Bytes>,
-        kind: R,
-        deadline: Instant,
-    ) -> Result<R::Answer, PeerError> {
-        let (answer, answered) = oneshot::channel();
-        let whom = (peer.info().incarnation, kind);
-        let begins = {
-            let mut batches = R::batches(self).lock();
-            let batch = batches.entry(whom).or_insert(Batch { under_way: 0, waiting: VecDeque::new() });
-            batch.waiting.push_back(Question { peer: peer.clone(), items, deadline, answer });
-            let begins = batch.under_way < IN_FLIGHT_LIMIT;
-            batch.under_way += usize::from(begins);
-            begins
-        };
-        if begins {
-            self.peers.spawn(Arc::clone(self).send_queued_reads(whom));
-        }
-        tokio::select! {
-            biased;
-            answer = timeout_at(deadline, answered) => match answer {
-                Ok(Ok(answer)) => answer,
-                Ok(Err(_)) => Err(PeerError::Stopping),
-                Err(_) => Err(PeerError::Timeout),
-            },
-            // No task may be left to send the request.
-            () = self.peers.stop.cancelled() => Err(PeerError::Stopping),
+    fn enqueue(self: &Arc<Self>, target: Target, question: Question) {
+        let mut batches = self.batches.lock();
+        let batch = batches.entry(target).or_default();
+        batch.waiting.push_back(question);
+        if batch.under_way < IN_FLIGHT_LIMIT {
+            batch.under_way += 1;
+            drop(batches);
+            self.peers.spawn(Arc::clone(self).send_queued_reads(target));
         }
     }
 
     /// Sends one request after another as long as reads are queued. The future is boxed because the task
-    /// spawns itself.
-    fn send_queued_reads<R: Read>(self: Arc<Self>, whom: (u64, R)) -> BoxFuture<'static, ()> {
+    /// spawns itself, and only once there is something to send because it is large.
+    fn send_queued_reads(self: Arc<Self>, target: Target) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while let Some(questions) = self.next_batch(whom) {
-                let mut put = pin!(self.send_batch(questions, whom.1));
+            while let Some(questions) = self.next_batch(target) {
+                let mut put = Box::pin(self.send_batch(questions, target.1));
                 if timeout(BATCH_DELAY_MAX, &mut put).await.is_err() {
                     // A new task sends the queued reads while this one waits for its reply.
-                    self.peers.spawn(Arc::clone(&self).send_queued_reads(whom));
+                    self.peers.spawn(Arc::clone(&self).send_queued_reads(target));
                     return put.await;
                 }
             }
@@ -181,37 +126,47 @@ impl ReadService {
     }
 
     /// Takes the reads for the next request. If there are none, the calling task must end.
-    fn next_batch<R: Read>(&self, whom: (u64, R)) -> Option<Vec<Question<R>>> {
-        let mut batches = R::batches(self).lock();
-        let batch = batches.get_mut(&whom)?;
+    fn next_batch(&self, target: Target) -> Option<Vec<Question>> {
+        let mut batches = self.batches.lock();
+        let batch = batches.get_mut(&target)?;
         let questions = batch.next();
         if !questions.is_empty() {
             return Some(questions);
         }
         batch.under_way -= 1;
         if batch.under_way == 0 {
-            batches.remove(&whom);
+            batches.remove(&target);
         }
         None
     }
 
     /// Sends reads as one request. If that fails, retries each read separately, because one of them may be
     /// the cause.
-    async fn send_batch<R: Read>(&self, mut questions: Vec<Question<R>>, kind: R) {
-        if let [.., _, last] = &questions[..] {
-            let deadline = questions.iter().fold(last.deadline, |latest, one| latest.max(one.deadline));
-            let until = deadline.min(Instant::now() + BATCH_TIMEOUT + 3 * last.peer.rtt());
-            let items = questions.iter().flat_map(|question| &question.items).cloned().collect();
-            if let Ok(mut all) = kind.send(self, &last.peer, items, until).await {
-                while let Some(Question { items, answer, .. }) = questions.pop() {
-                    // The caller may already have enough answers.
-                    let _ = answer.send(Ok(R::split_off(&mut all, items.len())));
+    async fn send_batch(&self, questions: Vec<Question>, wanted: Wanted) {
+        let Some(last) = questions.last() else { return };
+        let mut until = questions.iter().fold(last.deadline, |latest, one| latest.max(one.deadline));
+        if questions.len() > 1 {
+            until = until.min(Instant::now() + BATCH_TIMEOUT + 3 * last.peer.rtt());
+        }
+        let mut keys = Vec::with_capacity(questions.iter().map(|question| question.keys.len()).sum());
+        questions.iter().for_each(|question| keys.extend(question.keys.iter()));
+        let given = self.request_keys(&last.peer, &keys, (wanted, LargeKeys::ByPositions), until).await;
+        // A caller may already have enough answers.
+        match (given, <[Question; 1]>::try_from(questions)) {
+            (given, Ok([only])) => _ = only.answer.send(given),
+            (Ok(Given { progress, held }), Err(questions)) => {
+                let mut held = held.into_iter();
+                for Question { keys, answer, .. } in questions {
+                    _ = answer.send(Ok(Given { progress, held: held.by_ref().take(keys.len()).collect() }));
                 }
             }
+            (Err(_), Err(questions)) => {
+                join_all(questions.into_iter().map(|question| self.send_alone(question, wanted))).await;
+            }
         }
-        let alone = questions.into_iter().map(|Question { peer, items, deadline, answer }| async move {
-            let _ = answer.send(kind.send(self, &peer, items, deadline).await);
-        });
-        join_all(alone).await;
+    }
+
+    fn send_alone(&self, question: Question, wanted: Wanted) -> BoxFuture<'_, ()> {
+        Box::pin(self.send_batch(vec![question], wanted))
     }
 }

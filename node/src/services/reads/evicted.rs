@@ -10,7 +10,7 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::Peer;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Fetched, Given, Intent, KeyAnswer, RECHECK_INTERVAL, ReadService, Wanted};
+use super::{Fetched, Given, Intent, Key, KeyAnswer, Keys, RECHECK_INTERVAL, ReadService, Wanted};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::peers::{Probe, Rpc, actor_of};
@@ -40,12 +40,20 @@ impl RecallState {
         Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() } }
     }
 
-    pub(super) fn take(&mut self, owner: ActorId, keys: &[Bytes], given: &Given) {
+    pub(super) fn take(&mut self, owner: ActorId, keys: &[Key], given: &Given) {
         for (key, answer) in keys.iter().zip(&given.held) {
-            if self.open.get_mut(key).is_some_and(|answers| answers.insert(owner, answer.clone()).is_none()) {
+            if self
+                .open
+                .get_mut(&key.name)
+                .is_some_and(|answers| answers.insert(owner, answer.clone()).is_none())
+            {
                 self.until = self.until.max(answer.read);
             }
         }
+    }
+
+    fn has_copies(&self) -> bool {
+        self.open.values().flat_map(BTreeMap::values).any(|answer| answer.version.is_some())
     }
 
     /// Stores the copies that are current. Closes the keys whose verdict satisfies `ends`, and returns them
@@ -138,7 +146,7 @@ impl ReadService {
         intent: Intent,
         deadline: Instant,
     ) -> Duration {
-        let mut holders = self.connected_holders(&Vec::from_iter(state.open.keys().cloned()));
+        let mut holders = self.connected_holders(&Key::locate_all(&self.replica.store, state.open.keys()));
         holders.retain(|(peer, _)| !self.probes.is_running(actor_of(peer)));
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
         let patience = OWNER_TIMEOUT + 3 * rtt;
@@ -157,7 +165,10 @@ impl ReadService {
                     late.remove(&index);
                     if let Ok(given) = given {
                         state.take(actor_of(&holders[index].0), &holders[index].1, &given);
-                        state.conclude(&self.replica, |_| false);
+                        // Most recalls find nothing, and their keys are concluded once, after the last answer.
+                        if !late.is_empty() && state.has_copies() {
+                            state.conclude(&self.replica, |_| false);
+                        }
                     } else if Instant::now() >= late_at {
                         self.probe(&holders[index].0);
                     }
@@ -187,7 +198,7 @@ impl ReadService {
         rtt
     }
 
-    fn is_suspect(&self, peer: &Peer) -> bool {
+    pub(super) fn is_suspect(&self, peer: &Peer) -> bool {
         matches!(self.peers.view.lock().state(peer.node()), Some(MemberState::Suspect | MemberState::Down))
     }
 
@@ -207,11 +218,11 @@ impl ReadService {
 
     /// Whether a holder of the key has not answered although it is not known to be down.
     fn is_any_silent(&self, key: &Bytes, answered: &[ActorId]) -> bool {
-        let is_silent = |(peer, _): &(Peer, Vec<Bytes>)| {
+        let is_silent = |(peer, _): &(Peer, Keys)| {
             !answered.contains(&actor_of(peer))
                 && self.peers.view.lock().state(peer.node()) != Some(MemberState::Down)
         };
-        self.connected_holders(std::slice::from_ref(key)).iter().any(is_silent)
+        self.connected_holders(&Key::locate_all(&self.replica.store, [key])).iter().any(is_silent)
             || self.replica.cluster.lock().has_unknown_holder(slot_of(key))
     }
 }

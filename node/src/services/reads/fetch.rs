@@ -102,6 +102,9 @@ impl ReadService {
             let (served, others): (BTreeSet<Bytes>, BTreeSet<Bytes>) =
                 asking.keys.iter().cloned().partition(|key| self.replica.store.serves(key));
             let foreign = async {
+                if others.is_empty() {
+                    return Fetched::default();
+                }
                 let (mut fetched, evicted) = self.fetch_from_owners(others, wanted, deadline).await;
                 // One owner's miss is enough for a plain read, unless a copy here still waits for another owner and may have been replaced.
                 let is_open =
@@ -116,11 +119,12 @@ impl ReadService {
             let (foreign, mut fetched) =
                 tokio::join!(foreign, self.recall(RecallState::new(served, asked), intent, deadline));
             fetched.join(foreign);
-            // There may be no waiters.
-            let _ = asking.answer.send(Some(fetched.clone()));
-            let others = std::mem::take(&mut asking.others);
+            let (answer, others) = (asking.answer.clone(), std::mem::take(&mut asking.others));
             // Unregister first, so that other requests do not wait while this one waits for other fetches.
             drop(asking);
+            if !answer.is_closed() {
+                answer.send_replace(Some(fetched.clone()));
+            }
             let mut abandoned = Vec::new();
             for (key, mut answered) in others {
                 let answer = match timeout_at(deadline, answered.wait_for(Option::is_some)).await {

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc, Stamp, ValueType};
+use rumour_transport::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
+use super::positions::Positions;
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{Rpc, VERSION_3, VERSION_4};
 use crate::store::Doubt;
@@ -24,6 +26,42 @@ impl Rpc for ReadRequest {
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = ReadReply;
+
+    /// Lets the keys share the body's memory.
+    fn decode(body: &Bytes) -> Result<Self, CodecError> {
+        let mut rest = &body[..];
+        let (clock, count): (Hlc, usize) = codec::decode_next(&mut rest)?;
+        let mut keys = Vec::with_capacity(count.min(super::KEYS_LIMIT));
+        for _ in 0..count {
+            let (key, held) = codec::decode_next(&mut rest)?;
+            keys.push(RequestedKey { key: body.slice_ref(key), held });
+        }
+        Ok(Self { clock, keys, wanted: codec::decode(rest)? })
+    }
+}
+
+/// A [`ReadRequest`] that includes large keys, of which the sender wants the positions instead of the entries.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PositionsRequest {
+    pub(crate) read: ReadRequest,
+    /// The indices of those keys, in ascending order.
+    pub(crate) large: Vec<u32>,
+}
+
+impl Rpc for PositionsRequest {
+    const KIND: u8 = 60;
+    const SINCE: u16 = VERSION_4;
+    const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
+    type Reply = PositionsReply;
+}
+
+/// The response to a [`PositionsRequest`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PositionsReply {
+    pub(crate) read: ReadReply,
+    /// The positions of the keys that are large at the replier too, by index in the request.
+    pub(crate) positions: Vec<(u32, Positions)>,
 }
 
 /// The kind of data that a read request asks for.
@@ -188,4 +226,20 @@ pub(crate) struct Outcome {
     pub(crate) reply_bytes: u32,
     /// Whether the key exists.
     pub(crate) is_hit: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_request_decodes_as_its_derived_form_does() {
+        let keys =
+            [("", None), ("key", Some(u64::MAX))].map(|(key, held)| RequestedKey { key: key.into(), held });
+        let request = ReadRequest { clock: Hlc::MAX, keys: keys.to_vec(), wanted: Wanted::Small };
+        let body = codec::encode(&request).expect("it is small");
+        assert_eq!(ReadRequest::decode(&body), Ok(request));
+        assert!((0..body.len()).all(|end| ReadRequest::decode(&body.slice(..end)).is_err()));
+        assert!(ReadRequest::decode(&[&body[..], &[0]].concat().into()).is_err());
+    }
 }

@@ -9,7 +9,7 @@ use rand::seq::SliceRandom;
 use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Fetched, Given, ReadService, Wanted};
+use super::{Fetched, Given, Key, ReadService, Wanted};
 use crate::cluster::membership::MemberState;
 use crate::cluster::slot::slot_of;
 use crate::services::reads::search::{Search, Sources};
@@ -102,7 +102,7 @@ impl ReadService {
             if !search.answered(&source, &key, held.whole) || !held.whole {
                 continue;
             }
-            if given.large.contains(&key) {
+            if held.is_omitted {
                 self.large.lock().note(store.position(&key).hash, Instant::now());
                 fetched.large.insert(key);
                 continue;
@@ -163,7 +163,8 @@ impl ReadService {
             return (source, keys, None);
         };
         let asked_at = Instant::now();
-        let given = self.fetch_batched(&peer, &keys, wanted, deadline).await;
+        let located = Key::locate_all(&self.replica.store, &keys);
+        let given = self.fetch_batched(&peer, &located, wanted, deadline).await;
         match given {
             Ok(given) => {
                 self.paces.lock().answered(&source, asked_at.elapsed());

@@ -12,10 +12,9 @@ use rumour_transport::{NodeId, Peer};
 use tokio::time::{Instant, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Fetched, Given, Intent, QuorumRead, ReadService, Wanted};
+use super::{Fetched, Given, Intent, Key, Keys, QuorumRead, ReadService, Wanted};
 use crate::base::consistency::{Consistency, Tally};
 use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
-use crate::cluster::slot::slot_of;
 
 /// Initial delay before retrying owners whose answers did not count because they are still catching up.
 /// Doubles with each retry.
@@ -26,13 +25,13 @@ const ASK_AGAIN_MAX: Duration = Duration::from_millis(400);
 const REPAIR_BYTES_LIMIT: usize = 64 * 1024;
 
 /// A node to query, with the keys that it holds.
-type Holder = (Peer, Vec<Bytes>);
+type Holder = (Peer, Keys);
 
 /// A peer's answer: its identity, the requested keys, its configuration progress and its version of each key.
 struct Answer {
     node: NodeId,
     incarnation: u64,
-    keys: Vec<Bytes>,
+    keys: Keys,
     given: Given,
 }
 
@@ -41,7 +40,7 @@ impl ReadService {
     /// behind. Returns the keys on which an owner was behind.
     pub(crate) fn read_quorum<'a>(
         self: &'a Arc<Self>,
-        keys: Vec<Bytes>,
+        keys: &'a Keys,
         level: Consistency,
         intent: Intent,
     ) -> BoxFuture<'a, Result<QuorumRead, Tally>> {
@@ -50,16 +49,20 @@ impl ReadService {
             let asked = self.replica.clock.send_time();
             let (mut best, mut pause) = (Tally::default(), RETRY_DELAY);
             loop {
-                let (tally, answers) = self.ask_owners(&keys, level, deadline, pause).await;
+                let (tally, answers) = self.ask_owners(keys, level, deadline, pause).await;
                 if tally.is_reached() {
-                    let fetched = self.check_copies_current(&keys, &answers, (asked, intent), deadline).await;
+                    let fetched = match self.doubtful_copies(keys, &answers, (asked, intent)) {
+                        // Boxed, so that it does not enlarge the future of every read.
+                        Some(state) => Box::pin(self.check_copies_current(state, intent, deadline)).await,
+                        None => Fetched { asked, ..Fetched::default() },
+                    };
                     return Ok((self.repair(&answers), fetched));
                 }
                 self.repair(&answers);
                 if tally.answered >= best.answered {
                     best = tally;
                 }
-                if !self.can_reach_level(&keys, level) {
+                if !self.can_reach_level(keys, level) {
                     return Err(best);
                 }
                 // An owner that catches up or becomes reachable may count in the next attempt.
@@ -73,20 +76,29 @@ impl ReadService {
         })
     }
 
-    /// Checks that the copies are current when keys may have been evicted. An owner that lacks a key still
-    /// counts, so the other owners' copies must contain the writes that it evicted. A write, or a read of a
-    /// collection, also asks the remaining owners before it treats a key as empty.
-    async fn check_copies_current(
-        self: &Arc<Self>,
-        keys: &[Bytes],
+    /// Returns the keys whose copies may not be current because of an eviction, with the answers about them. An
+    /// owner that lacks a key still counts, so the other owners' copies must contain the writes that it evicted.
+    fn doubtful_copies(
+        &self,
+        keys: &Keys,
         answers: &[Answer],
         (asked, intent): (Hlc, Intent),
-        deadline: Instant,
-    ) -> Fetched {
-        if !self.replica.store.has_evicted_keys() {
-            return Fetched { asked, ..Fetched::default() };
+    ) -> Option<RecallState> {
+        let store = &self.replica.store;
+        if !store.has_evicted_keys() {
+            return None;
         }
-        let mut state = RecallState::new(keys.iter().cloned(), asked);
+        let held = answers.iter().flat_map(|by| by.keys.iter().zip(&by.given.held));
+        let doubted =
+            BTreeSet::from_iter(held.filter(|(_, held)| held.doubts.is_some()).map(|(key, _)| key.at));
+        let is_doubtful = |key: &&Key| {
+            doubted.contains(&key.at)
+                || !store.serves_slot(key.at.slot.into())
+                || store.version_at(key.at).is_none()
+        };
+        let mut doubtful = keys.iter().filter(is_doubtful).map(|key| key.name.clone()).peekable();
+        doubtful.peek()?;
+        let mut state = RecallState::new(doubtful, asked);
         answers
             .iter()
             .for_each(|answer| state.take(ActorId::new(answer.incarnation), &answer.keys, &answer.given));
@@ -94,6 +106,17 @@ impl ReadService {
             &self.replica,
             intent == Intent::Read || answers.len() == self.connected_holders(keys).len(),
         );
+        Some(state)
+    }
+
+    /// Recalls the doubtful copies. A write, or a read of a collection, also asks the remaining owners before it
+    /// treats a key as empty.
+    async fn check_copies_current(
+        self: &Arc<Self>,
+        state: RecallState,
+        intent: Intent,
+        deadline: Instant,
+    ) -> Fetched {
         let mut fetched = self.recall(state, intent, deadline).await;
         if intent == Intent::Read {
             // A cache miss is always a valid answer to a read.
@@ -104,9 +127,10 @@ impl ReadService {
 
     /// Returns whether enough owners of each key can still answer to reach `level`. Owners that are down
     /// cannot.
-    fn can_reach_level(&self, keys: &[Bytes], level: Consistency) -> bool {
+    fn can_reach_level(&self, keys: &[Key], level: Consistency) -> bool {
         let (steady_ms, cluster) = (self.replica.clock.steady_ms(), self.replica.cluster.lock());
-        keys.iter().all(|key| cluster.may_answer(level, slot_of(key), steady_ms))
+        let distinct = cluster.distinct(keys.iter().map(|key| (key.at.slot, ())), |(), ()| true);
+        distinct.iter().all(|(slot, ())| cluster.may_answer(level, *slot, steady_ms))
     }
 
     /// Asks as many owners as are needed, and the others once an answer is late or does not count. After
@@ -114,17 +138,18 @@ impl ReadService {
     /// count on a retry.
     async fn ask_owners(
         self: &Arc<Self>,
-        keys: &[Bytes],
+        keys: &Keys,
         level: Consistency,
         deadline: Instant,
         pause: Duration,
     ) -> (Tally, Vec<Answer>) {
         let mut answers: Vec<Answer> = Vec::new();
-        let mut tally = self.tally(keys, level, &answers);
+        let tallies = self.tallies(keys, level, &answers);
+        let mut tally = Tally::least(tallies.iter().map(|(_, tally)| *tally));
         if tally.is_reached() {
             return (tally, answers);
         }
-        let (needed, mut spare) = self.choose_owners(keys, level);
+        let (needed, mut spare) = self.choose_owners(keys, tallies);
         let late_after = needed.iter().map(|(peer, _)| self.paces.lock().late_after(peer.node())).max();
         let late_at = Instant::now() + late_after.unwrap_or_default();
         let mut awaited = Vec::from_iter(needed.iter().map(|(peer, _)| peer.node().clone()));
@@ -159,12 +184,11 @@ impl ReadService {
         }
     }
 
-    /// Splits the nodes to query into those whose answers are enough for `level` if they all count, and the rest.
-    fn choose_owners(&self, keys: &[Bytes], level: Consistency) -> (Vec<Holder>, Vec<Holder>) {
+    /// Splits the nodes to query into those whose answers are enough if they all count, and the rest.
+    fn choose_owners(&self, keys: &Keys, mut tallies: Vec<(&Key, Tally)>) -> (Vec<Holder>, Vec<Holder>) {
         let mut holders = self.connected_holders(keys);
         self.sort_by_preference(&mut holders, |(peer, _)| peer);
         self.replica.retain_compatible(&mut holders, |(peer, _)| ActorId::new(peer.info().incarnation));
-        let mut tallies = self.tallies(keys, level, &[]);
         holders.into_iter().partition(|(_, held)| {
             let open = tallies.iter_mut().filter(|(key, tally)| !tally.is_reached() && held.contains(key));
             open.map(|(_, tally)| tally.answered += 1).count() > 0
@@ -174,39 +198,37 @@ impl ReadService {
     /// Returns the connected nodes that hold any of the keys, each with the keys that it holds. A node that
     /// has dropped a slot is left out: its answer would not count, and read repair would send it the keys
     /// again.
-    pub(super) fn connected_holders(&self, keys: &[Bytes]) -> Vec<Holder> {
-        let (peers, slots) = (self.peers.connected(), Vec::from_iter(keys.iter().map(|key| slot_of(key))));
-        let cluster = self.replica.cluster.lock();
+    pub(super) fn connected_holders(&self, keys: &Keys) -> Vec<Holder> {
+        let (peers, cluster) = (self.peers.connected(), self.replica.cluster.lock());
         let peers = peers.into_iter().filter(|peer| cluster.is_met(peer.node()));
-        let asked = peers.map(|peer| {
+        let asked = peers.filter_map(|peer| {
             let place = cluster.place_of(peer.info().incarnation);
-            let owned = keys.iter().zip(&slots).filter(|(_, slot)| cluster.is_held_by(**slot, place));
-            (peer, owned.map(|(key, _)| key.clone()).collect())
+            let held = || keys.iter().filter(|key| cluster.is_held_by(key.at.slot, place));
+            match held().count() {
+                0 => None,
+                count if count == keys.len() => Some((peer, keys.clone())),
+                _ => Some((peer, held().cloned().collect())),
+            }
         });
-        asked.filter(|(_, keys): &Holder| !keys.is_empty()).collect()
+        asked.collect()
     }
 
     /// Returns the tally of the key that is furthest from reaching `level`.
-    fn tally(&self, keys: &[Bytes], level: Consistency, answers: &[Answer]) -> Tally {
+    fn tally(&self, keys: &[Key], level: Consistency, answers: &[Answer]) -> Tally {
         Tally::least(self.tallies(keys, level, answers).into_iter().map(|(_, tally)| tally))
     }
 
     /// Returns one key of each set of owners, with its tally.
-    fn tallies<'a>(
-        &self,
-        keys: &'a [Bytes],
-        level: Consistency,
-        answers: &[Answer],
-    ) -> Vec<(&'a Bytes, Tally)> {
+    fn tallies<'a>(&self, keys: &'a [Key], level: Consistency, answers: &[Answer]) -> Vec<(&'a Key, Tally)> {
         let cluster = self.replica.cluster.lock();
         // Slots may have become alike only after their owners were asked.
-        let were_asked_alike = |one: &&Bytes, other: &&Bytes| {
+        let were_asked_alike = |one: &&Key, other: &&Key| {
             let mut partial =
                 answers.iter().map(|answer| &answer.keys).filter(|asked| asked.len() < keys.len());
             partial.all(|asked| asked.contains(one) == asked.contains(other))
         };
         let distinct =
-            cluster.distinct(keys.iter().map(|key| (slot_of(key), key)), were_asked_alike).into_iter();
+            cluster.distinct(keys.iter().map(|key| (key.at.slot, key)), were_asked_alike).into_iter();
         distinct.map(|(slot, key)| (key, self.tally_slot(&cluster, slot, key, level, answers))).collect()
     }
 
@@ -216,7 +238,7 @@ impl ReadService {
         &self,
         cluster: &ClusterConfig,
         slot: u16,
-        key: &Bytes,
+        key: &Key,
         level: Consistency,
         answers: &[Answer],
     ) -> Tally {
@@ -235,7 +257,7 @@ impl ReadService {
         }
     }
 
-    async fn ask_owner(self: &Arc<Self>, peer: Peer, keys: Vec<Bytes>, deadline: Instant) -> Option<Answer> {
+    async fn ask_owner(self: &Arc<Self>, peer: Peer, keys: Keys, deadline: Instant) -> Option<Answer> {
         let (node, incarnation, asked_at) = (peer.node().clone(), peer.info().incarnation, Instant::now());
         match self.fetch_batched(&peer, &keys, Wanted::Latest, deadline).await {
             Ok(given) => {
@@ -255,10 +277,16 @@ impl ReadService {
         let (store, mut differing) = (&self.replica.store, BTreeSet::new());
         let held = answers.iter().flat_map(|by| by.keys.iter().zip(&by.given.held).map(move |one| (by, one)));
         for (answer, (key, held)) in held {
-            if store.version(key) == held.version {
+            let (at, key) = (key.at, &key.name);
+            if store.version_at(at).or_else(|| store.disk().and_then(|_| store.version(key))) == held.version
+            {
                 continue;
             }
             differing.insert(key.clone());
+            // An owner that holds a large key usually lacks only the deltas that replication is delivering.
+            if held.version.is_some() && store.is_large_at(at) {
+                continue;
+            }
             let bytes = store.peek(key, self.replica.clock.due_ms(), Entry::payload_bytes);
             if bytes.is_some_and(|bytes| bytes <= REPAIR_BYTES_LIMIT) {
                 self.replica.counters.read_repairs.add(1);

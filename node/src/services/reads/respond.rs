@@ -4,11 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rumour_crdt::Stamp;
+use rumour_crdt::reconcile::Position;
 use rumour_transport::{NodeId, PeerInfo, RequestRefused};
+use smallvec::SmallVec;
 use tokio::time::timeout;
 
+use super::positions::Positions;
 use super::{
-    ANSWER_TIMEOUT, KEYS_LIMIT, KeyState, ReadReply, ReadRequest, ReadService, RequestedKey, Wanted,
+    ANSWER_TIMEOUT, KEYS_LIMIT, KeyState, PositionsReply, PositionsRequest, ReadReply, ReadRequest,
+    ReadService, RequestedKey, Wanted,
 };
 use crate::base::fault_points::Limit;
 use crate::cluster::configuration::ConfigProgress;
@@ -24,15 +28,20 @@ const REPLY_BYTES_LIMIT: usize = 1024 * 1024;
 /// much costs about as much as a few round trips.
 const SMALL_BYTES: usize = 64 * 1024;
 
+/// Takes the index and the position of a requested key. Returns its version if the reply has its positions, which
+/// replace its entry.
+type AddPositions<'a> = &'a mut (dyn FnMut(usize, Position) -> Option<u64> + Send);
+
 /// Answers a peer's read request. Waits until the peer has received the entries that are too large for the
 /// reply.
 async fn answer(
     replica: &Replica,
     peer: &PeerInfo,
     request: &ReadRequest,
+    add_positions: AddPositions<'_>,
 ) -> Result<ReadReply, &'static str> {
     let tracker = Arc::<AckTracker>::default();
-    let mut reply = give(replica, &peer.node, request, &tracker)?;
+    let mut reply = give(replica, &peer.node, request, &tracker, add_positions)?;
     if tracker.has_changes() {
         let arrived = async {
             while !tracker.is_held_by(peer.incarnation) {
@@ -61,17 +70,18 @@ fn give(
     peer: &NodeId,
     request: &ReadRequest,
     tracker: &Arc<AckTracker>,
+    add_positions: AddPositions<'_>,
 ) -> Result<ReadReply, &'static str> {
     replica.follow(request.clock, Stamp::ZERO);
     let mut reply = ReadReply {
         clock: replica.clock.send_time(),
         entries: Vec::new(),
         large: Vec::new(),
-        held: Vec::new(),
+        held: Vec::with_capacity(request.keys.len().min(KEYS_LIMIT)),
         progress: replica.cluster.lock().progress(),
         evicted: BTreeMap::new(),
     };
-    let mut bytes = 0;
+    let (mut bytes, mut located) = (0, SmallVec::<[Position; PREFETCH_LIMIT]>::new());
     let whole_bytes = replica.fanout.whole_entry_bytes().min(REPLY_BYTES_LIMIT);
     let bytes_limit = replica.store.fault_points().limit(Limit::ReadReplyBytes, REPLY_BYTES_LIMIT);
     for (index, RequestedKey { key, held: theirs }) in request.keys.iter().take(KEYS_LIMIT).enumerate() {
@@ -79,9 +89,15 @@ fn give(
             break;
         }
         if index.is_multiple_of(PREFETCH_LIMIT) {
-            replica.store.prefetch(request.keys[index..].iter().map(|asked| &asked.key[..]));
+            let next = request.keys[index..].iter().take(PREFETCH_LIMIT);
+            located = next.map(|asked| replica.store.position(&asked.key)).collect();
+            replica.store.prefetch_at(&located);
         }
-        let at = replica.store.position(key);
+        let at = located[index % PREFETCH_LIMIT];
+        if let Some(version) = add_positions(index, at) {
+            reply.held.push(KeyState { version: Some(version), whole: true });
+            continue;
+        }
         let (mut version, mut whole) =
             (replica.store.version_at(at), replica.store.serves_slot(at.slot.into()));
         if theirs.is_some() && *theirs == version {
@@ -134,18 +150,47 @@ fn give(
     Ok(reply)
 }
 
-impl Serve<ReadRequest> for ReadService {
-    async fn serve(
-        self: &Arc<Self>,
+impl ReadService {
+    async fn respond(
+        &self,
         from: &PeerInfo,
         mut request: ReadRequest,
+        add_positions: AddPositions<'_>,
     ) -> Result<ReadReply, RequestRefused> {
         let (replica, store) = (&self.replica, &self.replica.store);
         let _pinned = replica.load_for_peer(&mut request.keys, |asked| store.position(&asked.key)).await;
         self.invalidation.send_before_reply(from).await?;
         let keys = request.keys.iter().map(|asked| &asked.key[..]);
         replica.subscriptions.lock().track(from.incarnation, keys);
-        answer(replica, from, &request).await.map_err(unavailable)
+        answer(replica, from, &request, add_positions).await.map_err(unavailable)
+    }
+}
+
+impl Serve<ReadRequest> for ReadService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        request: ReadRequest,
+    ) -> Result<ReadReply, RequestRefused> {
+        self.respond(from, request, &mut |_, _| None).await
+    }
+}
+
+impl Serve<PositionsRequest> for ReadService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        PositionsRequest { read, large }: PositionsRequest,
+    ) -> Result<PositionsReply, RequestRefused> {
+        let (is_connected, mut positions) = (self.connected_writers(), Vec::new());
+        let mut add = |index: usize, at: Position| {
+            large.binary_search(&(index as u32)).ok()?;
+            let (version, of_key) = Positions::of(&self.replica, at, &is_connected)?;
+            positions.push((index as u32, of_key));
+            Some(version)
+        };
+        let read = self.respond(from, read, &mut add).await?;
+        Ok(PositionsReply { read, positions })
     }
 }
 
@@ -166,7 +211,8 @@ mod tests {
         let ask = |wanted, held| {
             let keys = ["small", "large"].map(|key| RequestedKey { key: key.into(), held }).to_vec();
             let request = ReadRequest { clock: replica.clock.send_time(), keys, wanted };
-            let reply = give(&replica, &peer, &request, &Arc::default()).expect("it has all of them");
+            let reply = give(&replica, &peer, &request, &Arc::default(), &mut |_, _| None)
+                .expect("it has all of them");
             let given = reply.entries.into_iter().map(|(key, _)| key).collect::<Vec<Bytes>>();
             (given, reply.large)
         };

@@ -279,7 +279,6 @@ impl Record {
     }
 
     /// Returns the number of elements of a collection that is too large to be packed, and otherwise at most 1.
-    #[cfg(feature = "redis")]
     pub(in crate::store) fn elements(&self) -> usize {
         self.contents().map_or(0, |contents| contents.data().len())
     }

@@ -1,0 +1,34 @@
+//! The keys of one read, each located in the store once.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rumour_crdt::reconcile::Position;
+
+use crate::store::Store;
+
+/// A key with its place in the store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Key {
+    pub(crate) name: Bytes,
+    pub(crate) at: Position,
+}
+
+/// The keys of a read, which its requests to several owners share.
+pub(crate) type Keys = Arc<[Key]>;
+
+impl Key {
+    pub(super) fn new(store: &Store, name: Bytes) -> Self {
+        Self { at: store.position(&name), name }
+    }
+
+    /// Copies the names into one buffer.
+    pub(crate) fn copy_all(store: &Store, names: &[&[u8]]) -> Keys {
+        let mut buffer = Bytes::from(names.concat());
+        names.iter().map(|name| Self::new(store, buffer.split_to(name.len()))).collect()
+    }
+
+    pub(super) fn locate_all<'a>(store: &Store, names: impl IntoIterator<Item = &'a Bytes>) -> Keys {
+        names.into_iter().map(|name| Self::new(store, name.clone())).collect()
+    }
+}

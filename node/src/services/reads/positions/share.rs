@@ -1,0 +1,88 @@
+//! Lets the other owners read a large key from this node, which costs far less than sending it to them.
+//!
+//! A write that changes nothing here counts as done only once enough owners hold the state that it found.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use rumour_transport::{PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout_at};
+
+use crate::base::consistency::Consistency;
+use crate::cluster::configuration::ConfigProgress;
+use crate::peers::{Rpc, Serve, VERSION_4, unavailable};
+use crate::services::reads::{ANSWER_TIMEOUT, Key, Keys, ReadService, Wanted};
+use crate::store::Pinned;
+
+/// Asks an owner to read a large key from the sender. The reply is the owner's configuration progress afterwards.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PullRequest {
+    key: Bytes,
+}
+
+impl Rpc for PullRequest {
+    const KIND: u8 = 63;
+    const SINCE: u16 = VERSION_4;
+    const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
+    type Reply = ConfigProgress;
+}
+
+impl ReadService {
+    /// Returns whether as many owners as `level` requires have merged this node's current copy of a large key.
+    pub(crate) async fn share(&self, key: &Bytes, level: Consistency) -> bool {
+        let (replica, keys) = (&self.replica, Key::locate_all(&self.replica.store, [key]));
+        // The other half of the time is left for sending the key whole.
+        let limit = ANSWER_TIMEOUT.min(replica.consistency_patience / 2);
+        let holders = self.connected_holders(&keys).into_iter();
+        let mut pulls = FuturesUnordered::from_iter(holders.map(|(peer, _)| {
+            let request = PullRequest { key: key.clone() };
+            async move { Some((peer.info().incarnation, request.send(&peer, limit).await.ok()?)) }
+        }));
+        let mut by = BTreeMap::new();
+        while let Some(pulled) = pulls.next().await {
+            by.extend(pulled);
+            let steady_ms = replica.clock.steady_ms();
+            if replica.cluster.lock().tally_write(level, keys[0].at.slot, &by, steady_ms).is_reached() {
+                return true;
+            }
+        }
+        false
+    }
+}
+
+impl Serve<PullRequest> for ReadService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        PullRequest { key }: PullRequest,
+    ) -> Result<ConfigProgress, RequestRefused> {
+        let (replica, store) = (&self.replica, &self.replica.store);
+        let (key, peer) = (Key::new(store, key), self.peers.sender(from).map_err(unavailable)?);
+        let (at, caught_up) = (key.at, replica.cluster.lock().progress().caught_up);
+        let mut pinned = Pinned::new(store);
+        pinned.add(&[at]);
+        let check_held = || match store.serves_slot(at.slot.into()) && store.version_at(at).is_some() {
+            true => Ok(()),
+            false => Err(unavailable("this node does not hold the key")),
+        };
+        check_held()?;
+        let (keys, deadline) = (Keys::from([key]), Instant::now() + ANSWER_TIMEOUT);
+        let given = timeout_at(deadline, self.fetch_batched(&peer, &keys, Wanted::Latest, deadline)).await;
+        if !given
+            .map_err(unavailable)?
+            .map_err(unavailable)?
+            .held
+            .iter()
+            .all(|answer| answer.version.is_some())
+        {
+            return Err(unavailable("the sender no longer holds the key"));
+        }
+        check_held()?;
+        // As in an acknowledgement, the progress is read after the merge.
+        Ok(ConfigProgress { caught_up, ..replica.cluster.lock().progress() })
+    }
+}

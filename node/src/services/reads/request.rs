@@ -1,0 +1,172 @@
+//! Asks one peer for its state of some keys, and merges what differs.
+
+use std::collections::BTreeSet;
+
+use rumour_crdt::reconcile::Position;
+use rumour_crdt::{Hlc, Stamp};
+use rumour_transport::Peer;
+use smallvec::SmallVec;
+use tokio::time::Instant;
+
+use super::positions::Lag;
+use super::{
+    ANSWER_TIMEOUT, KEYS_LIMIT, Key, KeyState, PositionsReply, PositionsRequest, ReadReply, ReadRequest,
+    ReadService, RequestedKey, Wanted,
+};
+use crate::cluster::configuration::ConfigProgress;
+use crate::peers::{PeerError, Rpc, actor_of};
+use crate::replica::compared_keys::Comparison;
+use crate::store::{Delivery, Doubt, PREFETCH_LIMIT};
+
+/// No more keys are added to a request once its keys take this many bytes.
+const REQUEST_BYTES_LIMIT: usize = 1024 * 1024;
+const MISMATCH: PeerError = PeerError::Protocol("the reply does not match the request");
+
+/// A peer's answer for the requested keys.
+#[derive(Debug, Default)]
+pub(super) struct Given {
+    /// The peer's configuration progress when it sent its last reply.
+    pub(super) progress: ConfigProgress,
+    /// The peer's answer for each key.
+    pub(super) held: Vec<KeyAnswer>,
+}
+
+/// A peer's answer for one key.
+#[derive(Debug, Clone)]
+pub(super) struct KeyAnswer {
+    pub(super) version: Option<u64>,
+    /// Whether the peer counts towards a quorum for the key; see [`KeyState::whole`].
+    pub(super) whole: bool,
+    /// Whether the key was left out, because only [small](Wanted::Small) keys were wanted.
+    pub(super) is_omitted: bool,
+    /// Whether the peer may have a counter or collection, and this node now has all of it.
+    pub(super) has_contents: bool,
+    /// The peer's clock before it read the key.
+    pub(super) read: Hlc,
+    /// Present if the peer lacks the key and may have evicted it.
+    pub(super) doubts: Option<Vec<Doubt>>,
+    /// Present if the peer has a different version of a large key, and has sent its positions instead.
+    pub(super) lag: Option<Box<Lag>>,
+}
+
+/// How a peer answers for a large key that both nodes hold.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LargeKeys {
+    ByPositions,
+    Whole,
+}
+
+impl Given {
+    /// Returns whether the peer counts towards a quorum for all keys.
+    pub(super) fn is_whole(&self) -> bool {
+        self.held.iter().all(|held| held.whole)
+    }
+}
+
+impl ReadService {
+    /// Fetches a peer's state of these keys where it differs from this node's, and merges it. An answer with a
+    /// [lag](KeyAnswer::lag) counts only after this node has [caught up](Self::catch_up).
+    pub(super) async fn request_keys(
+        &self,
+        peer: &Peer,
+        keys: &[&Key],
+        (wanted, large): (Wanted, LargeKeys),
+        deadline: Instant,
+    ) -> Result<Given, PeerError> {
+        let mut given = Given { held: Vec::with_capacity(keys.len()), ..Given::default() };
+        let takes_positions = large == LargeKeys::ByPositions && PositionsRequest::is_supported_by(peer);
+        while given.held.len() < keys.len() {
+            let open = &keys[given.held.len()..];
+            let PositionsRequest { read, large } = self.next_request(open, wanted, takes_positions);
+            let open = &open[..read.keys.len()];
+            let limit = ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
+            self.replica.counters.recall_requests.add(1);
+            let traced = self.replica.tracer.iter().flat_map(|_| open).map(|key| key.name.clone());
+            let traced = Vec::from_iter(traced);
+            if large.is_empty() {
+                let reply = self.peers.call_traced(peer, read, &traced, limit).await?;
+                self.take_reply(reply, open, &mut given)?;
+                continue;
+            }
+            let (asked, first) = (self.replica.compared.next_number(), given.held.len());
+            let sent = Vec::from_iter(read.keys.iter().map(|key| key.held));
+            let PositionsReply { read, positions } =
+                self.peers.call_traced(peer, PositionsRequest { read, large }, &traced, limit).await?;
+            self.take_reply(read, open, &mut given)?;
+            for (index, positions) in positions {
+                let index = index as usize;
+                let answer = given.held[first..].get_mut(index).ok_or(MISMATCH)?;
+                if answer.version == sent[index] {
+                    let comparison = Comparison { baseline: positions.baseline, asked };
+                    self.note_compared(open[index], actor_of(peer), comparison);
+                } else {
+                    answer.lag = Some(Box::new(Lag { positions, asked }));
+                }
+            }
+        }
+        Ok(given)
+    }
+
+    /// Builds the request for as many of the first keys as fit.
+    fn next_request(&self, keys: &[&Key], wanted: Wanted, takes_positions: bool) -> PositionsRequest {
+        let (store, mut bytes) = (&self.replica.store, 0);
+        let fits = |key: &&&Key| {
+            let fits = bytes < REQUEST_BYTES_LIMIT;
+            bytes += key.name.len();
+            fits
+        };
+        let count = keys.iter().take(KEYS_LIMIT).take_while(fits).count();
+        let (mut requested, mut large) = (Vec::with_capacity(count), Vec::new());
+        for keys in keys[..count].chunks(PREFETCH_LIMIT) {
+            store.prefetch_at(&SmallVec::<[Position; PREFETCH_LIMIT]>::from_iter(
+                keys.iter().map(|key| key.at),
+            ));
+            for key in keys {
+                let (held, is_large) = store.version_and_size_at(key.at).unzip();
+                // Only an owner receives the deltas that positions stand for.
+                if is_large == Some(true) && takes_positions && store.serves_slot(key.at.slot.into()) {
+                    large.push(requested.len() as u32);
+                }
+                requested.push(RequestedKey { key: key.name.clone(), held });
+            }
+        }
+        let read = ReadRequest { clock: self.replica.clock.send_time(), keys: requested, wanted };
+        PositionsRequest { read, large }
+    }
+
+    /// Merges the entries of a reply, and adds its answers to `given`.
+    fn take_reply(&self, mut reply: ReadReply, asked: &[&Key], given: &mut Given) -> Result<(), PeerError> {
+        if !reply.evicted.is_empty() {
+            self.replica.store.note_evictions();
+        }
+        if reply.held.is_empty() || reply.held.len() > asked.len() {
+            return Err(MISMATCH);
+        }
+        self.check_age(reply.clock)?;
+        self.replica.follow(reply.clock, Stamp::ZERO);
+        let (mut values, omitted) = (BTreeSet::new(), BTreeSet::from_iter(reply.large));
+        for (key, entry) in reply.entries {
+            values.extend(entry.contents().is_none().then(|| key.clone()));
+            self.replica.apply(&key, entry, Delivery::AsHeld).ok_or(PeerError::ClockAhead)?;
+        }
+        // Keep the progress that holds for all replies: `caught_up` from the first reply, and the rest from the
+        // last.
+        let first = if given.held.is_empty() { reply.progress } else { given.progress };
+        given.progress = ConfigProgress { caught_up: first.caught_up, ..reply.progress };
+        for (index, (KeyState { version, whole }, key)) in reply.held.into_iter().zip(asked).enumerate() {
+            let (doubts, is_omitted) = (reply.evicted.remove(&(index as u32)), omitted.contains(&key.name));
+            let has_contents = whole && version.is_some() && !is_omitted && !values.contains(&key.name);
+            let read = reply.clock;
+            given.held.push(KeyAnswer { version, whole, is_omitted, has_contents, read, doubts, lag: None });
+        }
+        Ok(())
+    }
+
+    /// Refuses entries that a peer has read so long ago that they may have been deleted and removed since.
+    pub(super) fn check_age(&self, read: Hlc) -> Result<(), PeerError> {
+        match self.replica.is_stale(read) {
+            true => Err(PeerError::Protocol("the reply was sent too long ago")),
+            false => Ok(()),
+        }
+    }
+}
