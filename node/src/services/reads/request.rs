@@ -66,7 +66,7 @@ impl Given {
 impl ReadService {
     /// Fetches a peer's state of these keys where it differs from this node's, and merges it. An answer with a
     /// [lag](KeyAnswer::lag) counts only after this node has [caught up](Self::catch_up).
-    pub(super) async fn request_keys(
+    pub(super) async fn request_states(
         &self,
         peer: &Peer,
         keys: &[&Key],

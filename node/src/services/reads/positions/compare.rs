@@ -105,7 +105,7 @@ impl ReadService {
             }
             _ => {
                 let given =
-                    self.request_keys(peer, &[key], (Wanted::Latest, LargeKeys::Whole), deadline).await?;
+                    self.request_states(peer, &[key], (Wanted::Latest, LargeKeys::Whole), deadline).await?;
                 if !given.held.iter().all(|answer| answer.whole && answer.version.is_some()) {
                     return Err(PeerError::Protocol("the owner no longer holds the key"));
                 }
