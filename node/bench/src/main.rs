@@ -7,6 +7,7 @@ mod embedded;
 mod embedding;
 mod expiry;
 mod failover;
+mod footprint;
 mod full;
 mod hit_ratio;
 mod locks;
@@ -17,6 +18,7 @@ mod replication;
 mod shared;
 mod stores;
 mod support;
+mod valkey;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
@@ -41,6 +43,7 @@ enum Command {
     Embedding(embedding::Args),
     Expiry(expiry::Args),
     Failover(failover::Args),
+    Footprint(footprint::Args),
     Full(full::Args),
     Growth(embedded::growth::Args),
     HitRatio(hit_ratio::Args),
@@ -50,6 +53,7 @@ enum Command {
     Propagation(propagation::Args),
     Replication(replication::Args),
     Stores(stores::Args),
+    Valkey(valkey::Args),
 }
 
 fn main() -> Result<()> {
@@ -62,6 +66,7 @@ fn main() -> Result<()> {
         Some(Command::Embedding(args)) => Runtime::new()?.block_on(embedding::run(args)),
         Some(Command::Expiry(args)) => expiry::run(args),
         Some(Command::Failover(args)) => failover::run(args),
+        Some(Command::Footprint(args)) => footprint::run(args),
         Some(Command::Full(args)) => full::run(args),
         Some(Command::Growth(args)) => embedded::growth::run(args),
         Some(Command::HitRatio(args)) => support::runtime(1)?.block_on(hit_ratio::run(args)),
@@ -71,5 +76,6 @@ fn main() -> Result<()> {
         Some(Command::Propagation(args)) => propagation::run(args),
         Some(Command::Replication(args)) => replication::run(args),
         Some(Command::Stores(args)) => stores::run(args),
+        Some(Command::Valkey(args)) => valkey::run(args),
     }
 }

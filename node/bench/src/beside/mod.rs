@@ -88,8 +88,6 @@ const MEMORY_FACTOR: u64 = 3;
 /// Number of keys written before waiting for the other nodes. Small enough that no replication queue
 /// overflows.
 const FILLED_AT_ONCE: usize = 50_000;
-/// What an empty server other than rumour counts towards its limit, including the replication backlog.
-const EMPTY_BYTES: u64 = 3_000_000;
 
 impl Comparison {
     /// Fills in the defaults of omitted options.
@@ -247,8 +245,7 @@ impl<'a> Bench<'a> {
             eprintln!("left out: takes {} MB", bytes * replicas as u64 / 1_000_000);
             return Ok(None);
         }
-        let limit_bytes =
-            is_full.then_some(data_bytes / 2 + if server.is_rumour() { 0 } else { EMPTY_BYTES });
+        let limit_bytes = is_full.then_some(data_bytes / 2 + server.empty_bytes());
         let size = Size { nodes, replicas, bytes, limit_bytes };
         let fleet = match self.args.binary(server) {
             Some(binary) => Fleet::start_rumour(binary, size, &[])?,

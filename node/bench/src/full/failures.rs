@@ -110,6 +110,7 @@ pub(crate) fn restart(setup: &Setup) -> Result<Vec<Row>> {
                 poll_until(|| follows_primary(replica.addr))?;
                 replica.addr
             }
+            Fleet::Sharded(_) => unreachable!("this benchmark starts no shards"),
         };
         Ok(100.0 * load::key_count(restarted)? / peer_keys)
     })?;

@@ -1,13 +1,12 @@
 //! The scale of a run, and the two systems that it compares.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 
 use super::Args;
 use crate::support::cluster::Cluster;
-use crate::support::interrupt;
 use crate::support::peers::{Fleet, Peer, Size};
 use crate::support::report::Pair;
 use crate::support::trace::Pattern;
@@ -89,23 +88,5 @@ impl Setup {
     pub(crate) fn on_both<T>(&self, measure: impl Fn(Fleet) -> Result<T>) -> Result<Pair<T>> {
         let rumour = measure(self.start_rumour(&[])?)?;
         Ok(Pair { rumour, valkey: self.on_valkey(measure)? })
-    }
-}
-
-impl Fleet {
-    /// Returns the average number of cores that all servers together use while `work` runs.
-    pub(crate) fn cores_during(&self, work: impl FnOnce() -> Result<()>) -> Result<f64> {
-        let (before, started) = (self.processor_time()?, Instant::now());
-        work()?;
-        Ok(self.processor_time()?.saturating_sub(before).div_duration_f64(started.elapsed()))
-    }
-
-    /// Waits until background work has ended, or for at most `limit` because the work may never end.
-    pub(crate) fn wait_quiet(&self, limit: Duration) -> Result<()> {
-        let started = Instant::now();
-        while self.cores_during(|| interrupt::sleep(Duration::from_secs(1)))? > 0.05
-            && started.elapsed() < limit
-        {}
-        Ok(())
     }
 }

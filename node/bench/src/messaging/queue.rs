@@ -2,10 +2,11 @@
 
 use anyhow::Result;
 
-use super::setup::{CONNECTIONS, Layout, PIPELINE, Rounds, Setup, System};
+use super::setup::{CONNECTIONS, Layout, PIPELINE, Setup, System};
 use crate::support::VALUE;
 use crate::support::protocol::{Request, digits};
 use crate::support::report::{Goal, Pair, Row};
+use crate::support::rounds::Rounds;
 
 /// A queue counts as having kept its size up to this factor, which allows for the allocator's slack.
 const GROWTH_TOLERANCE: f64 = 1.1;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::Args;
+use crate::support::interrupt;
 use crate::support::load::Load;
 use crate::support::peers::{Fleet, Peer, Size};
 use crate::support::protocol::{Batch, Digits, Protocol, Request};
-use crate::support::report::{Goal, Pair, Row};
-use crate::support::{interrupt, quantile};
+use crate::support::rounds::Rounds;
 
 pub(crate) const CONNECTIONS: usize = 50;
 pub(crate) const PIPELINE: usize = 16;
@@ -62,19 +62,13 @@ impl<'a> Setup<'a> {
         ])
     }
 
-    /// Measures the systems in turn, so that background activity on the machine affects both alike. Returns
-    /// the rounds of each figure that `measure` returns.
+    /// Measures the systems in turn, for the chosen number of rounds.
     pub(crate) fn alternate<const FIGURES: usize>(
         &self,
-        [rumour, valkey]: &[System; 2],
+        systems: &[System; 2],
         measure: impl Fn(&System) -> Result<[f64; FIGURES]>,
     ) -> Result<[Rounds; FIGURES]> {
-        let mut rounds = Vec::new();
-        for _ in 0..self.args.rounds {
-            rounds.push([measure(rumour)?, measure(valkey)?]);
-        }
-        let figure = |at: usize| rounds.iter().map(|round| round.map(|figures| figures[at])).collect();
-        Ok(std::array::from_fn(|at| Rounds(figure(at))))
+        Rounds::alternate(self.args.rounds, systems, measure)
     }
 }
 
@@ -110,30 +104,5 @@ impl System {
         let outcome = load.run().with_context(|| self.peer.name())?;
         self.fleet.settle()?;
         Ok(outcome.requests as f64 / outcome.took.as_secs_f64())
-    }
-}
-
-/// One figure of rumour and of Valkey, for each round.
-pub(crate) struct Rounds(pub(crate) Vec<[f64; 2]>);
-
-impl Rounds {
-    pub(crate) fn medians(&self) -> Pair<f64> {
-        let [rumour, valkey] = [0, 1].map(|system| self.spread(|round| round[system])[1]);
-        Pair { rumour, valkey: Some(valkey) }
-    }
-
-    /// Returns a row with the medians, and a row with the median ratio, to which `goal` applies.
-    pub(crate) fn rows(&self, label: String, decimals: usize, goal: Goal) -> [Row; 2] {
-        let [lowest, median, highest] = self.spread(|[rumour, valkey]| rumour / valkey);
-        let ratio = format!("  ratio to Valkey ({lowest:.2} to {highest:.2})");
-        [
-            Row::new(label, self.medians(), decimals, Goal::None),
-            Row::new(ratio, Pair::rumour_only(median), 2, goal),
-        ]
-    }
-
-    /// Returns the minimum, median and maximum over the rounds.
-    fn spread(&self, figure: impl Fn([f64; 2]) -> f64) -> [f64; 3] {
-        [0.0, 0.5, 1.0].map(|share| quantile(self.0.iter().copied().map(&figure), share))
     }
 }

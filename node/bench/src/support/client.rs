@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use super::{Client, Reply, interrupt};
 
@@ -47,6 +47,13 @@ impl Client {
             }
         }
         Ok(())
+    }
+
+    /// Returns a number from a section of `INFO`.
+    pub(crate) fn info(&mut self, section: &str, field: &str) -> Result<u64> {
+        let text = self.text(&format!("INFO {section}"))?.unwrap_or_default();
+        let value = text.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+        Ok(value.with_context(|| format!("INFO has no {field}"))?.parse()?)
     }
 
     pub(crate) fn key_count(&mut self) -> Result<u64> {

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -10,7 +11,7 @@ use serde_json::Value;
 
 use super::interrupt;
 use crate::shared::node::{Node, Spec, binary, is_caught_up};
-use crate::shared::process::TempDir;
+use crate::shared::process::{TempDir, printed_by};
 
 /// How long servers may take to start, to catch up or to notice a failure.
 pub(crate) const SETTLE_LIMIT: Duration = Duration::from_secs(180);
@@ -20,7 +21,7 @@ pub(crate) struct Cluster {
     pub(crate) members: Vec<Node>,
     binary: PathBuf,
     started: usize,
-    /// The overflow count of the first node's replication queues at the last call to `await_overflow`.
+    /// The overflow count of all replication queues at the last call to `await_overflow`.
     overflowed: Cell<u64>,
     dir: TempDir,
 }
@@ -57,6 +58,14 @@ impl Cluster {
     /// Starts one more node. It inherits the environment, which may tune the allocator.
     pub(crate) fn join(&mut self, args: &[&str]) {
         self.started += 1;
+        if !self.dir.path().join("cluster.key").exists() {
+            // The spec would ask the build of this checkout for a key, which need not exist.
+            printed_by(
+                Command::new(&self.binary)
+                    .args(["keygen", "--out", "cluster.key"])
+                    .current_dir(self.dir.path()),
+            );
+        }
         let mut spec = Spec::keyed(&self.dir, &format!("node-{}", self.started));
         spec.binary.clone_from(&self.binary);
         let spec = self.members.iter().take(3).fold(spec, |spec, seed| spec.seed(seed.spec.peer()));
@@ -90,16 +99,20 @@ impl Cluster {
         self.wait_until(SETTLE_LIMIT, |status| status["replication"]["queued"] == 0).map(drop)
     }
 
-    /// Waits until anti-entropy has delivered the writes that overflowed the first node's queues.
+    /// Waits until anti-entropy has delivered the writes that overflowed the nodes' queues.
     pub(crate) fn await_overflow(&self) -> Result<()> {
-        let asked = self.members[0].status();
-        let overflowed = asked["replication"]["overflowed"].as_u64().unwrap_or_default();
-        if self.overflowed.replace(overflowed) == overflowed {
+        let overflowed = |status: &Value| status["replication"]["overflowed"].as_u64().unwrap_or_default();
+        let mut senders = Vec::from_iter(self.members.iter().map(Node::status));
+        senders.retain(|status| overflowed(status) > 0);
+        let total = senders.iter().map(overflowed).sum();
+        if self.overflowed.replace(total) == total {
             return Ok(());
         }
         let sessions = |status: &Value| status["sync"]["sessions"].as_u64().unwrap_or_default();
-        let enough = sessions(&asked) + self.members.len() as u64;
-        let has_synced = |status: &Value| status["node"] != asked["node"] || sessions(status) >= enough;
+        let has_synced = |status: &Value| {
+            let before = senders.iter().find(|before| before["node"] == status["node"]);
+            before.is_none_or(|before| sessions(status) >= sessions(before) + self.members.len() as u64)
+        };
         self.wait_until(SETTLE_LIMIT, has_synced).map(drop)
     }
 }

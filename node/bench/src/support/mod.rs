@@ -8,6 +8,8 @@ pub(crate) mod peers;
 pub(crate) mod process;
 pub(crate) mod protocol;
 pub(crate) mod report;
+pub(crate) mod rounds;
+mod shards;
 pub(crate) mod table;
 pub(crate) mod threads;
 pub(crate) mod trace;

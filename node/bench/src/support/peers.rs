@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::ValueEnum;
@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{Cluster, SETTLE_LIMIT};
 use super::protocol::Protocol;
+use super::shards::Shards;
 use super::{Client, Reply, Server, cores, interrupt, process};
 use crate::shared::node::Spec;
 use crate::shared::process::{TempDir, free_ports, resident_bytes};
@@ -63,6 +64,11 @@ impl Peer {
     /// Returns the installed version.
     pub(crate) fn version(self) -> Option<String> {
         process::version(self.program())
+    }
+
+    /// Returns the memory that an empty server counts towards its limit, including the replication backlog.
+    pub(crate) fn empty_bytes(self) -> u64 {
+        if self.is_rumour() { 0 } else { 3_000_000 }
     }
 
     pub(crate) fn protocol(self) -> Protocol {
@@ -126,6 +132,7 @@ pub(crate) enum Fleet {
     Rumour(Cluster),
     /// The first server is the primary.
     Other(Vec<Server>),
+    Sharded(Shards),
 }
 
 impl Fleet {
@@ -143,7 +150,7 @@ impl Fleet {
     pub(crate) fn start(peer: Peer, size: Size) -> Result<Self> {
         let mut servers = Vec::new();
         for _ in 0..size.replicas {
-            servers.push(start(peer, size, servers.first()));
+            servers.push(start(peer, size, servers.first(), ""));
         }
         // KeyDB nodes all replicate from each other.
         for server in servers.iter().filter(|_| peer == Peer::KeydbServer) {
@@ -157,12 +164,23 @@ impl Fleet {
         Ok(fleet)
     }
 
-    /// Returns the addresses that clients use. Other servers than rumour have only that of the primary, because
+    /// Starts Valkey or Redis in cluster mode, with a primary and its replicas for each of `size.nodes`.
+    pub(crate) fn start_sharded(peer: Peer, size: Size) -> Result<Self> {
+        let server = |_| {
+            let options = format!(" --cluster-enabled yes --cluster-port {}", free_ports(1));
+            start(peer, size, None, &options)
+        };
+        let shard = |_| (0..size.replicas).map(server).collect();
+        Shards::form((0..size.nodes).map(shard).collect()).map(Self::Sharded)
+    }
+
+    /// Returns the addresses that clients use. Other servers than rumour have only those of primaries, because
     /// reads at a replica would not affect the primary's eviction.
     pub(crate) fn addrs(&self) -> Vec<SocketAddr> {
         match self {
             Self::Rumour(cluster) => cluster.addrs(),
             Self::Other(servers) => vec![servers[0].addr],
+            Self::Sharded(shards) => shards.0.iter().map(|shard| shard[0].addr).collect(),
         }
     }
 
@@ -170,6 +188,7 @@ impl Fleet {
         match self {
             Self::Rumour(cluster) => cluster.members.iter().map(|node| node.process.id()).collect(),
             Self::Other(servers) => servers.iter().map(|server| server.process.id()).collect(),
+            Self::Sharded(shards) => shards.0.iter().flatten().map(|server| server.process.id()).collect(),
         }
     }
 
@@ -177,6 +196,7 @@ impl Fleet {
     pub(crate) fn drain(&self) -> Result<()> {
         match self {
             Self::Rumour(cluster) => cluster.drain(),
+            Self::Sharded(shards) => shards.drain(),
             Self::Other(servers) if servers.len() == 1 => Ok(()),
             Self::Other(servers) => {
                 let (mut client, replicas) =
@@ -202,6 +222,7 @@ impl Fleet {
         match self {
             Self::Rumour(cluster) => drop(cluster.members.pop()),
             Self::Other(servers) => drop(servers.pop()),
+            Self::Sharded(shards) => drop(shards.0.last_mut().and_then(Vec::pop)),
         }
     }
 
@@ -214,16 +235,33 @@ impl Fleet {
     pub(crate) fn processor_time(&self) -> Result<Duration> {
         self.process_ids().into_iter().map(process::processor_time).sum()
     }
+
+    /// Returns the average number of cores that all servers together use while `work` runs.
+    pub(crate) fn cores_during(&self, work: impl FnOnce() -> Result<()>) -> Result<f64> {
+        let (before, started) = (self.processor_time()?, Instant::now());
+        work()?;
+        Ok(self.processor_time()?.saturating_sub(before).div_duration_f64(started.elapsed()))
+    }
+
+    /// Waits until background work has ended, or for at most `limit` because the work may never end.
+    pub(crate) fn wait_quiet(&self, limit: Duration) -> Result<()> {
+        let started = Instant::now();
+        while self.cores_during(|| interrupt::sleep(Duration::from_secs(1)))? > 0.05
+            && started.elapsed() < limit
+        {}
+        Ok(())
+    }
 }
 
-fn start(peer: Peer, Size { replicas, bytes, limit_bytes, .. }: Size, primary: Option<&Server>) -> Server {
+fn start(peer: Peer, size: Size, primary: Option<&Server>, more_options: &str) -> Server {
+    let Size { replicas, bytes, limit_bytes, .. } = size;
     if peer == Peer::Memcached {
         let (mut command, port) = (Command::new("memcached"), free_ports(1));
         // memcached refuses to run as root without `-u`, and ignores the option for other users.
         command.args(format!("-l 127.0.0.1 -U 0 -p {port} -u nobody -m {}", bytes >> 20).split(' '));
         return Server::start("memcached", command, TempDir::new(), port);
     }
-    let mut options = "--databases 1".to_owned();
+    let mut options = format!("--databases 1{more_options}");
     if let Some(limit) = limit_bytes {
         options += &format!(" --maxmemory {limit} --maxmemory-policy allkeys-lfu --repl-backlog-size 1mb");
     }

@@ -86,17 +86,26 @@ impl Row {
     }
 }
 
-/// The rows of each scenario that ran, and the names of those that failed.
-pub(crate) struct Results {
-    measured: Vec<(String, Vec<Row>)>,
+/// The name and the result of each scenario that ran, and the names of those that failed.
+pub(crate) struct Results<R = Vec<Row>> {
+    pub(crate) measured: Vec<(String, R)>,
     failed: Vec<String>,
 }
 
-/// Runs the scenarios in `only`, or all if it is empty. A scenario that fails does not stop the others.
+/// Runs the scenarios in `only`, or all if it is empty.
 pub(crate) fn measure<S: ValueEnum>(only: &[S], run: impl Fn(&S) -> Result<Vec<Row>>) -> Result<Results> {
+    measure_each(if only.is_empty() { S::value_variants() } else { only }, super::name, run)
+}
+
+/// Runs the scenarios. One that fails does not stop the others.
+pub(crate) fn measure_each<S, R>(
+    scenarios: &[S],
+    name: impl Fn(&S) -> String,
+    run: impl Fn(&S) -> Result<R>,
+) -> Result<Results<R>> {
     let (mut measured, mut failed) = (Vec::new(), Vec::new());
-    for scenario in if only.is_empty() { S::value_variants() } else { only } {
-        let name = super::name(scenario);
+    for scenario in scenarios {
+        let name = name(scenario);
         let started = Instant::now();
         let outcome = caught(|| run(scenario));
         interrupt::check()?;
@@ -114,16 +123,28 @@ pub(crate) fn measure<S: ValueEnum>(only: &[S], run: impl Fn(&S) -> Result<Vec<R
     Ok(Results { measured, failed })
 }
 
+impl<R> Results<R> {
+    /// Fails if a scenario did.
+    pub(crate) fn check(&self) -> Result<()> {
+        ensure!(self.failed.is_empty(), "could not measure: {}", self.failed.join(", "));
+        Ok(())
+    }
+}
+
 impl Results {
     /// Prints the table, and then fails if a scenario did. `rumour` and `valkey` are the titles of their columns.
     pub(crate) fn print(&self, rumour: &str, valkey: &str) -> Result<()> {
-        let Self { measured, failed } = self;
+        let measured = &self.measured;
         let mut lines = vec![["row", "figure", rumour, valkey, "goal", "met"].map(str::to_owned).to_vec()];
         lines.extend(measured.iter().flat_map(|(name, rows)| rows.iter().map(|row| row.cells(name))));
-        print_aligned(&lines);
         let goals: Vec<bool> = measured.iter().flat_map(|(_, rows)| rows).filter_map(Row::is_met).collect();
-        println!("\nGoals met: {} of {}.", goals.iter().filter(|is_met| **is_met).count(), goals.len());
-        ensure!(failed.is_empty(), "could not measure: {}", failed.join(", "));
-        Ok(())
+        if goals.is_empty() {
+            lines.iter_mut().for_each(|line| line.truncate(line.len() - 2));
+        }
+        print_aligned(&lines);
+        if !goals.is_empty() {
+            println!("\nGoals met: {} of {}.", goals.iter().filter(|is_met| **is_met).count(), goals.len());
+        }
+        self.check()
     }
 }
