@@ -11,7 +11,7 @@ use crate::base::worker;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
-use crate::redis::command_table::COMMANDS;
+use crate::redis::command_table::{COMMANDS, CommandFinder};
 use crate::redis::commands::scripts::{cached, compiled, key_count, script_id};
 use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, Protocol, Reply};
@@ -60,7 +60,14 @@ pub(super) fn eval(
     (session.in_transaction, session.in_script) = (true, true);
     let declared = args.until(3 + keys).without(3);
     let is_read_only = flags.no_writes || command.has(flag::READONLY);
-    let mut host = Calls { target, declared, is_read_only, is_admitted: flags.declared, has_written: false };
+    let mut host = Calls {
+        target,
+        finder: CommandFinder::default(),
+        declared,
+        is_read_only,
+        is_admitted: flags.declared,
+        has_written: false,
+    };
     let run = |host: &mut Calls<'_, _>| {
         server.interpret(|interpreter| {
             interpreter.run(&script, declared.from(0).map(name_of), args.from(3 + keys), host, reply)
@@ -84,6 +91,7 @@ fn other(problem: &str) -> CommandError {
 /// The commands of one run of a script.
 struct Calls<'a, T> {
     target: &'a mut T,
+    finder: CommandFinder,
     declared: Args<'a>,
     is_read_only: bool,
     /// Whether the script's flags have already decided that it may run on a full node.
@@ -94,7 +102,8 @@ struct Calls<'a, T> {
 impl<T: Target> Calls<'_, T> {
     /// Returns the command of a call, and its arguments for the selected database if they differ.
     fn resolve(&mut self, args: Args<'_>) -> Result<(&'static Command, Option<OwnedArgs>), CommandError> {
-        let command = COMMANDS.named(args).ok_or_else(|| unknown_in_script(args))?;
+        let command = self.finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
+        let command = command.or_else(|| COMMANDS.named(args)).ok_or_else(|| unknown_in_script(args))?;
         if command.action.is_none() || !command.accepts(args.len()) {
             return Err(other("Wrong number of args calling Redis command from script"));
         }

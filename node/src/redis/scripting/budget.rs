@@ -90,9 +90,10 @@ impl Budget {
     pub(super) fn enforce(self: Arc<Self>, lua: &Lua, notify_host: Function) {
         lua.set_interrupt(move |_| {
             if self.add(1) {
-                self.check()?;
+                let elapsed = self.check()?;
+                let is_long = self.steps.load(Relaxed) >= LONG_STEPS || elapsed >= LONG_TIME;
                 // The call fails if the script has exhausted the stack. It is then repeated later.
-                if !self.is_host_notified.load(Relaxed) && self.is_long() {
+                if !self.is_host_notified.load(Relaxed) && is_long {
                     self.is_host_notified.store(notify_host.call::<()>(()).is_ok(), Relaxed);
                 }
             }
@@ -128,7 +129,7 @@ impl Budget {
 
     /// Checks the limits before a search that can compare `work` bytes without an interrupt.
     pub(super) fn admit_search(&self, work: u64) -> mlua::Result<()> {
-        if work > SEARCH_WORK_LIMIT { Err(self.exceed(Limit::Search)) } else { self.check() }
+        if work > SEARCH_WORK_LIMIT { Err(self.exceed(Limit::Search)) } else { self.check().map(drop) }
     }
 
     /// Ends the script, and returns the error to raise.
@@ -153,26 +154,24 @@ impl Budget {
         steps >= self.next_check.load(Relaxed)
     }
 
-    fn check(&self) -> mlua::Result<()> {
+    /// Checks the limits, and returns the time that the script has taken.
+    fn check(&self) -> mlua::Result<Duration> {
         let steps = self.steps.load(Relaxed);
         let state = self.state.lock();
         let (steps_limit, time_limit) = (state.limits.steps.get(), state.limits.time);
+        let elapsed = state.started.elapsed();
         let limit = match state.exceeded {
             Some(limit) => limit,
             None if steps > steps_limit => Limit::Steps(steps_limit),
             None if state.stack_start.abs_diff(stack_position()) > STACK_BYTES_LIMIT => Limit::Stack,
             // A backstop for steps that are slow, such as copying long strings. Simulated time never reaches it.
-            None if !time_limit.is_zero() && state.started.elapsed() > time_limit => Limit::Time(time_limit),
+            None if !time_limit.is_zero() && elapsed > time_limit => Limit::Time(time_limit),
             None => {
                 self.next_check.store(steps + CHECK_STEPS, Relaxed);
-                return Ok(());
+                return Ok(elapsed);
             }
         };
         drop(state);
         Err(self.exceed(limit))
-    }
-
-    fn is_long(&self) -> bool {
-        self.steps.load(Relaxed) >= LONG_STEPS || self.elapsed() >= LONG_TIME
     }
 }

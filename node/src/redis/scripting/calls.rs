@@ -1,7 +1,7 @@
 //! Passes the commands of a script to the host, and converts the replies to Lua values.
 
 use bytes::BytesMut;
-use mlua::{Error, IntoLua, Lua, LuaString, Value};
+use mlua::{BString, Error, IntoLua, Lua, LuaString, MultiValue, Value};
 
 use super::Host;
 use super::budget::Budget;
@@ -17,8 +17,12 @@ const CHECK_PERMISSION: u8 = 1;
 const USE_RESP2: u8 = 2;
 const USE_RESP3: u8 = 3;
 
+/// A request of the prelude: its kind, the first two words of a command if both are short strings, and the other
+/// arguments. `mlua` copies a short string several times faster than it creates and drops a reference to it.
+pub(super) type Request = (u8, Option<BString>, Option<BString>, MultiValue);
+
 /// The answer to a request: a value and, if the prelude must wrap it in a table, whether it is a status
-/// (`true`) or an error (`false`). Lua code creates tables faster than `mlua` does.
+/// (`true`) or an error (`false`). Lua code creates tables faster than `mlua` does. A status of nil is `OK`.
 type Answer = (Value, Option<bool>);
 
 /// Buffers that all commands of all scripts reuse.
@@ -43,9 +47,9 @@ impl<'a> Calls<'a> {
     }
 
     /// Handles a request of the prelude. One function serves all requests, because it is bound for each run.
-    pub(super) fn handle(&mut self, lua: &Lua, request: u8, args: &[Value]) -> mlua::Result<Answer> {
-        match request {
-            CALL | CHECK_PERMISSION => return self.handle_command(lua, request, args),
+    pub(super) fn handle(&mut self, lua: &Lua, request: &Request) -> mlua::Result<Answer> {
+        match request.0 {
+            CALL | CHECK_PERMISSION => return self.handle_command(lua, request),
             USE_RESP2 => self.protocol = Protocol::Resp2,
             USE_RESP3 => self.protocol = Protocol::Resp3,
             _ => self.host.runs_long(),
@@ -62,14 +66,18 @@ impl<'a> Calls<'a> {
         self.protocol
     }
 
-    fn handle_command(&mut self, lua: &Lua, kind: u8, values: &[Value]) -> mlua::Result<Answer> {
+    fn handle_command(&mut self, lua: &Lua, (kind, name, key, values): &Request) -> mlua::Result<Answer> {
         let failure = |text: &str| Ok((text.into_lua(lua)?, Some(false)));
-        if values.is_empty() {
+        if name.is_none() && values.is_empty() {
             return failure("ERR Please specify at least one argument for this redis lib call");
         }
         let Buffers { request, spans, output } = &mut *self.buffers;
         request.clear();
         spans.clear();
+        for word in [name, key].into_iter().flatten() {
+            spans.push(Span::new(request.len(), request.len() + word.len()));
+            request.extend_from_slice(word);
+        }
         for value in values {
             let start = request.len();
             match (value, number_of(value)) {
@@ -81,7 +89,7 @@ impl<'a> Calls<'a> {
             spans.push(Span::new(start, request.len()));
         }
         let args = Args::new(request, spans);
-        if kind == CHECK_PERMISSION {
+        if *kind == CHECK_PERMISSION {
             return match self.host.is_permitted(args) {
                 Ok(is_permitted) => Ok((Value::Boolean(is_permitted), None)),
                 Err(text) => failure(&format!("ERR {}", text.strip_prefix("ERR ").unwrap_or(&text))),
@@ -90,6 +98,9 @@ impl<'a> Calls<'a> {
         output.clear();
         self.host.call(args, self.protocol, output);
         self.budget.charge(request.len() + output.len())?;
+        if output[..] == *b"+OK\r\n" {
+            return Ok((Value::Nil, Some(true)));
+        }
         let mut reader = Reader { lua, rest: output };
         match output.first() {
             Some(&kind @ (b'+' | b'-')) => Ok((reader.string(reader.clone().line()?.1)?, Some(kind == b'+'))),

@@ -23,12 +23,12 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, Lua, Table, Value, Variadic};
+use mlua::{Function, Lua, Table, Value};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use self::budget::Budget;
-use self::calls::{Buffers, Calls};
+use self::calls::{Buffers, Calls, Request};
 use self::result::FieldNames;
 use self::sandbox::Sandbox;
 pub(crate) use self::script::{Flags, Script};
@@ -106,9 +106,7 @@ impl Interpreter {
         let mut calls = Calls::new(host, &mut self.buffers, &self.budget);
         let outcome = self.lua.scope(|scope| {
             let (keys, argv) = (strings(&self.lua, keys)?, strings(&self.lua, argv)?);
-            let invoke = scope.create_function_mut(|lua, (request, args): (u8, Variadic<Value>)| {
-                calls.handle(lua, request, &args)
-            })?;
+            let invoke = scope.create_function_mut(|lua, request: Request| calls.handle(lua, &request))?;
             self.sandbox.run.call::<(bool, Value)>((function, keys, argv, invoke))
         });
         let protocol = calls.finish();

@@ -193,26 +193,32 @@ local function fail(message)
     error({ err = "ERR " .. message })
 end
 
-function redis.call(...)
-    local value, is_status = invoke(CALL, ...)
-    if is_status == nil then
-        return value
-    elseif is_status then
-        return { ok = value }
-    end
-    error({ err = value })
-end
+-- A name and a key that are longer than this are not copied before the memory limit is checked.
+local COPIED_BYTES_LIMIT = 4096
 
-function redis.pcall(...)
-    local value, is_status = invoke(CALL, ...)
-    if is_status == nil then
-        return value
+local function command_function(raises)
+    return function(...)
+        local name, key = ...
+        local value, is_status
+        if type(name) == "string" and type(key) == "string" and #name + #key <= COPIED_BYTES_LIMIT then
+            value, is_status = invoke(CALL, ...)
+        else
+            value, is_status = invoke(CALL, nil, nil, ...)
+        end
+        if is_status == nil then
+            return value
+        elseif is_status then
+            return { ok = value or "OK" }
+        elseif raises then
+            error({ err = value })
+        end
+        return { err = value }
     end
-    return if is_status then { ok = value } else { err = value }
 end
+redis.call, redis.pcall = command_function(true), command_function(false)
 
 function redis.acl_check_cmd(...)
-    local value, is_status = invoke(CHECK_PERMISSION, ...)
+    local value, is_status = invoke(CHECK_PERMISSION, nil, nil, ...)
     if is_status == false then
         error({ err = value })
     end

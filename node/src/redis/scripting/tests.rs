@@ -83,6 +83,25 @@ fn commands_reach_the_host_without_losing_digits() {
 }
 
 #[test]
+fn first_two_arguments_reach_the_host_whatever_their_type_and_length() {
+    let mut lua = Fixture::new(0);
+    let long = format!("a {}", "k".repeat(5_000));
+    for (words, sent) in [
+        ("'a', 'b'", "a b"),
+        ("'a', 2^60", "a 1152921504606846976"),
+        ("-0.5, ''", "-0.5 "),
+        ("'a', ('k'):rep(5000)", long.as_str()),
+    ] {
+        assert_eq!(lua.eval(&format!(r"return redis.call({words}, '+OK\r\n').ok")).unwrap(), "$2 OK");
+        assert_eq!(lua.host.commands.pop(), Some(format!("2: {sent} +OK\r\n")));
+    }
+    for words in ["nil", "'a', nil", "nil, 'b'", "'a', 'b', nil", "'a', {}", "nil, nil, 'c'"] {
+        lua.assert_fails(&format!("return redis.pcall({words})"), "must be strings or integers");
+    }
+    assert!(lua.host.commands.is_empty());
+}
+
+#[test]
 fn replies_pass_through_a_script_unchanged() {
     let mut lua = Fixture::new(0);
     for reply in ["*3 +a -B :1", "%1 $1 a ~1 ,1.5", "(123", "=5 mkd:a", "#t", "_"] {

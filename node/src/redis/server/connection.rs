@@ -202,7 +202,9 @@ impl Connection<'_> {
                     waited = self.unsent.write_during(&self.stream, sleep_until(until)) => waited?,
                 }
             }
+            let turn = self.admitted.server.script_turns.take(&self.input).await;
             let batch = self.pipeline.answer(&mut self.parser, &mut self.input, &mut self.output);
+            drop(turn);
             self.admitted.seat.spend(self.pipeline.take_requests(), self.pipeline.is_unauthenticated());
             // The replies to unconfirmed writes may still be replaced by errors.
             if batch != Batch::Unconfirmed {

@@ -6,6 +6,7 @@ mod command_stats;
 mod load_turns;
 mod monitors;
 mod samples;
+mod script_turns;
 mod slow_log;
 mod stats;
 
@@ -26,6 +27,7 @@ pub(crate) use command_stats::{Calls, Totals};
 use load_turns::ClientLoadLeases;
 use monitors::Monitors;
 pub(crate) use samples::SAMPLE_INTERVAL;
+use script_turns::ScriptTurns;
 use slow_log::SLOW;
 pub(crate) use slow_log::{ENTRIES_LIMIT, SlowLog};
 pub use stats::RedisStats;
@@ -83,6 +85,7 @@ pub(crate) struct ServerState {
     pub(crate) command_stats: CommandStats,
     pub(crate) clients: Clients,
     pub(crate) execution_lock: Arc<ExecutionLock>,
+    pub(crate) script_turns: ScriptTurns,
     pub(crate) load_turns: ClientLoadLeases,
     pub(crate) buffer_budget: Arc<BufferBudget>,
     /// The random generator for commands that choose at random.
@@ -123,6 +126,7 @@ impl ServerState {
             stats,
             command_stats: CommandStats::new(commands),
             clients: Clients::default(),
+            script_turns: ScriptTurns::default(),
             load_turns: ClientLoadLeases::default(),
             buffer_budget: Arc::default(),
             rng: Mutex::new(rand::make_rng()),
