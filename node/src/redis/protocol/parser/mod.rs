@@ -137,6 +137,12 @@ impl Parser {
         if self.passing.is_some() && !self.pass(buffer)? {
             return Ok(None);
         }
+        if self.remaining == 0 && authenticated {
+            match self.short_request(buffer.get(self.base..).unwrap_or_default()) {
+                Some(()) => return Ok(self.finish()),
+                None => self.spans.truncate(self.first),
+            }
+        }
         while self.remaining == 0 {
             let start = self.base;
             match buffer.get(start) {
@@ -167,6 +173,21 @@ impl Parser {
             }
         }
         Ok(self.finish())
+    }
+
+    /// Parses an array that has arrived completely and is far below all limits, as nearly all are. It is faster
+    /// because it keeps no state from which to continue. On `None`, it may have added spans.
+    #[inline(always)]
+    fn short_request(&mut self, request: &[u8]) -> Option<()> {
+        let request = &request[..request.len().min(UNCOUNTED_BYTES)];
+        let header = |at, kind| short_length(request, at).filter(|_| request[at] == kind);
+        let (count, mut at) = header(0, b'*').filter(|(count, _)| *count > 0)?;
+        for _ in 0..count {
+            let (length, start) = header(at, b'$')?;
+            self.spans.push(Span::new(start, start + length));
+            at = start + length + 2;
+        }
+        (at <= request.len()).then(|| self.at = at)
     }
 
     /// Skips the received part of a request that is too long. Returns `false` if more of it is expected.
@@ -228,7 +249,7 @@ impl Parser {
 
     /// Parses `*<count>\r\n`. Returns `false` if the input is incomplete.
     fn array_length(&mut self, request: &[u8], authenticated: bool) -> Result<bool, ProtocolError> {
-        let count = match self.short_length(request) {
+        let count = match self.take_short_length(request) {
             Some(count) => count,
             None => {
                 let line = self.length_line(request, ProtocolError::ArrayLengthLine)?;
@@ -291,7 +312,7 @@ impl Parser {
             Some(b'$') => {}
             Some(&other) => return Err(ProtocolError::ExpectedBulk(other)),
         }
-        if let Some(length) = self.short_length(request) {
+        if let Some(length) = self.take_short_length(request) {
             return Ok(Some(length));
         }
         let Some(line) = self.length_line(request, ProtocolError::BulkLengthLine)? else { return Ok(None) };
@@ -300,23 +321,11 @@ impl Parser {
         length.map(Some).ok_or(ProtocolError::BulkLength)
     }
 
-    /// Parses a length of one to three digits, the fast path for nearly all lengths. On `None`, fall back to
-    /// [`length_line`](Self::length_line), which also detects errors.
-    fn short_length(&mut self, request: &[u8]) -> Option<usize> {
-        let (mut length, mut digits) = (0, 0);
-        let line = request.get(self.at + 1..)?;
-        while let Some(digit @ b'0'..=b'9') = line.get(digits) {
-            // Leading zeros are an error, which the other path reports.
-            if digits == 3 || digits > 0 && length == 0 {
-                return None;
-            }
-            length = length * 10 + usize::from(digit - b'0');
-            digits += 1;
-        }
-        if digits == 0 || line.get(digits) != Some(&b'\r') || line.len() < digits + 2 {
-            return None;
-        }
-        (self.at, self.searched) = (self.at + digits + 3, 0);
+    /// Parses a length with [`short_length`]. On `None`, fall back to [`length_line`](Self::length_line), which
+    /// also detects errors.
+    fn take_short_length(&mut self, request: &[u8]) -> Option<usize> {
+        let (length, end) = short_length(request, self.at)?;
+        (self.at, self.searched) = (end, 0);
         Some(length)
     }
 
@@ -361,6 +370,24 @@ impl Parser {
             return Ok(None);
         }
         Ok(Some(self.at + length))
+    }
+}
+
+/// Parses the line at `at` if it has a type byte and a length of one to three digits, as nearly all have. Returns
+/// the length and the offset after the line.
+#[inline(always)]
+fn short_length(request: &[u8], at: usize) -> Option<(usize, usize)> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    // Leading zeros are an error, which the general path reports.
+    match *request.get(at + 1..)? {
+        [ones @ b'0'..=b'9', b'\r', _, ..] => Some((digit(ones), at + 4)),
+        [tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Some((10 * digit(tens) + digit(ones), at + 5))
+        }
+        [hundreds @ b'1'..=b'9', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', _, ..] => {
+            Some((100 * digit(hundreds) + 10 * digit(tens) + digit(ones), at + 6))
+        }
+        _ => None,
     }
 }
 

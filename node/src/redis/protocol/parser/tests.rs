@@ -141,6 +141,18 @@ fn every_split_gives_the_same_requests_and_errors() {
 }
 
 #[test]
+fn requests_of_all_sizes_are_parsed_between_short_ones() {
+    let short = vec![b"PING".to_vec()];
+    for (count, length) in
+        [(1, 0), (9, 9), (10, 10), (99, 99), (100, 100), (999, 999), (1_000, 1), (2, 1_000)]
+    {
+        let requests = vec![short.clone(), vec![vec![b'7'; length]; count], short.clone()];
+        let bytes: Vec<u8> = requests.iter().flat_map(|request| encode(request)).collect();
+        assert!(parse([&bytes[..]], true) == (requests, None), "{count} arguments of {length} bytes");
+    }
+}
+
+#[test]
 fn inline_and_array_requests_may_alternate() {
     let (requests, error) = parse([&b"PING\r\n*1\r\n$4\r\nPING\r\nset k 'a b'\n"[..]], true);
     let words = |words: &[&str]| words.iter().map(|word| word.as_bytes().to_vec()).collect::<Request>();
