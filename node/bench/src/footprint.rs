@@ -13,8 +13,9 @@ use crate::support::{Binary, Client, VALUE, interrupt, process};
 
 /// Number of requests that are sent before waiting for the other nodes, so that no replication queue overflows.
 const FILLED_AT_ONCE: u64 = 50_000;
-/// Number of clients that change a collection at once, and the number of changes of each.
+/// Number of clients that write at once.
 const WRITERS: usize = 6;
+/// Number of changes that each client makes to a collection.
 const CHANGES: usize = 200;
 /// How long idle servers are watched. It includes a sync session between each pair of nodes.
 const IDLE_WINDOW: Duration = Duration::from_secs(12);
@@ -80,7 +81,7 @@ fn fill(fleet: &Fleet, count: u64, command: impl Fn(u64) -> String) -> Result<()
     Ok(())
 }
 
-/// Sends the numbered changes one by one from clients at these nodes. Returns the bytes on loopback per change.
+/// Sends the numbered changes one by one from a client at each of the nodes. Returns the bytes on loopback per change.
 fn traffic(
     fleet: &Fleet,
     nodes: &[usize],
@@ -88,15 +89,15 @@ fn traffic(
     change: impl Fn(usize) -> String + Sync,
 ) -> Result<f64> {
     let (addrs, before) = (fleet.addrs(), process::loopback_bytes()?);
-    in_threads(0..WRITERS, |writer| {
-        let mut client = Client::at_level(addrs[nodes[writer % nodes.len()]], level)?;
+    in_threads(nodes.iter().enumerate(), |(writer, node)| {
+        let mut client = Client::at_level(addrs[*node], level)?;
         (writer * CHANGES..(writer + 1) * CHANGES).try_for_each(|number| {
             interrupt::check()?;
             client.ask(&change(number)).map(drop)
         })
     })?;
     fleet.settle()?;
-    Ok((process::loopback_bytes()? - before) as f64 / (WRITERS * CHANGES) as f64)
+    Ok((process::loopback_bytes()? - before) as f64 / (nodes.len() * CHANGES) as f64)
 }
 
 fn add_member(number: u64) -> String {
@@ -107,9 +108,10 @@ fn quorum(args: &Args) -> Result<Vec<Row>> {
     let fleet = start(args, size(3))?;
     fill(&fleet, 100_000, add_member)?;
     let mut rows = Vec::new();
-    for (label, nodes) in [("one node", &[0][..]), ("all nodes", &[0, 1, 2])] {
-        let change = |number| format!("ZADD board -{} m:{number:012}", nodes.len());
-        let bytes = traffic(&fleet, nodes, "QUORUM", change)?;
+    for (label, nodes) in [("one node", 1), ("all nodes", 3)] {
+        let change = |number| format!("ZADD board -{nodes} m:{number:012}");
+        let nodes = Vec::from_iter((0..WRITERS).map(|writer| writer % nodes));
+        let bytes = traffic(&fleet, &nodes, "QUORUM", change)?;
         rows.push(row(format!("bytes per ZADD, writers at {label}"), bytes, 0));
     }
     Ok(rows)
