@@ -201,7 +201,9 @@ pub(super) async fn probe_overflow(stage: &mut Stage) -> Checked {
     let is_owed = |node: usize| written.iter().filter(|one| stage.owners(&one.key).contains(&node)).count();
     let left: u64 =
         stage.others(writer).into_iter().map(|node| is_owed(node).saturating_sub(limit) as u64).sum();
-    meter.read().require("a queue overflows only at its limit", Count::Overflowed, 0..=left)?;
+    // Foreign writes get extra room.
+    let least = if stage.cluster.owners() < stage.setup.nodes { 0 } else { left };
+    meter.read().require("a queue overflows exactly at its limit", Count::Overflowed, least..=left)?;
     let bound = Duration::from_secs(1) + stage.trips(40);
     stage.within("anti-entropy follows an overflow at once", bound, || stage.undelivered(&written)).await?;
     sleep(bound).await;
