@@ -102,8 +102,8 @@ impl<'a> SetOf<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn members(&self) -> Result<Vec<Bytes>, CacheError> {
         let members = read(self.engine, &self.key, Kind::Set, |view| {
-            let members = view.members().into_iter().flat_map(|members| members.iter(view.now_ms()));
-            members.map(|(name, _)| Bytes::copy_from_slice(name)).collect()
+            let members = view.members().into_iter().flat_map(|set| set.members(view.now_ms()));
+            members.map(|member| Bytes::copy_from_slice(&member.name())).collect()
         })
         .await?;
         Ok(members.unwrap_or_default())

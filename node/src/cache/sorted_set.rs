@@ -3,7 +3,7 @@
 use std::ops::{Bound, RangeInclusive};
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, FieldName, Fields, Kind, PayloadRef};
+use rumour_crdt::{Amount, Fields, Kind, Name, PayloadRef};
 
 use super::{edit, edit_growing, read};
 use crate::engine::{Edit, Engine, check_name, element_bytes};
@@ -112,7 +112,7 @@ impl<'a> SortedSet<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn range_by_rank(&self, ranks: RangeInclusive<usize>) -> Result<Vec<(Bytes, f64)>, CacheError> {
         let members = read(self.engine, &self.key, Kind::SortedSet, |view| {
-            let order = view.sorted().into_iter().flat_map(|members| members.index().iter());
+            let order = view.sorted().into_iter().flat_map(|members| members.index().members());
             let wanted = ranks.end().saturating_add(1).saturating_sub(*ranks.start());
             order.skip(*ranks.start()).take(wanted).map(owned).collect()
         })
@@ -127,7 +127,8 @@ impl<'a> SortedSet<'a> {
     pub async fn range_by_score(&self, scores: RangeInclusive<f64>) -> Result<Vec<(Bytes, f64)>, CacheError> {
         let members = read(self.engine, &self.key, Kind::SortedSet, |view| {
             let (min, max) = (Bound::Included(*scores.start()), Bound::Included(*scores.end()));
-            let order = view.sorted().into_iter().flat_map(|members| members.index().by_score(min, max));
+            let order =
+                view.sorted().into_iter().flat_map(|members| members.index().members_by_score(min, max));
             order.map(owned).collect()
         })
         .await?;
@@ -153,6 +154,6 @@ impl<'a> SortedSet<'a> {
     }
 }
 
-fn owned((score, name): (f64, &FieldName)) -> (Bytes, f64) {
-    (Bytes::copy_from_slice(name), score)
+fn owned((score, name): (f64, Name<'_>)) -> (Bytes, f64) {
+    (Bytes::copy_from_slice(&name), score)
 }

@@ -183,25 +183,16 @@ impl Engine {
         // before the write counts as done.
         let is_doubted = || tracker.is_some_and(|tracker| tracker.take_diverged(key));
         if let Some(change) = change.or_else(|| is_doubted().then_some(Change::Whole)) {
-            if !self.inner.fanout.enqueue(key, &change, self.priority_of(key, tracker), tracker) {
-                self.inner.keep_unsent(key);
-            }
+            self.inner.log_change(key, &change, self.priority_of(key, tracker), tracker);
             self.remember(|| slot_of(key));
         }
     }
 
     /// Like [`replicate`](Self::replicate), for the record of a write to a key in `slot`.
     pub(super) fn replicate_record(&self, key: &[u8], slot: u16, record: WriteRecord<'_>) {
-        // A foreign copy is dropped once the owners have its whole state. If keys are evicted, a peer must not be sent
-        // an overwritten value, because it may no longer have the newer one.
-        if !record.is_delta() && !self.inner.store.keeps(key) {
-            return self.replicate(key, Some(Change::Whole));
-        }
         let tracker = self.tracker_for(key);
         self.note_cascade(key, tracker);
-        if !self.inner.fanout.enqueue_record(key, slot, record, self.priority_of(key, tracker), tracker) {
-            self.inner.keep_unsent(key);
-        }
+        self.inner.log_record(key, slot, record, self.priority_of(key, tracker), tracker);
         self.remember(|| slot);
     }
 

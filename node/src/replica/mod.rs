@@ -2,6 +2,7 @@
 
 mod acknowledgements;
 pub(crate) mod clock;
+pub(crate) mod compared_keys;
 mod disk_reads;
 mod eviction;
 pub(crate) mod handed_keys;
@@ -21,6 +22,7 @@ mod state;
 mod status;
 mod view;
 pub(crate) mod watermarks;
+mod write_scope;
 
 pub(crate) use eviction::Filling;
 pub(crate) use loading::LATEST;

@@ -13,12 +13,14 @@ mod eviction;
 mod evidence;
 mod formation;
 mod former_owners;
+mod forwarding;
 mod founder;
 mod full_cache;
 mod history;
 mod idle_expiry;
 mod invalidation;
 mod join;
+mod large_keys;
 mod last_copy;
 mod late;
 mod leases;
@@ -50,6 +52,7 @@ mod sources;
 mod swarm;
 mod traces;
 mod transfer;
+mod units;
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -203,6 +206,7 @@ pub fn all() -> &'static [Scenario] {
         near_copies::SCENARIO,
         late::SCENARIO,
         transfer::SCENARIO,
+        units::SCENARIO,
         join::SCENARIO,
         leave::SCENARIO,
         maintenance::SCENARIO,
@@ -229,7 +233,9 @@ pub fn all() -> &'static [Scenario] {
         quorum::SCENARIO,
         quorum::SKEWED,
         quorum::AMNESIA,
+        large_keys::SCENARIO,
         costs::SCENARIO,
+        forwarding::SCENARIO,
         minority::SCENARIO,
         placement::PLACEMENT,
         placement::REBALANCE,

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc, Stamp, ValueType};
+use rumour_transport::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
+use super::positions::Positions;
 use crate::cluster::configuration::ConfigProgress;
-use crate::peers::{Rpc, VERSION_3};
+use crate::peers::{Rpc, VERSION_3, VERSION_4};
 use crate::store::Doubt;
 
 /// A request for keys that the sender has evicted, or that it reads from other owners.
@@ -22,7 +24,44 @@ impl Rpc for ReadRequest {
     const KIND: u8 = 26;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
     type Reply = ReadReply;
+
+    /// Lets the keys share the body's memory.
+    fn decode(body: &Bytes) -> Result<Self, CodecError> {
+        let mut rest = &body[..];
+        let (clock, count): (Hlc, usize) = codec::decode_next(&mut rest)?;
+        let mut keys = Vec::with_capacity(count.min(super::KEYS_LIMIT));
+        for _ in 0..count {
+            let (key, held) = codec::decode_next(&mut rest)?;
+            keys.push(RequestedKey { key: body.slice_ref(key), held });
+        }
+        Ok(Self { clock, keys, wanted: codec::decode(rest)? })
+    }
+}
+
+/// A [`ReadRequest`] that includes large keys, of which the sender wants the positions instead of the entries.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PositionsRequest {
+    pub(crate) read: ReadRequest,
+    /// The indices of those keys, in ascending order.
+    pub(crate) large: Vec<u32>,
+}
+
+impl Rpc for PositionsRequest {
+    const KIND: u8 = 60;
+    const SINCE: u16 = VERSION_4;
+    const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
+    type Reply = PositionsReply;
+}
+
+/// The response to a [`PositionsRequest`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PositionsReply {
+    pub(crate) read: ReadReply,
+    /// The positions of the keys that are large at the replier too, by index in the request.
+    pub(crate) positions: Vec<(u32, Positions)>,
 }
 
 /// The kind of data that a read request asks for.
@@ -144,14 +183,38 @@ impl Rpc for Forward {
     const KIND: u8 = 34;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
     type Reply = ForwardReply;
+}
+
+/// Like a [`Forward`], with commands that may change their keys. A refusal means that none was executed. After a
+/// command that the owner leaves out, it leaves out all later commands on the same key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ForwardUpdates(pub(crate) Forward);
+
+impl Rpc for ForwardUpdates {
+    const KIND: u8 = 70;
+    const SINCE: u16 = VERSION_4;
+    const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
+    type Reply = ForwardReply;
+}
+
+/// Asks an owner that has executed updates to reply once the connected members have its writes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Spread;
+
+impl Rpc for Spread {
+    const KIND: u8 = 71;
+    const SINCE: u16 = VERSION_4;
+    type Reply = ();
 }
 
 /// The response to a [`Forward`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardReply {
     pub(crate) clock: Hlc,
-    /// The outcome of each command. `None` means that the sender must read the key in another way.
+    /// The outcome of each command. `None` means that the sender must execute it in another way.
     pub(crate) outcomes: Vec<Option<Outcome>>,
     /// The RESP-encoded replies, one after the other.
     pub(crate) replies: Bytes,
@@ -163,4 +226,20 @@ pub(crate) struct Outcome {
     pub(crate) reply_bytes: u32,
     /// Whether the key exists.
     pub(crate) is_hit: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_request_decodes_as_its_derived_form_does() {
+        let keys =
+            [("", None), ("key", Some(u64::MAX))].map(|(key, held)| RequestedKey { key: key.into(), held });
+        let request = ReadRequest { clock: Hlc::MAX, keys: keys.to_vec(), wanted: Wanted::Small };
+        let body = codec::encode(&request).expect("it is small");
+        assert_eq!(ReadRequest::decode(&body), Ok(request));
+        assert!((0..body.len()).all(|end| ReadRequest::decode(&body.slice(..end)).is_err()));
+        assert!(ReadRequest::decode(&[&body[..], &[0]].concat().into()).is_err());
+    }
 }

@@ -112,7 +112,7 @@ mod tests {
         assert_eq!(began.elapsed(), Duration::from_secs(1));
         for (written_ms, waited_ms) in [(2_000_000, 500), (999_700, 200), (990_000, 0)] {
             let began = Instant::now();
-            replica.await_growth_for(Hlc::from_parts(written_ms, 0)).await;
+            replica.await_growth_for(|| Hlc::from_parts(written_ms, 0)).await;
             assert_eq!(began.elapsed(), Duration::from_millis(waited_ms));
         }
     }

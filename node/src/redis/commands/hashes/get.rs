@@ -1,7 +1,7 @@
 //! `HGET`, `HGETALL` and the other commands that read fields.
 
 use bytes::Bytes;
-use rumour_crdt::{ElementRef, Field, Fields, Kind};
+use rumour_crdt::{ElementRef, Fields, Kind, Member};
 
 use crate::engine::View;
 use crate::redis::commands::hashes::fields::{fields, read};
@@ -68,16 +68,12 @@ pub(crate) enum Parts {
     Both,
 }
 
-pub(crate) fn write_field(
-    reply: &mut Reply<'_>,
-    parts: Parts,
-    field: (&rumour_crdt::FieldName, &Field<Bytes>),
-) {
+pub(crate) fn write_field(reply: &mut Reply<'_>, parts: Parts, field: Member<'_, Bytes>) {
     if parts != Parts::Values {
-        reply.bulk(field.0);
+        reply.bulk(field.name());
     }
     if parts != Parts::Names {
-        reply.bulk(field.1.text());
+        field.with_text(|text| reply.bulk(text));
     }
 }
 
@@ -89,7 +85,7 @@ fn all(session: &Session, args: Args<'_>, reply: &mut Reply<'_>, parts: Parts) -
             Parts::Both => reply.map(len),
             Parts::Names | Parts::Values => reply.array(len),
         }
-        for field in found.into_iter().flat_map(|(fields, now_ms)| fields.iter(now_ms)) {
+        for field in found.into_iter().flat_map(|(fields, now_ms)| fields.members(now_ms)) {
             write_field(reply, parts, field);
             if reply.overflowed() {
                 break;
