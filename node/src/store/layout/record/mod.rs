@@ -7,7 +7,7 @@ mod packed;
 use std::ops::Range;
 
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Body, Contents, Entry, Stamp, Tags};
+use rumour_crdt::{Body, Contents, Entry, Stamp, Tags};
 
 use super::actors::Actors;
 use crate::store::coherence::last_writes::LastWrites;
