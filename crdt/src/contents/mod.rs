@@ -327,6 +327,16 @@ impl Contents {
         size_of::<Self>() + self.data.heap_bytes()
     }
 
+    pub(crate) fn payload_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match &self.data {
+                Data::Counter(counter) => counter.heap_bytes(),
+                Data::Values(fields) | Data::Map(fields) => fields.payload_bytes(),
+                Data::Set(fields) => fields.payload_bytes(),
+                Data::SortedSet(fields) => fields.payload_bytes(),
+            }
+    }
+
     pub(crate) fn fingerprint(&self) -> u64 {
         Self::fingerprint_of(self.kind(), self.data.fingerprint())
     }

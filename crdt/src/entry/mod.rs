@@ -292,22 +292,17 @@ impl Entry {
     }
 
     /// Returns the approximate size in bytes of the uncompressed value and the contributions, or 0 if there
-    /// are none.
+    /// are none. A large collection takes less [memory](Self::heap_bytes) than this.
     pub fn payload_bytes(&self) -> usize {
-        match &self.body {
-            Body::Value(value) if self.is_compressed() => {
-                self.stored_bytes() - value.len() + compression::expanded_len(value).unwrap_or(0)
-            }
-            _ => self.stored_bytes(),
-        }
+        let value = match &self.body {
+            Body::Value(value) if self.is_compressed() => compression::expanded_len(value).unwrap_or(0),
+            _ => self.value_bytes(),
+        };
+        value + self.contents().map_or(0, Contents::payload_bytes)
     }
 
-    fn stored_bytes(&self) -> usize {
-        let contributed = self.contents.as_ref().map_or(0, |contents| contents.heap_bytes());
-        match &self.body {
-            Body::Value(value) => value.len() + contributed,
-            Body::Tombstone | Body::Expired => contributed,
-        }
+    fn value_bytes(&self) -> usize {
+        if let Body::Value(value) = &self.body { value.len() } else { 0 }
     }
 
     /// Returns the approximate heap usage in bytes of the stored value and contributions, plus any long
@@ -315,6 +310,7 @@ impl Entry {
     pub fn heap_bytes(&self) -> usize {
         let expiry = self.expiry_register.as_ref().map_or(0, |register| register.heap_bytes());
         let tags = self.marks.as_ref().map_or(0, |marks| marks.tags.heap_bytes());
-        self.stored_bytes() + self.seen.heap_bytes() + expiry + tags
+        let contributed = self.contents().map_or(0, Contents::heap_bytes);
+        self.value_bytes() + contributed + self.seen.heap_bytes() + expiry + tags
     }
 }

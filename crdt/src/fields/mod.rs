@@ -367,17 +367,32 @@ impl<P: Payload> Fields<P> {
 
     /// Returns the approximate heap usage in bytes.
     pub fn heap_bytes(&self) -> usize {
-        // The overhead per element of a small table: the reference counts of its name, and its tag.
-        const ELEMENT_OVERHEAD_BYTES: usize = 24;
-        let place = ELEMENT_OVERHEAD_BYTES + size_of::<FieldName>() + size_of::<Field<P>>();
         let table = match self.fields.large() {
-            None => self.heap + self.fields.len() * place,
+            None => self.unchunked_bytes(),
             // A read may build the index of a delta, and must not change the result.
             Some(large) if self.delta => large.heap_bytes(),
             Some(large) => large.heap_bytes() + self.index().index_bytes(),
         };
-        let sequence = self.sequence.as_deref().map_or(0, Sequence::heap_bytes);
-        table + self.ends.heap_bytes() + sequence + self.seen.runs() * 24
+        table + self.ends.heap_bytes() + self.sequence_and_dots_bytes()
+    }
+
+    /// Returns the size that counts towards the limit of a key. It is that of elements which are not in chunks,
+    /// because it must exceed their encoded size, and older nodes hold them that way.
+    pub(crate) fn payload_bytes(&self) -> usize {
+        self.unchunked_bytes()
+            + self.expiring * size_of::<(u64, FieldName)>()
+            + self.sequence_and_dots_bytes()
+    }
+
+    fn unchunked_bytes(&self) -> usize {
+        // The reference counts of an element's name, and the tag of its place in a small table.
+        const ELEMENT_OVERHEAD_BYTES: usize = 24;
+        let place = ELEMENT_OVERHEAD_BYTES + size_of::<FieldName>() + size_of::<Field<P>>();
+        self.heap + self.fields.len() * place
+    }
+
+    fn sequence_and_dots_bytes(&self) -> usize {
+        self.sequence.as_deref().map_or(0, Sequence::heap_bytes) + self.seen.runs() * 24
     }
 
     /// Returns a fingerprint that is equal for equal states. It ignores the removed elements that a delta

@@ -13,7 +13,7 @@ use crate::error::CacheError;
 ///
 /// A name has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), a value at most
 /// [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT) (8 MiB), and the whole map at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) of memory (256 MiB).
+/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
 ///
 /// **Concurrent use:** changes to different fields never conflict. Of two concurrent [`put`](Self::put)s of
 /// one field the later wins, a `put` wins over a concurrent [`remove`](Self::remove), and every

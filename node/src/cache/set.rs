@@ -10,7 +10,7 @@ use crate::error::CacheError;
 /// A set of distinct members, under one key.
 ///
 /// A member has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), and the whole set at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) of memory (256 MiB).
+/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
 ///
 /// **Concurrent use:** the set contains the members inserted on any node, and an [`insert`](Self::insert)
 /// wins over a concurrent [`remove`](Self::remove) of the same member. Removing the last member deletes the

@@ -12,7 +12,7 @@ use crate::error::CacheError;
 /// A set of members ordered by score, stored under one key. Members with equal scores are ordered by name.
 ///
 /// A member has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), and the whole set at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) of memory (256 MiB).
+/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
 ///
 /// **Concurrent use:** changes to different members never conflict. Of two concurrent [`put`](Self::put)s of
 /// one member the later wins, a `put` wins over a concurrent [`remove`](Self::remove), and every

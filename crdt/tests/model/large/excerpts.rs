@@ -57,6 +57,16 @@ fn excerpt_rebuilds_the_entry_including_its_removals() {
     }
 }
 
+/// The limit of a key, and the sizes of messages, depend on the payload size.
+#[test]
+fn payload_size_does_not_depend_on_chunks() {
+    for kind in [Kind::Set, Kind::SortedSet, Kind::Map] {
+        let [empty, small, large] = [0, 50, 5_000].map(|len| filled(kind, len).payload_bytes());
+        assert_eq!((large - empty) / 5_000, (small - empty) / 50, "{kind}");
+        assert!(filled(kind, 5_000).heap_bytes() < large * 3 / 4, "{kind}");
+    }
+}
+
 #[test]
 fn excerpt_is_refused_where_it_would_not_help() {
     let (small, large) = (filled(Kind::Set, 128), filled(Kind::Set, 1_000));
