@@ -1,6 +1,7 @@
 //! The contributions (counter and collection updates) made to a key since it was last overwritten.
 
 mod packed;
+mod ranges;
 mod removal;
 
 use std::fmt;
@@ -324,6 +325,16 @@ impl Contents {
 
     pub(crate) fn heap_bytes(&self) -> usize {
         size_of::<Self>() + self.data.heap_bytes()
+    }
+
+    pub(crate) fn payload_bytes(&self) -> usize {
+        size_of::<Self>()
+            + match &self.data {
+                Data::Counter(counter) => counter.heap_bytes(),
+                Data::Values(fields) | Data::Map(fields) => fields.payload_bytes(),
+                Data::Set(fields) => fields.payload_bytes(),
+                Data::SortedSet(fields) => fields.payload_bytes(),
+            }
     }
 
     pub(crate) fn fingerprint(&self) -> u64 {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Field, Kind, PayloadRef};
+use rumour_crdt::{Amount, Kind, Member, PayloadRef};
 
 use super::{edit, edit_growing, expiry_ms, read, write};
 use crate::engine::{Edit, Engine, Ttl, check_name, check_value, element_bytes};
@@ -13,7 +13,7 @@ use crate::error::CacheError;
 ///
 /// A name has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), a value at most
 /// [`VALUE_BYTES_LIMIT`](crate::values::VALUE_BYTES_LIMIT) (8 MiB), and the whole map at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) of memory (256 MiB).
+/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
 ///
 /// **Concurrent use:** changes to different fields never conflict. Of two concurrent [`put`](Self::put)s of
 /// one field the later wins, a `put` wins over a concurrent [`remove`](Self::remove), and every
@@ -109,8 +109,8 @@ impl<'a> Map<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn entries(&self) -> Result<Vec<(Bytes, Bytes)>, CacheError> {
         let entries = read(self.engine, &self.key, Kind::Map, |view| {
-            let fields = view.map().into_iter().flat_map(|fields| fields.iter(view.now_ms()));
-            fields.map(|(name, field)| (Bytes::copy_from_slice(name), field.text())).collect()
+            let fields = view.map().into_iter().flat_map(|fields| fields.members(view.now_ms()));
+            fields.map(|field| (Bytes::copy_from_slice(&field.name()), field.text())).collect()
         })
         .await?;
         Ok(entries.unwrap_or_default())
@@ -122,7 +122,7 @@ impl<'a> Map<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn len(&self) -> Result<usize, CacheError> {
         let len = read(self.engine, &self.key, Kind::Map, |view| {
-            view.map().map_or(0, |fields| fields.iter(view.now_ms()).count())
+            view.map().map_or(0, |fields| fields.count(view.now_ms()))
         })
         .await?;
         Ok(len.unwrap_or(0))
@@ -145,7 +145,7 @@ impl<'a> Map<'a> {
         let field = field.as_ref();
         let at_ms = ttl.map(|ttl| expiry_ms(self.engine, ttl));
         write(self.engine, &self.key, Kind::Map, |key| {
-            let text = key.view().and_then(|view| Some(view.map()?.get(field, view.now_ms())?.text()));
+            let text = key.view().and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
             let Some(text) = text else { return Ok(false) };
             let mut fields = key.map()?;
             if !fields.expire_at(field, at_ms) && at_ms.is_some() {
@@ -164,7 +164,7 @@ impl<'a> Map<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn ttl(&self, field: impl AsRef<[u8]>) -> Result<Ttl, CacheError> {
         let end = read(self.engine, &self.key, Kind::Map, |view| {
-            view.map().and_then(|fields| fields.get(field.as_ref(), view.now_ms())).map(Field::expires_at_ms)
+            view.map()?.member(field.as_ref(), view.now_ms()).map(Member::expires_at_ms)
         })
         .await?;
         Ok(end.flatten().map_or(Ttl::Missing, |end| end.map_or(Ttl::Persistent, Ttl::At)))

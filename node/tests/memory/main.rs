@@ -7,6 +7,7 @@
 use std::sync::Mutex;
 
 mod clients;
+mod collections;
 mod keys;
 mod lists;
 mod reads;

@@ -9,6 +9,8 @@ mod contract;
 mod determinism;
 mod evicted;
 mod explain;
+mod forwarding;
+mod large_keys;
 mod parts;
 mod quorums;
 mod runner;

@@ -1,0 +1,150 @@
+//! The backlog of a peer: the keys in its log, and the writes that were left to sync.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour_crdt::Hlc;
+use tokio::time::Instant;
+
+use super::{AckTracker, Behind, HandoffStatus, Outbox};
+use crate::replica::outbox::marks::Mark;
+
+/// The number of unsent records that a link may have although it keeps up.
+const USUAL_BACKLOG: usize = 512;
+
+impl Outbox {
+    /// Registers `tracker` to be acknowledged when the peer has acknowledged everything now queued or in
+    /// flight.
+    pub(crate) fn await_all(&mut self, tracker: &Arc<AckTracker>) -> Behind {
+        if self.is_all_queued() { self.await_queued(tracker) } else { Behind::Unknown }
+    }
+
+    /// Like `await_all`, but ignores the writes that only sync can deliver.
+    pub(crate) fn await_queued(&mut self, tracker: &Arc<AckTracker>) -> Behind {
+        if self.log.records() == 0 {
+            return Behind::Nothing;
+        }
+        self.awaited.add(self.log.acknowledged()..self.log.end(), AckTracker::EVERYTHING, None, tracker);
+        self.hurry();
+        Behind::Awaited
+    }
+
+    /// Returns whether every write that the peer lacks is queued or in flight.
+    pub(crate) fn is_all_queued(&self) -> bool {
+        self.acquainted && !self.overflowed() && self.refused.is_empty()
+    }
+
+    /// Returns the timestamp after which the peer may lack writes that are not queued, or `None` if it lacks
+    /// no such write.
+    pub(crate) fn missed_after(&self) -> Option<Hlc> {
+        (!self.is_all_queued()).then(|| self.confirmed.until().map_or(Hlc::ZERO, |(_, mark)| mark.at))
+    }
+
+    /// Returns whether the peer may lack the latest change of `key`: it is queued, in flight, refused, or may
+    /// have been left to sync.
+    pub(crate) fn is_queued(&mut self, key: &[u8]) -> bool {
+        self.overflowed() || self.holds(key)
+    }
+
+    /// Returns whether `key` is queued, in flight or refused.
+    pub(crate) fn holds(&mut self, key: &[u8]) -> bool {
+        self.keys.contains(&self.log, key) || self.refused.contains_key(key)
+    }
+
+    /// Returns whether `key`, whose latest write has the time `newest`, is queued or in flight for a connected peer
+    /// that keeps up, with a backlog of at most `records_limit` or the usual one. A key whose acknowledgement a client
+    /// awaits counts behind any backlog, because its eviction would fail the request.
+    pub(crate) fn is_in_transit(&mut self, key: &[u8], newest: Hlc, records_limit: usize) -> bool {
+        if self.linked.is_none() {
+            return false;
+        }
+        let keeps_up = !self.overflowed
+            && !self.confirmed.is_stalled()
+            && self.log.unsent_records() <= records_limit.max(USUAL_BACKLOG);
+        // Most keys are older than the whole log, which then needs no index.
+        let is_held = self.whole.find(&self.log, key).is_some()
+            || self.refused.contains_key(key)
+            || newest >= self.log.oldest() && self.keys.contains(&self.log, key);
+        is_held && (keeps_up || self.awaited.contains(key))
+    }
+
+    /// Returns whether more keys are queued than a link that keeps up would have.
+    pub(crate) fn has_backlog(&mut self) -> bool {
+        self.log.records() + self.refused.len() > USUAL_BACKLOG && self.len() > USUAL_BACKLOG
+    }
+
+    /// Returns the most recently linked incarnation and the timestamp through which it has acknowledged all
+    /// writes. All writes up to `queued` must have been queued. Must be called regularly, as the interval
+    /// sets the precision of the result.
+    pub(crate) fn confirmed(&mut self, queued: Hlc) -> Option<(u64, Hlc)> {
+        let end = self.is_all_queued().then(|| self.log.end());
+        let (incarnation, until) = self.confirmed.advance(end, Mark { at: queued, seq: 0 })?;
+        Some((incarnation, until.at))
+    }
+
+    /// Offers a mark before which all writes were queued. `minted` and `clock` must be read under this queue's lock.
+    pub(in crate::replica::outbox) fn advance_mark(&mut self, mark: Mark, minted: u64, clock: Hlc) {
+        let end = self.refused.is_empty().then(|| self.log.end());
+        self.delivery.advance(end, mark, minted, clock);
+    }
+
+    /// Samples the queue for [`lag`](Self::lag). Must be called regularly.
+    pub(crate) fn sample_lag(&mut self, now: Instant) {
+        let bytes = (self.log.end() - self.log.acknowledged()) as usize;
+        self.lag.look(bytes + self.refused.len(), self.overflowed(), now);
+    }
+
+    /// Returns how long the oldest key that the peer lacks has waited, or `None` if the peer is not
+    /// connected.
+    pub(crate) fn lag(&self, now: Instant) -> Option<Duration> {
+        self.linked
+            .map(|_| if !self.is_empty() || self.overflowed() { self.lag.at(now) } else { Duration::ZERO })
+    }
+
+    /// Returns about how long an acknowledgement takes, or `None` if the peer is not connected.
+    pub(in crate::replica::outbox) fn delay(&self, now: Instant) -> Option<Duration> {
+        self.lag(now).map(|lag| lag + self.rtt)
+    }
+
+    /// Records that the peer may have missed writes that were never queued for it.
+    pub(crate) fn mark_writes_missed(&mut self) {
+        self.acquainted = false;
+        self.interrupt_marks();
+    }
+
+    /// Records that sync has just handed a key to this queue. `is_queued` is false if the queue had no room
+    /// for it.
+    pub(crate) fn record_handoff(&mut self, is_queued: bool) {
+        self.handed_until = self.log.end();
+        self.has_dropped_handed |= !is_queued;
+    }
+
+    /// Returns the delivery status of the keys handed over by sync. A failure is reported once.
+    pub(crate) fn take_handoff_status(&mut self) -> HandoffStatus {
+        match std::mem::take(&mut self.has_dropped_handed) {
+            true => HandoffStatus::Failed,
+            false if self.delivered() < self.handed_until => HandoffStatus::UnderWay,
+            false => HandoffStatus::Done,
+        }
+    }
+
+    /// Returns whether keys were left to sync and no session has repaired them yet.
+    pub(crate) fn overflowed(&self) -> bool {
+        self.overflowed || self.making_up
+    }
+
+    /// Returns whether the queue is empty and keys were left to sync since the last session started.
+    pub(crate) fn has_drained(&self) -> bool {
+        self.overflowed && self.is_empty()
+    }
+
+    /// Records the start of a sync session, which repairs earlier overflows if it [succeeds](Self::finish_repair).
+    pub(crate) fn begin_repair(&mut self) {
+        self.making_up |= std::mem::take(&mut self.overflowed);
+    }
+
+    /// Records that the sync session succeeded. Keys left to sync since it started wait for the next session.
+    pub(crate) fn finish_repair(&mut self) {
+        (self.acquainted, self.making_up) = (true, false);
+    }
+}

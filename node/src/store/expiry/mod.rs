@@ -1,0 +1,78 @@
+//! Active expiry: incrementally finds expired values that are not being read.
+
+use super::ExpiryStatus;
+use super::layout::due::Due;
+use super::layout::shard::Place;
+use super::{SHARDS, Store};
+use crate::caching::tracked_keys::Cause;
+
+/// The position of the expiry scan.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ExpiryCursor {
+    shard: usize,
+    place: Place,
+}
+
+impl Store {
+    /// Expires due values among about `looks` records, under the lock of the next shard in which any may be
+    /// due. Every owner must have seen all writes up to `agreed_ms`. Returns the number of records
+    /// examined, which is lower at the end of a shard. The next call continues from there, and wraps around
+    /// after the last shard.
+    pub(crate) fn expire_some(
+        &self,
+        cursor: &mut ExpiryCursor,
+        looks: usize,
+        now_ms: u64,
+        agreed_ms: u64,
+    ) -> usize {
+        let now = Due { local_ms: now_ms, agreed_ms: agreed_ms.min(now_ms) };
+        while cursor.place == Place::default()
+            && !self.lock_shard_for_read(cursor.shard).due.is_any_reached(now)
+        {
+            cursor.shard = (cursor.shard + 1) % SHARDS;
+            if cursor.is_at_start() {
+                return 0;
+            }
+        }
+        let mut shard = self.lock(cursor.shard);
+        let (next, looked) = shard.expire_from(
+            &self.digest_key,
+            cursor.place,
+            looks,
+            now,
+            |key, entry| self.expire(key, entry, now_ms),
+            |key| self.notify_ended(key, Cause::Expired, None),
+        );
+        *cursor = match next {
+            Some(place) => ExpiryCursor { place, ..*cursor },
+            None => ExpiryCursor { shard: (cursor.shard + 1) % SHARDS, place: Place::default() },
+        };
+        drop(shard);
+        self.keep_within_limit();
+        looked
+    }
+
+    /// Returns expiry statistics.
+    pub(crate) fn expiry_use(&self, now_ms: u64) -> ExpiryStatus {
+        let (mut keys, mut ends_ms, mut expired) = (0, 0, 0);
+        for shard in &self.shards {
+            let shard = shard.lock();
+            let counts = shard.counts();
+            keys += counts.expiring as u64;
+            ends_ms += counts.ends_ms;
+            expired += counts.expired as u64;
+        }
+        let end_ms = ends_ms.checked_div(keys.into()).and_then(|end_ms| u64::try_from(end_ms).ok());
+        ExpiryStatus { keys, mean_ttl_ms: end_ms.map_or(0, |end_ms| end_ms.saturating_sub(now_ms)), expired }
+    }
+}
+
+impl ExpiryCursor {
+    /// Returns whether the scan is at its start, which means that a round is complete.
+    pub(crate) fn is_at_start(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+#[cfg(test)]
+mod tests;
