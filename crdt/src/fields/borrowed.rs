@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::compact::take_bytes;
 use super::{Field, Payload, Score};
 use crate::counter::counted;
 use crate::packing::{Packer, Unpacker};
@@ -30,6 +31,11 @@ pub(crate) trait Lendable<'a>: Clone {
     fn from_ref(payload: PayloadRef<'a>) -> Self;
 
     fn to_ref(&self) -> PayloadRef<'_>;
+
+    /// Like [`Payload::read_compact`], without a copy.
+    fn borrow_compact(_bytes: &[u8]) -> Option<PayloadRef<'_>> {
+        None
+    }
 }
 
 impl<'a> PayloadRef<'a> {
@@ -76,6 +82,10 @@ impl<'a> PayloadRef<'a> {
 }
 
 impl<'a> ElementRef<'a> {
+    pub(super) fn uncounted(put: PayloadRef<'a>) -> Self {
+        Self { put: Some(put), sum: None }
+    }
+
     /// Returns [`Field::score`] for a member of a sorted set.
     pub fn score(&self) -> f64 {
         let sum = self.put.map_or(0.0, PayloadRef::score) + self.sum.map_or(0.0, Sum::to_f64);
@@ -135,6 +145,10 @@ impl Lendable<'_> for () {
     fn to_ref(&self) -> PayloadRef<'_> {
         PayloadRef::Member
     }
+
+    fn borrow_compact(_: &[u8]) -> Option<PayloadRef<'_>> {
+        Some(PayloadRef::Member)
+    }
 }
 
 impl Lendable<'_> for Score {
@@ -145,6 +159,10 @@ impl Lendable<'_> for Score {
     fn to_ref(&self) -> PayloadRef<'_> {
         PayloadRef::Score(self.0)
     }
+
+    fn borrow_compact(mut bytes: &[u8]) -> Option<PayloadRef<'_>> {
+        Self::read_compact(&mut bytes).map(|score| PayloadRef::Score(score.0))
+    }
 }
 
 impl Lendable<'_> for Bytes {
@@ -154,5 +172,9 @@ impl Lendable<'_> for Bytes {
 
     fn to_ref(&self) -> PayloadRef<'_> {
         PayloadRef::Bytes(self)
+    }
+
+    fn borrow_compact(mut bytes: &[u8]) -> Option<PayloadRef<'_>> {
+        take_bytes(&mut bytes).map(PayloadRef::Bytes)
     }
 }

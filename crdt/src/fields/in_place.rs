@@ -91,7 +91,8 @@ pub(crate) trait Collection {
 
     fn seen_dots_mut(&mut self) -> &mut DotSet;
 
-    /// Calls `read` with an element and its counter, if the collection lists it and it has not expired by `now_ms`.
+    /// Calls `read` with an element and its counter, unless it is missing or has expired by `now_ms`. Omits the
+    /// elements of lists and streams.
     fn read(&self, name: &[u8], now_ms: u64, read: &mut dyn FnMut(Option<ElementRef<'_>>, Option<&Counter>));
 
     /// Applies an operation to an element. The caller updates the seen dots.
@@ -112,9 +113,15 @@ impl<P: Payload + for<'a> Lendable<'a>> Collection for Fields<P> {
     }
 
     fn read(&self, name: &[u8], now_ms: u64, read: &mut dyn FnMut(Option<ElementRef<'_>>, Option<&Counter>)) {
-        if let Some(field) = self.listed(name).filter(|field| !field.is_due(now_ms)) {
-            read(field.lend(|value| value.to_ref()), field.counter());
+        let Some(member) = self.fields.member(name) else { return };
+        if member.expires_at_ms().is_some_and(|at_ms| at_ms <= now_ms) {
+            return;
         }
+        if let Some(put) = member.uncounted_value().and_then(P::borrow_compact) {
+            return read(Some(ElementRef::uncounted(put)), None);
+        }
+        let field = member.field();
+        read(field.lend(|value| value.to_ref()), field.counter());
     }
 
     fn apply(&mut self, name: &[u8], operation: Operation<'_>, effect: &mut Effect) {

@@ -81,8 +81,9 @@ impl<'a, P: Payload> Member<'a, P> {
         }
     }
 
+    /// See [`Compact::uncounted_value`].
     #[inline]
-    fn uncounted_value(self) -> Option<&'a [u8]> {
+    pub(super) fn uncounted_value(self) -> Option<&'a [u8]> {
         match self.0 {
             Form::Whole(..) => None,
             Form::Packed { compact, .. } => compact.uncounted_value(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use rumour_crdt::{Amount, Kind, Member, PayloadRef};
+use rumour_crdt::{Amount, Kind, Member};
 
 use super::{edit, edit_growing, expiry_ms, read, write};
 use crate::engine::{Edit, Engine, Ttl, check_name, check_value, element_bytes};
@@ -59,7 +59,7 @@ impl<'a> Map<'a> {
         check_value(value.len())?;
         edit_growing(self.engine, &self.key, Edit::one(Kind::Map, field.len() + value.len()), |map| {
             map.check_room(element_bytes(field, value.len()))?;
-            map.put(field, PayloadRef::Bytes(&value))
+            map.put_shared(field, &value)
         })
         .await
     }
@@ -69,9 +69,7 @@ impl<'a> Map<'a> {
     /// # Errors
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn get(&self, field: impl AsRef<[u8]>) -> Result<Option<Bytes>, CacheError> {
-        let text =
-            read(self.engine, &self.key, Kind::Map, |view| view.element(field.as_ref(), |it| it.text()))
-                .await?;
+        let text = read(self.engine, &self.key, Kind::Map, |view| view.field_text(field.as_ref())).await?;
         Ok(text.flatten())
     }
 

@@ -94,6 +94,14 @@ impl Editor<'_, '_> {
         Ok(is_new)
     }
 
+    /// Like [`put`](Self::put) for a field of a map, without copying a long value.
+    pub(crate) fn put_shared(&mut self, name: &[u8], value: &Bytes) -> Result<bool, CacheError> {
+        let Self::Writer { writer, .. } = self else { return self.put(name, PayloadRef::Bytes(value)) };
+        let is_new = writer.view().and_then(|view| view.element(name, |_| ())).is_none();
+        writer.map()?.put(name, value.clone(), None);
+        Ok(is_new)
+    }
+
     /// Adds to the number of a field or to the score of a member.
     pub(crate) fn increment(&mut self, name: &[u8], by: Amount) -> Result<(), CacheError> {
         match self {

@@ -92,6 +92,14 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Returns the value of a field of a map. A long value is shared, not copied.
+    pub(crate) fn field_text(&self, name: &[u8]) -> Option<Bytes> {
+        match self.held {
+            Held::Packed(lazy) => lazy.element(name).map(|field| field.text()),
+            Held::Register(_) | Held::Entry(_) => Some(self.map()?.member(name, self.now_ms)?.text()),
+        }
+    }
+
     /// Returns the value without copying it, if it is short and stored inline with its key. After `None`, the
     /// key may still have a [value](Self::text).
     #[must_use]

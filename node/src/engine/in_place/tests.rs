@@ -92,6 +92,15 @@ fn edit_that_names_an_element_twice_takes_a_writer() {
     }
 }
 
+#[test]
+fn long_field_value_is_shared_with_its_writer_and_readers() {
+    let (engine, value) = (engine_at(1, NOW_MS).engine(), Bytes::from(vec![7; 100_000]));
+    let edit = Edit::one(Kind::Map, value.len());
+    assert_eq!(engine.edit(b"map", edit, |map| map.put_shared(b"field", &value)), Ok(Ok(true)));
+    let read = engine.read(b"map", |view| view?.field_text(b"field"));
+    assert_eq!(read.map(|read| read.as_ptr()), Some(value.as_ptr()));
+}
+
 /// Writes at `writer` through a draft, and returns the record.
 fn write(writer: &Replica, (key, kind): (&[u8], Kind), choice: u8) -> Option<Vec<u8>> {
     let (clock, mut out, mut bytes) = (&writer.clock, Vec::new(), None);

@@ -29,8 +29,8 @@ impl SlotMut<'_> {
         self.counts.take(record);
         let version = record.rewrite((key, before), by, self.actors, input, change);
         self.counts.add(record);
-        self.due.note(self.index, Due::of(record, 0));
         let Some(version) = version else { return false };
+        self.due.note(self.index, Due::of(record, 0));
         record.set_access(self.usage.used(record.access(), version != before, records, now_ms));
         if version != before {
             self.slot.cell.replace(digest_key, hash, before, version);
