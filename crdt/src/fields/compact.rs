@@ -79,6 +79,11 @@ impl<'a> Compact<'a> {
         self.flags & VISIBLE != 0
     }
 
+    #[inline]
+    pub(super) fn has_counter(self) -> bool {
+        self.flags & COUNTER != 0
+    }
+
     /// Returns the bytes that start with the value, if the element has a put and no counter.
     #[inline]
     pub(super) fn uncounted_value(self) -> Option<&'a [u8]> {
@@ -95,7 +100,7 @@ impl<'a> Compact<'a> {
                 .then(|| Box::new(Expiry { at_ms: self.expires_at_ms, stamp: from.stamp() }));
             field.puts.push(Put { stamp, value, expiry });
         }
-        field.counter = (self.flags & COUNTER != 0).then(|| Box::new(Counter::unpack(&mut from)));
+        field.counter = self.has_counter().then(|| Box::new(Counter::unpack(&mut from)));
         field
     }
 }

@@ -67,6 +67,14 @@ impl<'a, P: Payload> Member<'a, P> {
         }
     }
 
+    #[inline]
+    pub(super) fn has_counter(self) -> bool {
+        match self.0 {
+            Form::Whole(_, field) => field.counter.is_some(),
+            Form::Packed { compact, .. } => compact.has_counter(),
+        }
+    }
+
     /// Returns whether the element is present and has not expired by `now_ms`.
     #[inline]
     pub(super) fn is_live(self, now_ms: u64) -> bool {

@@ -471,7 +471,8 @@ impl<P: Payload> Fields<P> {
     /// Returns the dot of each actor's latest contribution. An actor may appear more than once.
     pub fn tops(&self) -> impl Iterator<Item = crate::Dot> {
         let counted = if self.counted == 0 { 0 } else { self.fields.len() };
-        self.seen.tops().chain(self.fields.members().take(counted).flat_map(|member| {
+        let counted = self.fields.members().take(counted).filter(|member| member.has_counter());
+        self.seen.tops().chain(counted.flat_map(|member| {
             member.field().counter().into_iter().flat_map(Counter::tops).collect::<SmallVec<[_; 4]>>()
         }))
     }
