@@ -61,12 +61,14 @@ pub use deferred_drop::Unfreed;
 pub use digest::{Cell, DigestKey};
 pub use dots::DotSet;
 pub use entry::{
-    Body, BrokenInvariant, Conflict, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Expiry, ExpiryPolicy, Header,
-    MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT, Scratch, Side,
+    Body, BrokenInvariant, Conflict, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry, ExpiryPolicy,
+    Header, MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT, Scratch, Side,
     TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef, WriteRecord, Written,
 };
 pub use fields::borrowed::{ElementRef, PayloadRef};
-pub use fields::{Field, FieldName, Fields, Index, Met, Payload, Put, Score, ScoreOrder, Selection};
+pub use fields::{
+    Field, FieldName, Fields, Index, Member, Met, Name, OwnedName, Payload, Put, Score, ScoreOrder, Selection,
+};
 pub use hlc::{Clock, FutureTime, Hlc};
 pub use hyperloglog::{InvalidHyperLogLog, Registers};
 pub use ids::{ActorId, Dot};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::borrowed::PayloadRef;
-use super::small::{SMALL_LIMIT, Small};
+use super::small::Small;
 use super::table::Table;
 use super::{Field, Fields, Payload, Put, Score};
 use crate::packing::{Base, Packer, Unpacker};
@@ -13,9 +13,6 @@ use crate::{Counter, DotSet, Kind};
 pub(super) const HEAP_BYTES_LIMIT: usize = 4096;
 /// Maximum number of runs of seen dots in a packed collection, because every change encodes all of them.
 pub(super) const RUNS_LIMIT: usize = 32;
-/// A hash table that has shrunk to this many elements is packed. The distance from [`SMALL_LIMIT`] keeps a
-/// collection near the limit from changing its form with every write.
-const SHRUNK_LIMIT: usize = SMALL_LIMIT / 2;
 
 /// A payload that has a packed form.
 pub(crate) trait PackedPayload: Payload {
@@ -53,7 +50,7 @@ impl PackedPayload for Bytes {
 
 impl<P: Payload> Fields<P> {
     pub(crate) fn may_pack(&self) -> bool {
-        (self.fields.small().is_some() || self.fields.len() <= SHRUNK_LIMIT)
+        self.fields.small().is_some()
             && !self.delta
             && self.sequence.is_none()
             && self.expiring == 0
@@ -74,10 +71,7 @@ impl<P: Payload> Fields<P> {
         self.seen.pack(to);
         let Self { visible, counted, heap, sum, .. } = *self;
         Totals { visible, counted, heap, len: self.fields.len(), sum }.pack(to);
-        match self.fields.small() {
-            Some(small) => small.pack(to),
-            None => self.fields.iter().try_for_each(|(name, field)| field.pack(name, to)),
-        }
+        self.fields.small()?.pack(to)
     }
 
     /// Takes all remaining bytes.

@@ -10,7 +10,7 @@ use crate::error::CacheError;
 /// A set of distinct members, under one key.
 ///
 /// A member has at most [`KEY_BYTES_LIMIT`](crate::values::KEY_BYTES_LIMIT) bytes (64 KiB), and the whole set at most
-/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) of memory (256 MiB).
+/// [`PAYLOAD_BYTES_LIMIT`](crate::values::PAYLOAD_BYTES_LIMIT) (256 MiB).
 ///
 /// **Concurrent use:** the set contains the members inserted on any node, and an [`insert`](Self::insert)
 /// wins over a concurrent [`remove`](Self::remove) of the same member. Removing the last member deletes the
@@ -102,8 +102,8 @@ impl<'a> SetOf<'a> {
     /// [`CacheError::WrongType`], and the errors of [`Cache::get`](crate::Cache::get).
     pub async fn members(&self) -> Result<Vec<Bytes>, CacheError> {
         let members = read(self.engine, &self.key, Kind::Set, |view| {
-            let members = view.members().into_iter().flat_map(|members| members.iter(view.now_ms()));
-            members.map(|(name, _)| Bytes::copy_from_slice(name)).collect()
+            let members = view.members().into_iter().flat_map(|set| set.members(view.now_ms()));
+            members.map(|member| Bytes::copy_from_slice(&member.name())).collect()
         })
         .await?;
         Ok(members.unwrap_or_default())

@@ -180,7 +180,12 @@ impl Store {
 
     /// Returns the version of the entry in memory at a position, if there is one.
     pub(crate) fn version_at(&self, at: Position) -> Option<u64> {
-        self.look_at(at, |place| place.records().next().map(|record| record.version(place.actors)))
+        self.record_at(at, Record::version)
+    }
+
+    /// Calls `read` with the record in memory at a position, if there is one.
+    pub(super) fn record_at<R>(&self, at: Position, read: impl FnOnce(&Record, &Actors) -> R) -> Option<R> {
+        self.look_at(at, |place| place.records().next().map(|record| read(record, place.actors)))
     }
 
     /// Returns the approximate size in a message of the entries at a position.
@@ -233,7 +238,7 @@ impl Store {
             let slots = shard.occupied().filter(|(_, slot)| wrong(slot));
             stale.extend(slots.map(|(slot, _)| (first + slot) as u16));
             let sum = shard.occupied().map(|(_, slot)| slot.cell()).sum();
-            if shard.cell() != sum || *shard.counts() != shard.rebuilt_counts() {
+            if shard.cell() != sum || *shard.counts() != shard.rebuilt_counts() || !shard.knows_due_times() {
                 stale.push(first as u16);
             }
         }

@@ -15,6 +15,7 @@ mod held_expiry;
 mod in_place;
 mod invalidation;
 pub(crate) mod invalidations;
+mod large_keys;
 mod layout;
 mod removal;
 mod scan;
@@ -55,7 +56,7 @@ pub(crate) use digest::{Found, VersionItem};
 pub use eviction::access::KeyUse;
 use eviction::access::{Ticks, Usage};
 pub(crate) use eviction::budget::Hooks;
-use eviction::budget::Memory;
+use eviction::budget::{Memory, Summands};
 pub(crate) use eviction::hints::Hint;
 use eviction::hints::Hints;
 pub(crate) use eviction::hot_keys::HotKeys;
@@ -64,6 +65,7 @@ use eviction::newcomers::{NewcomerCounts, Newcomers};
 pub(crate) use eviction::shares::Shares;
 pub(crate) use expiry::ExpiryCursor;
 use foreign_copies::Marked;
+pub(crate) use large_keys::LargeKey;
 use layout::actors::Actors;
 pub(crate) use layout::copies::Copies;
 pub(crate) use layout::prefetch::PREFETCH_LIMIT;
@@ -71,7 +73,7 @@ use layout::prefetch::Places;
 use layout::record::Record;
 pub(crate) use layout::record::{Held, Register, Rewrite};
 use layout::shard::{Shard, Target};
-use layout::slots::{Counts, SlotMut};
+use layout::slots::SlotMut;
 pub(crate) use removal::fence::Evictable;
 use removal::fence::{PrunedDots, RemovedRecords};
 pub(crate) use removal::merged_writes::Layer;
@@ -124,7 +126,7 @@ pub(crate) struct Store {
 /// A locked shard. When dropped, it adds the shard's growth to the store's totals.
 struct ShardGuard<'a> {
     shard: RankedGuard<'a, Shard>,
-    before: Counts,
+    before: Summands,
     memory: &'a Memory,
     /// Dropped last, after the shard's lock is released.
     _freed: Freed,
@@ -449,7 +451,7 @@ impl Store {
     /// Locks a shard for changes.
     fn lock(&self, index: usize) -> ShardGuard<'_> {
         let mut shard = self.lock_shard_for_read(index);
-        let before = *shard.counts();
+        let before = Summands::of(shard.counts());
         shard.tidy(&self.digest_key);
         ShardGuard { before, shard, memory: &self.memory, _freed: Freed(Some(Unfreed::gather())) }
     }

@@ -284,6 +284,23 @@ impl Incoming {
         }
     }
 
+    /// Returns about when the next entry was written, or zero if there is none. The sender's clock would hide the
+    /// time that the entry has waited in the log.
+    pub(super) fn written(&self) -> Hlc {
+        match &self.entries {
+            _ if self.is_empty() => Hlc::ZERO,
+            Entries::Encoded { .. } => self.read,
+            Entries::Logged { writer, bytes } => {
+                let first =
+                    Records::new(0, bytes).next().and_then(|(_, record)| record.to_entry(*writer).ok());
+                first.map_or(Hlc::ZERO, |entry| entry.newest().time)
+            }
+            Entries::Decoded(entries) => {
+                entries.as_slice().first().map_or(Hlc::ZERO, |(_, entry)| entry.newest().time)
+            }
+        }
+    }
+
     /// Returns whether no entries are left.
     pub(super) fn is_empty(&self) -> bool {
         match &self.entries {

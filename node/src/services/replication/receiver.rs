@@ -44,6 +44,7 @@ pub(crate) async fn receive(
                     _ => joiner.last(frame.body),
                 };
                 let mut batch = process(bytes, decode).map_err(|error| refuse(replica, from, error))?;
+                replica.await_growth_for(|| batch.written()).await;
                 let _pinned = match replica.store.disk() {
                     Some(_) => {
                         replica

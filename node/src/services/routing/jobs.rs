@@ -113,6 +113,7 @@ impl Rpc for RoutedRequest {
     const KIND: u8 = 40;
     const SINCE: u16 = VERSION_3;
     const NEEDS_DATA: bool = true;
+    const STREAMED: bool = true;
     type Reply = RoutedReply;
 }
 
@@ -154,6 +155,12 @@ impl RoutingService {
             }
             Choice::Undecided => Primary::Undecided,
         }
+    }
+
+    /// Returns whether [`primary_for`](Self::primary_for) would choose the peer `node`, if that is still connected.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_primary(&self, node: &NodeId, slot: u16, needed: Capability) -> bool {
+        self.state.read().primaries.choose_for(slot, needed) == Choice::Other(node)
     }
 
     #[cfg(feature = "redis")]

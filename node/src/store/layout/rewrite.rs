@@ -2,6 +2,7 @@
 
 use rumour_crdt::{ActorId, Hlc};
 
+use super::due::Due;
 use super::record::{Record, Rewrite};
 use super::slots::SlotMut;
 
@@ -29,6 +30,7 @@ impl SlotMut<'_> {
         let version = record.rewrite((key, before), by, self.actors, input, change);
         self.counts.add(record);
         let Some(version) = version else { return false };
+        self.due.note(self.index, Due::of(record, 0));
         record.set_access(self.usage.used(record.access(), version != before, records, now_ms));
         if version != before {
             self.slot.cell.replace(digest_key, hash, before, version);
@@ -56,6 +58,7 @@ impl SlotMut<'_> {
             self.tombstone_queue.push(self.index, hash, version);
         }
         self.counts.add(&record);
+        self.due.note(self.index, Due::of(&record, 0));
         self.slot.records.insert_unique(hash, record, |record| digest_key.key_hash(record.key()));
         true
     }
