@@ -11,10 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use smallvec::SmallVec;
 
 use super::memory::EvictionPolicy;
-use crate::base::database::{JOURNAL, database_of};
 use crate::store::layout::actors::Actors;
 use crate::store::layout::prefetch::prefetch_ghost;
-use crate::store::layout::record::{Held, Record};
+use crate::store::layout::record::Record;
 use crate::store::layout::shard::{Candidate, Shard};
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
@@ -113,7 +112,9 @@ impl Store {
         }
         let next = |_| self.memory.newcomer_hand.fetch_add(1, Relaxed) % SHARDS;
         (0..SHARDS).map(next).any(|index| {
-            if !self.lock_shard_for_read(index).usage().newcomers().has_newer_than_oldest(later) {
+            // A change in progress spares all of a shard's keys, so a whole batch would leave probation.
+            let is_busy = quota.victims_limit > 1 && self.memory.is_changing(index);
+            if is_busy || !self.lock_shard_for_read(index).usage().newcomers().has_newer_than_oldest(later) {
                 return false;
             }
             let mut shard = self.lock(index);
@@ -135,15 +136,19 @@ impl Store {
         // The candidates stay in the order of the sample, which groups them by shard.
         let mut lowest = Candidates::new();
         let mut highest_rank = 0;
-        let looked = self.visit_sample(BATCH, &mut |rank, slot, record, _| {
+        let looked = self.visit_sample(BATCH, &mut |rank, slot, record, actors| {
             let is_full = lowest.len() == BATCH_VICTIMS;
-            if is_full && rank >= highest_rank || database_of(record.key()) == JOURNAL {
+            if is_full && rank >= highest_rank {
+                return;
+            }
+            let (key, hash) = (record.key(), self.digest_key.key_hash(record.key()));
+            if self.is_unevictable(key, hash) || self.is_spared(slot, record, actors) {
                 return;
             }
             if is_full {
                 remove_highest(&mut lowest);
             }
-            lowest.push(Candidate { rank, slot, hash: self.digest_key.key_hash(record.key()) });
+            lowest.push(Candidate { rank, slot, hash });
             highest_rank = lowest.iter().map(|candidate| candidate.rank).max().unwrap_or(rank);
         });
         // The sample is short if few keys may be evicted.
@@ -180,6 +185,10 @@ impl Store {
         spared.inspect(|candidate| self.evict(*candidate, true)).is_some()
     }
 
+    fn is_spared(&self, slot: usize, record: &Record, actors: &Actors) -> bool {
+        record.look(actors, |held| self.may_be_unacknowledged(slot / SLOTS_PER_SHARD, record.key(), held))
+    }
+
     fn sample(&self) -> Sample {
         let mut sample = Sample::default();
         self.visit_sample(SINGLE, &mut |rank, slot, record, actors| {
@@ -187,12 +196,12 @@ impl Store {
             if !beats(sample.best) {
                 return;
             }
-            let (key, index) = (record.key(), slot / SLOTS_PER_SHARD);
+            let key = record.key();
             let candidate = Candidate { rank, slot, hash: self.digest_key.key_hash(key) };
             if self.is_unevictable(key, candidate.hash) {
                 return;
             }
-            if !record.look(actors, |held: Held<'_>| self.may_be_unacknowledged(index, key, held)) {
+            if !self.is_spared(slot, record, actors) {
                 sample.best = Some(candidate);
             } else if beats(sample.spared) {
                 sample.spared = Some(candidate);
