@@ -66,9 +66,13 @@ impl KeyIndex {
 pub(super) struct WholeKeys(HashTable<Place>);
 
 impl WholeKeys {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the offset of the key's last record by key.
     pub(super) fn find(&self, log: &Log, key: &[u8]) -> Option<u64> {
-        if self.0.is_empty() {
+        if self.is_empty() {
             return None;
         }
         let hash = xxh3_64(key);

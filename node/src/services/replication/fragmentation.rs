@@ -5,6 +5,7 @@
 //! pieces, the last one ends with a 16-byte trailer: the sender's clock at send time, because the clock
 //! inside the batch may be old by then, and the total length of all pieces.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::vec;
@@ -276,7 +277,7 @@ impl Incoming {
         Ok(Self { number: end, clock, read: clock, flushed, header: Some(header), entries })
     }
 
-    /// Returns the records of a log frame, unless they were [decoded](Self::peek).
+    /// Returns the records of a log frame.
     pub(super) fn records(&self) -> Option<&[u8]> {
         match &self.entries {
             Entries::Logged { bytes, .. } => Some(bytes),
@@ -311,14 +312,20 @@ impl Incoming {
     }
 
     /// Decodes and returns all remaining entries without consuming them.
-    pub(crate) fn peek(&mut self) -> Result<&[(Bytes, Entry)], CodecError> {
+    pub(crate) fn peek(&mut self) -> Result<Cow<'_, [(Bytes, Entry)]>, CodecError> {
         let mut entries = Vec::new();
+        if let Entries::Logged { writer, bytes } = &self.entries {
+            // The records stay, because only they show the units and can be merged in place.
+            let copy = Entries::Logged { writer: *writer, bytes: bytes.clone() };
+            Self { entries: copy, ..*self }.take(usize::MAX, &mut entries)?;
+            return Ok(entries.into());
+        }
         self.take(usize::MAX, &mut entries)?;
         self.entries = Entries::Decoded(entries.into_iter());
-        Ok(match &self.entries {
+        Ok(Cow::Borrowed(match &self.entries {
             Entries::Decoded(entries) => entries.as_slice(),
             Entries::Encoded { .. } | Entries::Logged { .. } => &[],
-        })
+        }))
     }
 
     /// Appends at most `limit` of the next entries to `to`.
@@ -456,6 +463,9 @@ mod tests {
             let sent = batch(&values);
             let body = outgoing(&sent).to_log_frame(PIECE_BYTES_LIMIT).unwrap();
             let decode = |body: Bytes| whole(Incoming::of_log(body, ActorId::new(1))?);
+            let mut peeked = Incoming::of_log(body.clone(), ActorId::new(1)).unwrap();
+            prop_assert_eq!(&peeked.peek().unwrap().into_owned(), &sent.entries);
+            prop_assert!(peeked.records().is_some());
             prop_assert_eq!(decode(body.clone()), Ok(sent));
             prop_assert!(decode(body.slice(..body.len() - 1)).is_err());
             let mut corrupt = body.to_vec();

@@ -47,11 +47,8 @@ pub(crate) async fn receive(
                 replica.await_growth_for(|| batch.written()).await;
                 let _pinned = match replica.store.disk() {
                     Some(_) => {
-                        replica
-                            .load_for_merge(
-                                batch.peek().map_err(|error| refuse(replica, from, error.into()))?,
-                            )
-                            .await
+                        let entries = batch.peek().map_err(|error| refuse(replica, from, error.into()))?;
+                        replica.load_for_merge(&entries).await
                     }
                     None => None,
                 };

@@ -1,6 +1,7 @@
 //! Queries about the keys that peers still lack.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
 use tokio::time::Instant;
 
-use super::{Fanout, Outbox, Routing};
+use super::{Fanout, Routing};
 use crate::cluster::slot::{SLOTS, slot_of};
 
 impl Fanout {
@@ -39,11 +40,20 @@ impl Fanout {
     /// Returns whether `key`, whose latest write has the time `newest`, is queued or in flight for a connected peer
     /// that keeps up. Does not block: a locked queue counts as holding the key.
     pub(crate) fn is_in_transit(&self, key: &[u8], newest: Hlc, records_limit: usize) -> bool {
-        self.any(key, |outbox| outbox.is_in_transit(key, newest, records_limit))
+        let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return true };
+        let mut found = false;
+        queues.of(key, |queue, _| {
+            found |= newest.bits() >= queue.transit_from.load(SeqCst)
+                && queue
+                    .outbox
+                    .try_lock()
+                    .is_none_or(|outbox| outbox.is_in_transit(key, newest, records_limit));
+        });
+        found
     }
 
     /// Returns, for each peer, the timestamp through which it has acknowledged all writes; see
-    /// [`Outbox::confirmed`].
+    /// [`Outbox::confirmed`](super::Outbox::confirmed).
     pub(crate) fn confirmed(&self, queued: Hlc) -> Vec<(ActorId, Hlc)> {
         let queues = self.queues.read();
         let confirmed = queues.by_node.values().filter_map(|queue| queue.outbox.lock().confirmed(queued));
@@ -53,7 +63,11 @@ impl Fanout {
     /// Returns whether `key` is queued or in flight for any peer that holds it. Does not block: a locked
     /// queue counts as holding the key.
     pub(crate) fn holds(&self, key: &[u8]) -> bool {
-        self.any(key, |outbox| outbox.holds(key))
+        let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return true };
+        let mut found = false;
+        queues
+            .of(key, |queue, _| found |= queue.outbox.try_lock().is_none_or(|mut outbox| outbox.holds(key)));
+        found
     }
 
     /// Returns whether a connected owner has all changes of `key`, and only disconnected peers still wait for
@@ -69,16 +83,6 @@ impl Fanout {
             }
         });
         is_delivered && is_hinted && !is_awaited
-    }
-
-    /// Returns whether `test` passes for the outbox of any peer that holds `key`. Outboxes of nodes that no
-    /// longer hold the key are ignored.
-    fn any(&self, key: &[u8], test: impl Fn(&mut Outbox) -> bool) -> bool {
-        let Some(queues) = self.queues.try_read().filter(|_| !self.is_buffered(key)) else { return true };
-        let mut found = false;
-        queues
-            .of(key, |queue, _| found |= queue.outbox.try_lock().is_none_or(|mut outbox| test(&mut outbox)));
-        found
     }
 
     /// Samples the queues for [`lag`](Self::lag). Must be called regularly.

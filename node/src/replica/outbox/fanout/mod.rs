@@ -7,7 +7,7 @@ mod marks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ack_tracker::AckTracker;
-use super::peer::{Behind, Outbox, Priority};
+use super::peer::{Behind, Next, Outbox, Priority, Window};
 use super::routing::Routing;
 use crate::base::counters::Counters;
 use crate::base::lock_order::{self, Ranked, RankedMutex};
@@ -60,6 +60,8 @@ pub(crate) struct PeerQueue {
     number: u32,
     /// The latest sample of the time that an acknowledgement takes.
     delay_us: AtomicU32,
+    /// The bits of [`Outbox::transit_from`], with which eviction judges most keys without the lock.
+    transit_from: AtomicU64,
 }
 
 /// The order in which peers are chosen for a quorum.
@@ -79,11 +81,26 @@ impl PeerQueue {
     pub(crate) fn change<R>(&self, change: impl FnOnce(&mut Outbox) -> R) -> R {
         let mut outbox = self.outbox.lock();
         let (result, wakes) = (change(&mut outbox), outbox.wakes());
+        self.publish(&outbox);
         drop(outbox);
         if wakes {
             self.wake.notify_one();
         }
         result
+    }
+
+    /// Returns the next step of a link, which must ask after each of its own changes of the outbox.
+    pub(crate) fn poll(&self, link: u64, window: Window) -> Next {
+        let mut outbox = self.outbox.lock();
+        self.publish(&outbox);
+        outbox.poll(link, window)
+    }
+
+    fn publish(&self, outbox: &Outbox) {
+        let bits = outbox.transit_from().bits();
+        if self.transit_from.load(Relaxed) != bits {
+            self.transit_from.store(bits, SeqCst);
+        }
     }
 
     /// Samples the lag, and ranks the peer by it. Must be called regularly.
@@ -315,7 +332,8 @@ impl PeerQueues {
         let queue = self.by_node.entry(peer.clone()).or_insert_with(|| {
             self.created += 1;
             let (outbox, delay_us) = (RankedMutex::new(Outbox::new(keys_limit)), AtomicU32::new(u32::MAX));
-            Arc::new(PeerQueue { outbox, wake: Notify::new(), number: self.created, delay_us })
+            let transit_from = AtomicU64::new(0);
+            Arc::new(PeerQueue { outbox, wake: Notify::new(), number: self.created, delay_us, transit_from })
         });
         queue.clone()
     }

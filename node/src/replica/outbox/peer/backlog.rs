@@ -51,10 +51,10 @@ impl Outbox {
         self.keys.contains(&self.log, key) || self.refused.contains_key(key)
     }
 
-    /// Returns whether `key`, whose latest write has the time `newest`, is queued or in flight for a connected peer
-    /// that keeps up, with a backlog of at most `records_limit` or the usual one. A key whose acknowledgement a client
+    /// Returns whether `key`, whose latest write has the time `newest`, may be queued or in flight for a connected
+    /// peer that keeps up, with a backlog of at most `records_limit` or the usual one. A key whose acknowledgement a client
     /// awaits counts behind any backlog, because its eviction would fail the request.
-    pub(crate) fn is_in_transit(&mut self, key: &[u8], newest: Hlc, records_limit: usize) -> bool {
+    pub(crate) fn is_in_transit(&self, key: &[u8], newest: Hlc, records_limit: usize) -> bool {
         if self.linked.is_none() {
             return false;
         }
@@ -64,8 +64,14 @@ impl Outbox {
         // Most keys are older than the whole log, which then needs no index.
         let is_held = self.whole.find(&self.log, key).is_some()
             || self.refused.contains_key(key)
-            || newest >= self.log.oldest() && self.keys.contains(&self.log, key);
+            || newest >= self.log.oldest();
         is_held && (keeps_up || self.awaited.contains(key))
+    }
+
+    /// Returns a time such that no key whose latest write is earlier is [in transit](Self::is_in_transit).
+    pub(in crate::replica::outbox) fn transit_from(&self) -> Hlc {
+        let has_times = self.linked.is_some() && self.whole.is_empty() && self.refused.is_empty();
+        if has_times { self.log.oldest() } else { Hlc::ZERO }
     }
 
     /// Returns whether more keys are queued than a link that keeps up would have.

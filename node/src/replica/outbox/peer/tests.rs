@@ -137,7 +137,9 @@ fn key_is_not_in_transit_to_lagging_peer_unless_a_client_awaits_it() {
 #[test]
 fn key_that_is_older_than_the_log_is_in_transit_only_by_key() {
     let mut outbox = holding(10, &["a"]);
+    assert_eq!(outbox.transit_from(), WRITTEN);
     outbox.push_key(b"handed", Priority::Awaited);
+    assert_eq!(outbox.transit_from(), Hlc::ZERO);
     assert!(!outbox.is_in_transit(b"b", Hlc::ZERO, 10) && outbox.is_in_transit(b"handed", Hlc::ZERO, 10));
 }
 

@@ -102,7 +102,7 @@ impl SendLoop<'_> {
             let began = Instant::now();
             let gathers_until = self.left.map(|left| left + GATHERING).filter(|until| began < *until);
             let window = self.window(gathers_until.is_some());
-            let next = queue.outbox.lock().poll(link.0, window);
+            let next = queue.poll(link.0, window);
             let wakes_at = match next {
                 Next::Frame => {
                     if let Some(frame) = next_frame(replica, queue, link).await {
