@@ -140,9 +140,9 @@ impl Engine {
         if keys.is_empty() {
             return Ok(PinGuard::none());
         }
-        // No key can be evicted or released unnoticed, so a read needs no pins.
+        // A plain read then needs no pins, because it may miss if the first eviction takes its key.
         let is_stable = || !self.has_evicted_keys() && self.serves_all();
-        if intent != Intent::Write && is_stable() {
+        if intent == Intent::Read && is_stable() {
             let (differing, _) = self.read_quorum(&keys, level, intent).await?;
             if is_stable() {
                 self.note_differing(differing);

@@ -126,7 +126,6 @@ pub(super) fn offline_replica(
         confirms: std::sync::atomic::AtomicBool::new(false),
         consistency_patience: Tuning::default().consistency_patience,
         handed: crate::replica::handed_keys::HandedKeys::default(),
-        compared: crate::replica::compared_keys::ComparedKeys::default(),
         awaited: Mutex::default(),
     };
     state.phase.serve();

@@ -2,7 +2,6 @@
 
 mod acknowledgements;
 pub(crate) mod clock;
-pub(crate) mod compared_keys;
 mod disk_reads;
 mod eviction;
 pub(crate) mod handed_keys;

@@ -61,7 +61,6 @@ impl Replica {
                 }
             }
             ChangeCause::Evicted => {
-                self.compared.forget(|| self.store.position(key).hash);
                 self.namespaces.now().count(key, Counted::Eviction);
                 self.tracked.changed(key, None, || self.reason(Cause::Evicted));
             }

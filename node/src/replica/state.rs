@@ -28,7 +28,6 @@ use crate::cluster::configuration::{ClusterConfig, SlotState};
 use crate::cluster::membership::MemberState;
 use crate::consensus::StrongPrefixes;
 use crate::replica::clock::NodeClock;
-use crate::replica::compared_keys::ComparedKeys;
 use crate::replica::handed_keys::HandedKeys;
 use crate::replica::outbox::{Change, Fanout, Priority};
 use crate::replica::removal::Removals;
@@ -100,7 +99,6 @@ pub(crate) struct Replica {
     /// The times up to which this node has received the peers' state of keys that sync handed over to
     /// replication.
     pub(crate) handed: HandedKeys,
-    pub(crate) compared: ComparedKeys,
     /// The entries that sync found too large for its messages during the join or in a former slot, and that
     /// replication has yet to deliver.
     pub(crate) awaited: Mutex<BTreeSet<Position>>,
@@ -203,13 +201,7 @@ impl Replica {
     #[inline]
     fn merge(&self, key: &[u8], entry: Entry, due_ms: u64, brought: Delivery) -> Applied {
         let is_collected = |dead: &Entry, is_merged| self.watermarks.lock().is_collected(dead, is_merged);
-        let is_own_delta = entry.is_delta() && matches!(brought, Delivery::ByReplication(_));
-        let is_state = entry.contents().is_some() && !is_own_delta;
-        let applied = self.store.apply(key, entry, due_ms, brought, is_collected);
-        if is_state && !matches!(&applied, Applied::Merged(merged) if !merged.changed) {
-            self.compared.forget(|| self.store.position(key).hash);
-        }
-        let merged = match applied {
+        let merged = match self.store.apply(key, entry, due_ms, brought, is_collected) {
             Applied::Fenced(merged) => {
                 self.counters.collected_again.add(1);
                 merged

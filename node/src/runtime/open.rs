@@ -227,7 +227,6 @@ fn replica(
         confirms: AtomicBool::new(false),
         consistency_patience: config.tuning.consistency_patience,
         handed: HandedKeys::default(),
-        compared: crate::replica::compared_keys::ComparedKeys::default(),
         awaited: Mutex::default(),
     });
     replica.install_store_callbacks();

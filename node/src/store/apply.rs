@@ -158,7 +158,16 @@ impl Store {
                     && !matches!(brought, Delivery::FromSnapshot | Delivery::FromDisk(_))
                     && self.would_hold(at, &incoming),
             };
+            let is_writers_delta = incoming.is_delta() && matches!(brought, Delivery::ByReplication(_));
+            let is_state = incoming.contents().is_some() && !is_writers_delta;
+            if is_state && shard.slot(index).find(hash, key).is_none() {
+                self.compared.forget(hash);
+            }
             let applied = self.merge(&mut shard, at, (incoming, writer), now_ms, checks, is_collected);
+            // Under the shard's lock, because another thread may acknowledge this state as soon as it sees it.
+            if is_state && !matches!(&applied, Applied::Merged(merged) if !merged.changed) {
+                self.compared.renew_baseline(hash);
+            }
             if is_absent && matches!(applied, Applied::Merged(_) | Applied::Fenced(_)) {
                 // Deltas may have arrived before this entry.
                 self.admit_unproven(&mut shard, at, now_ms, |_| true);

@@ -5,6 +5,7 @@
 
 mod apply;
 mod coherence;
+pub(crate) mod compared_keys;
 mod digest;
 pub mod disk;
 mod disk_index;
@@ -52,6 +53,7 @@ pub(crate) use coherence::doubt::{Copy, Doubt, Evidence, Verdict};
 pub(crate) use coherence::pins::Pinned;
 use coherence::pins::Pins;
 pub(crate) use coherence::purge::{Peers, Purged, SlotContents};
+use compared_keys::ComparedKeys;
 pub(crate) use digest::{Found, VersionItem};
 pub use eviction::access::KeyUse;
 use eviction::access::{Ticks, Usage};
@@ -105,6 +107,7 @@ pub(crate) struct Store {
     tags: Arc<TagIndex>,
     memory: Memory,
     pins: Pins,
+    pub(crate) compared: ComparedKeys,
     peers: RankedMutex<Peers>,
     hints: Arc<Hints>,
     /// Slots that this node holds.
@@ -166,6 +169,7 @@ impl Store {
             tags,
             memory: Memory::new(limit, newcomers),
             pins: Pins::default(),
+            compared: ComparedKeys::default(),
             peers: RankedMutex::new(Peers {
                 confirmations: Confirmations::new(actor),
                 debts: Debts::new(actor),

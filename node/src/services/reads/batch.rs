@@ -72,14 +72,37 @@ impl ReadService {
         wanted: Wanted,
         deadline: Instant,
     ) -> Result<Given, PeerError> {
+        let given = self.request_batched(peer, keys, wanted, deadline).await?;
+        self.complete(peer, keys, &given, deadline).await?;
+        Ok(given)
+    }
+
+    /// The first half of [`fetch_batched`](Self::fetch_batched), which ends with the peer's reply.
+    pub(super) async fn request_batched(
+        self: &Arc<Self>,
+        peer: &Peer,
+        keys: &Keys,
+        wanted: Wanted,
+        deadline: Instant,
+    ) -> Result<Given, PeerError> {
         let ((answer, answered), target) = (oneshot::channel(), (peer.info().incarnation, wanted));
         self.enqueue(target, Question { peer: peer.clone(), keys: keys.clone(), deadline, answer });
-        let given = tokio::select! {
+        tokio::select! {
             biased;
-            given = answered => given.map_err(|_| PeerError::Stopping)??,
+            given = answered => given.map_err(|_| PeerError::Stopping)?,
             // No task may be left to send the request.
-            () = self.peers.stop.cancelled() => return Err(PeerError::Stopping),
-        };
+            () = self.peers.stop.cancelled() => Err(PeerError::Stopping),
+        }
+    }
+
+    /// The second half, which waits for the changes of large keys.
+    pub(super) async fn complete(
+        &self,
+        peer: &Peer,
+        keys: &Keys,
+        given: &Given,
+        deadline: Instant,
+    ) -> Result<(), PeerError> {
         let answers = || keys.iter().zip(&given.held);
         // Each read waits by itself, so that a large key does not delay the rest of its batch.
         let mut lags = Vec::new();
@@ -96,7 +119,7 @@ impl ReadService {
                 }
             }
         }
-        Ok(given)
+        Ok(())
     }
 
     fn enqueue(self: &Arc<Self>, target: Target, question: Question) {

@@ -116,7 +116,7 @@ impl ReadService {
         self.paces.lock().forget(peer);
         self.drop_link(peer);
         // Positions no longer list its deltas, and it may miss writes that they leave out later.
-        self.replica.compared.clear();
+        self.replica.store.compared.clear();
     }
 
     /// Orders peers from the best to ask to the worst: the nearest first, and last those that were recently late

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +21,9 @@ use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
 /// Doubles with each retry.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const ASK_AGAIN_MAX: Duration = Duration::from_millis(400);
+/// How much longer owners are waited for if they have all replied, and this node is waiting for replication. Other
+/// owners would report the same writes.
+const CATCH_UP_PATIENCE: Duration = Duration::from_millis(500);
 /// Maximum entry size for read repair. Larger entries are left to sync, because replication is usually
 /// already delivering the missing writes.
 const REPAIR_BYTES_LIMIT: usize = 64 * 1024;
@@ -149,19 +153,21 @@ impl ReadService {
         if tally.is_reached() {
             return (tally, answers);
         }
-        let (needed, mut spare) = self.choose_owners(keys, tallies);
+        let ((needed, mut spare), replies) = (self.choose_owners(keys, tallies), AtomicUsize::new(0));
         let late_after = needed.iter().map(|(peer, _)| self.paces.lock().late_after(peer.node())).max();
         let late_at = Instant::now() + late_after.unwrap_or_default();
         let mut awaited = Vec::from_iter(needed.iter().map(|(peer, _)| peer.node().clone()));
-        let ask = |(peer, keys)| self.ask_owner(peer, keys, deadline);
+        let ask = |(peer, keys)| self.ask_owner(peer, keys, &replies, deadline);
         let mut asking: FuturesUnordered<_> = needed.into_iter().map(ask).collect();
+        let (first_asked, mut hedge_at) = (asking.len(), late_at);
         // If the level is out of reach, the answers serve only read repair and the error's tally.
         let mut until = match self.can_reach_level(keys, level) {
             true => deadline,
             false => deadline.min(Instant::now() + pause),
         };
         loop {
-            match timeout_at(if spare.is_empty() { until } else { late_at.min(until) }, asking.next()).await {
+            match timeout_at(if spare.is_empty() { until } else { hedge_at.min(until) }, asking.next()).await
+            {
                 Ok(Some(Some(answer))) => {
                     awaited.retain(|node| *node != answer.node);
                     answers.push(answer);
@@ -172,6 +178,9 @@ impl ReadService {
                 }
                 Ok(Some(None)) if spare.is_empty() => {}
                 Ok(None) | Err(_) if spare.is_empty() => return (tally, answers),
+                Err(_) if hedge_at == late_at && replies.load(Relaxed) == first_asked => {
+                    hedge_at += CATCH_UP_PATIENCE;
+                }
                 Ok(_) | Err(_) => {
                     awaited.iter().for_each(|node| self.paces.lock().missed(node, Instant::now()));
                     asking.extend(spare.drain(..).map(ask));
@@ -257,13 +266,24 @@ impl ReadService {
         }
     }
 
-    async fn ask_owner(self: &Arc<Self>, peer: Peer, keys: Keys, deadline: Instant) -> Option<Answer> {
+    /// Counts the owner's reply in `replies` as soon as it arrives. Its answer may take longer.
+    async fn ask_owner(
+        self: &Arc<Self>,
+        peer: Peer,
+        keys: Keys,
+        replies: &AtomicUsize,
+        deadline: Instant,
+    ) -> Option<Answer> {
         let (node, incarnation, asked_at) = (peer.node().clone(), peer.info().incarnation, Instant::now());
-        match self.fetch_batched(&peer, &keys, Wanted::Latest, deadline).await {
-            Ok(given) => {
-                self.paces.lock().answered(&node, asked_at.elapsed());
-                Some(Answer { node, incarnation, keys, given })
-            }
+        let mut given = self.request_batched(&peer, &keys, Wanted::Latest, deadline).await;
+        if let Ok(reply) = &given {
+            replies.fetch_add(1, Relaxed);
+            self.paces.lock().answered(&node, asked_at.elapsed());
+            let completed = self.complete(&peer, &keys, reply, deadline).await;
+            given = completed.and(given);
+        }
+        match given {
+            Ok(given) => Some(Answer { node, incarnation, keys, given }),
             Err(error) => {
                 tracing::debug!(peer = %node, %error, "an owner did not answer");
                 None
@@ -284,7 +304,7 @@ impl ReadService {
             }
             differing.insert(key.clone());
             // An owner that holds a large key usually lacks only the deltas that replication is delivering.
-            if held.version.is_some() && store.is_large_at(at) {
+            if held.has_positions {
                 continue;
             }
             let bytes = store.peek(key, self.replica.clock.due_ms(), Entry::payload_bytes);

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::cluster::configuration::ConfigProgress;
 use crate::peers::{PeerError, Rpc, actor_of};
-use crate::replica::compared_keys::Comparison;
+use crate::store::compared_keys::Comparison;
 use crate::store::{Delivery, Doubt, PREFETCH_LIMIT};
 
 /// No more keys are added to a request once its keys take this many bytes.
@@ -45,7 +45,9 @@ pub(super) struct KeyAnswer {
     pub(super) read: Hlc,
     /// Present if the peer lacks the key and may have evicted it.
     pub(super) doubts: Option<Vec<Doubt>>,
-    /// Present if the peer has a different version of a large key, and has sent its positions instead.
+    /// Whether both nodes hold a large collection, and the peer has answered with its positions.
+    pub(super) has_positions: bool,
+    /// Present if the peer has a different version of such a key.
     pub(super) lag: Option<Box<Lag>>,
 }
 
@@ -88,7 +90,7 @@ impl ReadService {
                 self.take_reply(reply, open, &mut given)?;
                 continue;
             }
-            let (asked, first) = (self.replica.compared.next_number(), given.held.len());
+            let (asked, first) = (self.replica.store.compared.next_number(), given.held.len());
             let sent = Vec::from_iter(read.keys.iter().map(|key| key.held));
             let PositionsReply { read, positions } =
                 self.peers.call_traced(peer, PositionsRequest { read, large }, &traced, limit).await?;
@@ -96,6 +98,7 @@ impl ReadService {
             for (index, positions) in positions {
                 let index = index as usize;
                 let answer = given.held[first..].get_mut(index).ok_or(MISMATCH)?;
+                answer.has_positions = true;
                 if answer.version == sent[index] {
                     let comparison = Comparison { baseline: positions.baseline, asked };
                     self.note_compared(open[index], actor_of(peer), comparison);
@@ -157,7 +160,16 @@ impl ReadService {
             let (doubts, is_omitted) = (reply.evicted.remove(&(index as u32)), omitted.contains(&key.name));
             let has_contents = whole && version.is_some() && !is_omitted && !values.contains(&key.name);
             let read = reply.clock;
-            given.held.push(KeyAnswer { version, whole, is_omitted, has_contents, read, doubts, lag: None });
+            given.held.push(KeyAnswer {
+                version,
+                whole,
+                is_omitted,
+                has_contents,
+                read,
+                doubts,
+                has_positions: false,
+                lag: None,
+            });
         }
         Ok(())
     }

@@ -12,10 +12,10 @@ use super::Positions;
 use crate::base::worker;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4, actor_of};
 use crate::replica::Replica;
-use crate::replica::compared_keys::Comparison;
 use crate::services::reads::request::LargeKeys;
 use crate::services::reads::{ANSWER_TIMEOUT, Key, ReadService, Wanted};
 use crate::store::Delivery;
+use crate::store::compared_keys::Comparison;
 
 /// A request for the parts of a large key that differ from the sender's.
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ impl ReadService {
         deadline: Instant,
     ) -> Result<(), PeerError> {
         let replica = &self.replica;
-        let (asked, mine) = (replica.compared.next_number(), snapshot(replica, &key.name));
+        let (asked, mine) = (replica.store.compared.next_number(), snapshot(replica, &key.name));
         let fingerprints =
             worker::occupy(|| mine.as_ref().map(Entry::range_fingerprints).unwrap_or_default());
         let request =

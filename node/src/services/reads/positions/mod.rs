@@ -3,7 +3,7 @@
 //! While a key is being written, the versions of its owners always differ, but only by deltas that replication is
 //! delivering. An owner therefore answers with its [`Positions`], and the reader waits until its own replication
 //! streams have reached them. State is transferred only if that takes too long, or if the reader has not merged the
-//! owner's copy under its current [baseline](crate::replica::compared_keys).
+//! owner's copy under its current [baseline](crate::store::compared_keys).
 
 mod compare;
 mod share;
@@ -25,8 +25,8 @@ use super::{ANSWER_TIMEOUT, Key, ReadService};
 use crate::cluster::membership::MemberState;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_4, actor_of};
 use crate::replica::Replica;
-use crate::replica::compared_keys::Comparison;
 use crate::store::LargeKey;
+use crate::store::compared_keys::Comparison;
 
 pub(crate) use compare::CompareRequest;
 pub(crate) use share::PullRequest;
@@ -79,7 +79,7 @@ impl Positions {
         if !replica.store.serves_slot(at.slot.into()) || replica.phase.state() == MemberState::Joining {
             return None;
         }
-        let mut baseline = replica.compared.baseline(at.hash);
+        let mut baseline = replica.store.compared.baseline(at.hash);
         let LargeKey { version, epoch, mut writes } = replica.store.large_key_at(at)?;
         // No stream will deliver the deltas of a writer that has gone, so they belong to the baseline.
         let gone = writes
@@ -132,7 +132,7 @@ impl ReadService {
         let (replica, owner, me) = (&self.replica, actor_of(peer), ActorId::new(self.replica.incarnation));
         let (mut is_late, mut turn) = (None, None);
         loop {
-            let compared = replica.compared.comparison(key.at.hash, owner);
+            let compared = replica.store.compared.comparison(key.at.hash, owner);
             if lag.is_over(compared, me, |writer| replica.merged_through(writer, key.at.slot)) {
                 return Ok(());
             }
@@ -161,9 +161,9 @@ impl ReadService {
 
     /// Records that this node has all of an owner's copy, unless it has evicted the key since.
     pub(super) fn note_compared(&self, key: &Key, owner: ActorId, comparison: Comparison) {
-        self.replica.compared.note(key.at.hash, owner, comparison);
+        self.replica.store.compared.note(key.at.hash, owner, comparison);
         if !self.replica.store.is_large_at(key.at) {
-            self.replica.compared.forget(|| key.at.hash);
+            self.replica.store.compared.forget(key.at.hash);
         }
     }
 

@@ -63,11 +63,14 @@ fn delta_moves_a_position_and_a_merged_state_ends_the_baseline() {
         Positions { baseline: before.baseline, writes: vec![(actor(&a), latest.newest().time)] }
     );
 
+    let (hash, comparison) = (b.store.position(KEY).hash, Comparison { baseline: 1, asked: 1 });
+    b.store.compared.note(hash, actor(&a), comparison);
     b.apply(KEY, latest, Delivery::AsHeld).expect("not in the future");
     assert_eq!(positions(&b), Some(after), "the state brought nothing");
     a.engine().add_members(KEY, MEMBERS + 1..MEMBERS + 2);
     b.apply(KEY, snapshot(&a, KEY).expect("it is held"), Delivery::AsHeld).expect("not in the future");
     assert_ne!(positions(&b).expect("it is large").baseline, before.baseline);
+    assert_eq!(b.store.compared.comparison(hash, actor(&a)), Some(comparison), "a merge only adds state");
 }
 
 #[test]
@@ -87,9 +90,9 @@ fn eviction_ends_the_comparisons_of_a_key() {
     let (a, owner) = (engine_within(1, 1_000_000, 400_000), ActorId::new(2));
     a.engine().add_members(KEY, 0..400);
     let hash = a.store.position(KEY).hash;
-    a.compared.note(hash, owner, Comparison { baseline: 1, asked: 1 });
+    a.store.compared.note(hash, owner, Comparison { baseline: 1, asked: 1 });
     evict(&a.engine(), KEY);
-    assert_eq!(a.compared.comparison(hash, owner), None);
+    assert_eq!(a.store.compared.comparison(hash, owner), None);
 }
 
 #[test]

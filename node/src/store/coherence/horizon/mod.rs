@@ -278,6 +278,7 @@ impl Store {
             // Any node may drop a foreign copy, whatever its policy. The key must not count as removed.
             self.merged.retain(&!&SlotSet::from_iter([slot as u16]));
         }
+        self.compared.forget(hash);
         self.pins.with(hash, |pin| {
             pin.absent_since = None;
             pin.note_removed(record.version(shard.actors()));

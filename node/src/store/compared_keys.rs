@@ -63,12 +63,23 @@ impl ComparedKeys {
         });
     }
 
-    /// Ends a key's baseline and its comparisons. Call this after the key was evicted, or changed by a whole state.
+    /// Ends the baseline of a key that a whole state has changed.
     #[inline]
-    pub(crate) fn forget(&self, hash: impl FnOnce() -> u64) {
+    pub(super) fn renew_baseline(&self, hash: u64) {
+        if self.has_any.load(SeqCst)
+            && let Some(known) = self.keys.lock().get_mut(&hash)
+        {
+            known.baseline = self.next_number();
+        }
+    }
+
+    /// Ends the baseline and the comparisons of a key that this node has lost.
+    #[inline]
+    pub(crate) fn forget(&self, hash: u64) {
         if self.has_any.load(SeqCst) {
-            let hash = hash();
-            self.keys.lock().remove(&hash);
+            let mut keys = self.keys.lock();
+            keys.remove(&hash);
+            self.has_any.store(!keys.is_empty(), SeqCst);
         }
     }
 
