@@ -56,20 +56,18 @@ impl Engine {
         members: usize,
         deadline: Option<Instant>,
     ) -> Option<usize> {
-        let slots = self.written_slots().unwrap_or_else(SlotSet::none);
-        Self::ask_for_holders(&self.routing().member(primary)?, slots, members, deadline).await
+        self.ask_for_holders(&self.routing().member(primary)?, members, deadline).await
     }
 
-    /// Like [`wait_at`](Self::wait_at), for the updates of `slots` that the incarnation `owner` has executed.
+    /// Like [`wait_at`](Self::wait_at), for the updates that the incarnation `owner` has executed.
     #[cfg(feature = "redis")]
     pub(crate) async fn wait_at_owner(
         &self,
         owner: u64,
-        slots: SlotSet,
         members: usize,
         deadline: Option<Instant>,
     ) -> Option<usize> {
-        Self::ask_for_holders(&self.services().peers.by_incarnation(owner)?, slots, members, deadline).await
+        self.ask_for_holders(&self.services().peers.by_incarnation(owner)?, members, deadline).await
     }
 
     #[cfg(feature = "redis")]
@@ -79,8 +77,8 @@ impl Engine {
 
     #[cfg(feature = "redis")]
     async fn ask_for_holders(
+        &self,
         peer: &rumour_transport::Peer,
-        slots: SlotSet,
         members: usize,
         deadline: Option<Instant>,
     ) -> Option<usize> {
@@ -92,7 +90,7 @@ impl Engine {
             let request = Holders {
                 members: u32::try_from(members).unwrap_or(u32::MAX),
                 patience_ms: patience.as_millis() as u16,
-                slots: slots.clone(),
+                slots: self.written_slots().unwrap_or_else(SlotSet::none),
             };
             let holders = request.send(peer, patience + PATIENCE_LIMIT).await.ok()? as usize;
             if holders >= members || patience < PATIENCE_LIMIT {

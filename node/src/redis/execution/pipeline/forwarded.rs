@@ -169,7 +169,8 @@ impl Pipeline {
         if let Answer::Reply { owner, .. } = answer
             && step.command.has(flag::WRITE)
         {
-            self.executor.session.forwarded_writes.note(owner, step.slot);
+            self.executor.session.forwarded_writes.note(owner);
+            self.executor.session.engine.remember(|| step.slot);
         }
         let start = output.len();
         self.executor.relay_forwarded(step.command, args, answer, output);

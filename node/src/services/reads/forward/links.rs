@@ -19,7 +19,7 @@ use crate::services::reads::ForwardUpdates;
 
 /// How long the order of the owners is used before it is computed again.
 const RANKING_LIFETIME: Duration = Duration::from_millis(100);
-/// How long a slot stays with a prompt owner after its last update has settled.
+/// How long a slot stays with an owner that responds, after its last update has settled.
 const AFFINITY_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The connection to one peer.
@@ -121,10 +121,11 @@ impl Links {
         let affinity = self.affinity(slot, now);
         let previous =
             affinity.and_then(|it| candidates.clone().find(|link| link.incarnation == it.incarnation));
-        if affinity.is_some_and(|affinity| now < affinity.settles_at) {
-            return previous.filter(responds);
+        // An owner that is late because of its load may be slow to replicate too, so the slot stays with it.
+        let previous = previous.filter(responds);
+        if previous.is_some() || affinity.is_some_and(|affinity| now < affinity.settles_at) {
+            return previous;
         }
-        let prompt = previous.filter(is_prompt).or_else(|| candidates.clone().find(is_prompt));
-        prompt.or_else(|| candidates.clone().find(responds))
+        candidates.clone().find(is_prompt).or_else(|| candidates.clone().find(responds))
     }
 }
