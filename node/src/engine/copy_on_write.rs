@@ -30,7 +30,8 @@ impl Engine {
     pub(crate) fn take_snapshot(&mut self, key: &[u8]) {
         let copy = |held: Held<'_>, _| match held {
             Held::Entry(entry) => Some(entry.clone()),
-            Held::Register(_) | Held::Packed(_) => None,
+            Held::Packed(lazy) => Some(lazy.entry().clone()),
+            Held::Register(_) => None,
         };
         let entry = self.inner.store.look(key, || self.now_ms(), copy).flatten();
         self.snapshots.extend(entry.map(|entry| (Bytes::copy_from_slice(key), entry)));
