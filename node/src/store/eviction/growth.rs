@@ -110,8 +110,9 @@ mod tests {
         engine.allow_growth(Some(0));
         engine.write_backlog().expect("the allowance is spent").await;
         assert_eq!(began.elapsed(), Duration::from_secs(1));
-        for (written_ms, waited_ms) in [(2_000_000, 500), (999_700, 200), (990_000, 0)] {
-            let began = Instant::now();
+        for (offset_ms, waited_ms) in [(60_000, 500), (-300, 200), (-10_000, 0)] {
+            let (began, written_ms) =
+                (Instant::now(), replica.clock.now_ms().saturating_add_signed(offset_ms));
             replica.await_growth_for(|| Hlc::from_parts(written_ms, 0)).await;
             assert_eq!(began.elapsed(), Duration::from_millis(waited_ms));
         }

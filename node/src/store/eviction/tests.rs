@@ -238,7 +238,12 @@ fn large_store_takes_several_victims_from_each_shard_and_stays_full() {
             // Under LFU, a key that is not read would be evicted as a newcomer, without a sample.
             get(&store, key.as_bytes(), 1000);
             let MemoryStatus { used_bytes, evicted, .. } = store.memory_use();
-            assert!(used_bytes <= LARGE_BYTES && (evicted == 0 || used_bytes > LARGE_BYTES / 100 * 99));
+            assert!(used_bytes <= LARGE_BYTES, "{policy}: {used_bytes}");
+            // Under LFU, the first evictions also free the queue in which all keys have been newcomers.
+            assert!(
+                evicted < 2_000 || used_bytes > LARGE_BYTES / 100 * 99,
+                "{policy}: {used_bytes} after {evicted}"
+            );
         }
         let (visits, evicted) = (store.memory.hand.load(Relaxed) as u64, store.memory_use().evicted);
         assert!(evicted > 10_000 && visits < evicted / 2, "{policy}: {visits} shards for {evicted} victims");
