@@ -60,9 +60,9 @@ async fn script(world: World, nodes: usize) -> Figures {
         cluster.violation("a healthy cluster serves its clients", error.to_string());
     }
     cluster.heal();
-    cluster.converge(90 * SECOND).await;
+    let converged = cluster.converge(90 * SECOND).await;
     cluster.end().await;
-    Figures::default()
+    Figures { converged_after_s: converged.map(|took| took.as_secs_f64()), ..Figures::default() }
 }
 
 impl Receiver<'_> {
@@ -147,8 +147,9 @@ impl Receiver<'_> {
 
     /// Checks the commands that promise that earlier updates have been replicated.
     async fn check_replication(&self) -> Result<(), Failed> {
-        let mut client = self.connect().await?;
         for round in 0..8 {
+            // `WAIT` reports the minimum over all keys of a connection, and a list has only two other owners.
+            let mut client = self.connect().await?;
             let (counted, job) = (self.key(round, false), self.key(format_args!("job-{round}"), false));
             client.call(&["INCR", &counted]).await?;
             let (reported, holders) =
