@@ -68,9 +68,6 @@ async fn script(world: World, nodes: usize) -> Figures {
     world.parameter("cluster_nodes", nodes);
     let cluster = Cluster::new(world.clone().with_replicas(OWNERS), nodes, tuning, Writers::Anyone);
     start_settled(&cluster).await;
-    // Wait out the sync sessions that follow the start.
-    pass(&cluster, Duration::from_secs(10)).await;
-    cluster.lower_limits();
     // The tag decides whether the writer is an owner.
     let tag: u16 = rng.random();
     let clients = [Via::Mset, Via::Transaction, Via::Script, Via::Rename].map(|via| Client {
@@ -87,7 +84,19 @@ async fn script(world: World, nodes: usize) -> Figures {
     Figures { acked_writes, parts_received, ..Figures::default() }
 }
 
+/// Waits out the sync sessions that the first tombstone and the first routed command start.
+async fn warm_up(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Result<(), Failed> {
+    let mut connection = RoutedClient::connect(cluster, WRITER, "local").await?;
+    for client in clients.iter().chain(clients) {
+        client.write_unit(&mut connection, rng).await?;
+    }
+    pass(cluster, Duration::from_secs(15)).await;
+    Ok(())
+}
+
 async fn check(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Checked {
+    warm_up(cluster, clients, rng).await?;
+    cluster.lower_limits();
     let links = LinkFaults {
         latency_ms: rng.random_range(1..=10),
         loss_share: if rng.random() { 0.005 } else { 0.0 },
@@ -136,7 +145,6 @@ impl Client {
         let mut connection = RoutedClient::connect(cluster, WRITER, "local").await?;
         loop {
             self.write_unit(&mut connection, &mut rng).await?;
-            self.units.set(self.units.get() + 1);
             sleep(Duration::from_millis(rng.random_range(0..60))).await;
         }
     }
@@ -160,7 +168,9 @@ impl Client {
             Via::Rename if unit.is_multiple_of(2) => &[&["RENAME", first, second]],
             Via::Rename => &[&["RENAME", second, first]],
         };
-        connection.pipeline(commands).await.map(drop)
+        connection.pipeline(commands).await?;
+        self.units.set(unit);
+        Ok(())
     }
 
     /// Returns numbers that are equal unless the node shows a part of a unit. The pipeline runs without yielding.
