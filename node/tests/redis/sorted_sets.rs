@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::shared::effort;
 use crate::support::beside::Beside;
 use crate::support::{Door, Reply, eventually, line};
 use rand::SeedableRng;
@@ -124,7 +125,7 @@ fn random_commands_get_the_replies_of_redis() {
     let mut rng = SmallRng::seed_from_u64(1);
     for protocol in ["2", "3"] {
         both.restart(protocol);
-        both.fuzz(25_000, TEMPLATES, WORDS, &mut rng);
+        both.fuzz(5_000 * effort() as usize, TEMPLATES, WORDS, &mut rng);
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::http::request;
 use super::process::{Process, TempDir, finish, free_ports, local, one_line, resident_bytes, send_signal};
 use super::reply::Reply;
 use super::resp::Client;
@@ -178,9 +179,12 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Returns the output of `rumour status --json`.
+    /// Returns what `rumour status --json` prints. Tests poll this, so it starts no process.
     pub(crate) fn try_status(&self) -> Result<Value, String> {
-        self.ask("status")
+        match request(self.spec.admin(), "GET /api/v1/status", "Host: localhost")? {
+            (200, status) => serde_json::from_str(&status).map_err(|error| error.to_string()),
+            (code, why) => Err(format!("{code}: {why}")),
+        }
     }
 
     /// Returns a `rumour` command that addresses this node's admin port.

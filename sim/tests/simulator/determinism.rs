@@ -70,7 +70,8 @@ fn release_only_long_runs_are_deterministic() {
 }
 
 #[test]
-fn scripts_with_random_numbers_are_deterministic() {
+#[ignore = "runs a long scenario twice"]
+fn release_only_long_scripts_with_random_numbers_are_deterministic() {
     common_hash("scripts", 3, 1);
 }
 

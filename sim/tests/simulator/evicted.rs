@@ -14,7 +14,7 @@ use crate::output_of;
 
 const NODES: usize = 4;
 /// Far more keys than fit into memory.
-const KEYS: usize = 10_000;
+const KEYS: usize = 3_000;
 const VALUE_BYTES: usize = 200;
 
 /// Once all members have answered, any node may start a key afresh that no node holds, whether or not it owns

@@ -14,6 +14,8 @@ use crate::output_of;
 /// The key of a set. The leading `+` marks it as a collection for the checkers.
 const KEY: &[u8] = b"+set-large";
 const MEMBERS: usize = 1_000;
+/// The checkers read the whole set after each write.
+const MEMBERS_PER_WRITE: usize = 10;
 /// The length of each member's name.
 const NAME_BYTES: usize = 2_500;
 const WHOLE_ENTRY_BYTES: usize = 20_000;
@@ -28,9 +30,10 @@ fn simulation(seed: u64) -> Simulation {
 
 fn fill(cluster: &Cluster, node: usize) {
     let engine = cluster.engine(node).unwrap();
-    for member in 0..MEMBERS {
+    for first in (0..MEMBERS).step_by(MEMBERS_PER_WRITE) {
+        let names = (first..first + MEMBERS_PER_WRITE).map(|member| format!("{member:.<NAME_BYTES$}"));
         let put = |key: &mut Writer<'_>| {
-            key.members().map(|mut set| set.put(format!("{member:0NAME_BYTES$}").as_bytes(), (), None))
+            key.members().map(|mut set| names.for_each(|name| set.put(name.as_bytes(), (), None)))
         };
         engine.write(KEY, put).unwrap().unwrap();
     }

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::admin::get;
 use crate::support::{Client, Node, Reply, wait_for};
 
 const QUORUM: &str = "RUMOUR.CONSISTENCY READ QUORUM WRITE QUORUM";
@@ -31,11 +30,11 @@ fn check(client: &mut Client, steps: impl IntoIterator<Item = Step>) {
     }
 }
 
-/// Returns a number from the node's status. It starts no process, so it can be called every few milliseconds.
+/// Returns a number from the node's status.
 #[track_caller]
 fn figure(node: &Node, pointer: &str) -> u64 {
-    let (_, status) = get(node, "/api/v1/status").expect("the node answers");
-    let figure = serde_json::from_str::<Value>(&status).unwrap().pointer(pointer).and_then(Value::as_u64);
+    let status = node.status();
+    let figure = status.pointer(pointer).and_then(Value::as_u64);
     figure.unwrap_or_else(|| panic!("no {pointer} in {status}"))
 }
 

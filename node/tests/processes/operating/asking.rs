@@ -132,7 +132,7 @@ fn wait_agreement(dir: &TempDir, node: &Node, health: &str, cause: &str) -> Stri
         let agree = status.starts_with(&format!("a in cluster rumour: {health},"))
             && status.lines().nth(1) == top.lines().nth(1)
             && serde_json::from_str::<Value>(&api).unwrap()["verdict"] == verdict
-            && node.status()["verdict"] == verdict;
+            && node.ask("status")?["verdict"] == verdict;
         if agree { Ok(status) } else { Err(format!("{status}\n{top}")) }
     })
 }

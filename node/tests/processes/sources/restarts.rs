@@ -50,7 +50,7 @@ fn a_node_that_has_left_stays_out_until_its_left_file_is_deleted() {
 
     let mut idle = spec.start_as(|command| _ = command.env("RUMOUR_STAY_AFTER_LEAVE", "true"));
     wait_value("both starts say why", || idle.log(), |log| log.matches("delete the file").count() == 2);
-    assert!(idle.try_status().is_err() && idle.is_running());
+    assert!(idle.ask("status").is_err() && idle.is_running());
     drop(idle);
     std::fs::remove_file(dir.path().join("left")).unwrap();
     spec.serve();

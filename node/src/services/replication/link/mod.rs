@@ -3,7 +3,7 @@
 mod acknowledgement;
 mod frame;
 #[cfg(test)]
-mod promises;
+mod promise_tests;
 #[cfg(test)]
 pub(crate) mod testing;
 
