@@ -70,6 +70,19 @@ impl Fanout {
         found
     }
 
+    /// Keeps the keys that no connected peer has yet to acknowledge.
+    pub(crate) fn retain_unawaited(&self, keys: &mut Vec<&[u8]>) {
+        for queue in self.queues.read().by_node.values() {
+            if keys.is_empty() {
+                return;
+            }
+            let mut outbox = queue.outbox.lock();
+            if outbox.linked().is_some() && !outbox.is_empty() {
+                keys.retain(|key| !outbox.holds(key));
+            }
+        }
+    }
+
     /// Returns whether a connected owner has all changes of `key`, and only disconnected peers still wait for
     /// them. Does not block, and returns `false` if it cannot take a lock.
     pub(crate) fn waits_only_for_absent(&self, key: &[u8]) -> bool {

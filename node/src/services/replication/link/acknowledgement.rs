@@ -63,6 +63,8 @@ fn release_copies(replica: &Replica, peer: ActorId, segments: &[Segment], wanted
         let cluster = replica.cluster.lock();
         keys.retain(|key| cluster.owns(peer.get(), slot_of(key)));
     }
+    // Only the last of the owners' acknowledgements can release a copy.
+    replica.fanout.retain_unawaited(&mut keys);
     keys.into_iter().for_each(|key| replica.release(key, None));
 }
 

@@ -2,6 +2,7 @@
 
 mod acknowledgement;
 mod frame;
+mod gathering;
 #[cfg(test)]
 mod promise_tests;
 #[cfg(test)]
@@ -28,14 +29,13 @@ use crate::replica::outbox::{Next, PeerQueue, Window};
 use crate::replica::watermarks::Transfer;
 use acknowledgement::acknowledge;
 use frame::{FRAME_BYTES_LIMIT, FRESH_AGE_MAX, Frame, next_frame};
+use gathering::{GATHERING_MIN, Gathering};
 
 /// The maximum number of unacknowledged frames. At the limit, changes accumulate in the log.
 const FRAMES_IN_FLIGHT: usize = 8;
 /// The maximum number of unacknowledged frames to a [near](NEAR) peer, unless the next frame is full. Its
 /// responses arrive quickly, and each frame costs both sides as much as many records.
 const FRAMES_IN_FLIGHT_NEAR: usize = 2;
-/// The time after a frame during which changes accumulate, unless they fill a frame or a client needs this peer.
-const GATHERING: Duration = Duration::from_millis(1);
 /// The round-trip time below which a peer counts as near.
 const NEAR: Duration = Duration::from_millis(5);
 
@@ -55,7 +55,7 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
         wanted: BTreeSet::new(),
         due: None,
     };
-    let ended = SendLoop { peer, tx, left: None, answers }.run().await;
+    let ended = SendLoop { peer, tx, gathering: Gathering::default(), answers }.run().await;
     queue.outbox.lock().disconnected(link);
     queue.sample(Instant::now());
     // Wake any newer link, which may have found nothing to send while this link had the records in flight.
@@ -67,8 +67,7 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
 struct SendLoop<'a> {
     peer: &'a Peer,
     tx: FrameSender,
-    /// The time at which the last frame was sent.
-    left: Option<Instant>,
+    gathering: Gathering,
     answers: Answers<'a>,
 }
 
@@ -100,19 +99,19 @@ impl SendLoop<'_> {
         loop {
             // Take the time before the frame's entries are read.
             let began = Instant::now();
-            let gathers_until = self.left.map(|left| left + GATHERING).filter(|until| began < *until);
+            let gathers_until = self.gathering.until(began);
             let window = self.window(gathers_until.is_some());
             let next = queue.poll(link.0, window);
             let wakes_at = match next {
                 Next::Frame => {
                     if let Some(frame) = next_frame(replica, queue, link).await {
-                        self.left = Some(began);
+                        self.gathering.sent(began, frame.batch.bytes, frame.batch.header.is_awaited);
                         self.send_frame(frame, began).await?;
                     }
                     continue;
                 }
                 Next::Gather => gathers_until,
-                Next::Wait => self.answers.due.map(|_| began + GATHERING),
+                Next::Wait => self.answers.due.map(|_| began + GATHERING_MIN),
             };
             tokio::select! {
                 biased;
