@@ -101,6 +101,7 @@ struct Calls<'a, T> {
 
 impl<T: Target> Calls<'_, T> {
     /// Returns the command of a call, and its arguments for the selected database if they differ.
+    #[inline(always)]
     fn resolve(&mut self, args: Args<'_>) -> Result<(&'static Command, Option<OwnedArgs>), CommandError> {
         let command = self.finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
         let command = command.or_else(|| COMMANDS.named(args)).ok_or_else(|| unknown_in_script(args))?;

@@ -21,6 +21,14 @@ use crate::redis::server_state::{InputDetails, RedisStats};
 /// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
 const BATCH_BYTES_LIMIT: usize = 64 * 1024;
 
+/// Returns the word that is most likely a key, without looking up the command. Prefetching any other word is harmless.
+#[inline(always)]
+fn likely_key(args: Args<'_>) -> Option<&[u8]> {
+    let is_eval = |start: &[u8; 4]| start.eq_ignore_ascii_case(b"eval");
+    let is_script = args.len() > 3 && args.at(0).first_chunk::<4>().is_some_and(is_eval);
+    args.get(if is_script { 3 } else { 1 })
+}
+
 impl Pipeline {
     /// Executes and removes the requests in `input` until one has to wait, none is left, or `output` reaches
     /// the batch size limit.
@@ -157,8 +165,7 @@ impl Pipeline {
         let Executor { session, transaction, .. } = &mut self.executor;
         let ahead = parser.look_ahead(input, session.authenticated);
         if ahead > 1 {
-            // For nearly all commands the first argument is a key. Prefetching any other word is harmless.
-            session.engine.prefetch(parser.ahead(input).filter_map(|args| args.get(1)));
+            session.engine.prefetch(parser.ahead(input).filter_map(likely_key));
             session.engine.freeze_time();
         }
         let database = transaction.database(session.database);
