@@ -68,7 +68,8 @@ impl Replica {
                 && entry.is_visible()
                 && !self.tracked.has_notice_after(key, notices)
             {
-                copies.insert(key, entry, Instant::now());
+                // The key may share its memory with the other keys of its request.
+                copies.insert(&Bytes::copy_from_slice(key), entry, Instant::now());
             }
         });
         if !copies.contains(key) {

@@ -114,9 +114,9 @@ impl Store {
         items
     }
 
-    /// Returns the position of a key in version listings.
+    /// Returns the position of a key in version listings. It does not touch the store's memory.
     pub(crate) fn position(&self, key: &[u8]) -> Position {
-        let (slot, hash) = self.locate(key);
+        let (slot, hash) = self.place_of(key);
         Position { slot: slot as u16, hash }
     }
 

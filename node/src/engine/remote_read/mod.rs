@@ -115,7 +115,8 @@ impl Engine {
             return PinGuard::none();
         }
         // Pin the keys that are present too, because the fetched keys could evict them.
-        let keys: Vec<Bytes> = keys.into_iter().map(Bytes::copy_from_slice).collect();
+        let mut buffer = Bytes::from(keys.concat());
+        let keys: Vec<Bytes> = keys.into_iter().map(|key| buffer.split_to(key.len())).collect();
         // Create the guard before the first await, so that the keys are unpinned if this future is dropped.
         let mut kept = PinGuard::new(&self.inner, keys.clone());
         self.inner.read_keys_from_disk(&keys).await;
@@ -197,9 +198,10 @@ impl Engine {
             // If this fails, so does the write.
             let _ = self.change(key, |key, lacks| lacks.then(|| key.replace()));
         }
+        let now_ms = self.inner.clock.due_ms();
         for key in fetched.absent.iter().chain(&fetched.stale) {
             if intent == Intent::Write || !store.serves(key) {
-                store.note_absent(key, fetched.asked, self.inner.clock.due_ms());
+                store.note_absent(key, fetched.asked, now_ms);
             }
         }
         kept.copies.extend(fetched.copies);

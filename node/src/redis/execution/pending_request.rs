@@ -188,10 +188,14 @@ impl PendingRequest {
     pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol) {
         let keys = Vec::from_iter((0..self.keys.ends.len()).map(|index| self.keys.get(index)));
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
-        let (pins, (answered, answers)) = tokio::join!(
-            engine.prepare_for(keys, self.intent, self.level),
-            engine.fetch_or_query(&queries, self.intent, protocol == Protocol::Resp3),
-        );
+        if queries.is_empty() {
+            self.fetched.pins = Some(engine.prepare_for(keys, self.intent, self.level).await);
+            return;
+        }
+        // Boxed, so that it does not enlarge the future of every fetch.
+        let queried = Box::pin(engine.fetch_or_query(&queries, self.intent, protocol == Protocol::Resp3));
+        let (pins, (answered, answers)) =
+            tokio::join!(engine.prepare_for(keys, self.intent, self.level), queried);
         let mut answers = answers.into_iter();
         self.fetched.answers =
             self.queries.iter().map(|query| query.as_ref().and_then(|_| answers.next()?)).collect();

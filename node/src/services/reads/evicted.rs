@@ -1,6 +1,6 @@
 //! Recalling keys that may have been evicted: all owners are asked at once, and their copies count if they are provably current.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::Peer;
+use smallvec::SmallVec;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Fetched, Given, Intent, Key, KeyAnswer, Keys, RECHECK_INTERVAL, ReadService, Wanted};
@@ -26,8 +27,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The owners' answers about some keys, until each key is held or found to be lost.
 pub(super) struct RecallState {
-    /// Each owner's latest answer, for the keys that are not held yet.
-    open: BTreeMap<Bytes, BTreeMap<ActorId, KeyAnswer>>,
+    /// The keys that are not held yet, ordered by name, with each owner's latest answer.
+    open: Vec<(Key, SmallVec<[(ActorId, KeyAnswer); 2]>)>,
     /// The latest clock among the owners' first answers. Every write acknowledged before the request is
     /// older.
     until: Hlc,
@@ -35,54 +36,64 @@ pub(super) struct RecallState {
 }
 
 impl RecallState {
-    pub(super) fn new(keys: impl IntoIterator<Item = Bytes>, asked: Hlc) -> Self {
-        let open = keys.into_iter().map(|key| (key, BTreeMap::new())).collect();
+    pub(super) fn new(keys: impl IntoIterator<Item = Key>, asked: Hlc) -> Self {
+        let mut keys = Vec::from_iter(keys);
+        keys.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        keys.dedup();
+        let open = keys.into_iter().map(|key| (key, SmallVec::new())).collect();
         Self { open, until: asked, fetched: Fetched { asked, ..Fetched::default() } }
     }
 
     pub(super) fn take(&mut self, owner: ActorId, keys: &[Key], given: &Given) {
         for (key, answer) in keys.iter().zip(&given.held) {
-            if self
-                .open
-                .get_mut(&key.name)
-                .is_some_and(|answers| answers.insert(owner, answer.clone()).is_none())
-            {
+            let Ok(index) = self.open.binary_search_by(|(open, _)| open.name.cmp(&key.name)) else {
+                continue;
+            };
+            let answers = &mut self.open[index].1;
+            if let Some((_, earlier)) = answers.iter_mut().find(|(other, _)| *other == owner) {
+                earlier.clone_from(answer);
+            } else {
+                answers.push((owner, answer.clone()));
                 self.until = self.until.max(answer.read);
             }
         }
     }
 
     fn has_copies(&self) -> bool {
-        self.open.values().flat_map(BTreeMap::values).any(|answer| answer.version.is_some())
+        self.open.iter().flat_map(|(_, answers)| answers).any(|(_, answer)| answer.version.is_some())
     }
 
     /// Stores the copies that are current. Closes the keys whose verdict satisfies `ends`, and returns them
-    /// with their verdicts.
+    /// with their verdicts. A stale key also has the owners that have answered.
     fn conclude(
         &mut self,
         replica: &Replica,
         ends: impl Fn(Verdict) -> bool,
     ) -> Vec<(Bytes, Verdict, Vec<ActorId>)> {
         let (mut ended, now_ms) = (Vec::new(), replica.clock.due_ms());
-        self.open.retain(|key, answers| {
-            let copy = |(owner, answer): (&ActorId, &KeyAnswer)| {
+        let mut evidence = Evidence { until: self.until, ..Evidence::default() };
+        self.open.retain(|(Key { name: key, at }, answers)| {
+            let copy = |(owner, answer): &(ActorId, KeyAnswer)| {
                 Some(Copy { owner: *owner, read: answer.read, version: answer.version? })
             };
-            let evidence = Evidence {
-                copies: answers.iter().filter_map(copy).collect(),
-                doubts: answers.values().flat_map(|answer| answer.doubts.iter().flatten().cloned()).collect(),
-                answered: answers.keys().copied().collect(),
-                until: self.until,
-            };
+            evidence.copies.clear();
+            evidence.copies.extend(answers.iter().filter_map(copy));
+            evidence.doubts.clear();
+            evidence
+                .doubts
+                .extend(answers.iter().flat_map(|(_, answer)| answer.doubts.iter().flatten().cloned()));
+            evidence.answered.clear();
+            evidence.answered.extend(answers.iter().map(|(owner, _)| *owner));
             let verdict = replica.store.conclude(key, &evidence, now_ms);
-            if verdict == Verdict::Held && !replica.store.serves(key) {
+            if verdict == Verdict::Held && !replica.store.serves_slot(at.slot.into()) {
                 let same = replica
                     .store
                     .version(key)
                     .filter(|own| evidence.copies.iter().any(|copy| copy.version == *own));
                 self.fetched.copies.extend(same.map(|version| (key.clone(), version)));
             } else if verdict != Verdict::Held && ends(verdict) {
-                ended.push((key.clone(), verdict, evidence.answered));
+                let answered = if verdict == Verdict::Stale { evidence.answered.clone() } else { Vec::new() };
+                ended.push((key.clone(), verdict, answered));
             }
             verdict != Verdict::Held && !ends(verdict)
         });
@@ -146,7 +157,8 @@ impl ReadService {
         intent: Intent,
         deadline: Instant,
     ) -> Duration {
-        let mut holders = self.connected_holders(&Key::locate_all(&self.replica.store, state.open.keys()));
+        let mut holders =
+            self.connected_holders(&Keys::from_iter(state.open.iter().map(|(key, _)| key.clone())));
         holders.retain(|(peer, _)| !self.probes.is_running(actor_of(peer)));
         let rtt = holders.iter().map(|(peer, _)| peer.rtt()).max().unwrap_or_default();
         let patience = OWNER_TIMEOUT + 3 * rtt;

@@ -1,16 +1,18 @@
 //! Fetches keys for requests at consistency `One`. Requests that need the same key at the same time share one fetch.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
+use rumour_crdt::Hlc;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::evicted::RecallState;
-use super::{Fetched, Intent, RECHECK_INTERVAL, ReadService, Wanted};
+use super::{Fetched, Intent, Key, RECHECK_INTERVAL, ReadService, Wanted};
 use crate::caching::tracked_keys::Notices;
 
 /// How long a fetch may take, over all peers.
@@ -20,30 +22,31 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The purpose of a fetch.
 type Need = (Wanted, Intent);
-/// Fetches in flight. Requests with the same key and need wait for the same answer.
-pub(super) type Fetches = BTreeMap<(Bytes, Need), watch::Receiver<Option<Fetched>>>;
+/// Fetches in flight, by their keys' hashes. Requests with the same key and need wait for the same answer.
+pub(super) type Fetches = BTreeMap<(u64, Need), watch::Receiver<Option<Fetched>>>;
 
 /// The keys that this fetch requests, and those that other fetches already request. Dropping it unregisters
 /// its keys, so cancellation is safe.
 struct Asking<'a> {
     service: &'a ReadService,
     wanted: Need,
-    keys: BTreeSet<Bytes>,
+    keys: Vec<Key>,
     answer: watch::Sender<Option<Fetched>>,
     others: Vec<(Bytes, watch::Receiver<Option<Fetched>>)>,
 }
 
 impl<'a> Asking<'a> {
-    fn begin(service: &'a ReadService, keys: Vec<Bytes>, wanted: Need) -> Self {
+    fn begin(service: &'a ReadService, keys: Vec<Key>, wanted: Need) -> Self {
         let (answer, answered) = watch::channel(None);
-        let mut asking = Self { service, wanted, keys: BTreeSet::new(), answer, others: Vec::new() };
+        let mut asking =
+            Self { service, wanted, keys: Vec::with_capacity(keys.len()), answer, others: Vec::new() };
         let mut fetches = service.fetches.lock();
         for key in keys {
-            match fetches.get(&(key.clone(), wanted)) {
-                Some(other) => asking.others.push((key, other.clone())),
-                None => {
-                    fetches.insert((key.clone(), wanted), answered.clone());
-                    asking.keys.insert(key);
+            match fetches.entry((key.at.hash, wanted)) {
+                Entry::Occupied(other) => asking.others.push((key.name, other.get().clone())),
+                Entry::Vacant(place) => {
+                    place.insert(answered.clone());
+                    asking.keys.push(key);
                 }
             }
         }
@@ -54,9 +57,9 @@ impl<'a> Asking<'a> {
 impl Drop for Asking<'_> {
     fn drop(&mut self) {
         let mut fetches = self.service.fetches.lock();
-        std::mem::take(&mut self.keys).into_iter().for_each(|key| {
-            fetches.remove(&(key, self.wanted));
-        });
+        for key in &self.keys {
+            fetches.remove(&(key.at.hash, self.wanted));
+        }
     }
 }
 
@@ -71,9 +74,10 @@ impl ReadService {
         let mut fetches = self.fetches.lock();
         let Notices::Keys(keys) = changed else { return fetches.clear() };
         for (key, _) in keys {
+            let hash = self.replica.store.position(key).hash;
             for intent in [Intent::Read, Intent::ReadCollection, Intent::Write] {
                 for wanted in [Wanted::Latest, Wanted::Small] {
-                    fetches.remove(&(key.clone(), (wanted, intent)));
+                    fetches.remove(&(hash, (wanted, intent)));
                 }
             }
         }
@@ -97,28 +101,19 @@ impl ReadService {
         deadline: Instant,
     ) -> BoxFuture<'a, Fetched> {
         Box::pin(async move {
+            let store = &self.replica.store;
+            let keys = keys.into_iter().map(|name| Key::new(store, name)).collect();
             let mut asking = Asking::begin(self, keys, (wanted, intent));
             let asked = self.replica.clock.send_time();
-            let (served, others): (BTreeSet<Bytes>, BTreeSet<Bytes>) =
-                asking.keys.iter().cloned().partition(|key| self.replica.store.serves(key));
-            let foreign = async {
-                if others.is_empty() {
-                    return Fetched::default();
-                }
-                let (mut fetched, evicted) = self.fetch_from_owners(others, wanted, deadline).await;
-                // One owner's miss is enough for a plain read, unless a copy here still waits for another owner and may have been replaced.
-                let is_open =
-                    |key: &Bytes| intent != Intent::Read || self.replica.store.version(key).is_some();
-                let (open, missing): (BTreeSet<Bytes>, _) = evicted.into_iter().partition(is_open);
-                fetched.absent.extend(missing);
-                fetched.join(self.recall(RecallState::new(open, asked), intent, deadline).await);
-                self.wait_until_serving(&fetched.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT))
-                    .await;
-                fetched
-            };
+            let is_served = |key: &Key| store.serves_slot(key.at.slot.into());
+            let (served, foreign): (Vec<Key>, Vec<Key>) = asking.keys.iter().cloned().partition(is_served);
+            let foreign = OptionFuture::from(
+                (!foreign.is_empty())
+                    .then(|| Box::pin(self.fetch_foreign(foreign, (wanted, intent), asked, deadline))),
+            );
             let (foreign, mut fetched) =
                 tokio::join!(foreign, self.recall(RecallState::new(served, asked), intent, deadline));
-            fetched.join(foreign);
+            fetched.join(foreign.unwrap_or_default());
             let (answer, others) = (asking.answer.clone(), std::mem::take(&mut asking.others));
             // Unregister first, so that other requests do not wait while this one waits for other fetches.
             drop(asking);
@@ -154,6 +149,27 @@ impl ReadService {
             }
             fetched
         })
+    }
+
+    /// Fetches keys that this node does not serve. `asked` is its clock before the fetch.
+    async fn fetch_foreign(
+        self: &Arc<Self>,
+        keys: Vec<Key>,
+        (wanted, intent): Need,
+        asked: Hlc,
+        deadline: Instant,
+    ) -> Fetched {
+        let (store, keys) = (&self.replica.store, BTreeSet::from_iter(keys.into_iter().map(|key| key.name)));
+        let (mut fetched, evicted) = self.fetch_from_owners(keys, wanted, deadline).await;
+        // One owner's miss is enough for a plain read, unless a copy here still waits for another owner and may have
+        // been replaced.
+        let is_open = |key: &Bytes| intent != Intent::Read || store.version(key).is_some();
+        let (open, missing): (Vec<Bytes>, Vec<Bytes>) = evicted.into_iter().partition(is_open);
+        fetched.absent.extend(missing);
+        let state = RecallState::new(open.into_iter().map(|name| Key::new(store, name)), asked);
+        fetched.join(self.recall(state, intent, deadline).await);
+        self.wait_until_serving(&fetched.unsure, deadline.min(Instant::now() + CATCH_UP_TIMEOUT)).await;
+        fetched
     }
 
     /// Waits until this node serves those of the keys that it holds itself.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rumour_crdt::reconcile::Position;
+use smallvec::SmallVec;
 
-use crate::store::Store;
+use crate::store::{PREFETCH_LIMIT, Store};
 
 /// A key with its place in the store.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +27,12 @@ impl Key {
     pub(crate) fn copy_all(store: &Store, names: &[&[u8]]) -> Keys {
         let mut buffer = Bytes::from(names.concat());
         names.iter().map(|name| Self::new(store, buffer.split_to(name.len()))).collect()
+    }
+
+    /// Prefetches the records of the first [`PREFETCH_LIMIT`] keys.
+    pub(super) fn prefetch<'a>(store: &Store, keys: impl IntoIterator<Item = &'a Self>) {
+        let positions = keys.into_iter().take(PREFETCH_LIMIT).map(|key| key.at);
+        store.prefetch_at(&SmallVec::<[Position; PREFETCH_LIMIT]>::from_iter(positions));
     }
 
     pub(super) fn locate_all<'a>(store: &Store, names: impl IntoIterator<Item = &'a Bytes>) -> Keys {

@@ -16,6 +16,7 @@ use super::evicted::RecallState;
 use super::{Fetched, Given, Intent, Key, Keys, QuorumRead, ReadService, Wanted};
 use crate::base::consistency::{Consistency, Tally};
 use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
+use crate::store::PREFETCH_LIMIT;
 
 /// Initial delay before retrying owners whose answers did not count because they are still catching up.
 /// Doubles with each retry.
@@ -100,7 +101,7 @@ impl ReadService {
                 || !store.serves_slot(key.at.slot.into())
                 || store.version_at(key.at).is_none()
         };
-        let mut doubtful = keys.iter().filter(is_doubtful).map(|key| key.name.clone()).peekable();
+        let mut doubtful = keys.iter().filter(is_doubtful).cloned().peekable();
         doubtful.peek()?;
         let mut state = RecallState::new(doubtful, asked);
         answers
@@ -295,8 +296,13 @@ impl ReadService {
     /// any owner differed.
     fn repair(&self, answers: &[Answer]) -> BTreeSet<Bytes> {
         let (store, mut differing) = (&self.replica.store, BTreeSet::new());
-        let held = answers.iter().flat_map(|by| by.keys.iter().zip(&by.given.held).map(move |one| (by, one)));
-        for (answer, (key, held)) in held {
+        let held = answers.iter().flat_map(|by| by.given.held.iter().enumerate().map(move |one| (by, one)));
+        for (answer, (index, held)) in held {
+            // Another thread may have sent the request. The commands that follow need these records too.
+            if index.is_multiple_of(PREFETCH_LIMIT) {
+                Key::prefetch(store, &answer.keys[index..]);
+            }
+            let key = &answer.keys[index];
             let (at, key) = (key.at, &key.name);
             if store.version_at(at).or_else(|| store.disk().and_then(|_| store.version(key))) == held.version
             {

@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use rumour_crdt::reconcile::Position;
 use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::Peer;
-use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::positions::Lag;
@@ -121,9 +119,7 @@ impl ReadService {
         let count = keys.iter().take(KEYS_LIMIT).take_while(fits).count();
         let (mut requested, mut large) = (Vec::with_capacity(count), Vec::new());
         for keys in keys[..count].chunks(PREFETCH_LIMIT) {
-            store.prefetch_at(&SmallVec::<[Position; PREFETCH_LIMIT]>::from_iter(
-                keys.iter().map(|key| key.at),
-            ));
+            Key::prefetch(store, keys.iter().copied());
             for key in keys {
                 let (held, is_large) = store.version_and_size_at(key.at).unzip();
                 // Only an owner receives the deltas that positions stand for.

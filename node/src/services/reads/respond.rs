@@ -108,7 +108,10 @@ fn give(
         // Send large entries too if the peer holds part of the key, or if this node's copy may be incomplete.
         let only_small = request.wanted == Wanted::Small && theirs.is_none() && whole;
         let limit = if only_small { whole_bytes.min(SMALL_BYTES) } else { whole_bytes };
-        let found = replica.store.entries_at(at, limit, replica.clock.due_ms(), &mut Copies::default());
+        let found = match version {
+            Some(_) => replica.store.entries_at(at, limit, replica.clock.due_ms(), &mut Copies::default()),
+            None => Found::Entries(Vec::new()),
+        };
         let is_too_large = matches!(&found, Found::TooLarge(held) if held.contains(key));
         match found {
             Found::Entries(held) => {
