@@ -42,7 +42,7 @@ const QUERIES_LIMIT: usize = crate::services::reads::COMMANDS_LIMIT;
 impl Runtime {
     /// Returns whether the answer to a request of this kind takes so little work that it needs no task.
     pub(super) fn is_brief(kind: u8) -> bool {
-        matches!(kind, ReadRequest::KIND | PositionsRequest::KIND | Forward::KIND)
+        matches!(kind, ReadRequest::KIND | PositionsRequest::KIND | Forward::KIND | ForwardUpdates::KIND)
     }
 
     /// Two requests with the same kind make a pattern unreachable, which fails the lints.

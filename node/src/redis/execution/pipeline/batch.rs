@@ -46,7 +46,7 @@ impl Pipeline {
         let (mut commands, routes_by_default) = (0, self.executor.session.engine.routes_any());
         self.executor.session.is_routed = false;
         if self.window.is_open() {
-            self.executor.session.engine.freeze_time();
+            self.prepare_together(parser, input);
         }
         if let Some(pending) = self.pending.take().filter(|_| !self.executor.session.closing) {
             commands +=
@@ -59,6 +59,9 @@ impl Pipeline {
             let (ahead, database) = self.look_ahead(parser, input);
             if self.may_open_window() && self.open_window(parser.ahead(input), database, routes_by_default) {
                 break Batch::Forwarded;
+            }
+            if ahead > 1 {
+                self.prepare_together(parser, input);
             }
             let args = match parser.next(input, self.executor.session.authenticated) {
                 Ok(Some(args)) => args,
@@ -158,16 +161,12 @@ impl Pipeline {
         }
     }
 
-    /// Parses the next requests, and prepares for them together. Returns the number that it parsed, and the
+    /// Parses the next requests, and finds the blind writes among them. Returns the number that it parsed, and the
     /// database of the first.
     #[inline(always)]
     fn look_ahead(&mut self, parser: &mut Parser, input: &mut BytesMut) -> (usize, u8) {
         let Executor { session, transaction, .. } = &mut self.executor;
         let ahead = parser.look_ahead(input, session.authenticated);
-        if ahead > 1 {
-            session.engine.prefetch(parser.ahead(input).filter_map(likely_key));
-            session.engine.freeze_time();
-        }
         let database = transaction.database(session.database);
         if self.fetched.followers == 0 && session.engine.asks_others() {
             self.fetched.followers = match database {
@@ -179,6 +178,18 @@ impl Pipeline {
             };
         }
         (ahead, database)
+    }
+
+    /// Prefetches the keys of the next requests that run here, and reads the clock once for them. A window does this
+    /// after its round trip, during which the memory would leave the caches again.
+    #[inline]
+    fn prepare_together(&mut self, parser: &Parser, input: &[u8]) {
+        let engine = &mut self.executor.session.engine;
+        match self.window.is_open() {
+            true => engine.prefetch(self.window.unanswered(parser.ahead(input)).filter_map(likely_key)),
+            false => engine.prefetch(parser.ahead(input).filter_map(likely_key)),
+        }
+        engine.freeze_time();
     }
 
     /// Keeps a request until its keys are fetched, together with those of the `next` requests.

@@ -188,13 +188,19 @@ impl OwnerQueue {
         may_send.then(|| self.in_flight.last().map_or(now, |sent_at| *sent_at + BATCH_DELAY_MAX))
     }
 
+    /// Returns the number of commands that [`poll_batches`](Self::poll_batches) would return now.
+    pub(super) fn due_commands(&self, now: Instant) -> usize {
+        let is_due = self.due_at(now).is_some_and(|due_at| due_at <= now);
+        if is_due { self.waiting.iter().map(|batch| batch.count).sum() } else { 0 }
+    }
+
     /// Returns the batches to send now. Report the end of each with [`handle_end`](Self::handle_end). Those that
     /// wait for a silent owner are given back to their clients.
     pub(super) fn poll_batches(&mut self, now: Instant) -> Vec<Batch> {
         if self.health(now) == Health::Silent {
             self.waiting.clear();
         }
-        if self.due_at(now).is_none_or(|due_at| due_at > now) {
+        if self.due_commands(now) == 0 {
             return Vec::new();
         }
         self.in_flight.extend(self.waiting.iter().map(|_| now));
