@@ -202,7 +202,7 @@ impl Connection<'_> {
                     waited = self.unsent.write_during(&self.stream, sleep_until(until)) => waited?,
                 }
             }
-            let turn = self.admitted.server.script_turns.take(&self.input).await;
+            let turn = self.admitted.server.batch_turns.take(&self.input).await;
             let batch = self.pipeline.answer(&mut self.parser, &mut self.input, &mut self.output);
             drop(turn);
             self.admitted.seat.spend(self.pipeline.take_requests(), self.pipeline.is_unauthenticated());

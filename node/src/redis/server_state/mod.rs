@@ -1,12 +1,12 @@
 //! The state shared by all connections of a server: settings, connected clients, locks, limits and
 //! statistics.
 
+mod batch_turns;
 mod clients;
 mod command_stats;
 mod load_turns;
 mod monitors;
 mod samples;
-mod script_turns;
 mod slow_log;
 mod stats;
 
@@ -20,6 +20,7 @@ use rand::rngs::SmallRng;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use batch_turns::BatchTurns;
 pub(crate) use clients::{
     Client, Clients, Details, InputDetails, Redirect, TrackingDetails, TransactionDetails, Unblock,
 };
@@ -27,7 +28,6 @@ pub(crate) use command_stats::{Calls, Totals};
 use load_turns::ClientLoadLeases;
 use monitors::Monitors;
 pub(crate) use samples::SAMPLE_INTERVAL;
-use script_turns::ScriptTurns;
 use slow_log::SLOW;
 pub(crate) use slow_log::{ENTRIES_LIMIT, SlowLog};
 pub use stats::RedisStats;
@@ -85,7 +85,7 @@ pub(crate) struct ServerState {
     pub(crate) command_stats: CommandStats,
     pub(crate) clients: Clients,
     pub(crate) execution_lock: Arc<ExecutionLock>,
-    pub(crate) script_turns: ScriptTurns,
+    pub(crate) batch_turns: BatchTurns,
     pub(crate) load_turns: ClientLoadLeases,
     pub(crate) buffer_budget: Arc<BufferBudget>,
     /// The random generator for commands that choose at random.
@@ -126,7 +126,7 @@ impl ServerState {
             stats,
             command_stats: CommandStats::new(commands),
             clients: Clients::default(),
-            script_turns: ScriptTurns::default(),
+            batch_turns: BatchTurns::default(),
             load_turns: ClientLoadLeases::default(),
             buffer_budget: Arc::default(),
             rng: Mutex::new(rand::make_rng()),
