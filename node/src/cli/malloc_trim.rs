@@ -16,6 +16,9 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between checks while the resident memory exceeds `--max-memory`. It is short because writes to a
 /// full cache can fragment the heap quickly.
 const FULL_RECHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// Below the ceiling, compaction rests for this multiple of its duration, up to `RECHECK_INTERVAL`. Buffers that come
+/// and go would otherwise keep it running on a small, busy node.
+const REST_FACTOR: u32 = 50;
 /// The minimum amount of memory worth returning, unless a tenth of the used memory is more.
 const TRIM_BYTES_MIN: u64 = 8 * 1024 * 1024;
 /// The resident memory that a process needs besides its entries, even without fragmentation.
@@ -112,16 +115,18 @@ pub(super) async fn trim_loop(engine: Engine) {
 
 #[expect(clippy::disallowed_methods, reason = "a process of its own: no time is simulated here")]
 async fn reclaim_loop(heap: &Arc<Heap>) {
-    let (engine, mut known) = (&heap.engine, Excess::default());
+    let (engine, mut known, mut rests_until) = (&heap.engine, Excess::default(), Instant::now());
     loop {
         // The measurement fails while the process has no file descriptor to spare.
         let (before, memory) = (excess_of(engine).unwrap_or(known.left), engine.memory());
         let is_full = memory.max_bytes > 0 && memory.used_bytes + before > memory.max_bytes;
         known.is(before);
-        if !heap.renew_allowance() || known.is_worth_it(before, memory.used_bytes) {
+        let began = Instant::now();
+        if !heap.renew_allowance() || began >= rests_until && known.is_worth_it(before, memory.used_bytes) {
             let moved = Arc::clone(heap);
             let _ = tokio::task::spawn_blocking(move || moved.reclaim()).await;
             known = Excess { left: excess_of(engine).unwrap_or(before), used: engine.memory().used_bytes };
+            rests_until = Instant::now() + (began.elapsed() * REST_FACTOR).min(RECHECK_INTERVAL);
         }
         let pause = if is_full { FULL_RECHECK_INTERVAL } else { RECHECK_INTERVAL };
         let _ = timeout(pause, heap.reached_ceiling.notified()).await;
@@ -136,8 +141,11 @@ impl Heap {
     /// Lets writers allocate what is left below the ceiling. Returns whether anything is.
     fn renew_allowance(&self) -> bool {
         let mut ceiling = self.ceiling.lock();
-        let allowance =
-            ceiling.as_mut().and_then(|ceiling| Some(ceiling.allowance(resident_bytes()?, Instant::now())));
+        let allowance = ceiling.as_mut().and_then(|ceiling| {
+            let (now, keys) = (Instant::now(), self.engine.len().max(1) as u64);
+            ceiling.handle_size(self.engine.memory().used_bytes / keys, now);
+            Some(ceiling.allowance(resident_bytes()?, now))
+        });
         self.engine.allow_growth(allowance);
         allowance != Some(0)
     }

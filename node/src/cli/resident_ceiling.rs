@@ -13,6 +13,11 @@ const IDLE_BYTES_MIN: u64 = 26 * MB;
 const FRUITLESS_ROUNDS_LIMIT: usize = 3;
 /// How long a raised ceiling stays, so that buffers which come and go do not hold writers up each time.
 const RAISED_FOR: Duration = Duration::from_secs(60);
+/// Sizes are steady once their mean has stayed within a sixteenth for this long.
+const STEADY_AFTER: Duration = Duration::from_secs(2);
+/// The room for queues and buffers of a busy node while sizes are steady. Few gaps arise then, so compaction would
+/// not keep a small node below its usual ceiling.
+const STEADY_ROOM_BYTES: u64 = 40 * MB;
 
 /// The resident memory at which writers wait.
 #[derive(Debug)]
@@ -21,6 +26,10 @@ pub(super) struct Ceiling {
     /// The ceiling while compaction can keep the process below it.
     target_bytes: u64,
     bytes: u64,
+    /// The lowest ceiling while sizes are steady.
+    steady_bytes: u64,
+    /// The mean size of a key when it last changed much, and that time.
+    shifted: Option<(u64, Instant)>,
     raised: Option<Instant>,
     /// The lowest resident memory after a round since writers began to wait, and the rounds since then.
     held: Option<(u64, usize)>,
@@ -32,9 +41,26 @@ impl Ceiling {
     pub(super) fn new(limit_bytes: u64, idle_bytes: u64) -> Option<Self> {
         // A round of compaction adds another sixteenth of the limit, which makes a quarter.
         let room = (limit_bytes / 16 * 3 + 6 * MB).max(16 * MB);
-        let bytes = limit_bytes.saturating_add(idle_bytes.max(IDLE_BYTES_MIN) + room);
-        let ceiling = Self { limit_bytes, target_bytes: bytes, bytes, raised: None, held: None };
+        let full_bytes = limit_bytes.saturating_add(idle_bytes.max(IDLE_BYTES_MIN));
+        let (bytes, steady_bytes) =
+            (full_bytes.saturating_add(room), full_bytes.saturating_add(STEADY_ROOM_BYTES));
+        let ceiling = Self {
+            limit_bytes,
+            target_bytes: bytes,
+            bytes,
+            steady_bytes,
+            shifted: None,
+            raised: None,
+            held: None,
+        };
         (limit_bytes >= LIMIT_BYTES_MIN).then_some(ceiling)
+    }
+
+    /// Records the mean size of a key.
+    pub(super) fn handle_size(&mut self, mean_bytes: u64, now: Instant) {
+        if self.shifted.is_none_or(|(before, _)| before.abs_diff(mean_bytes) > before / 16) {
+            self.shifted = Some((mean_bytes, now));
+        }
     }
 
     /// Returns how many bytes writers may allocate. At zero, compaction must run.
@@ -42,8 +68,10 @@ impl Ceiling {
         if self.raised.is_some_and(|raised| now - raised >= RAISED_FOR) {
             self.bytes = self.bytes.min(self.above(resident)).max(self.target_bytes);
         }
+        let is_steady = self.shifted.is_some_and(|(_, shifted)| now - shifted >= STEADY_AFTER);
+        let bytes = if is_steady { self.bytes.max(self.steady_bytes) } else { self.bytes };
         // Tiny allowances would keep writers waiting for measurements.
-        let room = self.bytes.saturating_sub(resident);
+        let room = bytes.saturating_sub(resident);
         if room < (self.limit_bytes / 128).max(MB) {
             return 0;
         }
@@ -87,6 +115,17 @@ mod tests {
             assert!(ceiling > limit + 40 * MB && ceiling + limit / 16 <= limit / 4 * 5 + 40 * MB, "{limit}");
         }
         assert!(Ceiling::new(0, 20 * MB).is_none() && Ceiling::new(MB, 20 * MB).is_none());
+    }
+
+    #[test]
+    fn buffers_of_a_small_node_hold_writers_only_while_sizes_change() {
+        let (mut ceiling, began) = (Ceiling::new(20 * MB, 20 * MB).expect("a large limit"), Instant::now());
+        let allowances = [(0, 200), (2, 205), (3, 300), (5, 300)].map(|(seconds, mean_bytes)| {
+            let now = began + Duration::from_secs(seconds);
+            ceiling.handle_size(mean_bytes, now);
+            ceiling.allowance(76 * MB, now)
+        });
+        assert_eq!(allowances, [0, 10 * MB, 0, 10 * MB]);
     }
 
     #[test]

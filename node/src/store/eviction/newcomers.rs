@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
 
 use super::probation::{Probation, Victim};
+use super::victims::BATCH_VICTIMS;
 
 /// A shard tracks this many newcomers beyond its share.
 const LEAST: usize = 64;
@@ -60,13 +61,15 @@ impl Newcomers {
         older.map(|one| (usize::from(one.slot), one.hash))
     }
 
-    /// Removes the oldest newcomer, and frees memory if the queue has much spare capacity.
-    pub(in crate::store) fn pop(&mut self) -> Option<Newcomer> {
+    /// Removes the oldest newcomer, and frees memory if the queue has much spare capacity. In a shard of many
+    /// `records`, the room of one batch of victims stays, or each batch would cause several reallocations.
+    pub(in crate::store) fn pop(&mut self, records: usize) -> Option<Newcomer> {
         let oldest = self.queue.pop_front()?;
         self.counts.present.fetch_sub(1, Relaxed);
         self.latest = oldest.hash;
-        if self.queue.len() * 3 / 2 + 4 < self.queue.capacity() {
-            self.queue.shrink_to(self.queue.len() * 9 / 8);
+        let spare = (records / 16).min(BATCH_VICTIMS);
+        if self.queue.len() * 3 / 2 + 4 + spare < self.queue.capacity() {
+            self.queue.shrink_to(self.queue.len() * 9 / 8 + spare);
         }
         Some(oldest)
     }

@@ -18,7 +18,7 @@ use crate::store::layout::shard::{Candidate, Shard};
 use crate::store::{SHARDS, SLOTS_PER_SHARD, Store};
 
 /// Maximum number of victims in a batch.
-const BATCH_VICTIMS: usize = 16;
+pub(super) const BATCH_VICTIMS: usize = 16;
 /// A batch frees at most about one part in this many of the limit beyond what is needed.
 const BATCH_SHARE: usize = 512;
 /// Maximum number of samples taken while all candidates have changes that peers lack.

@@ -328,7 +328,7 @@ impl Shard {
 
     fn next_unused_newcomer(&mut self, digest_key: &DigestKey, later: u32) -> Option<Candidate> {
         while self.usage.newcomers().has_newer_than_oldest(later)
-            && let Some(Newcomer { hash, slot, .. }) = self.usage.newcomers_mut().pop()
+            && let Some(Newcomer { hash, slot, .. }) = self.usage.newcomers_mut().pop(self.counts.live)
         {
             let slot = usize::from(slot);
             let same = |record: &Record| digest_key.key_hash(record.key()) == hash;
