@@ -9,7 +9,7 @@ use crate::varint::{self, unzigzag, zigzag};
 use crate::{ActorId, Dot, Hlc, Stamp};
 
 /// What the stamps of one packed entry refer to.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) struct Base {
     time: Hlc,
     seq: u64,
@@ -17,9 +17,18 @@ pub(crate) struct Base {
     actors: SmallVec<[ActorId; 3]>,
 }
 
+impl Clone for Base {
+    /// The derived method would copy the actors one by one.
+    #[inline]
+    fn clone(&self) -> Self {
+        Self { time: self.time, seq: self.seq, actors: SmallVec::from_slice(&self.actors) }
+    }
+}
+
 impl Base {
+    #[inline]
     pub(crate) fn new(stamp: Stamp) -> Self {
-        Self { time: stamp.time, seq: stamp.seq, actors: smallvec::smallvec![stamp.actor] }
+        Self { time: stamp.time, seq: stamp.seq, actors: SmallVec::from_buf_and_len([stamp.actor; 3], 1) }
     }
 
     pub(crate) fn stamp(&self) -> Stamp {

@@ -321,10 +321,15 @@ impl Counter {
     pub fn fingerprint(&self, seed: u64) -> u64 {
         self.shares.iter().fold(seed, |hash, share| {
             let cleared = share.cleared.as_ref().map_or(0, |cleared| cleared.last);
-            let words = [share.actor.get(), share.birth, share.last, cleared];
-            xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), hash)
+            share_fingerprint([share.actor.get(), share.birth, share.last, cleared], hash)
         })
     }
+}
+
+/// Hashes a share's actor and the sequence numbers of its first increment, its latest one and its reset.
+#[inline]
+pub(crate) fn share_fingerprint(words: [u64; 4], seed: u64) -> u64 {
+    xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), seed)
 }
 
 impl<'de> Deserialize<'de> for Counter {

@@ -11,11 +11,11 @@ use crate::{Contents, Dot, Kind, Stamp, VersionVector, varint};
 /// The position of the contents' type in `KINDS` plus one, or zero if there are no contents.
 pub(super) const KIND: u64 = 0b111;
 const KINDS: [Kind; 5] = [Kind::String, Kind::Values, Kind::Set, Kind::SortedSet, Kind::Map];
-const EXPIRES: u64 = 1 << 3;
-const EXPIRY_CHANGED: u64 = 1 << 4;
+pub(super) const EXPIRES: u64 = 1 << 3;
+pub(super) const EXPIRY_CHANGED: u64 = 1 << 4;
 pub(super) const HAS_EPOCH: u64 = 1 << 5;
 pub(super) const VALUE: u64 = 1 << 7;
-const HAS_VECTOR: u64 = 1 << 10;
+pub(super) const HAS_VECTOR: u64 = 1 << 10;
 pub(super) const HEADER_FLAGS: u64 = EXPIRES | EXPIRY_CHANGED | HAS_EPOCH | VALUE | HAS_VECTOR;
 
 /// A borrowed [`Entry`] without its contributions. It cannot represent tags, compression, competing expiries or an

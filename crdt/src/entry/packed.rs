@@ -25,7 +25,7 @@ use crate::{ActorId, Contents, Counter, ElementRef, Hlc, Kind, Stamp};
 pub(super) const VALUE_BYTES_LIMIT: usize = 2048;
 
 // These flags complete those of a header.
-const HAS_METADATA: u64 = 1 << 6;
+pub(super) const HAS_METADATA: u64 = 1 << 6;
 const EXPIRED: u64 = 1 << 8;
 pub(super) const INVISIBLE: u64 = 1 << 9;
 const ON_VALUE: u64 = 1 << 11;
@@ -48,10 +48,10 @@ const ON_VALUE: u64 = 1 << 11;
 /// ```
 #[derive(Clone, Copy, Debug)]
 pub struct PackedEntry<'a> {
-    flags: u64,
+    pub(super) flags: u64,
     expires_at_ms: Option<u64>,
     /// The bytes from the base stamp on.
-    rest: &'a [u8],
+    pub(super) rest: &'a [u8],
 }
 
 /// The node-local metadata of an entry's contents.

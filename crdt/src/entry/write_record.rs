@@ -32,7 +32,7 @@ const WHOLE: u64 = 1 << 6;
 const ONLY_EXPIRY: u64 = 1 << 8;
 
 /// The last byte of a record. A reader that fails consumes it.
-const END: u8 = 0;
+pub(super) const END: u8 = 0;
 
 // The parts that an element has.
 const PUT: usize = 1;
@@ -113,7 +113,7 @@ impl<'a> WriteRecord<'a> {
         is_encoded
     }
 
-    /// Returns a record that [`write`] has written from a valid header and at most one element.
+    /// Returns a record that this node has written from a valid header and at most one element.
     pub(super) fn written(bytes: &'a [u8], epoch: Stamp, newest: Stamp, is_delta: bool) -> Option<Self> {
         let fits = bytes.len() <= RECORD_BYTES_LIMIT;
         debug_assert!(!fits || Self::parse(bytes, newest.actor).is_ok_and(|parsed| parsed.newest == newest));
@@ -142,6 +142,13 @@ impl<'a> WriteRecord<'a> {
     #[inline]
     pub fn is_delta(&self) -> bool {
         self.is_delta
+    }
+
+    /// Returns whether this is a delta of a counter.
+    #[inline]
+    pub fn is_counter_delta(&self) -> bool {
+        self.is_delta
+            && self.bytes.first().and_then(|flags| header::kind_of(u64::from(*flags))) == Some(Kind::String)
     }
 
     /// Returns the write as an entry.

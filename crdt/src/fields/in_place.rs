@@ -40,6 +40,36 @@ pub(crate) struct Effect {
     pub(crate) met: Vec<Met<Bytes>>,
 }
 
+impl<'a> Operation<'a> {
+    /// Returns the put that this operation leaves in an element without a counter, whose only put is `old` if it has
+    /// any. Returns `None` and leaves `effect` as it is unless that put simply replaces the element.
+    #[inline]
+    pub(super) fn replacement(
+        self,
+        old: Option<Stamp>,
+        seen: &DotSet,
+        effect: &mut Effect,
+    ) -> Option<(Stamp, PayloadRef<'a>)> {
+        let put = match self {
+            Self::Replace(Some(put)) => {
+                if let Some(old) = old {
+                    effect.replaced.push(old.dot());
+                }
+                put
+            }
+            Self::Merge(change, their_seen) if change.counter.is_empty() => {
+                let is_replaced = old.is_none_or(|old| their_seen.contains(old.dot()));
+                let put = change.put.filter(|(stamp, _)| is_replaced && !seen.contains(stamp.dot()))?;
+                effect.changed = true;
+                put
+            }
+            Self::Replace(None) | Self::Add(..) | Self::Merge(..) => return None,
+        };
+        effect.was_visible = old.is_some();
+        Some(put)
+    }
+}
+
 impl<P> Field<P> {
     /// `seen` holds the dots that the collection has seen.
     pub(super) fn apply<'a>(

@@ -7,7 +7,7 @@ use super::small::Small;
 use super::table::Table;
 use super::{Field, Fields, Payload, Put, Score};
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{Counter, DotSet, Kind};
+use crate::{Counter, DotSet, Kind, Stamp};
 
 /// Maximum heap size of the elements of a packed collection, because every access copies all of them.
 pub(super) const HEAP_BYTES_LIMIT: usize = 4096;
@@ -169,6 +169,13 @@ impl Totals {
             len: 1,
             sum: field.fingerprint(name_hash),
         }
+    }
+
+    /// Like [`of`](Self::of), for an element that is one put without a counter.
+    #[inline]
+    pub(super) fn of_put(name: &[u8], name_hash: u64, (stamp, value): (Stamp, PayloadRef<'_>)) -> Self {
+        let sum = Field::plain(stamp, ()).fingerprint(name_hash);
+        Self { visible: 1, counted: 0, heap: name.len() + value.heap_bytes(), len: 1, sum }
     }
 
     pub(super) fn replace(&mut self, before: Self, after: Self) {

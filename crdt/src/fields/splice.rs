@@ -10,6 +10,9 @@ use super::small::SMALL_LIMIT;
 use crate::packing::{Base, Packer, Unpacker};
 use crate::{DotSet, Kind, Stamp};
 
+/// The first number of a packed element that has one put and no counter.
+const SOLE_PUT: usize = 1 << 1;
+
 /// A packed map, set or sorted set that is changed without unpacking its other elements.
 pub(crate) struct PackedFields<'a> {
     kind: Kind,
@@ -56,6 +59,18 @@ fn split_last<'a>(elements: &'a [u8], base: &Base) -> (&'a [u8], &'a [u8]) {
         let _name_and_element = (from.bytes(), from.bytes());
     }
     elements.split_at(elements.len() - last.len())
+}
+
+/// Returns `Some` if an element is missing, or is one put without a counter. It holds that put.
+#[inline]
+fn sole_put<'a>(
+    kind: Kind,
+    element: Option<&'a [u8]>,
+    base: &Base,
+) -> Option<Option<(Stamp, PayloadRef<'a>)>> {
+    let Some(rest) = element else { return Some(None) };
+    let mut from = Unpacker { rest, base };
+    (from.count() == SOLE_PUT).then(|| Some((from.stamp(), PayloadRef::unpack(kind, &mut from))))
 }
 
 fn borrow<'a>(kind: Kind, element: &'a [u8], base: &Base) -> Field<PayloadRef<'a>> {
@@ -133,29 +148,42 @@ impl<'a> PackedFields<'a> {
         let [current, next] = &mut buffers.elements;
         let elements = self.unchanged.unwrap_or(current);
         let found = search(elements, &self.base, name);
-        let mut field =
-            found.as_ref().map_or_else(Field::default, |it| borrow(self.kind, it.element, &self.base));
-        let name_hash = xxh3_64(name);
-        let before = Totals::of(self.kind, name, name_hash, &field);
-        field.apply(name, operation, &buffers.seen, effect);
-        self.totals.replace(before, Totals::of(self.kind, name, name_hash, &field));
-
+        let (element, name_hash) = (found.as_ref().map(|found| found.element), xxh3_64(name));
         let (head, tail) = found.map_or((elements, &[][..]), |found| (found.before, found.after));
         next.clear();
         next.extend_from_slice(head);
-        if field.is_empty() {
-            // The last element fills the gap, as in an unpacked collection.
-            let (middle, last) = split_last(tail, &self.base);
-            next.extend_from_slice(last);
-            next.extend_from_slice(middle);
+        let mut to = Packer { out: next, base: std::mem::replace(&mut self.base, Base::new(stamp)) };
+        let mut packed = Some(());
+        let is_kept = if let Some(old) = sole_put(self.kind, element, &to.base)
+            && let Some(new) = operation.replacement(old.map(|(stamp, _)| stamp), &buffers.seen, effect)
+        {
+            let before = old.map_or_else(Totals::default, |old| Totals::of_put(name, name_hash, old));
+            self.totals.replace(before, Totals::of_put(name, name_hash, new));
+            to.bytes(name);
+            packed = to.sized(|to| {
+                to.count(SOLE_PUT);
+                to.stamp(new.0);
+                new.1.pack(to);
+                Some(())
+            });
+            true
         } else {
-            let mut to = Packer { out: next, base: std::mem::replace(&mut self.base, Base::new(stamp)) };
-            let packed = field.pack_with(name, &mut to, PayloadRef::pack);
-            self.base = to.base;
-            packed?;
-            next.extend_from_slice(tail);
-        }
-        drop(field);
+            let mut field =
+                element.map_or_else(Field::default, |element| borrow(self.kind, element, &to.base));
+            let before = Totals::of(self.kind, name, name_hash, &field);
+            field.apply(name, operation, &buffers.seen, effect);
+            self.totals.replace(before, Totals::of(self.kind, name, name_hash, &field));
+            if !field.is_empty() {
+                packed = field.pack_with(name, &mut to, PayloadRef::pack);
+            }
+            !field.is_empty()
+        };
+        self.base = to.base;
+        packed?;
+        // The last element fills a gap, as in an unpacked collection.
+        let (middle, last) = if is_kept { (tail, &[][..]) } else { split_last(tail, &self.base) };
+        next.extend_from_slice(last);
+        next.extend_from_slice(middle);
         self.unchanged = None;
         buffers.elements.swap(0, 1);
         Some(())

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use rumour_crdt::Kind;
 
-use super::{edit_growing, read, write};
-use crate::engine::{Edit, Engine};
+use super::{await_room, change, edit_growing, read, write};
+use crate::engine::{Access, Edit, Engine};
 use crate::error::CacheError;
 
 /// A number that several nodes can increment concurrently without losing updates.
@@ -46,7 +46,8 @@ impl<'a> Counter<'a> {
     /// # Errors
     /// See [`CacheError`]: nothing was changed, unless it is [`Unconfirmed`](CacheError::Unconfirmed).
     pub async fn add(&self, by: i64) -> Result<i64, CacheError> {
-        edit_growing(self.engine, &self.key, Edit::COUNTER, |counter| counter.add(by)).await
+        await_room(self.engine).await?;
+        change(self.engine, &self.key, Access::Write, |engine| engine.add(&self.key, Edit::COUNTER, by)).await
     }
 
     /// Adds a floating-point number, and returns the new total as this node knows it. [`get`](Self::get)

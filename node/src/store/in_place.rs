@@ -3,17 +3,18 @@
 //! The result equals that of [`Store::modify`] or [`Store::apply`]. Wherever those do more than change the key's state,
 //! this path changes nothing, and the caller falls back to them.
 
-use rumour_crdt::{ActorId, Entry, Merged, Stamp, Tags, WriteRecord};
+use rumour_crdt::{ActorId, Entry, Merged, SoleShare, Stamp, Tags, WriteRecord};
 
 use super::apply::Located;
-use super::layout::record::{Rewrite, VALUE_BYTES_LIMIT};
-use super::layout::shard::Shard;
+use super::layout::record::{Rewrite, Shortcut, VALUE_BYTES_LIMIT};
+use super::layout::shard::{Shard, Target};
 use super::{SLOTS_PER_SHARD, Store};
 use crate::base::database::database_of;
 
 impl Store {
     /// Calls `write` with a draft of the key and with `value`, under the shard's lock. `write` returns whether the
-    /// draft covers its change. A write that `is_blind` does not need the state of an evicted key.
+    /// draft covers its change. A write that `is_blind` does not need the state of an evicted key. A `shortcut`
+    /// is tried first.
     ///
     /// Returns the key's slot if the draft was stored or has not changed. Otherwise nothing has changed. As after
     /// [`modify`](Self::modify), [`keep_within_limit`](Self::keep_within_limit) must follow.
@@ -22,6 +23,7 @@ impl Store {
         (key, value): (&[u8], &[u8]),
         is_blind: bool,
         now_ms: u64,
+        shortcut: Option<&mut Shortcut<'_>>,
         write: &mut Rewrite<'_, [u8]>,
     ) -> Option<u16> {
         let (slot, hash) = self.locate(key);
@@ -30,7 +32,7 @@ impl Store {
             return None;
         }
         let before = self.observed(&shard, at);
-        if !self.rewrite_as(&mut shard, at, (self.actor, now_ms), value, write) {
+        if !self.rewrite_as(&mut shard, at, (self.actor, now_ms), shortcut, value, write) {
             return None;
         }
         shard.reserved.iter_mut().find(|reserved| **reserved == Some(hash)).map(Option::take);
@@ -56,13 +58,17 @@ impl Store {
         let (before, mut merged) = (self.observed(&shard, at), None);
         let has_merged = |write| self.merged.contains(slot, write);
         let writer = record.newest().actor;
-        let is_stored = self.rewrite_as(&mut shard, at, (writer, now_ms), &record, &mut |draft, record| {
-            // The merge may have to wait for a running script, which must not see the key expire.
-            if draft.header().expires_at_ms().is_none() || !self.standstill.is_active() {
-                merged = draft.merge(record, (now_ms, self.contributed_until()), &has_merged);
-            }
-            merged.is_some()
-        });
+        let mut advance = |share: &SoleShare<'_>, out: &mut Vec<u8>| share.merge(&record, now_ms, out);
+        let shortcut: Option<&mut Shortcut<'_>> =
+            if record.is_counter_delta() { Some(&mut advance) } else { None };
+        let is_stored =
+            self.rewrite_as(&mut shard, at, (writer, now_ms), shortcut, &record, &mut |draft, record| {
+                // The merge may have to wait for a running script, which must not see the key expire.
+                if draft.header().expires_at_ms().is_none() || !self.standstill.is_active() {
+                    merged = draft.merge(record, (now_ms, self.contributed_until()), &has_merged);
+                }
+                merged.is_some()
+            });
         if !is_stored {
             return None;
         }
@@ -73,7 +79,8 @@ impl Store {
         }
         drop(shard);
         self.keep_within_limit();
-        merged
+        // The shortcut has no conflicts, and always changes the key.
+        Some(merged.unwrap_or_else(|| Merged { changed: true, ..Merged::default() }))
     }
 
     fn rewrite_as<I: ?Sized>(
@@ -81,15 +88,23 @@ impl Store {
         shard: &mut Shard,
         (slot, hash, key): Located<'_>,
         (writer, now_ms): (ActorId, u64),
+        shortcut: Option<&mut Shortcut<'_>>,
         input: &I,
         change: &mut Rewrite<'_, I>,
     ) -> bool {
-        let mut slot = shard.slot_mut(&self.digest_key, slot % SLOTS_PER_SHARD);
-        slot.rewrite((hash, key), (writer, self.floor_time()), now_ms, input, &mut |draft, input| {
-            let is_hidden = self.invalidations.is_unswept()
-                && draft.is_visible()
-                && self.invalidations.hides(key, draft.header().stamp(), Tags::none()).is_some();
-            !is_hidden && change(draft, input)
+        let (target, by) = (Target { slot: slot % SLOTS_PER_SHARD, hash, key }, (writer, self.floor_time()));
+        let rewritten = shard.rewrite(&self.digest_key, target, now_ms, |record, version, actors| {
+            if self.invalidations.is_unswept()
+                && record.is_live()
+                && self.invalidations.hides(key, record.stamp(actors), Tags::none()).is_some()
+            {
+                return None;
+            }
+            let advanced = shortcut.and_then(|shortcut| record.advance(actors, shortcut));
+            advanced.or_else(|| record.rewrite((key, version), by, actors, input, change))
+        });
+        rewritten.unwrap_or_else(|| {
+            shard.slot_mut(&self.digest_key, target.slot).create((hash, key), by, now_ms, input, change)
         })
     }
 

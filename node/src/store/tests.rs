@@ -246,7 +246,7 @@ proptest! {
             let by = usize::from(number % 3 == 2);
             set(&slow, &mut slow_minters[by]);
             let mut mint = |above| minters[by].mint(now_ms, Some(above));
-            let mut overwrite = || quick.rewrite((&key, &value), true, now_ms, &mut |draft, value| {
+            let mut overwrite = || quick.rewrite((&key, &value), true, now_ms, None, &mut |draft, value| {
                 draft.replace((Some(value), expires_at_ms), quick.actor(), &mut mint)
             });
             match by == 0 && overwrite().is_some() {

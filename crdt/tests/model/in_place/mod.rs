@@ -1,6 +1,7 @@
 //! Checks that a draft gives the results of an entry, at the writer and at the receiver.
 
 mod replica;
+mod sole_share;
 
 use std::collections::VecDeque;
 

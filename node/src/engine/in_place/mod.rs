@@ -3,14 +3,14 @@
 
 use std::cell::Cell;
 
-use rumour_crdt::{ExpiryPolicy, Kind, Stamp, ValueType};
+use rumour_crdt::{ExpiryPolicy, Kind, SoleShare, Stamp, ValueType};
 
 use super::editor::Editor;
 use super::{Engine, Ttl};
 use crate::error::CacheError;
 use crate::replica::ChangeCause;
 use crate::replica::outbox::Change;
-use crate::store::Rewrite;
+use crate::store::{Rewrite, Shortcut};
 
 /// Maximum size of the elements of an edit in place, in bytes. Its record takes about as much.
 const EDIT_BYTES_LIMIT: usize = 4096;
@@ -28,6 +28,13 @@ pub(crate) struct Edit {
     has_record: bool,
     /// Whether a HyperLogLog counts as a string that is no number, instead of another type.
     takes_hyperloglog: bool,
+}
+
+/// An increment of a key's integer.
+struct Increment {
+    by: i64,
+    /// The result, if the [shortcut](Shortcut) has made the increment.
+    total: Cell<Option<i64>>,
 }
 
 impl Edit {
@@ -68,8 +75,20 @@ impl Engine {
         mut change: impl FnMut(&mut Editor<'_, '_>) -> R,
     ) -> Result<R, CacheError> {
         let mut reply = None;
-        self.run_edit(key, edit, &mut |editor| reply = Some(change(editor)))?;
+        self.run_edit(key, edit, None, &mut |editor| reply = Some(change(editor)))?;
         Ok(reply.unwrap_or_else(|| unreachable!("an edit that succeeds has run")))
+    }
+
+    /// Like an [edit](Self::edit) that calls [`Editor::add`], and faster for a counter that only this node writes.
+    pub(crate) fn add(&self, key: &[u8], edit: Edit, by: i64) -> Result<i64, CacheError> {
+        let (increment, mut edited) = (Increment { by, total: Cell::new(None) }, None);
+        self.run_edit(key, edit, Some(&increment), &mut |counter| edited = Some(counter.add(by)))?;
+        increment
+            .total
+            .get()
+            .map(Ok)
+            .or(edited)
+            .unwrap_or_else(|| unreachable!("an edit that succeeds has run"))
     }
 
     /// The non-generic body of [`edit`](Self::edit), so that it is compiled only once.
@@ -77,6 +96,7 @@ impl Engine {
         &self,
         key: &[u8],
         Edit { kind, has_record, takes_hyperloglog }: Edit,
+        increment: Option<&Increment>,
         change: &mut dyn FnMut(&mut Editor<'_, '_>),
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
@@ -84,7 +104,7 @@ impl Engine {
         let (store, clock) = (&self.inner.store, &self.inner.clock);
         let is_done = has_record
             && !rules.slides
-            && self.rewrite((key, &[]), false, now_ms, &mut |draft, _| {
+            && self.rewrite((key, &[]), false, now_ms, increment, &mut |draft, _| {
                 let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
                     && draft.ground(kind, || (store.floor(key), store.contributed_until()));
                 if is_covered {
@@ -130,7 +150,7 @@ impl Engine {
         let is_done = rules.expiry == ExpiryPolicy::LastWriter
             && !rules.slides
             && at_ms.is_none_or(|at_ms| at_ms > now_ms)
-            && self.rewrite((key, &[]), false, now_ms, &mut |draft, _| {
+            && self.rewrite((key, &[]), false, now_ms, None, &mut |draft, _| {
                 let present_ms = draft.header().expires_at_ms();
                 is_changed = draft.is_visible() && at_ms.or(present_ms).is_some() && condition(present_ms);
                 if is_changed {
@@ -158,7 +178,7 @@ impl Engine {
     ) -> bool {
         let (is_set, (value, expires_at_ms)) = (value.is_some(), value.unwrap_or_default());
         let mut mint = |above: Stamp| self.inner.clock.mint_at(now_ms, Some(above));
-        self.rewrite((key, value), true, now_ms, &mut |draft, value| {
+        self.rewrite((key, value), true, now_ms, None, &mut |draft, value| {
             (is_set || draft.is_visible())
                 && draft.replace(
                     (is_set.then_some(value), expires_at_ms),
@@ -175,25 +195,38 @@ impl Engine {
         written: (&[u8], &[u8]),
         is_blind: bool,
         now_ms: u64,
+        increment: Option<&Increment>,
         write: &mut Rewrite<'_, [u8]>,
     ) -> bool {
         let (key, mut buffer) = (written.0, RECORD.take());
         let changing = self.inner.store.changing(key);
-        let mut out = self.inner.fanout.has_peers().then_some(&mut buffer);
-        let (mut was_visible, mut has_changed, mut record) = (false, false, None);
-        let slot = self.inner.store.rewrite(written, is_blind, now_ms, &mut |draft, value| {
+        let (out, record) =
+            (Cell::new(self.inner.fanout.has_peers().then_some(&mut buffer)), Cell::new(None));
+        let mut advance = |share: &SoleShare<'_>, packed: &mut Vec<u8>| {
+            let increment = increment.filter(|_| share.is_continued_by(self.inner.store.actor()))?;
+            let total = share.total().checked_add(increment.by)?;
+            let stamp = self.inner.clock.mint_at(now_ms, Some(share.newest()));
+            increment.total.set(Some(total));
+            record.set(out.take().and_then(|out| share.record(stamp, total, out)));
+            Some(share.advance(stamp, total, packed))
+        };
+        let shortcut: Option<&mut Shortcut<'_>> = if increment.is_some() { Some(&mut advance) } else { None };
+        // The shortcut always changes a visible key.
+        let (mut was_visible, mut has_changed) = (true, true);
+        let slot = self.inner.store.rewrite(written, is_blind, now_ms, shortcut, &mut |draft, value| {
+            let out = out.take();
             was_visible = draft.is_visible();
             if out.is_some() {
                 draft.start_recording();
             }
             let is_covered = write(draft, value);
             has_changed = draft.has_changed();
-            record = out.take().and_then(|out| draft.record(out));
+            record.set(out.and_then(|out| draft.record(out)));
             is_covered
         });
         if let Some(slot) = slot {
             self.looked(key, || was_visible);
-            match record {
+            match record.get() {
                 Some(record) => {
                     self.inner.on_change(key, ChangeCause::Write { listener: self.listener });
                     self.replicate_record(key, slot, record);

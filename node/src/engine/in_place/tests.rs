@@ -63,6 +63,9 @@ fn local_writes_in_place_equal_those_of_a_writer() {
                 );
             }
             2 | 3 => assert_eq!(quick.expire_at(key, at_ms), slow.write(key, |key| key.expire_at(at_ms))),
+            4..12 if kind == Kind::String => {
+                assert_eq!(Ok(quick.add(key, Edit::COUNTER, 100)), slow.write(key, |key| key.add(100)));
+            }
             _ => {
                 let reply = quick.edit(key, Edit::one(kind, 1), |editor| {
                     (edits, in_place) =
@@ -105,7 +108,7 @@ fn long_field_value_is_shared_with_its_writer_and_readers() {
 fn write(writer: &Replica, (key, kind): (&[u8], Kind), choice: u8) -> Option<Vec<u8>> {
     let (clock, mut out, mut bytes) = (&writer.clock, Vec::new(), None);
     let mut mint = |above| clock.mint(Some(above));
-    writer.store.rewrite((key, b"7"), false, NOW_MS, &mut |draft, value| {
+    writer.store.rewrite((key, b"7"), false, NOW_MS, None, &mut |draft, value| {
         draft.start_recording();
         match choice {
             0..20 if kind == Kind::String => {

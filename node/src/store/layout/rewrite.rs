@@ -1,47 +1,63 @@
 //! Keeps a slot's cell and its shard's counts up to date while a record is changed in place.
 
-use rumour_crdt::{ActorId, Hlc};
+use rumour_crdt::{ActorId, Cell, DigestKey, Hlc};
 
+use super::actors::Actors;
 use super::due::Due;
 use super::record::{Record, Rewrite};
+use super::shard::{Shard, Target};
 use super::slots::SlotMut;
 
-impl SlotMut<'_> {
-    /// Like [`modify`](Self::modify), through a draft. `by` is the writer, with the time up to which all writes are
-    /// confirmed. Returns `false` if the key has no draft, if `change` does, or if the result cannot be stored from a
-    /// draft. Then nothing has changed.
-    pub(in crate::store) fn rewrite<I: ?Sized>(
+impl Shard {
+    /// Calls `change` with a key's record and its version, unless its expiry is due. `change` returns the new version,
+    /// or `None` if it has left the change to an entry. Returns whether it has made the change, or `None` if the key
+    /// is absent.
+    ///
+    /// The slot's table stays as it is, which saves [opening the slot](Self::slot_mut).
+    #[inline]
+    pub(in crate::store) fn rewrite(
         &mut self,
-        (hash, key): (u64, &[u8]),
-        by: (ActorId, Hlc),
+        digest_key: &DigestKey,
+        Target { slot: index, hash, key }: Target<'_>,
         now_ms: u64,
-        input: &I,
-        change: &mut Rewrite<'_, I>,
-    ) -> bool {
-        let (digest_key, records) = (self.digest_key, self.counts.live + self.counts.dead);
-        let Some(record) = self.slot.records.find_mut(hash, |record| record.key() == key) else {
-            return self.slot.on_disk(hash).is_none() && self.create((hash, key), by, now_ms, input, change);
-        };
-        if record.is_due(now_ms) {
-            return false;
+        change: impl FnOnce(&mut Record, u64, &mut Actors) -> Option<u64>,
+    ) -> Option<bool> {
+        let slot = &mut self.slots[index];
+        let record = slot.records.find_mut(hash, |record| record.key() == key)?;
+        let (before, old_version) = (record.footprint(), record.version(&self.actors));
+        if before.ends_at_ms.is_some_and(|at_ms| at_ms <= now_ms) {
+            return Some(false);
         }
-        let before = record.version(self.actors);
-        self.counts.take(record);
-        let version = record.rewrite((key, before), by, self.actors, input, change);
-        self.counts.add(record);
-        let Some(version) = version else { return false };
-        self.due.note(self.index, Due::of(record, 0));
-        record.set_access(self.usage.used(record.access(), version != before, records, now_ms));
-        if version != before {
-            self.slot.cell.replace(digest_key, hash, before, version);
-            if !record.is_live() {
-                self.tombstone_queue.push(self.index, hash, version);
+        let actor_bytes = self.actors.bytes();
+        let version = change(record, old_version, &mut self.actors);
+        self.counts.bytes = self.counts.bytes + self.actors.bytes() - actor_bytes;
+        let Some(version) = version else { return Some(false) };
+        let (after, records) = (record.footprint(), self.counts.live + self.counts.dead);
+        if after != before {
+            self.counts.take_footprint(before);
+            self.counts.add_footprint(after);
+        }
+        if after.ends_at_ms != before.ends_at_ms {
+            self.due.note(index, Due::of(record, 0));
+        }
+        record.set_access(self.usage.used(record.access(), version != old_version, records, now_ms));
+        if version != old_version {
+            let mut moved = Cell::default();
+            moved.replace(digest_key, hash, old_version, version);
+            slot.cell += moved;
+            self.cell += moved;
+            if !after.is_live {
+                self.change_tombstone_queue(|queue| queue.push(index, hash, version));
             }
         }
-        true
+        Some(true)
     }
+}
 
-    fn create<I: ?Sized>(
+impl SlotMut<'_> {
+    /// Like [`modify`](Self::modify), for an absent key and through a draft. `by` is the writer, with the time up to
+    /// which all writes are confirmed. Returns `false` and changes nothing if the change takes an entry.
+    pub(in crate::store) fn create<I: ?Sized>(
         &mut self,
         (hash, key): (u64, &[u8]),
         by: (ActorId, Hlc),
@@ -49,6 +65,9 @@ impl SlotMut<'_> {
         input: &I,
         change: &mut Rewrite<'_, I>,
     ) -> bool {
+        if self.slot.on_disk(hash).is_some() {
+            return false;
+        }
         let Some(created) = Record::create(key, by, self.actors, input, change) else { return false };
         let Some((mut record, version)) = created else { return true };
         let (digest_key, records) = (self.digest_key, self.counts.live + self.counts.dead);

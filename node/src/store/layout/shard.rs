@@ -1,6 +1,6 @@
 //! A shard: the slots that share a lock, and their aggregate state.
 //!
-//! Every change goes through [`Shard::slot_mut`].
+//! Every change goes through [`Shard::slot_mut`] or [`Shard::rewrite`].
 
 use std::sync::Arc;
 
@@ -29,18 +29,18 @@ const RESERVED_LIMIT: usize = 4;
 
 /// Consecutive slots behind one lock.
 pub(in crate::store) struct Shard {
-    slots: Box<[Slot]>,
+    pub(super) slots: Box<[Slot]>,
     /// Bitmap of the slots that are not [vacant](Slot::is_vacant). In a small cache most slots are vacant,
     /// and scans skip them.
     occupied: u64,
     /// The memory location of each slot's table.
     tables: Arc<[TablePlace]>,
     /// The sum of the slots' cells.
-    cell: Cell,
+    pub(super) cell: Cell,
     flushed: Stamp,
-    counts: Counts,
-    actors: Actors,
-    usage: Usage,
+    pub(super) counts: Counts,
+    pub(super) actors: Actors,
+    pub(super) usage: Usage,
     tags: ShardTags,
     pub(in crate::store) due: DueTimes,
     pub(in crate::store) recent: RecentEvictions,

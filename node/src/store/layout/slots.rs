@@ -1,6 +1,6 @@
 //! One slot: a hash table of records, the index of those on disk, and their digest cell.
 //!
-//! Every change goes through [`SlotMut`], which keeps the cells and the counts up to date.
+//! Every change of a table goes through [`SlotMut`], which keeps the cells and the counts up to date.
 
 use std::hint::black_box;
 
@@ -10,7 +10,7 @@ use rumour_crdt::{ActorId, Cell, DigestKey, Entry, Hlc, Stamp};
 
 use super::actors::Actors;
 use super::due::{Due, DueTimes};
-use super::record::Record;
+use super::record::{Footprint, Record};
 use super::table_place::TablePlace;
 use crate::base::database::{DATABASES, database_of};
 use crate::store::coherence::last_writes::LastWrites;
@@ -404,17 +404,25 @@ impl Counts {
     }
 
     pub(in crate::store) fn add(&mut self, record: &Record) {
-        self.bytes += record.heap_bytes();
-        let live = record.is_live();
-        self.live += usize::from(live);
-        if live && let Some(database) = self.database(record) {
+        self.add_footprint(record.footprint());
+    }
+
+    pub(super) fn add_footprint(&mut self, record: Footprint) {
+        let expires = record.ends_at_ms.is_some();
+        self.bytes += record.bytes;
+        self.live += usize::from(record.is_live);
+        if record.is_live
+            && let Some(database) = self.database(record.database)
+        {
             database.keys += 1;
+            database.expiring += u32::from(expires);
             self.in_databases += 1;
         }
-        self.dead += usize::from(!live);
-        self.dead_bytes += if live { 0 } else { record.heap_bytes() };
-        self.add_expiry(record);
-        self.expiring_elements += usize::from(record.has_expiring_elements());
+        self.dead += usize::from(!record.is_live);
+        self.dead_bytes += if record.is_live { 0 } else { record.bytes };
+        self.expiring += usize::from(expires);
+        self.ends_ms += u128::from(record.ends_at_ms.unwrap_or(0));
+        self.expiring_elements += usize::from(record.has_expiring_elements);
     }
 
     /// Returns the number of keys visible to clients.
@@ -423,39 +431,30 @@ impl Counts {
     }
 
     pub(in crate::store) fn take(&mut self, record: &Record) {
-        self.bytes -= record.heap_bytes();
-        let live = record.is_live();
-        self.live -= usize::from(live);
-        if live && let Some(database) = self.database(record) {
+        self.take_footprint(record.footprint());
+    }
+
+    pub(super) fn take_footprint(&mut self, record: Footprint) {
+        let expires = record.ends_at_ms.is_some();
+        self.bytes -= record.bytes;
+        self.live -= usize::from(record.is_live);
+        if record.is_live
+            && let Some(database) = self.database(record.database)
+        {
             database.keys -= 1;
+            database.expiring -= u32::from(expires);
             self.in_databases -= 1;
         }
-        self.dead -= usize::from(!live);
-        self.dead_bytes -= if live { 0 } else { record.heap_bytes() };
-        self.remove_expiry(record);
-        self.expiring_elements -= usize::from(record.has_expiring_elements());
+        self.dead -= usize::from(!record.is_live);
+        self.dead_bytes -= if record.is_live { 0 } else { record.bytes };
+        self.expiring -= usize::from(expires);
+        self.ends_ms -= u128::from(record.ends_at_ms.unwrap_or(0));
+        self.expiring_elements -= usize::from(record.has_expiring_elements);
     }
 
     #[inline]
-    fn database(&mut self, record: &Record) -> Option<&mut DatabaseCounts> {
-        let database = usize::from(database_of(record.key()));
-        database.checked_sub(1).map(|at| &mut self.databases[at])
-    }
-
-    fn add_expiry(&mut self, record: &Record) {
-        if let Some(at_ms) = record.ends_at_ms() {
-            self.expiring += 1;
-            self.database(record).into_iter().for_each(|database| database.expiring += 1);
-            self.ends_ms += u128::from(at_ms);
-        }
-    }
-
-    fn remove_expiry(&mut self, record: &Record) {
-        if let Some(at_ms) = record.ends_at_ms() {
-            self.expiring -= 1;
-            self.database(record).into_iter().for_each(|database| database.expiring -= 1);
-            self.ends_ms -= u128::from(at_ms);
-        }
+    fn database(&mut self, database: u8) -> Option<&mut DatabaseCounts> {
+        usize::from(database).checked_sub(1).map(|at| &mut self.databases[at])
     }
 }
 

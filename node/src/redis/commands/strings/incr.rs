@@ -6,7 +6,7 @@ use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
 fn add(session: &Session, key: &[u8], by: i64, reply: &mut Reply<'_>) -> CommandResult {
-    reply.integer(session.engine.edit(key, Edit::REDIS_COUNTER, |counter| counter.add(by))??);
+    reply.integer(session.engine.add(key, Edit::REDIS_COUNTER, by)?);
     Ok(())
 }
 

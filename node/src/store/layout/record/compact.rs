@@ -21,8 +21,8 @@ use bytes::{Buf, Bytes};
 use rumour_crdt::{Body, Dot, Entry, Header, Hlc, Stamp, VersionVector, varint};
 use smallvec::SmallVec;
 
-use super::Register;
 use super::packed::Packed;
+use super::{Register, allocated};
 use crate::store::layout::actors::Actors;
 
 /// Maximum length of a value in a compact record. Longer values are stored separately, so that reads do not
@@ -116,9 +116,31 @@ impl Compact {
         Self(bytes.into())
     }
 
-    /// Copies an encoded record, into this one's allocation if that has the right size.
+    /// Copies an encoded record, into this one's allocation if that has about the right size.
     pub(super) fn assign(&mut self, bytes: &[u8]) {
-        if self.len() == bytes.len() { self.0.copy_from_slice(bytes) } else { self.0 = bytes.into() }
+        if allocated(self.len()) == allocated(bytes.len()) {
+            self.replace_from(0, bytes);
+        } else {
+            self.0 = bytes.into();
+        }
+    }
+
+    /// Replaces all that follows the key.
+    pub(super) fn assign_after_key(&mut self, bytes: &[u8]) {
+        self.replace_from(self.len() - self.split().1.len(), bytes);
+    }
+
+    #[inline]
+    fn replace_from(&mut self, start: usize, bytes: &[u8]) {
+        if self.len() == start + bytes.len() {
+            return self.0[start..].copy_from_slice(bytes);
+        }
+        // Stamps often change a record's length by a byte, for which the allocator rarely has to move it.
+        let mut record = std::mem::take(&mut self.0).into_vec();
+        record.truncate(start);
+        record.reserve_exact(bytes.len());
+        record.extend_from_slice(bytes);
+        self.0 = record.into_boxed_slice();
     }
 
     /// Returns whether this is a packed record. The methods for registers must not be used on such a record.
@@ -128,7 +150,7 @@ impl Compact {
     }
 
     /// Returns the view of a [packed](Self::is_packed) record.
-    #[inline]
+    #[inline(always)]
     pub(super) fn packed(&self) -> Packed<'_> {
         Packed::new(self.0[0], self.split().1)
     }

@@ -10,11 +10,12 @@ use bytes::Bytes;
 use rumour_crdt::{Body, Contents, Entry, Stamp, Tags};
 
 use super::actors::Actors;
+use crate::base::database::database_of;
 use crate::store::coherence::last_writes::LastWrites;
 use crate::store::tag_index::BYTES_PER_TAG;
 use compact::Compact;
 pub(in crate::store) use compact::VALUE_BYTES_LIMIT;
-pub(crate) use draft::Rewrite;
+pub(crate) use draft::{Rewrite, Shortcut};
 pub(crate) use packed::LazyEntry;
 use packed::Packed;
 
@@ -35,6 +36,17 @@ pub(in crate::store) struct Whole {
     /// Number of expired fields that listeners have been notified of. Expired fields are retained until all
     /// owners agree.
     reported_fields: u32,
+}
+
+/// What a record adds to its shard's counts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::store) struct Footprint {
+    pub(super) bytes: usize,
+    /// See [`Record::ends_at_ms`].
+    pub(super) ends_at_ms: Option<u64>,
+    pub(super) is_live: bool,
+    pub(super) has_expiring_elements: bool,
+    pub(super) database: u8,
 }
 
 /// The three forms of a record. Two of them share a variant of [`Record`], which would otherwise need a tag.
@@ -257,6 +269,25 @@ impl Record {
     /// Returns the number of elements of a collection that is too large to be packed, and otherwise at most 1.
     pub(in crate::store) fn elements(&self) -> usize {
         self.contents().map_or(0, |contents| contents.data().len())
+    }
+
+    #[inline]
+    pub(super) fn footprint(&self) -> Footprint {
+        let (is_live, expires_at_ms) = match self.form() {
+            Form::Register(compact) => (compact.is_live(), compact.expires_at_ms()),
+            Form::Packed(compact) => {
+                let entry = compact.packed().entry;
+                (entry.is_visible(), entry.expires_at_ms())
+            }
+            Form::Whole(whole) => (whole.entry.is_visible(), whole.entry.expiry().at_ms),
+        };
+        Footprint {
+            bytes: self.heap_bytes(),
+            ends_at_ms: expires_at_ms.filter(|_| is_live),
+            is_live,
+            has_expiring_elements: self.has_expiring_elements(),
+            database: database_of(self.key()),
+        }
     }
 
     /// Returns whether any elements have their own expiry time.

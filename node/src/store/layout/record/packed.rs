@@ -71,7 +71,7 @@ impl<'a> Packed<'a> {
     }
 
     /// Reads the bytes that follow the key.
-    #[inline]
+    #[inline(always)]
     pub(super) fn new(flags: u8, mut bytes: &'a [u8]) -> Self {
         let version = bytes.get_u64_le();
         let writes = (flags & LISTS_WRITES != 0).then_some(bytes);
@@ -81,6 +81,11 @@ impl<'a> Packed<'a> {
             }
         }
         Self { version, writes, entry: PackedEntry::new(bytes) }
+    }
+
+    /// Returns whether the last writes are only the entry's newest write.
+    pub(super) fn has_one_writer(&self) -> bool {
+        self.writes.is_none()
     }
 
     pub(super) fn stamp(&self, actors: &Actors) -> Stamp {
