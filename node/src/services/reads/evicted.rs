@@ -25,10 +25,12 @@ const OWNER_TIMEOUT: Duration = Duration::from_millis(250);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_millis(750);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+type Answers = SmallVec<[(ActorId, KeyAnswer); 2]>;
+
 /// The owners' answers about some keys, until each key is held or found to be lost.
 pub(super) struct RecallState {
     /// The keys that are not held yet, ordered by name, with each owner's latest answer.
-    open: Vec<(Key, SmallVec<[(ActorId, KeyAnswer); 2]>)>,
+    open: Vec<(Key, Answers)>,
     /// The latest clock among the owners' first answers. Every write acknowledged before the request is
     /// older.
     until: Hlc,
