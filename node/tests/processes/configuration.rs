@@ -49,6 +49,7 @@ fn separately_founded_clusters_refuse_each_others_nodes() {
     let (first, second) = (alone[0].spec.peer(), alone[1].spec.peer());
     // This node joins the cluster that it contacts first, and then contacts the other.
     let between = Spec::keyed(&dir, "c").seed(second).seed(first).start();
+    wait_for("its admin port is open", PATIENCE, || between.fetch_status());
     let refuses = |node: &Node| node.refused("clusters") > 0;
     eventually("somebody is turned away", || alone.iter().chain([&between]).any(refuses));
     let trouble = wait_for("the seed is named with the cause", PATIENCE, || {
@@ -76,6 +77,7 @@ fn two_nodes_restart_in_turn_without_data_loss() {
     nodes[1].wait_member(PATIENCE);
     wait_known(&nodes[..2], &["a", "b"]);
     assert_eq!(recovered(&nodes[0]), 1, "the survivor went on alone, then took it in");
+    nodes[1].wait_ready(PATIENCE);
     assert_eq!(nodes[1].say("GET kept"), Reply::bulk("yes"));
     // The first node has no seeds, and restarts without any.
     nodes[0].kill();

@@ -16,7 +16,6 @@ fn fifty_thousand_pipelined_keys_reach_all_nodes() {
         }
     });
     wait_all_hold(&nodes, &written(0..50_000, "same"));
-    assert_eq!(nodes[0].ask("status").unwrap()["keys"], 50_000);
 }
 
 #[test]

@@ -179,8 +179,13 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Returns what `rumour status --json` prints. Tests poll this, so it starts no process.
+    /// Returns the output of `rumour status --json`.
     pub(crate) fn try_status(&self) -> Result<Value, String> {
+        self.ask("status")
+    }
+
+    /// Returns the same status from the admin port, without the cost of a process.
+    pub(crate) fn fetch_status(&self) -> Result<Value, String> {
         match request(self.spec.admin(), "GET /api/v1/status", "Host: localhost")? {
             (200, status) => serde_json::from_str(&status).map_err(|error| error.to_string()),
             (code, why) => Err(format!("{code}: {why}")),
@@ -214,13 +219,7 @@ impl Node {
 
     /// Returns the members that the node lists, as `name state`, sorted by name.
     pub(crate) fn members(&self) -> Result<Vec<String>, String> {
-        let status = self.try_status()?;
-        let members = status["members"].as_array().ok_or("no members")?;
-        let text = |member: &Value, what: &str| member[what].as_str().unwrap_or("?").to_owned();
-        Ok(members
-            .iter()
-            .map(|member| format!("{} {}", text(member, "node"), text(member, "state")))
-            .collect())
+        Ok(members_in(&self.try_status()?))
     }
 
     /// Returns the incarnation that this node lists for the member `name`.
@@ -242,18 +241,17 @@ impl Node {
     /// Waits until the node lists exactly these members, as `name state`.
     #[track_caller]
     pub(crate) fn wait_members(&self, expected: &[&str], within: Duration) {
-        wait_for(&format!("{} lists {expected:?}", self.spec.name), within, || {
-            let members = self.members()?;
-            if members == expected { Ok(()) } else { Err(format!("{members:?}")) }
-        });
+        self.wait_status(within, |status| members_in(status) == expected);
     }
 
-    /// Waits until the node's status satisfies `holds`, and returns it.
+    /// Waits until the node's status satisfies `holds`, and returns it. Polls are cheap, and the command confirms the
+    /// last one.
     #[track_caller]
     pub(crate) fn wait_status(&self, within: Duration, holds: impl Fn(&Value) -> bool) -> Value {
         wait_for(&format!("the status of {}", self.spec.name), within, || {
-            let status = self.try_status()?;
-            if holds(&status) { Ok(status) } else { Err(status.to_string()) }
+            let check = |status: Value| if holds(&status) { Ok(status) } else { Err(status.to_string()) };
+            check(self.fetch_status()?)?;
+            check(self.try_status()?)
         })
     }
 
@@ -377,6 +375,12 @@ impl Drop for Node {
             eprintln!("{}", self.log_tail());
         }
     }
+}
+
+fn members_in(status: &Value) -> Vec<String> {
+    let text = |member: &Value, what: &str| member[what].as_str().unwrap_or("?").to_owned();
+    let members = status["members"].as_array().into_iter().flatten();
+    members.map(|member| format!("{} {}", text(member, "node"), text(member, "state"))).collect()
 }
 
 /// Waits until each of the nodes lists exactly these members, as `name state`.

@@ -30,10 +30,10 @@ fn check(client: &mut Client, steps: impl IntoIterator<Item = Step>) {
     }
 }
 
-/// Returns a number from the node's status.
+/// Returns a number from the node's status. It starts no process, so it can be called every few milliseconds.
 #[track_caller]
 fn figure(node: &Node, pointer: &str) -> u64 {
-    let status = node.status();
+    let status = node.fetch_status().expect("the node answers");
     let figure = status.pointer(pointer).and_then(Value::as_u64);
     figure.unwrap_or_else(|| panic!("no {pointer} in {status}"))
 }

@@ -83,7 +83,6 @@ fn is_upgraded(client: &mut Client) -> bool {
 fn wait_settled(nodes: &[Node]) {
     for node in nodes {
         node.wait_status(3 * PATIENCE, |status| is_caught_up(status, nodes.len()));
-        node.ask("status").expect("this version's command reads the status of both versions");
     }
 }
 
