@@ -267,9 +267,7 @@ impl<'a> Bench<'a> {
         for (access, keys) in &self.draws {
             for load in self.args.loads.iter().filter(|load| load.writer() == fill.load) {
                 for pipeline in &self.args.pipelines {
-                    let copies = fill.server.copies(self.replicas(fill.nodes)).into_iter();
-                    // At a quorum, an owner whose copy differs sends all of it, so a large, busy set times out.
-                    for copies in copies.filter(|copies| *load != Kind::Zadd || *copies == 1) {
+                    for copies in fill.server.copies(self.replicas(fill.nodes)) {
                         let case =
                             Case { access: *access, load: *load, pipeline: *pipeline, copies, ..*fill };
                         let before = fleet.processor_time()?;

@@ -153,7 +153,7 @@ pub(in crate::store) fn prefetch_ghost(shard: &Shard, hash: u64) {
 
 /// Prefetches the cache line at this address, which need not be valid.
 #[cfg(all(target_arch = "x86_64", not(miri)))]
-#[allow(unsafe_code, reason = "pipelines of 64 take a third less time with it; see docs/performance.md")]
+#[allow(unsafe_code, reason = "pipelines of 64 take a third less time with it")]
 fn fetch(addr: usize) {
     use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
     // SAFETY: the instruction reads nothing that the program could see and never faults, whatever the address is.
