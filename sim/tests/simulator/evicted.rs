@@ -3,9 +3,11 @@
 use std::num::NonZeroU16;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rumour::internals::{Access, SetOptions};
 use rumour::{Cache, EvictionPolicy, MemoryLimit, Tuning};
 use rumour_sim::cluster::{Cluster, Writers};
+use rumour_sim::net::LinkFaults;
 use rumour_sim::ownership::Ownership;
 use rumour_sim::runner::{Settings, run};
 use tokio::time::{Instant, sleep, timeout};
@@ -53,6 +55,39 @@ fn absent_key_starts_afresh_on_non_owners_too() {
         added
     });
     assert_eq!(output_of(outcome), vec![Ok(Ok(1)); NODES * 20]);
+}
+
+/// A restarted node serves clients once one owner has filled it, and holds its slots completely only later.
+#[test]
+fn node_that_has_not_caught_up_updates_the_keys_that_it_has_evicted() {
+    const COUNTED: usize = 50;
+    let ownership = Ownership { replicas: NonZeroU16::new(3), ..Ownership::default() };
+    let outcome = run(Settings { ownership, ..Settings::new(1) }, |world| async move {
+        let cluster = Cluster::new(world, 3, Tuning::default(), Writers::Anyone);
+        cluster.limit_memory(0, MemoryLimit { bytes: Some(100_000), policy: EvictionPolicy::AllKeysLru });
+        cluster.start_all().await;
+        sleep(Duration::from_secs(10)).await;
+        let add_to_all = async |cache: Cache, by: i64| {
+            let counters = Vec::from_iter((0..COUNTED).map(|key| cache.counter(format!("+counted-{key}"))));
+            join_all(counters.iter().map(|counter| counter.add(by))).await
+        };
+        add_to_all(cluster.cache(1).unwrap(), 40).await;
+        for number in 0..500 {
+            sleep(Duration::from_millis(10)).await;
+            cluster.cache(1).unwrap().set(format!("filler-{number}"), vec![b'v'; 1_000]).await.unwrap();
+        }
+        sleep(Duration::from_secs(5)).await;
+        cluster.crash(0);
+        cluster.slow_down(2, 0, Some(LinkFaults { latency_ms: 200, ..LinkFaults::NONE }));
+        cluster.start(0).await.unwrap();
+        cluster.wait_until_serving(0).await;
+        let is_behind = cluster.engine(0).unwrap().check_caught_up().is_err();
+        let totals = add_to_all(cluster.cache(0).unwrap(), 1).await;
+        cluster.heal();
+        cluster.end().await;
+        (is_behind, totals)
+    });
+    assert_eq!(output_of(outcome), (true, vec![Ok(41); COUNTED]));
 }
 
 const COUNTERS: [&str; 2] = ["+counted-0", "+counted-1"];

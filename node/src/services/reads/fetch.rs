@@ -160,7 +160,17 @@ impl ReadService {
         deadline: Instant,
     ) -> Fetched {
         let (store, keys) = (&self.replica.store, BTreeSet::from_iter(keys.into_iter().map(|key| key.name)));
-        let (mut fetched, evicted) = self.fetch_from_owners(keys, wanted, deadline).await;
+        let (mut fetched, mut evicted) = self.fetch_from_owners(keys.clone(), wanted, deadline).await;
+        if intent != Intent::Read {
+            // In a slot that this node is still copying, an owner's copy is stored only once a recall has found it
+            // current.
+            let is_settled = |key: &Bytes| {
+                [&fetched.absent, &fetched.unsure, &fetched.large].iter().any(|keys| keys.contains(key))
+            };
+            let is_unproven =
+                |key: &Bytes| !store.is_foreign(key) && !is_settled(key) && store.needs_recall(key);
+            evicted.extend(keys.into_iter().filter(is_unproven));
+        }
         // One owner's miss is enough for a plain read, unless a copy here still waits for another owner and may have
         // been replaced.
         let is_open = |key: &Bytes| intent != Intent::Read || store.version(key).is_some();
