@@ -9,6 +9,7 @@ mod contract;
 mod determinism;
 mod evicted;
 mod explain;
+mod first_lock;
 mod forwarding;
 mod large_keys;
 mod parts;

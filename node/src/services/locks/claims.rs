@@ -153,13 +153,12 @@ impl LockService {
         waits_until: Instant,
         tries_until: Instant,
     ) -> Result<Option<(Claim, u64)>, LockError> {
-        let deadline = tries_until.min(Instant::now() + PATIENCE);
-        self.ensure_group(deadline).await?;
+        let deadline = self.ensure_group(tries_until.min(Instant::now() + PATIENCE)).await?;
         let request = Acquire { may_wait: Instant::now() < waits_until, ..request };
         let submitted = self.submit(|number| Operation::Acquire(number, request))?;
         let claim = Claim { service: self.clone(), number: submitted.0 };
         let deadline = match self.outcome(submitted, deadline).await? {
-            Outcome::Held(_) => tries_until,
+            Outcome::Held(_) => tries_until.max(deadline),
             Outcome::Waiting => waits_until,
             Outcome::Deadlock(cycle) => return Err(LockError::Deadlock { cycle }),
             Outcome::Upgrade => return Err(LockError::Upgrade),

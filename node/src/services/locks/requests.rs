@@ -51,13 +51,14 @@ impl LockService {
         }
     }
 
-    /// Waits until there is a group, and proposes one if necessary.
-    pub(super) async fn ensure_group(self: &Arc<Self>, deadline: Instant) -> Result<(), LockError> {
+    /// Waits until there is a group, and proposes one if necessary. Returns the deadline for the rest of the request.
+    /// It is later for a new group, whose founding and first election take dozens of messages in a row.
+    pub(super) async fn ensure_group(self: &Arc<Self>, deadline: Instant) -> Result<Instant, LockError> {
         if self.peers.stop.is_cancelled() || self.retiring.lock().contains(&self.me()) {
             return Err(LockError::Closed);
         }
         if self.record.borrow().is_some() {
-            return Ok(());
+            return Ok(deadline);
         }
         let (mut records, mut failure) = (self.record.subscribe(), LockError::NoQuorum);
         let founding = async {
@@ -70,7 +71,7 @@ impl LockService {
                 }
                 let _ = timeout(TICK, records.changed()).await;
             }
-            Ok(())
+            Ok(deadline.max(Instant::now() + PATIENCE))
         };
         match self.until(deadline, founding).await {
             Err(LockError::NoQuorum) => Err(failure),
@@ -301,7 +302,7 @@ impl LockService {
             }
             commit.quarantine_ms = commit.quarantine_ms.max(with_margin(limit_ms));
         }
-        self.ensure_group(deadline).await?;
+        let deadline = self.ensure_group(deadline).await?;
         Ok(match self.outcome(self.submit(|_| Operation::Commit(commit))?, deadline).await? {
             Outcome::Committed { version, is_contended } => Some((version, is_contended)),
             _ => None,
@@ -320,7 +321,7 @@ impl LockService {
         }
         let bytes = keys.iter().map(|key| FIELDS_BYTES + key.len()).sum();
         LockError::check_size("the list of keys", bytes, REQUEST_BYTES_LIMIT)?;
-        self.ensure_group(deadline).await?;
+        let deadline = self.ensure_group(deadline).await?;
         match self.read(Query::Keys(keys), deadline).await? {
             Answer::Keys(states) => Ok(states),
             Answer::TooLarge(bytes) => {
@@ -336,8 +337,7 @@ impl LockService {
         name: Bytes,
     ) -> Result<Option<(Bytes, u64)>, LockError> {
         LockError::check_size("the name", name.len(), NAME_BYTES_LIMIT)?;
-        let deadline = Instant::now() + PATIENCE;
-        self.ensure_group(deadline).await?;
+        let deadline = self.ensure_group(Instant::now() + PATIENCE).await?;
         let Answer::Leader(leader) = self.read(Query::Leader(name), deadline).await? else {
             return Err(LockError::NoQuorum);
         };
