@@ -144,7 +144,7 @@ impl Load {
         60 + self.value_bytes() * if self == Self::Hset { 8 } else { 1 }
     }
 
-    /// Returns the number of keys or elements, if most loads have `usual` keys.
+    /// Returns how many keys or elements this load uses. `usual` is the number for loads without a special size.
     pub(super) fn keys(self, usual: u64) -> u64 {
         match self {
             Self::HotSet | Self::HotIncr => 10,

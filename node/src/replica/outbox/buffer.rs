@@ -17,7 +17,7 @@ pub(crate) const INLINE_BYTES_LIMIT: usize = 4096;
 /// The capacity above which an empty buffer is freed.
 const IDLE_BYTES: usize = 256 * 1024;
 
-/// A change of a key that peers must be sent.
+/// A local change of a key that this node must send to the other owners.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Change {
     /// The whole entry, which is read from the store.

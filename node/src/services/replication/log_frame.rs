@@ -55,7 +55,8 @@ impl LogHeader {
 #[derive(Debug, Default)]
 pub(super) struct LogProgress {
     end: u64,
-    /// The frames that were not merged completely, until the sender has seen their answers and accounts for them.
+    /// The offsets of frames that this node merged only in part. Each range stays until the sender has processed
+    /// that frame's acknowledgement.
     gaps: VecDeque<Range<u64>>,
     /// The stated times, each with the offset that must be reached first.
     times: VecDeque<(LoggedTime, u64)>,

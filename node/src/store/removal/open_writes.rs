@@ -63,7 +63,7 @@ impl Default for OpenWrites {
 impl OpenWrites {
     #[inline]
     pub(crate) fn begin(&self) -> OpenWrite<'_> {
-        // Read before the count rises, because another thread may then join the stripe.
+        // Read these before raising the count: once it is above zero, writes of other threads on this stripe rely on them.
         let (number, time) = (self.latest.number.load(Acquire), self.latest.time.load(Acquire));
         let stripe = self.own_stripe();
         if stripe.count.fetch_add(1, SeqCst) == 0 {

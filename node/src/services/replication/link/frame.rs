@@ -29,7 +29,7 @@ const UNIT_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 /// How often and how long a frame waits for running units. Both are bounded, because it delays all later writes.
 const UNIT_WAITS: usize = 3;
 const UNIT_PATIENCE: Duration = Duration::from_millis(50);
-/// The size of the chunks in which the values of a frame share memory.
+/// The size of each buffer into which a frame's values are copied, so that they need no allocations of their own.
 const VALUES_CHUNK_BYTES: usize = 16 * 1024;
 /// The age up to which a record is fresh. It is far below the maximum message age.
 pub(super) const FRESH_AGE_MAX: Duration = Duration::from_secs(1);
