@@ -31,6 +31,12 @@ struct Run {
     last: u64,
 }
 
+/// Returns the fingerprint of a set that ends with this run. `earlier` is that of the runs before it, or 0.
+#[inline]
+pub(crate) fn run_fingerprint(actor: ActorId, (first, last): (u64, u64), earlier: u64) -> u64 {
+    xxh3_64_with_seed([actor.get(), first, last].map(u64::to_le_bytes).as_flattened(), earlier)
+}
+
 impl DotSet {
     /// Returns whether the set contains the dot. Sequence number 0 identifies no write and is always
     /// contained.
@@ -118,12 +124,7 @@ impl DotSet {
 
     /// Returns a fingerprint that is equal for equal sets.
     pub fn fingerprint(&self) -> u64 {
-        self.runs.iter().fold(0, |hash, run| {
-            xxh3_64_with_seed(
-                [run.actor.get(), run.first, run.last].map(u64::to_le_bytes).as_flattened(),
-                hash,
-            )
-        })
+        self.runs.iter().fold(0, |hash, run| run_fingerprint(run.actor, (run.first, run.last), hash))
     }
 
     /// Writes the [packed form](crate::PackedEntry).

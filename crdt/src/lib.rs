@@ -63,7 +63,8 @@ pub use dots::DotSet;
 pub use entry::{
     Body, BrokenInvariant, Conflict, Draft, ENTRY_DOTS_LIMIT, Entry, EntryRef, Excerpt, Expiry, ExpiryPolicy,
     Header, MalformedEntry, MalformedRecord, Merged, PackedEntry, Parent, RECORD_BYTES_LIMIT, Scratch, Side,
-    SoleShare, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef, WriteRecord, Written,
+    SoleElement, SoleShare, SoleWriter, TAGS_LIMIT, Tags, UNCOMPRESSED_BYTES, UnknownExpiryPolicy, ValueRef,
+    WriteRecord, Written,
 };
 pub use fields::borrowed::{ElementRef, PayloadRef};
 pub use fields::{

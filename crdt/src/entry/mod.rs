@@ -16,7 +16,7 @@ mod merge;
 mod packed;
 mod parts;
 mod read;
-mod sole_share;
+mod sole;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -37,7 +37,7 @@ pub use expiry::{ExpiryPolicy, UnknownExpiryPolicy};
 pub use header::Header;
 pub use merge::BrokenInvariant;
 pub use packed::PackedEntry;
-pub use sole_share::SoleShare;
+pub use sole::{SoleElement, SoleShare, SoleWriter};
 pub use tags::{Parent, TAGS_LIMIT, Tags};
 pub use wire::{EntryRef, MalformedEntry, ValueRef};
 pub use write_record::{MalformedRecord, RECORD_BYTES_LIMIT, WriteRecord};

@@ -35,7 +35,7 @@ const ONLY_EXPIRY: u64 = 1 << 8;
 pub(super) const END: u8 = 0;
 
 // The parts that an element has.
-const PUT: usize = 1;
+pub(super) const PUT: usize = 1;
 const SHARES: usize = 2;
 
 /// The validated bytes of one write: a delta, or a small whole key. It does not include the key or the writer, and
@@ -142,13 +142,6 @@ impl<'a> WriteRecord<'a> {
     #[inline]
     pub fn is_delta(&self) -> bool {
         self.is_delta
-    }
-
-    /// Returns whether this is a delta of a counter.
-    #[inline]
-    pub fn is_counter_delta(&self) -> bool {
-        self.is_delta
-            && self.bytes.first().and_then(|flags| header::kind_of(u64::from(*flags))) == Some(Kind::String)
     }
 
     /// Returns the write as an entry.
@@ -299,6 +292,7 @@ fn read_elements<'a>(
 }
 
 /// Writes ranges of seen dots, each as its first dot and its last sequence number. They may overlap.
+#[inline]
 pub(super) fn write_ranges(to: &mut Packer<'_>, ranges: impl ExactSizeIterator<Item = (Dot, u64)>) {
     to.count(ranges.len());
     for (first, last) in ranges {

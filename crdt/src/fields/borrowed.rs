@@ -63,6 +63,7 @@ impl<'a> PayloadRef<'a> {
         }
     }
 
+    #[inline]
     pub(crate) fn pack(&self, to: &mut Packer<'_>) {
         match *self {
             Self::Member => {}

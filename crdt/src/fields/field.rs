@@ -109,11 +109,16 @@ impl<P> Field<P> {
         // The hashes are summed because concurrent puts are unordered.
         self.puts.iter().fold(counter.max(1), |sum, put| {
             let expiry = put.expiry.as_ref().map_or(Stamp::ZERO, |expiry| expiry.stamp);
-            let Stamp { time, actor, seq } = put.stamp;
-            let words = [time.bits(), actor.get(), seq, expiry.time.bits(), expiry.actor.get(), expiry.seq];
-            sum.wrapping_add(xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), key_hash))
+            sum.wrapping_add(put_fingerprint(put.stamp, expiry, key_hash))
         })
     }
+}
+
+/// Returns a put's part in the [fingerprint](Field::fingerprint) of its element.
+#[inline]
+pub(super) fn put_fingerprint(Stamp { time, actor, seq }: Stamp, expiry: Stamp, key_hash: u64) -> u64 {
+    let words = [time.bits(), actor.get(), seq, expiry.time.bits(), expiry.actor.get(), expiry.seq];
+    xxh3_64_with_seed(words.map(u64::to_le_bytes).as_flattened(), key_hash)
 }
 
 impl Field<Bytes> {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::borrowed::PayloadRef;
+use super::field::put_fingerprint;
 use super::small::Small;
 use super::table::Table;
 use super::{Field, Fields, Payload, Put, Score};
@@ -140,7 +141,7 @@ impl<P> Field<P> {
 }
 
 /// The derived data of a packed collection, or one element's part in it. See [`Fields`].
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Totals {
     pub(super) visible: usize,
     pub(super) counted: usize,
@@ -174,7 +175,7 @@ impl Totals {
     /// Like [`of`](Self::of), for an element that is one put without a counter.
     #[inline]
     pub(super) fn of_put(name: &[u8], name_hash: u64, (stamp, value): (Stamp, PayloadRef<'_>)) -> Self {
-        let sum = Field::plain(stamp, ()).fingerprint(name_hash);
+        let sum = name_hash.max(1).wrapping_add(put_fingerprint(stamp, Stamp::ZERO, name_hash));
         Self { visible: 1, counted: 0, heap: name.len() + value.heap_bytes(), len: 1, sum }
     }
 
@@ -186,6 +187,7 @@ impl Totals {
         self.sum = self.sum.wrapping_sub(before.sum).wrapping_add(after.sum);
     }
 
+    #[inline]
     pub(super) fn pack(&self, to: &mut Packer<'_>) {
         for total in [self.visible, self.counted, self.heap, self.len] {
             to.count(total);

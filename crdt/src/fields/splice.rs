@@ -7,8 +7,9 @@ use super::borrowed::{ElementRef, PayloadRef};
 use super::in_place::{Effect, Operation};
 use super::packed::{HEAP_BYTES_LIMIT, RUNS_LIMIT, Totals};
 use super::small::SMALL_LIMIT;
+use crate::dots::run_fingerprint;
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{DotSet, Kind, Stamp};
+use crate::{Dot, DotSet, Kind, Stamp};
 
 /// The first number of a packed element that has one put and no counter.
 const SOLE_PUT: usize = 1 << 1;
@@ -71,6 +72,17 @@ fn sole_put<'a>(
     let Some(rest) = element else { return Some(None) };
     let mut from = Unpacker { rest, base };
     (from.count() == SOLE_PUT).then(|| Some((from.stamp(), PayloadRef::unpack(kind, &mut from))))
+}
+
+#[inline]
+fn pack_sole_put(to: &mut Packer<'_>, name: &[u8], (stamp, value): (Stamp, PayloadRef<'_>)) {
+    to.bytes(name);
+    to.sized(|to| {
+        to.count(SOLE_PUT);
+        to.stamp(stamp);
+        value.pack(to);
+        Some(())
+    });
 }
 
 fn borrow<'a>(kind: Kind, element: &'a [u8], base: &Base) -> Field<PayloadRef<'a>> {
@@ -159,13 +171,7 @@ impl<'a> PackedFields<'a> {
         {
             let before = old.map_or_else(Totals::default, |old| Totals::of_put(name, name_hash, old));
             self.totals.replace(before, Totals::of_put(name, name_hash, new));
-            to.bytes(name);
-            packed = to.sized(|to| {
-                to.count(SOLE_PUT);
-                to.stamp(new.0);
-                new.1.pack(to);
-                Some(())
-            });
+            pack_sole_put(&mut to, name, new);
             true
         } else {
             let mut field =
@@ -197,5 +203,73 @@ impl<'a> PackedFields<'a> {
 
     pub(crate) fn elements<'b>(&'b self, buffers: &'b Buffers) -> &'b [u8] {
         self.unchanged.unwrap_or(&buffers.elements[0])
+    }
+}
+
+/// A put in a packed collection whose seen dots are one run of the actor of its base stamp.
+#[derive(Debug)]
+pub(crate) struct SolePut<'a> {
+    pub(crate) name: &'a [u8],
+    pub(crate) value: PayloadRef<'a>,
+    /// The stamp of the collection's latest contribution.
+    pub(crate) latest: Stamp,
+    first: Dot,
+    pub(crate) last: u64,
+    totals: Totals,
+    old: Option<(Stamp, PayloadRef<'a>)>,
+    /// The elements before and after this one.
+    others: [&'a [u8]; 2],
+}
+
+impl<'a> SolePut<'a> {
+    /// Reads packed contents. Returns `None` unless they are such a collection, which the put leaves small enough, and
+    /// the element is missing or is one put without a counter.
+    #[inline]
+    pub(crate) fn open(
+        kind: Kind,
+        base: Stamp,
+        contents: &'a [u8],
+        (name, value): (&'a [u8], PayloadRef<'a>),
+    ) -> Option<Self> {
+        // This base lacks the other actors, so a stamp of theirs consumes all bytes.
+        let base = Base::new(base);
+        let mut from = Unpacker { rest: contents, base: &base };
+        let (latest, runs, first) = (from.stamp(), from.count(), from.dot());
+        let (last, totals) = (first.seq.wrapping_add(from.number()), Totals::unpack(&mut from));
+        if runs != 1 || from.rest.is_empty() {
+            return None;
+        }
+        let found = search(from.rest, &base, name);
+        let old = sole_put(kind, found.as_ref().map(|found| found.element), &base)?;
+        let others = found.map_or([from.rest, &[]], |found| [found.before, found.after]);
+        // The old element is not subtracted, which leaves a few puts to a draft.
+        let fits =
+            totals.len < SMALL_LIMIT && totals.heap + name.len() + value.heap_bytes() <= HEAP_BYTES_LIMIT;
+        fits.then_some(Self { name, value, latest, first, last, totals, old, others })
+    }
+
+    /// Returns the dot of the put that this one replaces.
+    #[inline]
+    pub(crate) fn replaced(&self) -> Option<Dot> {
+        self.old.map(|(stamp, _)| stamp.dot())
+    }
+
+    /// Writes the contents after the write `stamp`. Returns their fingerprints before and after.
+    #[inline]
+    pub(crate) fn pack(&self, stamp: Stamp, to: &mut Packer<'_>) -> [u64; 2] {
+        let (Self { name, first, .. }, new) = (*self, (stamp, self.value));
+        let (mut totals, name_hash) = (self.totals, xxh3_64(name));
+        let before = self.old.map_or_else(Totals::default, |old| Totals::of_put(name, name_hash, old));
+        totals.replace(before, Totals::of_put(name, name_hash, new));
+        to.stamp(stamp);
+        to.count(1);
+        to.dot(first);
+        to.number(stamp.seq - first.seq);
+        totals.pack(to);
+        to.out.extend_from_slice(self.others[0]);
+        pack_sole_put(to, name, new);
+        to.out.extend_from_slice(self.others[1]);
+        [(self.totals.sum, self.last), (totals.sum, stamp.seq)]
+            .map(|(sum, last)| sum.wrapping_add(run_fingerprint(first.actor, (first.seq, last), 0)))
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use rumour_crdt::{Amount, Kind, Member};
 
-use super::{edit, edit_growing, expiry_ms, read, write};
-use crate::engine::{Edit, Engine, Ttl, check_name, check_value, element_bytes};
+use super::{await_room, change, edit, edit_growing, expiry_ms, read, write};
+use crate::engine::{Access, Edit, Engine, Ttl, check_name, check_value, element_bytes};
 use crate::error::CacheError;
 
 /// A map from field names to values, under one key.
@@ -57,11 +57,9 @@ impl<'a> Map<'a> {
         let (field, value) = (field.as_ref(), value.into());
         check_name(field.len())?;
         check_value(value.len())?;
-        edit_growing(self.engine, &self.key, Edit::one(Kind::Map, field.len() + value.len()), |map| {
-            map.check_room(element_bytes(field, value.len()))?;
-            map.put_shared(field, &value)
-        })
-        .await
+        await_room(self.engine).await?;
+        let put = |engine: &Engine| engine.put_field(&self.key, (field, &value), Some(&value));
+        change(self.engine, &self.key, Access::Write, put).await
     }
 
     /// Returns the value of a field, or `None` if there is no such field. A number is returned as its digits.

@@ -29,17 +29,17 @@ pub fn slot_of(key: &[u8]) -> u16 {
 /// specialized for one algorithm at compile time.
 fn checksum(bytes: &[u8]) -> u16 {
     let table = CRC16.table();
-    let (blocks, rest) = bytes.as_chunks::<16>();
-    let crc = blocks.iter().fold(0, |crc: u16, block| {
+    // The CRC starts from zero, so the bytes of an incomplete first block do not depend on each other either.
+    let (first, blocks) = bytes.as_rchunks::<16>();
+    let sum = |block: &[u8]| {
+        block.iter().rev().zip(table).fold(0, |sum, (byte, table)| sum ^ table[usize::from(*byte)])
+    };
+    blocks.iter().fold(sum(first), |crc: u16, block| {
         let [high, low] = crc.to_be_bytes();
         let mut block = *block;
         block[0] ^= high;
         block[1] ^= low;
-        block.iter().zip(table.iter().rev()).fold(0, |sum, (byte, table)| sum ^ table[usize::from(*byte)])
-    });
-    rest.iter().fold(crc, |crc, byte| {
-        let [high, low] = crc.to_be_bytes();
-        u16::from_be_bytes([low, 0]) ^ table[0][usize::from(high ^ byte)]
+        sum(&block)
     })
 }
 

@@ -3,7 +3,7 @@
 //! The result equals that of [`Store::modify`] or [`Store::apply`]. Wherever those do more than change the key's state,
 //! this path changes nothing, and the caller falls back to them.
 
-use rumour_crdt::{ActorId, Entry, Merged, SoleShare, Stamp, Tags, WriteRecord};
+use rumour_crdt::{ActorId, Entry, Merged, SoleWriter, Stamp, Tags, WriteRecord};
 
 use super::apply::Located;
 use super::layout::record::{Rewrite, Shortcut, VALUE_BYTES_LIMIT};
@@ -58,9 +58,9 @@ impl Store {
         let (before, mut merged) = (self.observed(&shard, at), None);
         let has_merged = |write| self.merged.contains(slot, write);
         let writer = record.newest().actor;
-        let mut advance = |share: &SoleShare<'_>, out: &mut Vec<u8>| share.merge(&record, now_ms, out);
-        let shortcut: Option<&mut Shortcut<'_>> =
-            if record.is_counter_delta() { Some(&mut advance) } else { None };
+        let mut advance =
+            |key: &SoleWriter<'_>, out: &mut Vec<u8>| key.merge(&record, now_ms, &has_merged, out);
+        let shortcut: Option<&mut Shortcut<'_>> = if record.is_delta() { Some(&mut advance) } else { None };
         let is_stored =
             self.rewrite_as(&mut shard, at, (writer, now_ms), shortcut, &record, &mut |draft, record| {
                 // The merge may have to wait for a running script, which must not see the key expire.

@@ -1,7 +1,7 @@
 //! Checks that a draft gives the results of an entry, at the writer and at the receiver.
 
 mod replica;
-mod sole_share;
+mod sole_writer;
 
 use std::collections::VecDeque;
 
@@ -35,6 +35,8 @@ struct Coverage {
     writes: [usize; 2],
     merges: [usize; 2],
     conflicts_in_place: usize,
+    /// The numbers of writes and of merges that have taken one pass.
+    shortcuts: [usize; 2],
     /// The records of the latest history.
     records: Vec<(ActorId, Vec<u8>)>,
 }
@@ -118,6 +120,9 @@ fn run(steps: &[Step], (kind, first): (Kind, u8), coverage: &mut Coverage) {
             coverage.records.extend(record.map(|record| (writer, record.as_bytes().to_vec())));
         }
     }
+    for Replica { shortcuts: [writes, merges], .. } in replicas {
+        coverage.shortcuts = [coverage.shortcuts[0] + writes, coverage.shortcuts[1] + merges];
+    }
 }
 
 /// Runs many histories of one type, and asserts that drafts have covered most of their writes and merges.
@@ -146,6 +151,27 @@ fn small_collections_change_in_place_as_entries_do() {
     check(Kind::Set, 0);
     assert!(check(Kind::Map, 0).conflicts_in_place > 30);
     assert!(check(Kind::SortedSet, 0).conflicts_in_place > 30);
+}
+
+/// One replica makes nineteen of twenty writes, each of one element.
+#[test]
+fn collections_with_one_writer_change_in_one_pass_as_entries_do() {
+    for (kind, first) in [(Kind::Set, 0), (Kind::Map, 0), (Kind::SortedSet, 0), (Kind::Map, 60)] {
+        let (mut coverage, mut runner) = (Coverage::default(), TestRunner::deterministic());
+        for _ in 0..if first == 0 { 40 } else { 4 } {
+            let mut steps =
+                history(kind, first + 6).new_tree(&mut runner).expect("nothing is filtered").current();
+            for (number, step) in steps.iter_mut().enumerate() {
+                let Step::Write(at, write) = step else { continue };
+                *at *= usize::from(number % 20 == 19);
+                if let Write::Contribute(_, changes) = write {
+                    changes.truncate(1);
+                }
+            }
+            run(&steps, (kind, first), &mut coverage);
+        }
+        assert!(coverage.shortcuts.iter().all(|count| *count > 100), "{kind}: {:?}", coverage.shortcuts);
+    }
 }
 
 /// The collections start just below and well above the limit of the packed form.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rumour_crdt::{
     ActorId, Amount, Contents, Data, Draft, Entry, Fields, Kind, Lattice, Merged, Minter, Origin,
-    PackedEntry, Payload, PayloadRef, Score, Scratch, Stamp, WriteRecord,
+    PackedEntry, Payload, PayloadRef, Score, Scratch, SoleWriter, Stamp, WriteRecord,
 };
 
 use crate::packed::assert_same;
@@ -11,6 +11,8 @@ use crate::packed::assert_same;
 /// What new contributions get as their `unbroken_since`.
 const UNBROKEN_SINCE: u64 = 2;
 static VALUE: [u8; 900] = [b'7'; 900];
+
+type Shortcut<'a> = dyn FnMut(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
 
 #[derive(Clone, Debug)]
 pub(super) enum Write {
@@ -45,6 +47,8 @@ pub(super) struct Replica {
     scratch: Scratch,
     /// The writes before this time count as merged.
     pub(super) merged_until_ms: u64,
+    /// The numbers of writes and of merges that have taken one pass.
+    pub(super) shortcuts: [usize; 2],
 }
 
 impl Change {
@@ -84,14 +88,18 @@ impl Change {
     fn apply_to_draft(self, name: u8, stamp: Stamp, kind: Kind, draft: &mut Draft<'_>) {
         match (self, kind) {
             (_, Kind::String) => draft.add(self.amount(), stamp),
-            (Self::Put(_), Kind::Set) => _ = draft.put(&[name], PayloadRef::Member, stamp),
-            (Self::Put(score), Kind::SortedSet) => {
-                _ = draft.put(&[name], PayloadRef::Score(score as f64), stamp);
-            }
-            (Self::Put(len), _) => _ = draft.put(&[name], PayloadRef::Bytes(&VALUE[..len]), stamp),
+            (Self::Put(number), _) => _ = draft.put(&[name], payload(kind, number), stamp),
             (Self::Remove, _) => draft.remove(&[name], stamp),
             (Self::Add(by), _) => draft.increment(&[name], by, stamp),
         }
+    }
+}
+
+fn payload(kind: Kind, number: usize) -> PayloadRef<'static> {
+    match kind {
+        Kind::Set => PayloadRef::Member,
+        Kind::SortedSet => PayloadRef::Score(number as f64),
+        _ => PayloadRef::Bytes(&VALUE[..number]),
     }
 }
 
@@ -110,7 +118,8 @@ fn intern(actors: &mut Vec<ActorId>, actor: ActorId) -> Option<u16> {
 impl Replica {
     pub(super) fn new(actor: ActorId) -> Self {
         let (minter, scratch) = (Minter::new(actor), Scratch::default());
-        Self { minter, oracle: None, stored: Stored::Absent, actors: Vec::new(), scratch, merged_until_ms: 0 }
+        let (stored, actors) = (Stored::Absent, Vec::new());
+        Self { minter, oracle: None, stored, actors, scratch, merged_until_ms: 0, shortcuts: [0; 2] }
     }
 
     /// Returns the entry to send and whether a draft has covered the write, unless the write does not apply.
@@ -187,6 +196,21 @@ impl Replica {
                 has_record.then(|| (sent.clone(), sent.stamp(), sent.newest(), sent.is_delta()))
             );
         }
+        if let (Write::Contribute(kind, _), [((name, Change::Put(number)), stamp)]) = (write, &changes[..]) {
+            let put = self.shortcut(&mut |key, packed| {
+                let (name, value) = ([*name], payload(*kind, *number));
+                let element = key.element(&name, value).filter(|it| it.is_continued_by(writer))?;
+                assert_eq!(Some(element.newest()), held.as_ref().map(Entry::newest));
+                assert_eq!(element.is_new(), !has_element(visible?, name[0]));
+                assert_eq!(
+                    element.record(*stamp, &mut out).map(|record| record.to_entry()),
+                    Some(sent.clone())
+                );
+                Some(element.advance(*stamp, packed))
+            });
+            put.iter().for_each(|(stored, version)| self.assert_holds_version(stored, *version, &after));
+            self.shortcuts[0] += usize::from(put.is_some());
+        }
         self.adopt(after, stored);
         Some((sent, is_in_place))
     }
@@ -209,10 +233,13 @@ impl Replica {
     pub(super) fn merge_copy(&mut self, record: WriteRecord<'_>, now_ms: u64) -> Option<(Stored, Merged)> {
         let (until_ms, entry, mut merged) = (self.merged_until_ms, record.to_entry(), None);
         let has_merged = |stamp: Stamp| stamp.time.millis() < until_ms;
+        let shortcut = self.shortcut(&mut |key, packed| key.merge(&record, now_ms, &has_merged, packed));
         let stored = self.rewrite(&record, |draft, record| {
             merged = draft.merge(record, (now_ms, UNBROKEN_SINCE), &has_merged);
             merged.as_ref().map(drop)
-        })?;
+        });
+        assert!(stored.is_some() || shortcut.is_none(), "one pass covers more than a draft");
+        let stored = stored?;
         assert_eq!(
             entry.without_removed(self.oracle.as_ref(), now_ms, has_merged),
             None,
@@ -222,7 +249,26 @@ impl Replica {
         let (after, expected) = self.merge_generally(&entry, now_ms);
         assert_eq!(merged.as_ref(), Some(&expected));
         self.assert_holds(&stored, &after);
+        if let Some((stored, version)) = shortcut {
+            assert_eq!(expected, Merged { changed: true, ..Merged::default() });
+            self.assert_holds_version(&stored, version, &after);
+            self.shortcuts[1] += 1;
+        }
         Some((stored, expected))
+    }
+
+    /// Applies a change in one pass to a copy of the stored state. Returns the copy and its version.
+    fn shortcut(&self, change: &mut Shortcut<'_>) -> Option<(Stored, u64)> {
+        let (Stored::Packed(bytes), Some(held)) = (&self.stored, &self.oracle) else { return None };
+        let (actor, mut packed) = (|at: u16| self.actors[usize::from(at)], Vec::new());
+        let version =
+            change(&SoleWriter::open(&PackedEntry::new(bytes), held.version(), &actor)?, &mut packed)?;
+        Some((Stored::Packed(packed), version))
+    }
+
+    fn assert_holds_version(&self, stored: &Stored, version: u64, expected: &Entry) {
+        self.assert_holds(stored, expected);
+        assert_eq!(version, expected.version());
     }
 
     fn merge_generally(&self, incoming: &Entry, now_ms: u64) -> (Entry, Merged) {

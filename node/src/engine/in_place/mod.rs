@@ -3,10 +3,11 @@
 
 use std::cell::Cell;
 
-use rumour_crdt::{ExpiryPolicy, Kind, SoleShare, Stamp, ValueType};
+use bytes::Bytes;
+use rumour_crdt::{ExpiryPolicy, Kind, PayloadRef, SoleWriter, Stamp, ValueType};
 
 use super::editor::Editor;
-use super::{Engine, Ttl};
+use super::{Engine, Ttl, element_bytes};
 use crate::error::CacheError;
 use crate::replica::ChangeCause;
 use crate::replica::outbox::Change;
@@ -30,11 +31,17 @@ pub(crate) struct Edit {
     takes_hyperloglog: bool,
 }
 
-/// An increment of a key's integer.
-struct Increment {
-    by: i64,
-    /// The result, if the [shortcut](Shortcut) has made the increment.
-    total: Cell<Option<i64>>,
+/// An edit for which there is a [shortcut](Shortcut).
+struct Simple<'a> {
+    operation: Operation<'a>,
+    /// The counter's total or the number of new fields, if the shortcut has made the edit.
+    result: Cell<Option<i64>>,
+}
+
+#[derive(Clone, Copy)]
+enum Operation<'a> {
+    Add(i64),
+    Put { field: &'a [u8], value: &'a [u8] },
 }
 
 impl Edit {
@@ -81,10 +88,42 @@ impl Engine {
 
     /// Like an [edit](Self::edit) that calls [`Editor::add`], and faster for a counter that only this node writes.
     pub(crate) fn add(&self, key: &[u8], edit: Edit, by: i64) -> Result<i64, CacheError> {
-        let (increment, mut edited) = (Increment { by, total: Cell::new(None) }, None);
-        self.run_edit(key, edit, Some(&increment), &mut |counter| edited = Some(counter.add(by)))?;
-        increment
-            .total
+        self.edit_simply(key, edit, Operation::Add(by), |counter| counter.add(by))
+    }
+
+    /// Like an [edit](Self::edit) that calls [`Editor::put`], and faster for a small map that only this node writes.
+    /// A long value is not copied if it is also given as `shared`.
+    pub(crate) fn put_field(
+        &self,
+        key: &[u8],
+        (field, value): (&[u8], &[u8]),
+        shared: Option<&Bytes>,
+    ) -> Result<bool, CacheError> {
+        let edit = Edit::one(Kind::Map, field.len() + value.len());
+        let added = self.edit_simply(key, edit, Operation::Put { field, value }, |map| {
+            map.check_room(element_bytes(field, value.len()))?;
+            let is_new = match shared {
+                Some(shared) => map.put_shared(field, shared)?,
+                None => map.put(field, PayloadRef::Bytes(value))?,
+            };
+            Ok(is_new.into())
+        })?;
+        Ok(added == 1)
+    }
+
+    /// Makes an operation by the shortcut, or else by calling `change`.
+    #[inline]
+    fn edit_simply(
+        &self,
+        key: &[u8],
+        edit: Edit,
+        operation: Operation<'_>,
+        change: impl Fn(&mut Editor<'_, '_>) -> Result<i64, CacheError>,
+    ) -> Result<i64, CacheError> {
+        let (simple, mut edited) = (Simple { operation, result: Cell::new(None) }, None);
+        self.run_edit(key, edit, Some(&simple), &mut |editor| edited = Some(change(editor)))?;
+        simple
+            .result
             .get()
             .map(Ok)
             .or(edited)
@@ -96,7 +135,7 @@ impl Engine {
         &self,
         key: &[u8],
         Edit { kind, has_record, takes_hyperloglog }: Edit,
-        increment: Option<&Increment>,
+        simple: Option<&Simple<'_>>,
         change: &mut dyn FnMut(&mut Editor<'_, '_>),
     ) -> Result<(), CacheError> {
         self.check_key(key)?;
@@ -104,7 +143,7 @@ impl Engine {
         let (store, clock) = (&self.inner.store, &self.inner.clock);
         let is_done = has_record
             && !rules.slides
-            && self.rewrite((key, &[]), false, now_ms, increment, &mut |draft, _| {
+            && self.rewrite((key, &[]), false, now_ms, simple, &mut |draft, _| {
                 let is_covered = (rules.ttl_ms.is_none() || draft.is_visible())
                     && draft.ground(kind, || (store.floor(key), store.contributed_until()));
                 if is_covered {
@@ -195,22 +234,36 @@ impl Engine {
         written: (&[u8], &[u8]),
         is_blind: bool,
         now_ms: u64,
-        increment: Option<&Increment>,
+        simple: Option<&Simple<'_>>,
         write: &mut Rewrite<'_, [u8]>,
     ) -> bool {
         let (key, mut buffer) = (written.0, RECORD.take());
         let changing = self.inner.store.changing(key);
         let (out, record) =
             (Cell::new(self.inner.fanout.has_peers().then_some(&mut buffer)), Cell::new(None));
-        let mut advance = |share: &SoleShare<'_>, packed: &mut Vec<u8>| {
-            let increment = increment.filter(|_| share.is_continued_by(self.inner.store.actor()))?;
-            let total = share.total().checked_add(increment.by)?;
-            let stamp = self.inner.clock.mint_at(now_ms, Some(share.newest()));
-            increment.total.set(Some(total));
-            record.set(out.take().and_then(|out| share.record(stamp, total, out)));
-            Some(share.advance(stamp, total, packed))
+        let mut advance = |held: &SoleWriter<'_>, packed: &mut Vec<u8>| {
+            let (Simple { operation, result }, writer) = (simple?, self.inner.store.actor());
+            match *operation {
+                Operation::Add(by) => {
+                    let share = held.share().filter(|share| share.is_continued_by(writer))?;
+                    let total = share.total().checked_add(by)?;
+                    let stamp = self.inner.clock.mint_at(now_ms, Some(share.newest()));
+                    result.set(Some(total));
+                    record.set(out.take().and_then(|out| share.record(stamp, total, out)));
+                    Some(share.advance(stamp, total, packed))
+                }
+                Operation::Put { field, value } => {
+                    let put = held
+                        .element(field, PayloadRef::Bytes(value))
+                        .filter(|it| it.is_continued_by(writer))?;
+                    let stamp = self.inner.clock.mint_at(now_ms, Some(put.newest()));
+                    result.set(Some(put.is_new().into()));
+                    record.set(out.take().and_then(|out| put.record(stamp, out)));
+                    Some(put.advance(stamp, packed))
+                }
+            }
         };
-        let shortcut: Option<&mut Shortcut<'_>> = if increment.is_some() { Some(&mut advance) } else { None };
+        let shortcut: Option<&mut Shortcut<'_>> = if simple.is_some() { Some(&mut advance) } else { None };
         // The shortcut always changes a visible key.
         let (mut was_visible, mut has_changed) = (true, true);
         let slot = self.inner.store.rewrite(written, is_blind, now_ms, shortcut, &mut |draft, value| {

@@ -1,7 +1,6 @@
-use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use rumour_crdt::{Amount, Hlc, PayloadRef, WriteRecord};
+use rumour_crdt::{Amount, Hlc, WriteRecord};
 
 use super::*;
 use crate::engine::SetExpiry;
@@ -65,6 +64,14 @@ fn local_writes_in_place_equal_those_of_a_writer() {
             2 | 3 => assert_eq!(quick.expire_at(key, at_ms), slow.write(key, |key| key.expire_at(at_ms))),
             4..12 if kind == Kind::String => {
                 assert_eq!(Ok(quick.add(key, Edit::COUNTER, 100)), slow.write(key, |key| key.add(100)));
+            }
+            4..12 if kind == Kind::Map => {
+                let (field, value) = ([choice % 5], [choice]);
+                let expected = slow.write(key, |writer| {
+                    writer.expect(kind)?;
+                    Editor::Writer { writer, kind }.put(&field, PayloadRef::Bytes(&value))
+                });
+                assert_eq!(Ok(quick.put_field(key, (&field, &value), None)), expected);
             }
             _ => {
                 let reply = quick.edit(key, Edit::one(kind, 1), |editor| {

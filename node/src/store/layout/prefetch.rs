@@ -7,13 +7,14 @@
 //!
 //! Prefetching changes only the processor's caches. It does nothing on platforms without such an instruction.
 
+use std::mem::offset_of;
 use std::sync::Arc;
 
 use rumour_crdt::reconcile::Position;
 
 use super::record::Record;
 use super::shard::{Place, Shard};
-use super::slots::Slot;
+use super::slots::{Counts, Slot};
 use super::table_place::TablePlace;
 use crate::store::{SLOTS_PER_SHARD, Store};
 
@@ -23,7 +24,9 @@ pub(crate) const PREFETCH_LIMIT: usize = 32;
 const LINE: usize = 64;
 /// Number of cache lines prefetched per record. The processor detects the sequential read and fetches the
 /// rest by itself.
-const RECORD_LINES: usize = 4;
+const RECORD_LINES: usize = 6;
+/// The start of a shard that holds its lock and the fields that every change uses.
+const SHARD_BYTES: usize = align_of::<Shard>() + offset_of!(Shard, counts) + offset_of!(Counts, databases);
 /// The start of a record that holds its access bits, a key of common length, and its expiry.
 const HEAD_BYTES: usize = 48;
 /// Maximum number of consecutive buckets prefetched at once. About half of them hold a record.
@@ -67,6 +70,10 @@ impl Store {
         prefetch_first_bucket(&shard.tables[index], hash);
     }
 
+    fn shard_addr(&self, slot: usize) -> usize {
+        std::ptr::from_ref(&self.shards[slot / SLOTS_PER_SHARD]).addr()
+    }
+
     /// Advances all keys one step at a time, so that the memory for the next step is already loading for all
     /// of them.
     fn prefetch_located(&self, located: impl Iterator<Item = (usize, u64)>) {
@@ -75,6 +82,7 @@ impl Store {
         for (place, (slot, hash)) in places.iter_mut().zip(located) {
             let table = &self.places[slot / SLOTS_PER_SHARD].tables[slot % SLOTS_PER_SHARD];
             fetch(std::ptr::from_ref(table).addr());
+            fetch(self.shard_addr(slot));
             *place = (slot, hash);
             count += 1;
         }
@@ -83,6 +91,7 @@ impl Store {
         }
         for (slot, hash) in &places[..count] {
             self.prefetch_table(*slot, *hash);
+            (LINE..SHARD_BYTES + LINE).step_by(LINE).for_each(|at| fetch(self.shard_addr(*slot) + at));
         }
         for (slot, hash) in &places[..count] {
             let shard = self.shard(*slot);

@@ -27,27 +27,28 @@ const READS_PER_EXPIRY: usize = 8;
 /// that work in one shard at the same time.
 const RESERVED_LIMIT: usize = 4;
 
-/// Consecutive slots behind one lock.
+/// Consecutive slots behind one lock. The fields that every change uses come first, and are prefetched together.
+#[repr(C)]
 pub(in crate::store) struct Shard {
     pub(super) slots: Box<[Slot]>,
+    /// The sum of the slots' cells.
+    pub(super) cell: Cell,
+    flushed: Stamp,
+    pub(super) actors: Actors,
+    pub(super) usage: Usage,
+    /// Tombstones that have not been removed yet.
+    pub(in crate::store) tombstone_queue: TombstoneQueue,
+    /// Hashes of keys that a command has found present and is about to change. They are evicted last.
+    pub(in crate::store) reserved: [Option<u64>; RESERVED_LIMIT],
+    pub(super) counts: Counts,
     /// Bitmap of the slots that are not [vacant](Slot::is_vacant). In a small cache most slots are vacant,
     /// and scans skip them.
     occupied: u64,
     /// The memory location of each slot's table.
     tables: Arc<[TablePlace]>,
-    /// The sum of the slots' cells.
-    pub(super) cell: Cell,
-    flushed: Stamp,
-    pub(super) counts: Counts,
-    pub(super) actors: Actors,
-    pub(super) usage: Usage,
     tags: ShardTags,
     pub(in crate::store) due: DueTimes,
     pub(in crate::store) recent: RecentEvictions,
-    /// Tombstones that have not been removed yet.
-    pub(in crate::store) tombstone_queue: TombstoneQueue,
-    /// Hashes of keys that a command has found present and is about to change. They are evicted last.
-    pub(in crate::store) reserved: [Option<u64>; RESERVED_LIMIT],
     /// The position where the next search for eviction candidates starts.
     hand: Place,
     /// The slot whose disk index is trimmed next.

@@ -30,9 +30,8 @@ pub(in crate::store) struct DatabaseCounts {
 
 /// Record counts and memory usage of one shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[repr(C)]
 pub(in crate::store) struct Counts {
-    /// Counts for databases 1 to 15 and for the journal.
-    pub(in crate::store) databases: [DatabaseCounts; DATABASES as usize],
     /// Number of live records in those databases.
     pub(in crate::store) in_databases: usize,
     /// Number of records with visible data.
@@ -55,6 +54,8 @@ pub(in crate::store) struct Counts {
     pub(in crate::store) bytes: usize,
     /// The part of `bytes` that the disk index takes.
     pub(in crate::store) version_bytes: usize,
+    /// Counts for databases 1 to 15 and for the journal. They come last, because few commands use them.
+    pub(in crate::store) databases: [DatabaseCounts; DATABASES as usize],
 }
 
 /// A slot: its records, its disk index, and the sum of the versions in both. Fits in one CPU cache line.

@@ -15,6 +15,9 @@ fn put(session: &Session, args: Args<'_>, command: &'static str) -> Result<usize
     for field in args.from(2).step_by(2) {
         name(field)?;
     }
+    if args.len() == 4 {
+        return Ok(session.engine.put_field(args.at(1), (args.at(2), args.at(3)), None)?.into());
+    }
     let pairs = || (2..args.len()).step_by(2).map(|at| (args.at(at), args.at(at + 1)));
     let edit = Edit::of(Kind::Map, pairs().map(|(field, value)| (field, value.len())));
     session.engine.edit(args.at(1), edit, |map| {

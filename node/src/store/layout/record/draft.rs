@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use rumour_crdt::{ActorId, Draft, Hlc, Scratch, SoleShare};
+use rumour_crdt::{ActorId, Draft, Hlc, Scratch, SoleWriter};
 
 use super::compact::Compact;
 use super::packed::Packed;
@@ -13,9 +13,9 @@ use crate::store::layout::actors::Actors;
 /// A change to a draft, which returns whether the draft covers it. It is passed the input that the draft may borrow.
 pub(crate) type Rewrite<'a, I> = dyn for<'d> FnMut(&mut Draft<'d>, &'d I) -> bool + 'a;
 
-/// An increment of a counter with one writer. It appends the new packed entry and returns its version, or returns
+/// A change of a small key with one writer. It appends the new packed entry and returns its version, or returns
 /// `None` to leave the change to a draft.
-pub(crate) type Shortcut<'a> = dyn FnMut(&SoleShare<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
+pub(crate) type Shortcut<'a> = dyn FnMut(&SoleWriter<'_>, &mut Vec<u8>) -> Option<u64> + 'a;
 
 thread_local! {
     /// The memory of this thread's draft, and the buffer in which its record is built.
@@ -23,17 +23,17 @@ thread_local! {
 }
 
 impl Record {
-    /// Applies `shortcut` if this is a counter with one writer. Returns the new version if it was applied.
+    /// Applies `shortcut` if this is a packed key with one writer. Returns the new version if it was applied.
     #[inline]
     pub(in crate::store) fn advance(&mut self, actors: &Actors, shortcut: &mut Shortcut<'_>) -> Option<u64> {
         let Self::Compact(compact) = self else { return None };
         WORKSPACE.with_borrow_mut(|(_, out)| {
             let packed = compact.is_packed().then(|| compact.packed()).filter(Packed::has_one_writer)?;
             let actor = |number: u16| actors.get(number);
-            let share = SoleShare::open(&packed.entry, packed.version, &actor)?;
+            let key = SoleWriter::open(&packed.entry, packed.version, &actor)?;
             out.clear();
             out.extend_from_slice(&[0; size_of::<u64>()]);
-            let version = shortcut(&share, out)?;
+            let version = shortcut(&key, out)?;
             out[..size_of::<u64>()].copy_from_slice(&version.to_le_bytes());
             compact.assign_after_key(out);
             Some(version)

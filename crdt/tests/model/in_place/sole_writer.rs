@@ -1,7 +1,7 @@
 //! Checks that the shortcut for a counter with one writer gives the bytes that an entry does.
 
 use rumour_crdt::{
-    ActorId, Amount, Contents, Data, Entry, Kind, Lattice, Minter, Origin, PackedEntry, SoleShare, Stamp,
+    ActorId, Amount, Contents, Data, Entry, Kind, Lattice, Minter, Origin, PackedEntry, SoleWriter, Stamp,
     WriteRecord,
 };
 
@@ -51,8 +51,8 @@ fn shortcut_equals_the_entry_at_the_writer_and_the_receiver() {
         }
         for step in 2..24 {
             let (before, version) = (pack(&entry), entry.version());
-            let share =
-                SoleShare::open(&PackedEntry::new(&before), version, &actor).expect("it has one share");
+            let key = SoleWriter::open(&PackedEntry::new(&before), version, &actor).expect("it is visible");
+            let share = key.share().expect("it has one share");
             assert_eq!((share.newest(), Some(share.total())), (entry.newest(), entry.counted_integer()));
             assert!(share.is_continued_by(actor(1)) && !share.is_continued_by(actor(2)));
             let (stamp, by) = (writer.mint(START_MS + (1 << step), None), (-3_i64).pow(step));
@@ -62,27 +62,33 @@ fn shortcut_equals_the_entry_at_the_writer_and_the_receiver() {
             assert_eq!(share.advance(stamp, total, &mut advanced), entry.version());
             let record = share.record(stamp, total, &mut out).expect("it is small");
             assert_eq!((record.as_bytes(), record.epoch()), (&sent[..], entry.stamp()));
-            assert_eq!(share.merge(&record, START_MS, &mut merged), Some(entry.version()));
+            assert_eq!(key.merge(&record, START_MS, &|_| false, &mut merged), Some(entry.version()));
             assert_eq!([&advanced, &merged], [&pack(&entry); 2]);
             assert_eq!(
-                share.merge(&record, END_MS, &mut Vec::new()).is_none(),
+                key.merge(&record, END_MS, &|_| false, &mut Vec::new()).is_none(),
                 has(2),
                 "the key has expired"
             );
 
-            let after = SoleShare::open(&PackedEntry::new(&merged), entry.version(), &actor)
+            let after = SoleWriter::open(&PackedEntry::new(&merged), entry.version(), &actor)
                 .expect("it has one share");
-            assert_eq!(after.merge(&record, START_MS, &mut Vec::new()), None, "the record is repeated");
+            assert_eq!(
+                after.merge(&record, START_MS, &|_| false, &mut Vec::new()),
+                None,
+                "the record is repeated"
+            );
             assert!(renewed.set_expiry(Some(END_MS + 1), stamp));
             let sent = add(&mut renewed, by, writer.mint(START_MS, None));
             let record = WriteRecord::parse(&sent, actor(1)).expect("own bytes");
             assert_eq!(
-                share.merge(&record, START_MS, &mut Vec::new()),
+                key.merge(&record, START_MS, &|_| false, &mut Vec::new()),
                 None,
                 "the record has another expiry"
             );
         }
         add(&mut entry, 1, other.mint(END_MS - 1, None));
-        assert!(SoleShare::open(&PackedEntry::new(&pack(&entry)), entry.version(), &actor).is_none());
+        let packed = pack(&entry);
+        let key = SoleWriter::open(&PackedEntry::new(&packed), entry.version(), &actor);
+        assert!(key.expect("it is visible").share().is_none());
     }
 }
