@@ -49,6 +49,7 @@ pub mod explain;
 pub mod net;
 pub mod ownership;
 mod panics;
+mod process;
 pub mod report;
 pub mod runner;
 pub mod scenario;

@@ -32,6 +32,7 @@ mod lanes;
 mod links;
 mod peer;
 mod pending_dials;
+mod process;
 mod refusal;
 mod shared;
 mod socket;
@@ -52,6 +53,8 @@ pub use id::{ClusterName, NameError, NodeId};
 pub use identity::Identity;
 pub use key::ClusterKey;
 pub use peer::{MAX_GOSSIP_BYTES, Peer};
+#[doc(hidden)]
+pub use process::{Process, Scheduler};
 pub use stats::{Refused, Stats};
 pub use stream::{FrameReceiver, FrameSender};
 pub use tls::PROTOCOL_VERSION;

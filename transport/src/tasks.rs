@@ -1,5 +1,6 @@
 //! Tracks all tasks of a transport, including quinn's, so that they can be aborted together.
 
+use crate::process::Process;
 use parking_lot::Mutex;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime};
 use std::future::Future;
@@ -16,6 +17,7 @@ pub(crate) struct Tasks(Arc<Mutex<State>>);
 struct State {
     running: JoinSet<()>,
     ended: bool,
+    process: Process,
 }
 
 impl Tasks {
@@ -37,6 +39,7 @@ impl Tasks {
             if state.ended {
                 Some(task)
             } else {
+                let task = state.process.adopt(task);
                 state.running.spawn(task);
                 None
             }

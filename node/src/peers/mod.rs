@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use rand::rngs::SmallRng;
 use rumour_crdt::{ActorId, Hlc};
-use rumour_transport::{NodeId, Peer, PeerInfo, Transport};
+use rumour_transport::{NodeId, Peer, PeerInfo, Process, Transport};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +37,7 @@ pub(crate) struct Peers {
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) started: Instant,
     pub(crate) stop: CancellationToken,
+    process: Process,
 }
 
 /// Returns the actor under which a peer writes.
@@ -54,7 +55,8 @@ impl Peers {
     ) -> Self {
         let view = RankedMutex::new(MembershipView::new(me.clone(), suspicion));
         let (started, stop) = (Instant::now(), CancellationToken::new());
-        Self { me, replica, transport, view, rng: RankedMutex::new(rng), observer, started, stop }
+        let (rng, process) = (RankedMutex::new(rng), Process::current());
+        Self { me, replica, transport, view, rng, observer, started, stop, process }
     }
 
     /// Returns all connected peers, including those that have not reported their cluster yet.
@@ -128,7 +130,7 @@ impl Peers {
     /// Runs a task until it ends or the node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         // Boxing makes tokio's task code compile for one future type instead of for each task.
-        tokio::spawn(worker::spawned(until(self.stop.clone(), Box::pin(task))));
+        tokio::spawn(worker::spawned(until(self.stop.clone(), self.process.adopt(Box::pin(task)))));
     }
 
     /// Adds a line to the simulator's trace.

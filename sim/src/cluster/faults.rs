@@ -1,16 +1,37 @@
-//! Network faults: partitions, slow links and stalls, and healing them.
+//! Partitions, broken and slow links, stalls and pauses, and healing them.
 
 use super::{Cluster, Cut};
 use crate::net::LinkFaults;
+use crate::process::SimProcess;
 
 impl Cluster {
-    /// Freezes a node's traffic in both directions. To its peers this looks like a long process pause.
+    /// Freezes a node's traffic in both directions. Unlike in a [`pause`](Self::pause), its timers keep running.
     pub fn stall(&self, node: usize) {
         self.world().network().stall(self.address(node));
     }
 
-    /// Ends [`stall`](Self::stall).
+    /// Stops a node's tasks and timers, as `SIGSTOP` does. Its clocks go on, and datagrams wait in its socket. Calls of
+    /// its [`cache`](Self::cache) run in the caller's task, which is not stopped.
+    pub fn pause(&self, node: usize) {
+        self.process(node).iter().for_each(SimProcess::pause);
+    }
+
+    /// Pauses a node between two polls of its tasks, as soon as `trigger` returns true. The trigger is called before each
+    /// poll. It may read engines, but must not pause or resume a node.
+    pub(crate) fn pause_when(&self, node: usize, trigger: impl FnMut() -> bool + Send + 'static) {
+        if let Some(process) = self.process(node) {
+            process.pause_when(trigger);
+        }
+    }
+
+    /// Returns whether a node is [paused](Self::pause).
+    pub fn is_paused(&self, node: usize) -> bool {
+        self.process(node).is_some_and(|process| process.is_paused())
+    }
+
+    /// Ends [`stall`](Self::stall) and [`pause`](Self::pause).
     pub fn resume(&self, node: usize) {
+        self.process(node).iter().for_each(SimProcess::resume);
         self.world().network().resume(self.address(node));
     }
 
@@ -43,7 +64,7 @@ impl Cluster {
         *self.shared.sides.lock() = None;
     }
 
-    /// Removes all partitions, stalls and other network faults, and corrects all clocks.
+    /// Removes all partitions, stalls, pauses and other network faults, and corrects all clocks.
     pub fn heal(&self) {
         self.world().network().heal();
         self.correct_clocks();

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::check::{Replica, Watch};
 use crate::net::node_address;
+use crate::process::SimProcess;
 
 /// Maximum duration of a load.
 const LOAD_LIMIT: Duration = Duration::from_secs(5);
@@ -116,7 +117,9 @@ impl Cluster {
         if let Some(add_stores) = shared.stores.get() {
             builder = add_stores(node, builder);
         }
-        let node_started = builder.launch().await?;
+        let process = SimProcess::new(&shared.world, address);
+        shared.members.lock()[node].process = Some(process.clone());
+        let node_started = process.run(builder.launch()).await?;
         watch.attach(node_started.engine());
         shared.members.lock()[node].running = Some(Running { node: node_started, watch });
         Ok(())
@@ -187,6 +190,7 @@ impl Cluster {
         let Some(running) = self.take(node) else { return };
         self.world().trace().note(format_args!("crash {}", running.watch.label()));
         self.world().network().kill(self.address(node));
+        self.process(node).iter().for_each(SimProcess::kill);
         running.watch.end();
         self.lose_memory(&running.watch);
     }
@@ -220,12 +224,12 @@ impl Cluster {
         how: &str,
         part: impl AsyncFnOnce(Node) -> Result<(), NodeError>,
     ) -> Result<(), NodeError> {
-        let Some(running) = self.take(node) else { return Ok(()) };
+        let (Some(running), Some(process)) = (self.take(node), self.process(node)) else { return Ok(()) };
         self.world().trace().note(format_args!("{} {how}", running.watch.label()));
         let Running { node, watch } = running;
         // A node that never met its cluster has nobody to hand its data to.
         let is_alone = node.configuration().is_none();
-        let left = part(node).await;
+        let left = process.run(part(node)).await;
         watch.end();
         if left.is_err() || is_alone {
             self.lose_memory(&watch);

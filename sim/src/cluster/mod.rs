@@ -37,6 +37,7 @@ pub(crate) use self::meter::{Count, Meter};
 use crate::check::{Ledger, Watch};
 use crate::clock::SimClock;
 use crate::net::node_address;
+use crate::process::SimProcess;
 use crate::runner::World;
 
 /// Prefix of the keys that callers may load.
@@ -112,6 +113,8 @@ type AddStores = Box<dyn Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync>;
 struct Member {
     clock: SimClock,
     starts: u32,
+    /// The process of the latest start.
+    process: Option<SimProcess>,
     running: Option<Running>,
 }
 
@@ -138,7 +141,7 @@ impl Cluster {
             tuning.rebalance_after = rebalance_after;
         }
         let clock = || world.clock();
-        let member = |_| Member { clock: clock(), starts: 0, running: None };
+        let member = |_| Member { clock: clock(), starts: 0, process: None, running: None };
         let members = Mutex::new((0..nodes).map(member).collect());
         let shared = Shared {
             // The key determines the layout of the store's tables, so it must be derived from the seed.
@@ -262,6 +265,11 @@ impl Cluster {
     /// Returns the cache of a running node.
     pub fn cache(&self, node: usize) -> Option<Cache> {
         self.shared.members.lock()[node].running.as_ref().map(|running| running.node.cache())
+    }
+
+    /// Returns the process of a node's latest start, which may have ended.
+    pub(crate) fn process(&self, node: usize) -> Option<SimProcess> {
+        self.shared.members.lock()[node].process.clone()
     }
 
     /// Returns the wall clock of a node, which survives restarts.

@@ -42,7 +42,7 @@ impl RedisClient {
     }
 
     /// Sends the commands at once, at the level that an earlier [`call`](Self::call) has selected.
-    pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
+    pub(super) async fn pipeline(&mut self, commands: &[&[&str]]) -> Vec<Result<Reply, Failed>> {
         let requests = String::from_iter(commands.iter().copied().map(encode));
         let mut replies = self.connection.exchange(requests.as_bytes()).await;
         commands.iter().map(|_| parse(&mut replies)).collect()
@@ -87,6 +87,9 @@ fn encode(command: &[&str]) -> String {
 
 /// Takes one reply from the front of `input`.
 fn parse(input: &mut Bytes) -> Result<Reply, Failed> {
+    if input.is_empty() {
+        return Err(Failed::Closed);
+    }
     let malformed = || Failed::Other("the reply is malformed".to_owned());
     let line = input.split_to(input.iter().position(|byte| *byte == b'\n').ok_or_else(malformed)? + 1);
     let line = String::from_utf8_lossy(&line);

@@ -9,11 +9,16 @@ use tokio::time::timeout;
 use super::Failed;
 use super::redis::{RedisClient, Reply};
 use crate::cluster::{Cluster, node_name};
+use crate::process::SimProcess;
 
 /// Maximum time for any reply, and maximum time without a successful command in a partition.
 pub(crate) const REPLY_BOUND: Duration = Duration::from_secs(15);
 
-pub(crate) struct RoutedClient(RedisClient);
+pub(crate) struct RoutedClient {
+    client: RedisClient,
+    /// The node's process. The connection waits while it is paused, and closes when it crashes.
+    process: SimProcess,
+}
 
 impl RoutedClient {
     pub(crate) async fn connect(cluster: &Cluster, node: usize, route: &str) -> Result<Self, Failed> {
@@ -27,21 +32,30 @@ impl RoutedClient {
         level: Consistency,
     ) -> Result<Self, Failed> {
         let down = || Failed::Other(format!("{} is down", node_name(node)));
-        let mut client = Self(RedisClient::connect(&cluster.engine(node).ok_or_else(down)?, level));
+        let (engine, process) = cluster.engine(node).zip(cluster.process(node)).ok_or_else(down)?;
+        let mut client = Self { client: RedisClient::connect(&engine, level), process };
         client.call(&["RUMOUR.ROUTE", route]).await?;
         Ok(client)
     }
 
     /// Sends a command. A timeout returns [`Failed::Other`], after which the caller must drop the client.
     pub(crate) async fn call(&mut self, command: &[&str]) -> Result<Reply, Failed> {
-        let reply = timeout(REPLY_BOUND, self.0.call(command)).await;
-        reply.map_err(|_| Failed::Other(format!("no reply to {command:?} within {REPLY_BOUND:?}")))?
+        let reply = timeout(REPLY_BOUND, self.process.serve(self.client.call(command))).await;
+        let late = |_| Failed::Other(format!("no reply to {command:?} within {REPLY_BOUND:?}"));
+        reply.map_err(late)?.ok_or(Failed::Closed)?
     }
 
     /// Like [`call`](Self::call), for several commands at once. Fails with the first error.
     pub(crate) async fn pipeline(&mut self, commands: &[&[&str]]) -> Result<Vec<Reply>, Failed> {
-        let replies = timeout(REPLY_BOUND, self.0.pipeline(commands)).await;
-        replies.map_err(|_| Failed::Other(format!("no reply to a pipeline within {REPLY_BOUND:?}")))?
+        let replies = timeout(REPLY_BOUND, self.send(commands)).await;
+        let late = |_| Failed::Other(format!("no reply to a pipeline within {REPLY_BOUND:?}"));
+        replies.map_err(late)?.into_iter().collect()
+    }
+
+    /// Sends the commands at once, and returns the outcome of each. Has no timeout.
+    pub(crate) async fn send(&mut self, commands: &[&[&str]]) -> Vec<Result<Reply, Failed>> {
+        let replies = self.process.serve(self.client.pipeline(commands)).await;
+        replies.unwrap_or_else(|| commands.iter().map(|_| Err(Failed::Closed)).collect())
     }
 
     /// Sends a blocking command, and disconnects once a future of `has_left` completes. Returns `None` if the node
@@ -51,7 +65,7 @@ impl RoutedClient {
         command: &[&str],
         has_left: impl Fn() -> F,
     ) -> Result<Option<Reply>, Failed> {
-        self.0.call_until(command, has_left).await
+        self.process.serve(self.client.call_until(command, has_left)).await.ok_or(Failed::Closed)?
     }
 
     /// Waits for messages on the subscribed channels. Returns `None` once the node has closed the connection.
@@ -60,7 +74,8 @@ impl RoutedClient {
             let payload = push.items()?.pop().map(Reply::value).transpose()?.flatten();
             Ok(String::from_utf8_lossy(&payload.unwrap_or_default()).into_owned())
         };
-        self.0.pushes().await?.map(|pushes| pushes.into_iter().map(payload).collect()).transpose()
+        let pushes = self.process.serve(self.client.pushes()).await.unwrap_or(Ok(None))?;
+        pushes.map(|pushes| pushes.into_iter().map(payload).collect()).transpose()
     }
 }
 

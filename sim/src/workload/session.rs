@@ -36,6 +36,9 @@ pub(crate) enum Failed {
     /// invalidations.
     #[error("{0}")]
     Unavailable(String),
+    /// The node crashed or closed the connection before it replied. The command may have taken effect.
+    #[error("the connection closed")]
+    Closed,
     #[error("{0}")]
     Other(String),
 }

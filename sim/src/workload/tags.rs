@@ -143,7 +143,7 @@ impl TagClients {
                 self.history.lock().invalidated.push(invalidated);
             }
             Err(Failed::Unconfirmed(_) | Failed::Unavailable(_)) => {}
-            Err(Failed::Other(error)) => {
+            Err(error) => {
                 self.cluster.violation("a healthy node accepts invalidations", format!("{by}: {error}"));
             }
         }

@@ -6,6 +6,7 @@ use crate::error::{FrameError, StreamError};
 use crate::frame::Frame;
 use crate::lanes::{LANE_BODY_BYTES_MAX, split_number};
 use crate::peer::{Peer, REPLY_TOO_LARGE};
+use crate::process::Process;
 use crate::stats::{Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, StreamKind};
 use bytes::Bytes;
@@ -82,6 +83,7 @@ impl Serving {
         {
             return Ok(answer(outcome));
         }
+        let request = Process::current().adopt(request);
         running.spawn(async move {
             let _permit = permit;
             answer(request.await)

@@ -8,6 +8,7 @@ use crate::frame::{Frame, MAX_BODY_BYTES};
 use crate::handler::Handler;
 use crate::hello::plain;
 use crate::peer::{MAX_GOSSIP_BYTES, Peer, REPLY_OK, REPLY_REFUSED, gossip_body};
+use crate::process::Process;
 use crate::shared::Shared;
 use crate::stats::{Reason, add};
 use crate::stream::{FrameReceiver, FrameSender, OVERFLOW, StreamKind, UNREADABLE};
@@ -97,7 +98,7 @@ impl Serving {
                 Some(_) = requests.join_next() => {}
                 opened = self.peer.connection().accept_bi() => {
                     let Ok((tx, rx)) = opened else { return };
-                    requests.spawn(self.clone().stream(tx, rx));
+                    requests.spawn(Process::current().adopt(Box::pin(self.clone().stream(tx, rx))));
                 }
             }
         }

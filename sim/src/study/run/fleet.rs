@@ -18,6 +18,7 @@ use crate::clock::SimClock;
 use crate::cluster::SEEDS;
 use crate::disk::SimDisk;
 use crate::net::node_address;
+use crate::process::SimProcess;
 use crate::runner::World;
 use crate::study::plan::{Plan, Shutdown};
 use crate::study::timeline::Process;
@@ -40,12 +41,14 @@ struct Machine {
     /// The number of faults that keep the node down. It is locked while the node starts or stops.
     holds: tokio::sync::Mutex<usize>,
     state: Mutex<State>,
-    is_paused: watch::Sender<bool>,
 }
 
 #[derive(Default)]
 struct State {
     running: Option<Running>,
+    /// The process of the latest start.
+    process: Option<SimProcess>,
+    is_paused: bool,
     is_stopping: bool,
     starts: u32,
     /// The conflicts that earlier incarnations counted.
@@ -63,17 +66,12 @@ struct Running {
 pub(super) struct Port {
     pub(super) server: LocalServer,
     pub(super) alive: watch::Receiver<()>,
-    pub(super) is_paused: watch::Receiver<bool>,
+    pub(super) process: SimProcess,
 }
 
 impl Fleet {
     pub(super) fn new(world: World, plan: Arc<Plan>, record: Arc<Mutex<Record>>) -> Self {
-        let machine = |_| Machine {
-            clock: world.clock(),
-            holds: 1.into(),
-            state: Mutex::default(),
-            is_paused: watch::Sender::new(false),
-        };
+        let machine = |_| Machine { clock: world.clock(), holds: 1.into(), state: Mutex::default() };
         Self {
             key: ClusterKey::from_bytes(world.rng("cluster key").random()),
             snapshots: SimDisk::new(world.rng("snapshots"), DISK_LATENCY_MS_MAX),
@@ -99,15 +97,16 @@ impl Fleet {
         let machine = &self.machines[node];
         let mut holds = machine.holds.lock().await;
         *holds += 1;
-        let Some(running) = machine.state.lock().take() else { return };
+        let Some((running, process)) = machine.state.lock().take() else { return };
         self.world.trace().note(format_args!("{how:?} {}", self.plan.nodes[node].name));
         // A node that cannot hand its writes over reports an error. The audit counts those writes as lost.
         let _ = match how {
             Shutdown::Crash => Ok(()),
-            Shutdown::Stop => running.node.stop().await,
-            Shutdown::Leave => running.node.leave().await,
+            Shutdown::Stop => process.run(running.node.stop()).await,
+            Shutdown::Leave => process.run(running.node.leave()).await,
         };
         self.world.network().kill(node_address(node));
+        process.kill();
         machine.state.lock().is_stopping = false;
     }
 
@@ -136,14 +135,16 @@ impl Fleet {
             binding: Some(socket.into_binding()),
         };
         let builder = self.with_seeds(self.builder(number), number, starts);
-        let node = builder.listen(address.to_string()).environment(environment).launch().await?;
+        let process = SimProcess::new(&self.world, address);
+        let node = process.run(builder.listen(address.to_string()).environment(environment).launch()).await?;
         let running =
             Running { server: LocalServer::new(node.engine()), node, alive: watch::Sender::new(()) };
         let mut state = machine.state.lock();
         (state.running, state.starts) = (Some(running), starts + 1);
-        if *machine.is_paused.borrow() {
-            self.world.network().stall(address);
+        if state.is_paused {
+            process.pause();
         }
+        state.process = Some(process);
         Ok(())
     }
 
@@ -186,17 +187,18 @@ impl Fleet {
         seeds.fold(builder, |builder, seed| builder.seed(node_address(seed).to_string()))
     }
 
-    /// Freezes or thaws a node's traffic with its peers and its clients.
+    /// Pauses or resumes a node.
     pub(super) fn set_paused(&self, node: usize, is_paused: bool) {
-        match (self.machines[node].is_paused.send_replace(is_paused), is_paused) {
-            (false, true) => self.world.network().stall(node_address(node)),
-            (true, false) => self.world.network().resume(node_address(node)),
+        let mut state = self.machines[node].state.lock();
+        match (std::mem::replace(&mut state.is_paused, is_paused), is_paused, &state.process) {
+            (false, true, Some(process)) => process.pause(),
+            (true, false, Some(process)) => process.resume(),
             _ => {}
         }
     }
 
     pub(super) fn has_paused_node(&self) -> bool {
-        self.machines.iter().any(|machine| *machine.is_paused.borrow())
+        self.machines.iter().any(|machine| machine.state.lock().is_paused)
     }
 
     pub(super) fn clock(&self, node: usize) -> &SimClock {
@@ -214,14 +216,9 @@ impl Fleet {
     }
 
     pub(super) fn port(&self, node: usize) -> Option<Port> {
-        let machine = &self.machines[node];
-        let state = machine.state.lock();
+        let state = self.machines[node].state.lock();
         let Running { server, alive, .. } = state.running.as_ref()?;
-        Some(Port {
-            server: server.clone(),
-            alive: alive.subscribe(),
-            is_paused: machine.is_paused.subscribe(),
-        })
+        Some(Port { server: server.clone(), alive: alive.subscribe(), process: state.process.clone()? })
     }
 
     /// Calls `look` for each running node.
@@ -240,10 +237,10 @@ impl Fleet {
 }
 
 impl State {
-    fn take(&mut self) -> Option<Running> {
+    fn take(&mut self) -> Option<(Running, SimProcess)> {
         let running = self.running.take()?;
         self.past_conflicts += running.node.status().conflicts;
         self.is_stopping = true;
-        Some(running)
+        Some((running, self.process.clone()?))
     }
 }

@@ -95,12 +95,8 @@ pub(super) enum Reply {
 
 /// Sends a request over a new connection. An error is the reason for the failure, in a word or two.
 pub(super) async fn send(port: Port, request: &[u8], limit: Duration) -> Result<Reply, String> {
-    let Port { server, mut alive, mut is_paused } = port;
-    let exchange = async {
-        // The sender lives as long as the run.
-        let _ = is_paused.wait_for(|is_paused| !is_paused).await;
-        server.connect().exchange(request).await
-    };
+    let Port { server, mut alive, process } = port;
+    let exchange = process.run(async { server.connect().exchange(request).await });
     tokio::select! {
         biased;
         _ = alive.changed() => Err("connection lost".to_owned()),
@@ -114,6 +110,7 @@ fn decode(replies: &Bytes) -> Result<Reply, String> {
     let line = reply.split(|byte| *byte == b'\r').next().unwrap_or_default();
     match line {
         b"$-1" | b":0" => Ok(Reply::Nothing),
+        [] => Err("connection lost".to_owned()),
         [b'+' | b':', ..] => Ok(Reply::Done),
         [b'$', ..] => Ok(Reply::Value(replies.slice_ref(&reply[line.len() + 2..reply.len() - 2]))),
         // The generic prefix says nothing about the cause.

@@ -6,8 +6,10 @@
 mod check;
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -18,7 +20,7 @@ use chitchat::{
     FailureDetectorConfig, Serializable,
 };
 use parking_lot::Mutex;
-use rumour_transport::{NodeId, PeerInfo};
+use rumour_transport::{NodeId, PeerInfo, Process};
 use tokio::sync::mpsc;
 
 use super::redis_addr::RedisAddr;
@@ -130,6 +132,7 @@ struct GossipSocket {
     counters: Arc<Counters>,
     me: ChitchatId,
     chitchat: SharedState,
+    process: Process,
 }
 
 impl GossipTransport {
@@ -140,7 +143,8 @@ impl GossipTransport {
         counters: Arc<Counters>,
     ) -> Self {
         let chitchat = SharedState::default();
-        let socket = GossipSocket { send, incoming, counters, me: id_of(me), chitchat: chitchat.clone() };
+        let (me, process) = (id_of(me), Process::current());
+        let socket = GossipSocket { send, incoming, counters, me, chitchat: chitchat.clone(), process };
         Self { parts: Mutex::new(Some(socket)), chitchat }
     }
 
@@ -176,6 +180,8 @@ impl Transport for GossipTransport {
 #[async_trait]
 impl Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
+        // The library spawns its task itself, so this is where a simulated pause stops it.
+        poll_fn(|context| self.process.poll(context, |_| Poll::Ready(()))).await;
         let message = message.serialize_to_vec();
         if !check::is_empty_ack(&message) {
             (self.send)(to, message.into());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::Either;
 use openraft::impls::TokioRuntime;
 use openraft::{AsyncRuntime, OptionalSend};
+use rumour_transport::Process;
 use tracing::instrument::{WithDispatch, WithSubscriber};
 use tracing::level_filters::LevelFilter;
 use tracing::span::{Attributes, Id, Record};
@@ -115,7 +116,7 @@ impl AsyncRuntime for QuietRuntime {
     {
         let inherited =
             Quiet(dispatcher::get_default(|current| current.is::<Muted>().then(|| current.clone())));
-        TokioRuntime::spawn(inherited.run(future))
+        TokioRuntime::spawn(Process::current().adopt(Box::pin(inherited.run(future))))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
