@@ -114,8 +114,8 @@ impl Cluster {
                 builder = builder.seed(node_address(seed).to_string());
             }
         }
-        if let Some(add_stores) = shared.stores.get() {
-            builder = add_stores(node, builder);
+        for change in shared.settings.get().into_iter().chain(shared.stores.get()) {
+            builder = change(node, builder);
         }
         let process = SimProcess::new(&shared.world, address);
         shared.members.lock()[node].process = Some(process.clone());

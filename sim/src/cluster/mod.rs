@@ -102,12 +102,13 @@ struct Shared {
     zones: Mutex<Vec<Option<u8>>>,
     accept_loss_after: Mutex<Option<Duration>>,
     early_ms_max: Arc<OnceLock<u64>>,
-    stores: OnceLock<AddStores>,
+    stores: OnceLock<Configure>,
+    settings: OnceLock<Configure>,
     /// Every configuration observed on any node, by lineage, epoch and revision.
     configurations: Mutex<BTreeMap<(Lineage, RingEpoch, u64), Configuration>>,
 }
 
-type AddStores = Box<dyn Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync>;
+type Configure = Box<dyn Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync>;
 
 /// One node name and its current incarnation.
 struct Member {
@@ -165,6 +166,7 @@ impl Cluster {
             accept_loss_after: Mutex::new(Some(ACCEPT_LOSS_AFTER)),
             early_ms_max: Arc::default(),
             stores: OnceLock::new(),
+            settings: OnceLock::new(),
             configurations: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
@@ -216,6 +218,14 @@ impl Cluster {
     /// Limits a node's memory for the workload keys that have a hash tag, starting with its next start.
     pub fn limit_tagged(&self, node: usize, bytes: u64) {
         self.shared.tagged.lock()[node] = Some(bytes);
+    }
+
+    /// Changes the settings of each node whenever it starts. Call it once, before any node starts.
+    pub(crate) fn configure(
+        &self,
+        change: impl Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync + 'static,
+    ) {
+        let _ = self.shared.settings.set(Box::new(change));
     }
 
     /// Configures snapshots, a disk tier or a source on each node whenever it starts. These nodes are not
