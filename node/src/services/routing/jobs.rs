@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::{Either, join_all, select};
 use parking_lot::Mutex;
 use rumour_crdt::{Hlc, Stamp};
+use rumour_transport::codec::{self, CodecError};
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -76,6 +77,15 @@ pub(crate) struct Job {
     pub(crate) is_relayed: bool,
     #[serde(skip)]
     pub(crate) commands: Bytes,
+    #[serde(skip)]
+    pub(crate) extension: JobExtension,
+}
+
+/// The fields of a job that wire version 3 lacks.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct JobExtension {
+    /// If the job is an attempt of a blocked request, that request's place among the waiters.
+    pub(crate) waiter: Option<[u64; 2]>,
 }
 
 /// The result of a job. A primary that hands over executes only some of the commands, or none.
@@ -101,6 +111,9 @@ pub(crate) struct RoutedRequest {
     clock: Hlc,
     flushed: Stamp,
     jobs: Vec<(Job, Payload)>,
+    /// The extension of each job. The message ends before this field if it is empty.
+    #[serde(skip_deserializing, skip_serializing_if = "Vec::is_empty")]
+    extensions: Vec<JobExtension>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -115,6 +128,13 @@ impl Rpc for RoutedRequest {
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
     type Reply = RoutedReply;
+
+    fn decode(body: &Bytes) -> Result<Self, CodecError> {
+        let mut rest = &body[..];
+        let request: Self = codec::decode_next(&mut rest)?;
+        let extensions = if rest.is_empty() { Vec::new() } else { codec::decode(rest)? };
+        Ok(Self { extensions, ..request })
+    }
 }
 
 type Submitted = (Job, oneshot::Sender<Outcome>);
@@ -244,16 +264,22 @@ impl RoutingService {
 
     async fn exchange(self: &Arc<Self>, peer: &Peer, jobs: Vec<Job>) -> Vec<Outcome> {
         let (replica, count, mut room) = (&self.peers.replica, jobs.len(), INLINE_BYTES_LIMIT);
+        let is_old = peer.protocol_version() < VERSION_4;
+        let extensions = if is_old { Vec::new() } else { jobs.iter().map(|job| job.extension).collect() };
         let packed = |mut job: Job| {
-            if matches!(job.kind, JobKind::RedisWith(_)) && peer.protocol_version() < VERSION_4 {
+            if matches!(job.kind, JobKind::RedisWith(_)) && is_old {
                 job.kind = JobKind::Redis;
             }
             let commands = self.pack(std::mem::take(&mut job.commands), &mut room);
             (job, commands)
         };
         let jobs = jobs.into_iter().map(packed).collect();
-        let request =
-            RoutedRequest { clock: replica.clock.send_time(), flushed: replica.store.flushed(), jobs };
+        let request = RoutedRequest {
+            clock: replica.clock.send_time(),
+            flushed: replica.store.flushed(),
+            jobs,
+            extensions,
+        };
         let reply = match request.send(peer, REPLY_TIMEOUT).await {
             Ok(reply) => reply,
             Err(PeerError::Request(error)) if error.may_have_run() => return Vec::new(),
@@ -272,7 +298,7 @@ impl RoutingService {
     pub(crate) async fn answer<F: Future<Output = JobResult>>(
         self: &Arc<Self>,
         from: &PeerInfo,
-        RoutedRequest { clock, flushed, jobs }: RoutedRequest,
+        RoutedRequest { clock, flushed, mut jobs, extensions }: RoutedRequest,
         execute: impl Fn(Job) -> F,
     ) -> Result<RoutedReply, RequestRefused> {
         let (replica, peer) = (&self.peers.replica, &self.peers.sender(from).map_err(unavailable)?);
@@ -286,6 +312,7 @@ impl RoutingService {
             return Err(unavailable("the request was sent too long ago"));
         }
         replica.follow(clock, flushed);
+        jobs.iter_mut().zip(extensions).for_each(|((job, _), extension)| job.extension = extension);
         let execute = &execute;
         let outcomes = join_all(jobs.into_iter().map(|(job, commands)| async move {
             let Ok(commands) = commands.fetch(peer).await else { return Ok(JobResult::default()) };

@@ -340,8 +340,8 @@ impl Pipeline {
             write: levels.write,
             transaction,
             user: (needs_user && !session.user.allows_all()).then(|| session.user.described()),
-            is_relayed: false,
             commands: commands.freeze(),
+            ..Job::default()
         };
         (job, count, only_reads)
     }
