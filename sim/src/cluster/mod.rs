@@ -37,6 +37,7 @@ pub(crate) use self::meter::{Count, Meter};
 use crate::check::{Ledger, Watch};
 use crate::clock::SimClock;
 use crate::net::node_address;
+use crate::process::SimProcess;
 use crate::runner::World;
 
 /// Prefix of the keys that callers may load.
@@ -101,17 +102,20 @@ struct Shared {
     zones: Mutex<Vec<Option<u8>>>,
     accept_loss_after: Mutex<Option<Duration>>,
     early_ms_max: Arc<OnceLock<u64>>,
-    stores: OnceLock<AddStores>,
+    stores: OnceLock<Configure>,
+    settings: OnceLock<Configure>,
     /// Every configuration observed on any node, by lineage, epoch and revision.
     configurations: Mutex<BTreeMap<(Lineage, RingEpoch, u64), Configuration>>,
 }
 
-type AddStores = Box<dyn Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync>;
+type Configure = Box<dyn Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync>;
 
 /// One node name and its current incarnation.
 struct Member {
     clock: SimClock,
     starts: u32,
+    /// The process of the latest start.
+    process: Option<SimProcess>,
     running: Option<Running>,
 }
 
@@ -138,7 +142,7 @@ impl Cluster {
             tuning.rebalance_after = rebalance_after;
         }
         let clock = || world.clock();
-        let member = |_| Member { clock: clock(), starts: 0, running: None };
+        let member = |_| Member { clock: clock(), starts: 0, process: None, running: None };
         let members = Mutex::new((0..nodes).map(member).collect());
         let shared = Shared {
             // The key determines the layout of the store's tables, so it must be derived from the seed.
@@ -162,6 +166,7 @@ impl Cluster {
             accept_loss_after: Mutex::new(Some(ACCEPT_LOSS_AFTER)),
             early_ms_max: Arc::default(),
             stores: OnceLock::new(),
+            settings: OnceLock::new(),
             configurations: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
@@ -215,6 +220,14 @@ impl Cluster {
         self.shared.tagged.lock()[node] = Some(bytes);
     }
 
+    /// Changes the settings of each node whenever it starts. Call it once, before any node starts.
+    pub(crate) fn configure(
+        &self,
+        change: impl Fn(usize, NodeBuilder) -> NodeBuilder + Send + Sync + 'static,
+    ) {
+        let _ = self.shared.settings.set(Box::new(change));
+    }
+
     /// Configures snapshots, a disk tier or a source on each node whenever it starts. These nodes are not
     /// watched, because the models do not know entries from those stores. The scenario has to check what
     /// clients see.
@@ -262,6 +275,11 @@ impl Cluster {
     /// Returns the cache of a running node.
     pub fn cache(&self, node: usize) -> Option<Cache> {
         self.shared.members.lock()[node].running.as_ref().map(|running| running.node.cache())
+    }
+
+    /// Returns the process of a node's latest start, which may have ended.
+    pub(crate) fn process(&self, node: usize) -> Option<SimProcess> {
+        self.shared.members.lock()[node].process.clone()
     }
 
     /// Returns the wall clock of a node, which survives restarts.
