@@ -257,7 +257,7 @@ impl<'a> SolePut<'a> {
     /// Writes the contents after the write `stamp`. Returns their fingerprints before and after.
     #[inline]
     pub(crate) fn pack(&self, stamp: Stamp, to: &mut Packer<'_>) -> [u64; 2] {
-        let (Self { name, first, .. }, new) = (*self, (stamp, self.value));
+        let (name, first, new) = (self.name, self.first, (stamp, self.value));
         let (mut totals, name_hash) = (self.totals, xxh3_64(name));
         let before = self.old.map_or_else(Totals::default, |old| Totals::of_put(name, name_hash, old));
         totals.replace(before, Totals::of_put(name, name_hash, new));
