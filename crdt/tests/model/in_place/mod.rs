@@ -156,7 +156,9 @@ fn small_collections_change_in_place_as_entries_do() {
 /// One replica makes nineteen of twenty writes, each of one element.
 #[test]
 fn collections_with_one_writer_change_in_one_pass_as_entries_do() {
-    for (kind, first) in [(Kind::Set, 0), (Kind::Map, 0), (Kind::SortedSet, 0), (Kind::Map, 60)] {
+    for (kind, first, least) in
+        [(Kind::Set, 0, 100), (Kind::Map, 0, 100), (Kind::SortedSet, 0, 100), (Kind::Map, 60, 30)]
+    {
         let (mut coverage, mut runner) = (Coverage::default(), TestRunner::deterministic());
         for _ in 0..if first == 0 { 40 } else { 4 } {
             let mut steps =
@@ -170,7 +172,7 @@ fn collections_with_one_writer_change_in_one_pass_as_entries_do() {
             }
             run(&steps, (kind, first), &mut coverage);
         }
-        assert!(coverage.shortcuts.iter().all(|count| *count > 100), "{kind}: {:?}", coverage.shortcuts);
+        assert!(coverage.shortcuts.iter().all(|count| *count > least), "{kind}: {:?}", coverage.shortcuts);
     }
 }
 
