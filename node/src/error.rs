@@ -37,6 +37,22 @@ pub enum NotReady {
     /// The group that keeps locks is about to make this node a voter.
     #[error("this node is becoming a voter of the lock group: do not stop another node yet")]
     NoVoter,
+    /// The node has a new name, and cannot reach some members. Stopping another node could cost the majority.
+    #[error(
+        "this node is new, and waits for the unreachable members {}: a majority removes them within a minute; \
+         if this lasts, restart them, or run `rumour forget NAME` for each one that is lost",
+        Vec::from_iter(.nodes.iter().map(NodeId::as_str)).join(", ")
+    )]
+    MembersDown {
+        /// The members' names.
+        nodes: Vec<NodeId>,
+    },
+    /// The node has a new name, and some member has not caught up with the latest membership change.
+    #[error("this node is new, and waits until all slots have moved: do not stop another node yet")]
+    SlotsMoving,
+    /// The node is not connected to a majority of the members.
+    #[error("this node does not reach a majority of the members")]
+    NoMajority,
 }
 
 /// The reason why a request to forget a member failed. Nothing has changed.

@@ -18,7 +18,7 @@ use crate::consensus::{Image, Machine};
 use crate::peers::{Probe, Rpc, Traced};
 use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
-use crate::runtime::{FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock};
+use crate::runtime::{AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock};
 use crate::services::replication::{Ack, Reassembler};
 use crate::services::{eviction, invalidation, loading, locks, rate_limits, reads, sync};
 use crate::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
@@ -33,6 +33,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<ReadClock>(),
     rpc::<Goodbye>(),
     rpc::<PausePops>(),
+    rpc::<AsksForAll>(),
     rpc::<configuration::Standing>(),
     rpc::<agreement::Request>(),
     rpc::<configuration::Candidacy>(),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rumour_crdt::Entry;
+use rumour_transport::NodeId;
 
 use crate::base::env::Environment;
 use crate::builder::NodeBuilder;
@@ -15,7 +16,7 @@ use crate::cluster::membership::Member;
 use crate::cluster::placement::Configuration;
 use crate::config::{Config, Credentials};
 use crate::engine::Engine;
-use crate::error::NodeError;
+use crate::error::{ForgetError, NodeError, NotReady};
 use crate::report::events::Events;
 use crate::report::status::Status;
 use crate::runtime::Runtime;
@@ -85,6 +86,25 @@ impl Node {
     /// The error that stopped the node instead, for example [`NodeError::NameTaken`].
     pub async fn ready(&self) -> Result<(), NodeError> {
         self.runtime.ready().await
+    }
+
+    /// Checks what `/readyz` checks: that the node has its data, and that the cluster can afford to lose the node that
+    /// it replaces. [`ready`](Self::ready) does not wait for that, so use this in the service's readiness probe.
+    ///
+    /// # Errors
+    /// Returns the reason why the node is not ready.
+    pub fn check_ready(&self) -> Result<(), NotReady> {
+        self.engine().check_ready()
+    }
+
+    /// Makes the cluster forget a member that is down and will not return, like `rumour forget`. The other nodes
+    /// then go on without it, even if they are no majority. Never forget a member that may only be behind a
+    /// partition: both sides would accept quorum writes and grant locks.
+    ///
+    /// # Errors
+    /// See [`ForgetError`]. On error, nothing is forgotten.
+    pub fn forget(&self, member: &NodeId) -> Result<(), ForgetError> {
+        self.engine().forget(member)
     }
 
     /// Waits until the node stops because of an error, and returns that error. It never completes while the

@@ -257,11 +257,14 @@ async fn healthz() -> &'static str {
 }
 
 /// Readiness check: succeeds if the node serves as a cluster member and is not shutting down. With
-/// `?caught-up`, the node must also hold all data of the slots that it currently owns.
+/// `?caught-up`, the node must also hold all data of the slots that it currently owns. With `?majority`, it must
+/// also reach a majority of the members.
 async fn readyz(State(engine): State<Engine>, RawQuery(query): RawQuery) -> Response {
-    let is_strict = query.is_some_and(|query| query.split(['&', '=']).any(|word| word == "caught-up"));
-    let caught_up = if is_strict { engine.check_caught_up() } else { Ok(()) };
-    match caught_up.and_then(|()| engine.check_ready()) {
+    let has =
+        |name: &str| query.as_ref().is_some_and(|query| query.split(['&', '=']).any(|word| word == name));
+    let caught_up = if has("caught-up") { engine.check_caught_up() } else { Ok(()) };
+    let majority = if has("majority") { engine.check_majority() } else { Ok(()) };
+    match caught_up.and_then(|()| engine.check_ready()).and(majority) {
         Ok(()) => "ok\n".into_response(),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")).into_response(),
     }

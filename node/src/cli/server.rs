@@ -67,7 +67,7 @@ impl Server {
                             %given,
                             %holds,
                             "the cluster was founded with a different number of replicas, which overrides \
-                             this node's setting"
+                             this node's setting; it can only switch to `all`, once all members ask for that"
                         );
                     }
                     return;

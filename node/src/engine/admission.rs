@@ -112,22 +112,39 @@ impl Engine {
     /// restart, loses no data that another member holds. The node stays ready while it catches up with later
     /// membership changes. If the lock group is about to make the node a voter, readiness waits for that too.
     ///
-    /// While nodes that are down block membership changes, it is enough that the node has copied its slots
-    /// from all other nodes. A node whose seeds all lead back to itself is also ready, after `join_patience`.
-    /// In both cases the node does not count towards quorums.
+    /// A node with a new name also waits until every member is connected and has caught up, for at most
+    /// `accept_loss_after`. For a node with a member's name, it is enough to have copied its slots from all other
+    /// nodes while nodes that are down block membership changes. A node whose seeds all lead back to itself is
+    /// ready after `join_patience`. A node that is ready without having caught up does not count towards quorums.
     ///
     /// # Errors
     /// Returns the reason why the node is not ready.
     pub fn check_ready(&self) -> Result<(), NotReady> {
-        match self.check_ready_member(ClusterConfig::is_established) {
-            Err(NotReady::NoCluster | NotReady::NoMember | NotReady::CatchingUp)
-                if self.inner.cluster.lock().is_ready_early() =>
-            {
-                Ok(())
-            }
-            Ok(()) if self.locks().awaits_promotion() => Err(NotReady::NoVoter),
-            checked => checked,
+        self.check_serving()?;
+        let cluster = self.inner.cluster.lock();
+        let established = check_member(&cluster, ClusterConfig::is_established);
+        if established.is_err() && cluster.is_ready_early() {
+            return Ok(());
         }
+        if cluster.awaits_members() {
+            let nodes = cluster.unreachable_members();
+            return match nodes.is_empty() {
+                true => established.and(Err(NotReady::SlotsMoving)),
+                false => Err(NotReady::MembersDown { nodes }),
+            };
+        }
+        drop(cluster);
+        established?;
+        if self.locks().awaits_promotion() { Err(NotReady::NoVoter) } else { Ok(()) }
+    }
+
+    /// Checks that the node is connected to a majority of the members, including itself. A load balancer that
+    /// requires this sends clients to at most one side of a partition, and to no node if most have crashed.
+    ///
+    /// # Errors
+    /// [`NotReady::NoMajority`].
+    pub fn check_majority(&self) -> Result<(), NotReady> {
+        self.inner.cluster.lock().connected_majority().map(drop).ok_or(NotReady::NoMajority)
     }
 
     /// Checks that the node is serving, is a member, and has caught up with the latest membership change, so
@@ -136,18 +153,8 @@ impl Engine {
     /// # Errors
     /// Returns the reason why the node has not caught up.
     pub fn check_caught_up(&self) -> Result<(), NotReady> {
-        self.check_ready_member(ClusterConfig::has_caught_up)
-    }
-
-    fn check_ready_member(&self, has_caught_up: impl FnOnce(&ClusterConfig) -> bool) -> Result<(), NotReady> {
         self.check_serving()?;
-        let cluster = self.inner.cluster.lock();
-        match cluster.configuration() {
-            None => Err(NotReady::NoCluster),
-            Some(_) if !cluster.is_member() => Err(NotReady::NoMember),
-            Some(_) if has_caught_up(&cluster) => Ok(()),
-            Some(_) => Err(NotReady::CatchingUp),
-        }
+        check_member(&self.inner.cluster.lock(), ClusterConfig::has_caught_up)
     }
 
     /// Returns the reason why quorums fail even if owners respond, if there is one: slots are suspended, or
@@ -234,5 +241,14 @@ impl Engine {
             listed: counters.sync_slots_listed.get(),
             recall_requests: counters.recall_requests.get(),
         }
+    }
+}
+
+fn check_member(cluster: &ClusterConfig, has_caught_up: fn(&ClusterConfig) -> bool) -> Result<(), NotReady> {
+    match cluster.configuration() {
+        None => Err(NotReady::NoCluster),
+        Some(_) if !cluster.is_member() => Err(NotReady::NoMember),
+        Some(_) if has_caught_up(cluster) => Ok(()),
+        Some(_) => Err(NotReady::CatchingUp),
     }
 }

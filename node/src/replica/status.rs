@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Replica;
 use crate::cluster::membership::RedisAddr;
+use crate::report::status::warnings::membership_warnings;
 use crate::report::status::{
     ClockStatus, CollectionStatus, ConfigurationStatus, ReplicationStatus, Status, SyncStatus,
 };
@@ -127,6 +128,7 @@ impl StatusSource {
             read(&mut status);
         }
         status.warnings = status.find_warnings(now_ms);
+        status.warnings.extend(membership_warnings(&replica.cluster.lock()));
         status
     }
 }

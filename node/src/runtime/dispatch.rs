@@ -7,6 +7,7 @@ use rumour_transport::{PeerInfo, RequestRefused};
 
 use super::Runtime;
 use super::clocks::ReadClock;
+use super::configuration::AsksForAll;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
@@ -78,6 +79,7 @@ impl Runtime {
             agreement::Request::KIND => request.serve::<agreement::Request>(self).await,
             Candidacy::KIND => request.serve::<Candidacy>(self).await,
             LeaseRequest::KIND => request.serve::<LeaseRequest>(self).await,
+            AsksForAll::KIND => request.serve::<AsksForAll>(self).await,
             Forgotten::KIND => request.serve::<Forgotten>(self).await,
             Maintenance::KIND => request.serve::<Maintenance>(self).await,
             FiguresRequest::KIND => request.serve::<FiguresRequest>(self).await,

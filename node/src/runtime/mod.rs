@@ -54,8 +54,8 @@ use crate::services::Services;
 pub(crate) use self::certificate::identity;
 #[cfg(fuzzing)]
 pub(crate) use self::{
-    clocks::ReadClock, connections::Greeting, control::FiguresRequest, forget::Forgotten, stop::Goodbye,
-    stop::PausePops,
+    clocks::ReadClock, configuration::AsksForAll, connections::Greeting, control::FiguresRequest,
+    forget::Forgotten, stop::Goodbye, stop::PausePops,
 };
 
 /// Everything the tasks of one node share.

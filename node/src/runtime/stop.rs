@@ -120,11 +120,13 @@ impl Runtime {
         let counters = &self.replica.counters;
         let (mut before, mut stalls) = (None, Instant::now());
         loop {
-            let (epoch, left) = {
+            let (epoch, left, is_handing_over) = {
                 let cluster = self.replica.cluster.lock();
-                (cluster.progress().known, cluster.slot_state().holds.len())
+                (cluster.progress().known, cluster.slot_state().holds.len(), cluster.is_handing_over())
             };
-            let moved = (epoch, left, counters.sync_entries_sent.get(), counters.replication_sent.get());
+            // Slots move by sync. Replication is no progress, because clients can keep it busy forever.
+            let synced = counters.sync_entries_sent.get() + counters.sync_entries_handed.get();
+            let moved = (epoch, left, is_handing_over.then_some(synced));
             if before != Some(moved) {
                 (before, stalls) = (Some(moved), Instant::now() + HAND_OVER_STALL);
             }

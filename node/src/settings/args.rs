@@ -245,7 +245,7 @@ fn replicas_help() -> String {
     let default = Replicas::default();
     format!(
         "How many nodes own each key, or \"all\"; use the same value on every node, because the node that \
-         founds the cluster decides [default: {default}]"
+         founds the cluster decides, until all members ask for \"all\" [default: {default}]"
     )
 }
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use rumour::Consistency;
 use rumour::placement::{Configuration, SLOTS};
+use rumour::{Consistency, NotReady};
 use tokio::time::Instant;
 
 use super::{Cluster, node_name};
@@ -146,8 +146,15 @@ impl Cluster {
     fn unready(&self, node: usize) -> Option<String> {
         let engine = self.engine(node)?;
         let (ready, status) = (engine.check_ready(), engine.status());
-        let is_well =
-            ready.is_ok() && status.slots.served == status.slots.held && status.membership.blocked.is_some();
+        // A new name waits for the missing members, as long as clients have another node on its side.
+        let is_covered = matches!(ready, Err(NotReady::MembersDown { .. }))
+            && self.running().into_iter().any(|other| {
+                self.side(other) == self.side(node)
+                    && self.engine(other).is_some_and(|engine| engine.check_ready().is_ok())
+            });
+        let is_well = (ready.is_ok() || is_covered)
+            && status.slots.served == status.slots.held
+            && status.membership.blocked.is_some();
         (!is_well).then(|| {
             format!(
                 "{}: {ready:?}, {:?}, {:?}, {:?}",

@@ -151,13 +151,24 @@ pub(super) fn judge(
         action: Some(action.to_owned()),
     };
     let degraded = |cause, action: &str| verdict(Health::Degraded, cause, action);
-    let is_joining = matches!(not_ready, Some(NotReady::NoMember | NotReady::CatchingUp | NotReady::NoVoter));
+    let is_joining = matches!(
+        not_ready,
+        Some(
+            NotReady::NoMember
+                | NotReady::CatchingUp
+                | NotReady::NoVoter
+                | NotReady::SlotsMoving
+                | NotReady::MembersDown { .. }
+        )
+    );
     if slots.ownerless > 0 && !gone.is_empty() && status.state != MemberState::Leaving {
         let cause = format!("{} unreachable, and {} slots have no other owner", are(&gone), slots.ownerless);
         verdict(Health::Unavailable, cause, &bring_back)
     } else if is_joining && gone.is_empty() {
         let action = "Wait: the node is admitted within 30 seconds, and then receives its data.";
         degraded(format!("{me} is joining"), action)
+    } else if matches!(not_ready, Some(NotReady::MembersDown { .. })) {
+        degraded(format!("{me} is new, and not ready while {} unreachable", are(&gone)), &bring_back)
     } else if let Some(why) = not_ready {
         let waiting = status.snapshots.as_ref().and_then(|snapshots| snapshots.waiting.clone());
         let why = waiting.unwrap_or_else(|| why.to_string());

@@ -29,20 +29,7 @@ impl ClusterConfig {
         if is_news {
             self.filled = Some(holds);
         }
-        self.is_ready_early |= !self.is_established && self.filled.is_some() && self.is_blocked_by_failure();
         is_news
-    }
-
-    /// Records that all seeds resolve to this node and no peer has connected, so it is the only node left of
-    /// its cluster.
-    pub(crate) fn note_alone(&mut self) {
-        self.is_ready_early |= self.configuration().is_none();
-    }
-
-    /// Returns whether this node is ready for clients without having caught up, because catching up might
-    /// never finish.
-    pub(crate) fn is_ready_early(&self) -> bool {
-        self.is_ready_early
     }
 
     /// The other owners and former owners of the slots that this node is to fill.

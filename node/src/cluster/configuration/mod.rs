@@ -10,18 +10,21 @@
 //! node that uses a live node's name is not admitted. An unreachable member is not known to be dead. It is
 //! removed after a delay, if a majority agrees.
 
+mod admission;
 mod blocker;
 mod catch_up;
 mod coverage;
 mod ended;
 mod filling;
 mod founding;
+mod full_replication;
 mod group;
 mod history;
 mod lease;
 mod maintenance;
 mod proposals;
 mod reachability;
+mod readiness;
 mod slot_state;
 mod standing;
 mod suspension;
@@ -38,14 +41,16 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use crate::cluster::agreement::{Acceptor, Learned, Progress, Proposal, Reply, Request};
-use crate::cluster::placement::{Configuration, Owners, Replicas, RingEpoch, Share};
+use crate::cluster::placement::{Configuration, Owners, Replicas, Share};
 use crate::cluster::slot_set::SlotSet;
+use admission::StoppedNames;
 pub use blocker::{BlockReason, Blocker, MembershipStatus, SuspensionStatus};
 use catch_up::ProgressTable;
 pub(crate) use catch_up::{ConfigProgress, MoveOn, OwnerProgress};
 pub use coverage::Coverage;
 use ended::{End, Ended};
 pub(crate) use founding::{Candidacy, Founding};
+pub(crate) use full_replication::FullReplicationObstacle;
 use group::GroupState;
 pub(crate) use group::{Declared, GroupView, LockSettings, TooFewMembers};
 pub use history::ConfigurationChange;
@@ -53,6 +58,7 @@ use history::History;
 use lease::Lease;
 pub(crate) use lease::LeaseRequest;
 pub(crate) use maintenance::{MAINTENANCE_LIMIT, Maintenance};
+use readiness::NewNameWait;
 pub(crate) use slot_state::{Common, Routes, SlotState};
 pub(crate) use standing::Standing;
 
@@ -64,10 +70,6 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 /// The maximum backoff.
 const BACKOFF_MAX: Duration = Duration::from_secs(15);
-const FIRST_MINUTE_MS: u64 = 60_000;
-/// The admission delay during the cluster's first minute. It lets newcomers that start together be admitted
-/// together.
-const INITIAL_ADMISSION_DELAY: Duration = Duration::from_secs(1);
 /// The number of remembered peers above which disconnected non-members are dropped.
 const PEERS_LIMIT: usize = 1024;
 
@@ -75,7 +77,7 @@ const PEERS_LIMIT: usize = 1024;
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterConfigSettings {
     pub(crate) founding: Founding,
-    /// The number of copies of each slot, used if this node founds the cluster.
+    /// The number of copies of each slot, used if this node founds the cluster. See also [`full_replication`].
     pub(crate) replicas: Replicas,
     /// How long a member must be unreachable before it is removed.
     pub(crate) rebalance_after: Duration,
@@ -133,6 +135,9 @@ pub(crate) struct ClusterConfig {
     pub(crate) maintenance: Maintenance,
     /// When each connected non-member may be admitted.
     admission_due: BTreeMap<u64, Instant>,
+    stopped: StoppedNames,
+    /// Whether each member asks for `replicas = all`, as far as this node has enquired.
+    ask_for_all: BTreeMap<u64, bool>,
     /// The `accept_loss_after` that each incarnation has announced.
     announced: BTreeMap<u64, Option<Duration>>,
     /// The configuration that this node wants to propose, and since when.
@@ -150,6 +155,7 @@ pub(crate) struct ClusterConfig {
     /// The slots that this node serves although it has not caught up. See [`filling`].
     filled: Option<SlotSet>,
     is_ready_early: bool,
+    new_name: NewNameWait,
     lease: Lease,
     group: GroupState,
     /// When this node learned of the latest addition to the suspension.
@@ -197,6 +203,8 @@ impl ClusterConfig {
             connecting: BTreeSet::new(),
             maintenance: Maintenance::default(),
             admission_due: BTreeMap::new(),
+            stopped: StoppedNames::new(),
+            ask_for_all: BTreeMap::new(),
             wished: None,
             attempt: None,
             failures: 0,
@@ -208,6 +216,7 @@ impl ClusterConfig {
             is_established: false,
             filled: None,
             is_ready_early: false,
+            new_name: NewNameWait::default(),
             lease: Lease::default(),
             group: GroupState::default(),
             suspended_since_ms: None,
@@ -277,6 +286,9 @@ impl ClusterConfig {
 
     /// Records that an incarnation announced its shutdown.
     pub(crate) fn left(&mut self, incarnation: u64, for_good: bool) {
+        if !self.ended.contains(incarnation) {
+            self.note_stopped(incarnation);
+        }
         self.end(incarnation, if for_good { End::Left } else { End::Stopped });
     }
 
@@ -286,6 +298,12 @@ impl ClusterConfig {
         let members = self.configuration().map_or(0, |known| known.members().len());
         self.departs = self.is_partial() && self.is_member() && members > 1;
         self.departs
+    }
+
+    /// Returns whether data may be moving on behalf of this node's departure: it has been removed, or its removal
+    /// waits for an earlier move.
+    pub(crate) fn is_handing_over(&self) -> bool {
+        !self.is_member() || !self.is_settled() && self.connected_majority().is_some()
     }
 
     /// Records that an incarnation is known to be dead.
@@ -459,6 +477,7 @@ impl ClusterConfig {
             return Heard::News;
         }
         self.report_unclaimed_loss();
+        self.note_own_name();
         let Some(configuration) = self.acceptor.agreed() else { return Heard::News };
         self.history.note(configuration, now_ms);
         self.progress.retain(configuration);
@@ -477,25 +496,6 @@ impl ClusterConfig {
         self.drained.clear();
         self.lease.forget_grants();
         Heard::News
-    }
-
-    /// Schedules the admission of newcomers. There is no trial period in the cluster's first minute, when all
-    /// nodes are new.
-    fn note_newcomers(&mut self, now: Instant, now_ms: u64) {
-        let Some(known) = self.acceptor.agreed() else { return };
-        let is_young = now_ms < known.lineage().founded_ms.saturating_add(FIRST_MINUTE_MS);
-        let mut newcomers = self.present();
-        newcomers.retain(|incarnation| !known.names(*incarnation));
-        self.admission_due.retain(|incarnation, _| newcomers.contains(incarnation));
-        let wait = match is_young {
-            // Admit immediately, so that batching for large clusters does not slow the start of a small one.
-            true if known.epoch() == RingEpoch::FIRST && newcomers.len() <= 2 => Duration::ZERO,
-            true => INITIAL_ADMISSION_DELAY.min(self.settings.trial),
-            false => self.settings.trial,
-        };
-        for newcomer in newcomers {
-            self.admission_due.entry(newcomer).or_insert(now + wait);
-        }
     }
 
     fn record_absences(&mut self, alive: &BTreeSet<u64>, now: Instant) {

@@ -78,7 +78,7 @@ impl ClusterConfig {
         if let Some(loss) = self.loss(base, now) {
             return Some(loss);
         }
-        changed(base, &changes).filter(|_| !changes.is_empty())
+        if changes.is_empty() { self.full_replication(base) } else { changed(base, &changes) }
     }
 
     /// Returns the changes that are due, the most urgent first.

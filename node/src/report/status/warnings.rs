@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{RoutingStatus, Status};
 use crate::base::certificate::NOTICE_MS;
 use crate::base::process;
+use crate::cluster::configuration::{ClusterConfig, FullReplicationObstacle};
 use crate::consensus::{LockStatus, STATE_BYTES_LIMIT};
 
 /// A source counts as behind once a write has waited this long for it.
@@ -107,6 +108,33 @@ impl Status {
         warnings.extend(self.routing.iter().flat_map(RoutingStatus::warnings));
         warnings
     }
+}
+
+/// Returns the warnings about a node's place in its cluster.
+pub(crate) fn membership_warnings(cluster: &ClusterConfig) -> impl Iterator<Item = Warning> + use<> {
+    let listed = |nodes: &[NodeId]| Vec::from_iter(nodes.iter().map(NodeId::as_str)).join(", ");
+    let timed_out = cluster.is_ready_by_timeout().then(|| {
+        Warning::new(
+            format!("readiness no longer waits for {}", listed(&cluster.unreachable_members())),
+            "Stop no further node. Restart those members, or run `rumour forget NAME` for each one that is lost.",
+        )
+    });
+    let not_full = cluster.full_replication_obstacle().map(|obstacle| {
+        let action = match obstacle {
+            FullReplicationObstacle::TooManyMembers => {
+                "Take nodes out until there are no more members than replicas, or found a new cluster."
+                    .to_owned()
+            }
+            FullReplicationObstacle::Members(nodes) if nodes.is_empty() => {
+                "Wait until all members are up, and no node is joining.".to_owned()
+            }
+            FullReplicationObstacle::Members(nodes) => {
+                format!("Restart {} with that setting, one at a time.", listed(&nodes))
+            }
+        };
+        Warning::new("--replicas all is not in effect, because the cluster has not adopted it", action)
+    });
+    timed_out.into_iter().chain(not_full)
 }
 
 fn lock_warnings(locks: &LockStatus) -> Vec<Warning> {

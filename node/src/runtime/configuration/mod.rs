@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rand::seq::IteratorRandom;
 use rumour_crdt::{ActorId, Hlc};
-use rumour_transport::{NodeId, Peer};
+use rumour_transport::{NodeId, Peer, PeerInfo};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Runtime;
@@ -19,11 +19,14 @@ use crate::error::NodeError;
 use crate::peers::{PeerError, Rpc};
 use crate::report::events::Event;
 use crate::runtime::change_detector::{ChangeDetector, LaggingPeers};
+pub(crate) use requests::AsksForAll;
 
 const TICK: Duration = Duration::from_millis(250);
 /// Number of ticks between resending this node's standing to a random peer, in case an earlier message was
 /// lost.
 const TICKS_PER_RESEND: u64 = 20;
+/// Number of ticks between enquiries about the `replicas` setting of members that have not answered.
+const TICKS_PER_ENQUIRY: u64 = 4;
 /// How long a node of another cluster stays connected.
 const FAREWELL: Duration = Duration::from_secs(1);
 /// How long founding waits for seeds that have not answered yet.
@@ -62,10 +65,14 @@ impl Runtime {
             self.campaign();
             self.catch_up();
             self.fill();
+            self.note_readiness();
             self.renew_lease();
             self.drain_if_missing();
             self.report_notices();
             self.emit_changes(&mut change_detector, &mut queues);
+            if ticks % TICKS_PER_ENQUIRY == 0 {
+                self.enquire_replicas();
+            }
             if ticks % TICKS_PER_RESEND == 0 {
                 let peers = self.peers.connected();
                 if let Some(peer) = peers.into_iter().choose(&mut *self.peers.rng.lock()) {
@@ -186,6 +193,26 @@ impl Runtime {
         let given = self.given();
         if self.replica.cluster.lock().fill(given, Instant::now()) {
             self.replica.apply_configuration(false);
+        }
+    }
+
+    fn note_readiness(&self) {
+        let age = |node: &PeerInfo| (node.started_ms, node.incarnation);
+        let is_oldest = self.peers.met().iter().all(|peer| age(peer.info()) > age(&self.me));
+        self.replica.cluster.lock().note_readiness(is_oldest, Instant::now());
+    }
+
+    /// Asks the members whether they want `replicas = all`, if this node does and the cluster has another value.
+    fn enquire_replicas(self: &Arc<Self>) {
+        let members = self.replica.cluster.lock().members_to_ask();
+        let peers = members.into_iter().filter_map(|member| self.peers.by_incarnation(member));
+        for peer in peers.filter(AsksForAll::is_supported_by) {
+            let runtime = self.clone();
+            self.peers.spawn(async move {
+                if let Ok(asks) = AsksForAll.send(&peer, REQUEST_TIMEOUT).await {
+                    runtime.replica.cluster.lock().note_asks_for_all(peer.info().incarnation, asks);
+                }
+            });
         }
     }
 

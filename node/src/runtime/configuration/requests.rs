@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use rumour_transport::{PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
 
 use crate::cluster::agreement::{Reply, Request};
 use crate::cluster::configuration::{Candidacy, LeaseRequest, Standing};
-use crate::peers::{PeerError, Rpc, Serve, VERSION_3, malformed, unavailable};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_3, VERSION_4, malformed, unavailable};
 use crate::runtime::Runtime;
 
 impl Rpc for Standing {
@@ -74,5 +75,21 @@ impl Rpc for LeaseRequest {
 impl Serve<LeaseRequest> for Runtime {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, request: LeaseRequest) -> Result<bool, RequestRefused> {
         Ok(self.replica.cluster.lock().grants_lease(request))
+    }
+}
+
+/// Asks whether the receiver's settings have `replicas = all`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AsksForAll;
+
+impl Rpc for AsksForAll {
+    const KIND: u8 = 100;
+    const SINCE: u16 = VERSION_4;
+    type Reply = bool;
+}
+
+impl Serve<AsksForAll> for Runtime {
+    async fn serve(self: &Arc<Self>, _: &PeerInfo, _: AsksForAll) -> Result<bool, RequestRefused> {
+        Ok(self.replica.cluster.lock().asks_for_all())
     }
 }

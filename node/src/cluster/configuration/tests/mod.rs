@@ -1,5 +1,6 @@
 mod healing;
 mod quorum;
+mod replacement;
 mod world;
 
 use rand::SeedableRng;
@@ -8,8 +9,8 @@ use rumour_crdt::Hlc;
 
 use super::*;
 use crate::base::trials::{effort, seeds};
-use crate::cluster::placement::Lineage;
 use crate::cluster::placement::testing::{founded, member, members, name};
+use crate::cluster::placement::{Lineage, RingEpoch};
 use world::{REBALANCE_AFTER, SOON, World};
 
 fn settings() -> ClusterConfigSettings {

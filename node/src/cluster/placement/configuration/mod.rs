@@ -210,6 +210,17 @@ impl Configuration {
         }
     }
 
+    /// Returns the successor that has the same members and `replicas = all`.
+    pub(crate) fn fully_replicated(&self) -> Self {
+        let former = Some(self.clone().into_former());
+        Self { epoch: self.epoch.next(), replicas: Replicas::All, former, suspended: None, ..self.clone() }
+    }
+
+    /// Returns whether every member owns every slot.
+    pub(crate) fn is_owned_by_all(&self) -> bool {
+        self.owners_per_slot() == self.members.len()
+    }
+
     /// Returns how often the record of the lock group has been amended, or zero if there is no such group.
     /// Amendments share their [epoch](Self::epoch).
     #[must_use]
@@ -380,7 +391,11 @@ impl Configuration {
             _ => false,
         };
         let follows = |former: &Former| former.epoch == self.placed() && former.members == self.members;
-        fits && self.lineage == next.lineage && next.former.as_ref().is_some_and(follows)
+        let keeps_former_owners =
+            next.replicas == self.replicas || next.replicas == Replicas::All && self.is_owned_by_all();
+        fits && keeps_former_owners
+            && self.lineage == next.lineage
+            && next.former.as_ref().is_some_and(follows)
     }
 
     /// Returns whether this configuration followed `base` through a recovery by

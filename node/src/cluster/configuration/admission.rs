@@ -1,0 +1,56 @@
+//! Decides when a connected node with a new name may be admitted.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rumour_transport::NodeId;
+use tokio::time::Instant;
+
+use super::ClusterConfig;
+use crate::cluster::placement::RingEpoch;
+
+const FIRST_MINUTE_MS: u64 = 60_000;
+/// The admission delay during the cluster's first minute. It lets newcomers that start together be admitted
+/// together.
+const INITIAL_ADMISSION_DELAY: Duration = Duration::from_secs(1);
+/// How long after a graceful stop a name is admitted without a trial.
+const RETURN_WINDOW: Duration = Duration::from_secs(300);
+
+/// The names of the members that stopped gracefully, each with the time of the first tick after its stop.
+pub(super) type StoppedNames = BTreeMap<NodeId, Option<Instant>>;
+
+impl ClusterConfig {
+    /// Remembers the name of a member that has announced its shutdown. It has passed a trial before, and a
+    /// graceful stop is no sign of a crash loop.
+    pub(super) fn note_stopped(&mut self, incarnation: u64) {
+        let member = self.current_and_former_members().find(|member| member.incarnation == incarnation);
+        if let Some(node) = member.map(|member| member.node.clone()) {
+            self.stopped.insert(node, None);
+        }
+    }
+
+    /// Schedules the admission of newcomers. There is no trial period in the cluster's first minute, when all
+    /// nodes are new.
+    pub(super) fn note_newcomers(&mut self, now: Instant, now_ms: u64) {
+        let Some(known) = self.acceptor.agreed() else { return };
+        // One stop exempts one admission, so that a crash loop that follows it is on trial again.
+        let is_away = |node: &NodeId| known.incarnation_of(node).is_none_or(|one| self.ended.contains(one));
+        self.stopped.retain(|node, since| is_away(node) && now < *since.get_or_insert(now) + RETURN_WINDOW);
+        let is_young = now_ms < known.lineage().founded_ms.saturating_add(FIRST_MINUTE_MS);
+        let mut newcomers = self.present();
+        newcomers.retain(|incarnation| !known.names(*incarnation));
+        self.admission_due.retain(|incarnation, _| newcomers.contains(incarnation));
+        let wait = match is_young {
+            // Admit immediately, so that batching for large clusters does not slow the start of a small one.
+            true if known.epoch() == RingEpoch::FIRST && newcomers.len() <= 2 => Duration::ZERO,
+            true => INITIAL_ADMISSION_DELAY.min(self.settings.trial),
+            false => self.settings.trial,
+        };
+        let back =
+            self.stopped.keys().filter_map(|node| self.peers.get(node)).map(|peer| peer.share.incarnation);
+        self.admission_due.extend(back.filter(|one| newcomers.contains(one)).map(|one| (one, now)));
+        for newcomer in newcomers {
+            self.admission_due.entry(newcomer).or_insert(now + wait);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Decides when a node is ready for clients, which also tells an orchestrator that it may stop the next node.
+//!
+//! A node with a member's name takes that member's place. It is ready once it has caught up, or is
+//! [filled](super::filling) while failures prevent that. A node with a new name adds to the majority that the cluster
+//! needs, while the node that it replaces stays a member for some time after its death. A new name therefore waits
+//! until the cluster can lose a node again: every member is connected and has caught up.
+
+use std::time::Duration;
+
+use rumour_transport::NodeId;
+use tokio::time::Instant;
+
+use super::{ClusterConfig, names_of};
+use crate::cluster::placement::{Configuration, RingEpoch, Share};
+
+/// The longest that a new name waits while no other node that it reaches can be ready.
+const CUT_OFF_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The state of a new name's wait for its first readiness.
+#[derive(Debug, Default)]
+pub(super) struct NewNameWait {
+    is_over: bool,
+    /// Whether the wait timed out, and some member has been unreachable ever since.
+    has_timed_out: bool,
+    /// Since when failures have kept this node waiting.
+    stalled_since: Option<Instant>,
+    /// Since when it has also been the oldest of the connected nodes.
+    cut_off_since: Option<Instant>,
+}
+
+impl ClusterConfig {
+    /// Updates the readiness. `is_oldest` says whether this node started before all connected peers.
+    pub(crate) fn note_readiness(&mut self, is_oldest: bool, now: Instant) {
+        let (is_filled, is_complete) = (self.filled.is_some(), self.unreachable().next().is_none());
+        self.new_name.has_timed_out &= !is_complete;
+        self.new_name.is_over |= self.is_established && is_complete && self.is_settled();
+        let is_stalled = !is_complete || self.is_blocked_by_failure();
+        let times_out = !self.new_name.is_over
+            && self.has_waited_enough(is_stalled, is_oldest, now)
+            && (self.is_established || is_filled);
+        if times_out {
+            tracing::warn!(
+                nodes = ?self.unreachable_members(),
+                "this node is ready although members are unreachable: stopping another node may lose data"
+            );
+            (self.new_name.is_over, self.new_name.has_timed_out) = (true, true);
+        }
+        let is_excused = times_out || self.new_name.is_over && self.is_blocked_by_failure();
+        self.is_ready_early |= !self.is_established && is_filled && is_excused;
+    }
+
+    /// Runs the timers of a new name, and returns whether it stops waiting for the unreachable members.
+    fn has_waited_enough(&mut self, is_stalled: bool, is_oldest: bool, now: Instant) -> bool {
+        let lasts = |since: &mut Option<Instant>, holds: bool, limit: Option<Duration>| {
+            *since = holds.then(|| since.unwrap_or(now));
+            since.zip(limit).is_some_and(|(since, limit)| now.saturating_duration_since(since) >= limit)
+        };
+        // An older peer is ready, or will be by this rule. Without one, this node may be the last that can serve. It
+        // may also be behind a partition, so it first gives the other side the time to remove the members that it lacks.
+        let cut_off_wait = self.settings.rebalance_after.saturating_mul(2).min(CUT_OFF_WAIT_MAX);
+        let is_last = lasts(&mut self.new_name.cut_off_since, is_stalled && is_oldest, Some(cut_off_wait));
+        let is_overdue = lasts(&mut self.new_name.stalled_since, is_stalled, self.settings.accept_loss_after);
+        let is_gone = |member: &Share| member.incarnation == self.me.incarnation || self.is_dead(member);
+        is_last || is_overdue || is_stalled && self.members().iter().all(is_gone)
+    }
+
+    /// Ends the wait if the latest configuration shows that this node is a founder or has a member's name.
+    pub(super) fn note_own_name(&mut self) {
+        let is_first = self.configuration().is_some_and(|known| known.epoch() == RingEpoch::FIRST);
+        let is_known = |member: &Share| {
+            member.node == self.me.node && (is_first || member.incarnation != self.me.incarnation)
+        };
+        let has_place = self.current_and_former_members().any(is_known);
+        self.new_name.is_over |= has_place;
+    }
+
+    /// Records that all seeds resolve to this node and no peer has connected, so it is the only node left of
+    /// its cluster.
+    pub(crate) fn note_alone(&mut self) {
+        self.is_ready_early |= self.configuration().is_none();
+    }
+
+    /// Returns whether this node is ready for clients without having caught up, because catching up might
+    /// never finish.
+    pub(crate) fn is_ready_early(&self) -> bool {
+        self.is_ready_early
+    }
+
+    /// Returns whether this node has a new name, and still waits until the cluster can lose a node.
+    pub(crate) fn awaits_members(&self) -> bool {
+        !self.new_name.is_over
+    }
+
+    /// Returns whether this node has a new name, and became ready without members that are still unreachable.
+    pub(crate) fn is_ready_by_timeout(&self) -> bool {
+        self.new_name.has_timed_out
+    }
+
+    /// Returns the names of the members that are not connected, or known to be dead.
+    pub(crate) fn unreachable_members(&self) -> Vec<NodeId> {
+        names_of(self.unreachable())
+    }
+
+    /// A member that was just killed does not count as down for some seconds, but no new node connects to it.
+    fn unreachable(&self) -> impl Iterator<Item = &Share> {
+        let present = self.present();
+        self.members().iter().filter(move |one| !present.contains(&one.incarnation) || self.is_dead(one))
+    }
+
+    pub(super) fn members(&self) -> &[Share] {
+        self.configuration().map(Configuration::members).unwrap_or_default()
+    }
+}

@@ -1,0 +1,106 @@
+//! Tests of restarts and replacements: admission, readiness, and the switch to `replicas = all`.
+
+use super::world::{REBALANCE_AFTER, SOON, TICK, World};
+use super::*;
+use crate::cluster::placement::testing::copies;
+
+const FIRST_MINUTE: Duration = Duration::from_secs(60);
+
+/// Returns three members past their first minute, and two stopped nodes with new names.
+fn three_of_five() -> World {
+    let mut world = World::seeded(5);
+    world.trial = REBALANCE_AFTER;
+    (0..5).for_each(|node| world.stop(node));
+    (0..3).for_each(|node| world.start(node));
+    world.pass(FIRST_MINUTE + SOON);
+    world
+}
+
+/// Ticks until a node no longer waits for the members, and returns how long that took.
+fn time_to_ready(world: &mut World, node: usize, is_oldest: bool, limit: Duration) -> Option<Duration> {
+    let began = world.now;
+    while world.cluster(node).awaits_members() && world.now < began + limit {
+        world.tick();
+        let now = world.now;
+        world.cluster(node).fill(|_| Hlc::MAX, now);
+        world.cluster(node).note_readiness(is_oldest, now);
+    }
+    (!world.cluster(node).awaits_members()).then(|| world.now - began)
+}
+
+#[tokio::test(start_paused = true)]
+async fn gracefully_stopped_name_skips_the_trial_once_and_only_for_five_minutes() {
+    let mut world = three_of_five();
+    let is_admitted_at_once = |world: &mut World, absence: Duration| {
+        world.pass(absence);
+        assert_eq!(world.members(0).len(), 2);
+        world.start(2);
+        world.pass(4 * TICK);
+        let is_member = world.cluster(2).is_member();
+        world.settle(REBALANCE_AFTER + SOON);
+        world.pass(SOON);
+        is_member
+    };
+    world.leave(2);
+    assert!(is_admitted_at_once(&mut world, SOON));
+    world.stop(2);
+    assert!(!is_admitted_at_once(&mut world, REBALANCE_AFTER + SOON), "it crashed");
+    world.leave(2);
+    assert!(!is_admitted_at_once(&mut world, Duration::from_secs(301)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_name_is_ready_only_once_the_dead_member_is_removed() {
+    let mut world = three_of_five();
+    world.trial = Duration::ZERO;
+    world.start(3);
+    assert!(time_to_ready(&mut world, 3, false, REBALANCE_AFTER + SOON).is_some());
+    world.start(4);
+    world.pass(SOON);
+    world.stop(0);
+    assert_eq!(time_to_ready(&mut world, 4, false, REBALANCE_AFTER - TICK), None);
+    assert!(world.cluster(4).is_established());
+    assert_eq!(world.cluster(4).unreachable_members(), [name(0)]);
+    assert!(time_to_ready(&mut world, 4, false, SOON).is_some());
+    assert_eq!((world.members(4).len(), world.cluster(4).is_ready_by_timeout()), (4, false));
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_majority_a_new_name_waits_longest_and_a_restarted_one_not_at_all() {
+    let patience = Duration::from_secs(120);
+    for (is_oldest, wait) in [(false, patience), (true, 2 * REBALANCE_AFTER)] {
+        let mut world = three_of_five();
+        world.stop(0);
+        world.restart(1);
+        world.start(3);
+        world.cluster(3).settings.accept_loss_after = Some(patience);
+        let waited = time_to_ready(&mut world, 3, is_oldest, patience + SOON).expect("it gives up");
+        assert!(wait <= waited && waited < wait + SOON, "{waited:?}");
+        assert!(world.cluster(3).is_ready_early() && world.cluster(3).is_ready_by_timeout());
+        assert!(!world.cluster(1).awaits_members());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cluster_adopts_full_replication_once_all_members_ask_and_own_every_key() {
+    for (replicas, is_adopted) in [(3, true), (2, false)] {
+        let mut world = World::replicating(3, replicas).at_rest();
+        let members = Vec::from_iter((0..3).filter_map(|node| world.incarnation(node)));
+        world.cluster(0).settings.replicas = Replicas::All;
+        assert_eq!(world.cluster(0).members_to_ask(), members[1..]);
+        world.cluster(0).note_asks_for_all(members[1], true);
+        world.cluster(0).note_asks_for_all(members[2], false);
+        world.pass(SOON);
+        let obstacle = match is_adopted {
+            true => FullReplicationObstacle::Members(vec![name(2)]),
+            false => FullReplicationObstacle::TooManyMembers,
+        };
+        assert_eq!(world.cluster(0).full_replication_obstacle(), Some(obstacle));
+        world.cluster(0).note_asks_for_all(members[2], true);
+        world.pass(SOON);
+        let known = world.cluster(2).configuration().cloned().expect("it is a member");
+        assert_eq!(known.replicas(), if is_adopted { Replicas::All } else { copies(replicas) });
+        assert_eq!(known.precedes(&known.fully_replicated()), is_adopted);
+        assert!(world.is_settled());
+    }
+}
