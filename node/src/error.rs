@@ -25,8 +25,12 @@ pub enum NotReady {
          up for 30 s"
     )]
     NoMember,
-    /// The node does not yet hold all writes that were acknowledged before it became a member.
-    #[error("this node is catching up with the other members: it does not count towards quorums yet")]
+    /// The node does not yet hold all writes that were acknowledged before it became a member. A node with a new
+    /// name also reports this while another member is catching up.
+    #[error(
+        "this node is catching up with the other members and does not count towards quorums yet, or it is new \
+         and waits until they have caught up too"
+    )]
     CatchingUp,
     /// The node does not know of any cluster.
     #[error(
@@ -47,9 +51,6 @@ pub enum NotReady {
         /// The members' names.
         nodes: Vec<NodeId>,
     },
-    /// The node has a new name, and some member has not caught up with the latest membership change.
-    #[error("this node is new, and waits until all slots have moved: do not stop another node yet")]
-    SlotsMoving,
     /// The node is not connected to a majority of the members.
     #[error("this node does not reach a majority of the members")]
     NoMajority,

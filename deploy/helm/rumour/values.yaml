@@ -1,6 +1,10 @@
 # How many pods. Lower it by one at a time, each after `rumour leave` in the last pod.
 nodes: 3
 
+# `one-redis` makes the pods behave like one Redis with Sentinel, on port 26379; it needs three pods to survive the
+# loss of one. Empty: a cache in which each pod answers by itself, so locks and queues are not safe.
+preset: ""
+
 image:
   # Built from deploy/docker/Dockerfile, and pushed to a registry of yours.
   repository: rumour
@@ -16,7 +20,7 @@ secretName: rumour
 tls:
   enabled: true
   # A Secret of yours with tls.crt and tls.key. For a release named rumour the certificate needs the names
-  # rumour.NAMESPACE.svc and, for cluster-aware clients, *.rumour-peers.NAMESPACE.svc.
+  # rumour.NAMESPACE.svc and, for cluster-aware and Sentinel clients, *.rumour-peers.NAMESPACE.svc.
   secretName: rumour-tls
   # Whether clients must present a certificate signed by the authority in that Secret's ca.crt.
   clientCertificates: false

@@ -128,9 +128,10 @@ impl Engine {
         }
         if cluster.awaits_members() {
             let nodes = cluster.unreachable_members();
-            return match nodes.is_empty() {
-                true => established.and(Err(NotReady::SlotsMoving)),
-                false => Err(NotReady::MembersDown { nodes }),
+            let is_stalled = !nodes.is_empty() && (established.is_ok() || cluster.is_blocked_by_failure());
+            return match is_stalled {
+                true => Err(NotReady::MembersDown { nodes }),
+                false => established.and(Err(NotReady::CatchingUp)),
             };
         }
         drop(cluster);

@@ -8,6 +8,7 @@ use bytesize::ByteSize;
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 
+use super::preset::Preset;
 use super::sources::SourceTable;
 use crate::base::keyspace_events::KeyspaceEvents;
 use crate::base::process::memory_limit_bytes;
@@ -17,12 +18,16 @@ use crate::cluster::placement::Replicas;
 use crate::config::{EvictionPolicy, NamespaceSettings};
 use crate::redis::OutputBufferLimit;
 
-/// Flags override the environment, which overrides the configuration file, which overrides the defaults.
+/// Flags override the environment, which overrides the configuration file, which overrides a preset and the defaults.
 #[derive(Debug, Default, Args)]
 pub struct RunArgs {
     /// Configuration file; its keys are named like these flags, with underscores [default: ./rumour.toml if there is one]
     #[arg(long, env = "RUMOUR_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Defaults for applications that were written for one Redis: --route all, --replicas all, --partition majority,
+    /// --eviction noeviction, --redis-clients cluster, and --sentinel on the Redis port plus 20000 [default: none]
+    #[arg(long, env = "RUMOUR_PRESET", value_name = "NAME")]
+    pub preset: Option<Preset>,
     /// This node's stable name: lower-case letters, digits, '-' and '.'
     #[arg(long, env = "RUMOUR_NAME")]
     pub name: Option<String>,

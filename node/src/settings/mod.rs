@@ -19,6 +19,8 @@ pub mod ports;
 #[doc(hidden)]
 pub mod prefixes;
 #[doc(hidden)]
+pub mod preset;
+#[doc(hidden)]
 pub mod sources;
 #[doc(hidden)]
 pub mod text_file;

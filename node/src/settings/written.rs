@@ -1,5 +1,5 @@
-//! The settings of a node. In order of precedence: flags, the environment, the configuration file, the
-//! defaults.
+//! The settings of a node. In order of precedence: flags, the environment, the configuration file, a
+//! preset, the defaults.
 //!
 //! [`RunArgs`] is the only definition of the settings, and clap parses them whatever their source.
 
@@ -17,6 +17,7 @@ use toml::de::DeTable;
 
 use super::args::RunArgs;
 use super::config_file::{self, ConfigFile, TABLES};
+use super::preset::Preset;
 use super::{SettingsError, text_file};
 
 const DEFAULT_PATH: &str = "rumour.toml";
@@ -28,6 +29,7 @@ pub enum Source {
     Flag,
     Environment,
     File,
+    Preset,
 }
 
 /// Unparsed setting values and their origins, by key.
@@ -101,9 +103,15 @@ impl Written {
     pub fn with_table(&self, table: &Spanned<DeTable<'_>>, text: &str) -> Result<Merged, (usize, String)> {
         let wrong = |problem| (config_file::line_at(text, table.span().start), problem);
         let (file, mut written) = (ConfigFile::read(table.clone(), text)?, self.clone());
+        // These settings may result from an earlier merge, whose preset must yield to this table too.
+        written.0.retain(|_, (_, source)| *source != Source::Preset);
         for (key, value, line) in &file.entries {
             let values = values_of(key, value).map_err(|problem| (*line, problem))?;
             written.0.entry(key.clone()).or_insert((values, Source::File));
+        }
+        let preset = written.parse().map_err(wrong)?.get_one::<Preset>("preset").copied();
+        for (key, value) in preset.into_iter().flat_map(Preset::settings) {
+            written.0.entry((*key).to_owned()).or_insert_with(|| (vec![value.into()], Source::Preset));
         }
         let args = RunArgs::from_arg_matches(&written.parse().map_err(wrong)?)
             .map_err(|error| wrong(error.to_string()))?;
@@ -186,7 +194,9 @@ mod tests {
     use bytesize::ByteSize;
 
     use super::*;
-    use crate::{Consistency, NamespaceSettings};
+    use crate::base::route::Route;
+    use crate::cluster::placement::Replicas;
+    use crate::{Consistency, EvictionPolicy, NamespaceSettings};
 
     fn merge(flags: &[&str], text: &str) -> Result<RunArgs, String> {
         let written = Written::by(&definitions().get_matches_from(flags));
@@ -202,6 +212,25 @@ mod tests {
         let args = merge(&["--name", "flag"], text).unwrap();
         assert_eq!((args.name.as_deref(), args.redis.as_deref()), (Some("flag"), Some("off")));
         assert_eq!((args.seeds, args.admin, args.log_json), (vec!["10.0.0.1:7400".to_owned()], None, true));
+    }
+
+    #[test]
+    fn explicit_settings_override_a_preset_from_any_source() {
+        let shown = |args: RunArgs| (args.route, args.replicas, args.eviction);
+        let (route, replicas) = (Some(Route::All), Some(Replicas::All));
+        let args = merge(&[], "preset = 'one-redis'").unwrap();
+        assert_eq!(shown(args), (route, replicas, Some(EvictionPolicy::NoEviction)));
+        for (flags, text) in [
+            (["--preset", "one-redis"], "eviction = 'volatile-ttl'"),
+            (["--eviction", "volatile-ttl"], "preset = 'one-redis'"),
+        ] {
+            assert_eq!(
+                shown(merge(&flags, text).unwrap()),
+                (route, replicas, Some(EvictionPolicy::VolatileTtl))
+            );
+        }
+        let message = merge(&[], "preset = 'redis'").unwrap_err();
+        assert!(message.starts_with("r.toml line 1: ") && message.contains("one-redis"), "{message}");
     }
 
     #[test]

@@ -60,6 +60,7 @@ fn a_node_is_healthy_at_once_and_ready_once_it_serves() {
 fn a_ready_node_stays_ready_while_members_join_and_leave() {
     let dir = TempDir::new();
     let nodes = settled_cluster(&dir, 3, |spec| spec.with("--replicas", "2"));
+    nodes.iter().for_each(|node| wait_readyz(node, PATIENCE));
     write_keys(nodes[0].addr(), 0..5_000, "x");
     let ((watching, over), watched) = (channel::<()>(), &nodes);
     std::thread::scope(|threads| {

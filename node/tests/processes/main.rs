@@ -28,6 +28,7 @@ mod memory;
 mod names;
 mod operating;
 mod output;
+mod replacement;
 mod replication;
 mod security;
 mod seeds;

@@ -4,8 +4,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use rumour::Consistency;
+use rumour::error::NotReady;
 use rumour::placement::{Configuration, SLOTS};
-use rumour::{Consistency, NotReady};
 use tokio::time::Instant;
 
 use super::{Cluster, node_name};

@@ -16,6 +16,7 @@ mod former_owners;
 mod forwarding;
 mod founder;
 mod full_cache;
+mod graceful;
 mod history;
 mod idle_expiry;
 mod invalidation;
@@ -44,6 +45,7 @@ mod rate_limits;
 mod removal;
 mod restless;
 mod rewind;
+mod rollout;
 mod routing;
 mod silent;
 mod skew;
@@ -209,6 +211,11 @@ pub fn all() -> &'static [Scenario] {
         units::SCENARIO,
         join::SCENARIO,
         leave::SCENARIO,
+        graceful::STALLED_LEAVE,
+        graceful::RESTARTS,
+        rollout::CALM,
+        rollout::PARTITIONED,
+        rollout::ORPHANED,
         maintenance::SCENARIO,
         traces::SCENARIO,
         rewind::SCENARIO,

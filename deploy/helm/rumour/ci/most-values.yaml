@@ -1,4 +1,4 @@
-# For deploy/check: every branch of the templates that the defaults do not take.
+# For deploy/check: every branch of the templates that the defaults and the preset do not take.
 nodes: 5
 image:
   repository: registry.example/rumour

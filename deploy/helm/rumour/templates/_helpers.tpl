@@ -15,9 +15,10 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 
 {{/* Fails on values that would be silently ignored, or would get the pods killed for using too much memory. */}}
 {{- define "rumour.check" -}}
-{{- $own := list "name" "listen" "advertise" "seeds" "bootstrap_expect" "key_file" "redis" "redis_advertise" "redis_users_file"
+{{- $own := list "name" "preset" "listen" "advertise" "seeds" "bootstrap_expect" "key_file" "redis" "redis_advertise" "redis_users_file"
     "redis_password_file" "redis_cert_file" "redis_cert_key_file" "redis_ca_file" "admin" "metrics" "max_memory" "stay_after_leave" }}
 {{- if .Values.snapshots.enabled }}{{ $own = append $own "snapshots" }}{{ end }}
+{{- if .Values.preset }}{{ $own = append $own "sentinel" }}{{ end }}
 {{- $beforeTables := regexSplit "(?m)^\\s*\\[" .Values.settings 2 | first }}
 {{- range $own }}
 {{- if regexMatch (printf "(?m)^\\s*%s\\s*=" .) $beforeTables }}

@@ -11,6 +11,11 @@ spec:
     - name: redis
       port: 6379
       targetPort: redis
+    {{- if .Values.preset }}
+    - name: sentinel
+      port: 26379
+      targetPort: sentinel
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -32,6 +37,11 @@ spec:
     - name: redis
       port: 6379
       targetPort: redis
+    {{- if .Values.preset }}
+    - name: sentinel
+      port: 26379
+      targetPort: sentinel
+    {{- end }}
     {{- if .Values.metrics.enabled }}
     - name: metrics
       port: 7490

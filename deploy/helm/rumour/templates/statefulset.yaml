@@ -80,6 +80,10 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
             - name: RUMOUR_CONFIG
               value: /etc/rumour/settings/rumour.toml
+            {{- with .Values.preset }}
+            - name: RUMOUR_PRESET
+              value: {{ . }}
+            {{- end }}
             - name: RUMOUR_KEY_FILE
               value: /etc/rumour/secrets/cluster.key
             - name: RUMOUR_LISTEN
@@ -128,6 +132,10 @@ spec:
               protocol: UDP
             - name: redis
               containerPort: 6379
+            {{- if .Values.preset }}
+            - name: sentinel
+              containerPort: 26379
+            {{- end }}
             {{- if .Values.metrics.enabled }}
             - name: metrics
               containerPort: 7490

@@ -15,7 +15,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::cluster::membership::MemberState;
 use crate::engine::Engine;
-use crate::report::status::{Coverage, LockStatus, Status, Warning};
+use crate::report::status::{Coverage, LockStatus, RoutingStatus, Status, Warning};
 pub(super) use history::History;
 pub use history::{MemberFigures, Sample};
 pub use verdict::{Health, Verdict};
@@ -50,6 +50,9 @@ pub struct Overview {
     /// This node's view of the lock group, if there is one.
     #[serde(default)]
     pub locks: Option<LockStatus>,
+    /// This node's view of the primary, once a command has been routed.
+    #[serde(default)]
+    pub routing: Option<RoutingStatus>,
 }
 
 /// One member in an [`Overview`].
@@ -131,6 +134,7 @@ fn overview_of(status: Status, engine: &Engine, history: &Mutex<History>) -> Ove
             .filter_map(|event| serde_json::to_value(event).ok())
             .collect(),
         locks: status.locks,
+        routing: status.routing,
         cluster: status.cluster,
         node: status.node,
         at_ms,

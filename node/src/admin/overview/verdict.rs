@@ -153,13 +153,7 @@ pub(super) fn judge(
     let degraded = |cause, action: &str| verdict(Health::Degraded, cause, action);
     let is_joining = matches!(
         not_ready,
-        Some(
-            NotReady::NoMember
-                | NotReady::CatchingUp
-                | NotReady::NoVoter
-                | NotReady::SlotsMoving
-                | NotReady::MembersDown { .. }
-        )
+        Some(NotReady::NoMember | NotReady::CatchingUp | NotReady::NoVoter | NotReady::MembersDown { .. })
     );
     if slots.ownerless > 0 && !gone.is_empty() && status.state != MemberState::Leaving {
         let cause = format!("{} unreachable, and {} slots have no other owner", are(&gone), slots.ownerless);

@@ -16,9 +16,11 @@
  * @typedef {{voters: string[], unreachable: string[], leader: string | null, leaderless_ms: number,
  *   quarantine_ms: number, quarantined?: Record<string, number>, usage: LockUsage,
  *   table: {holders: number, waiters: number, keys: number} | null}} Locks
+ * @typedef {{route: string, has_one_primary: boolean, primary: string | null, relay?: string | null,
+ *   needs_majority?: boolean}} Routing
  * @typedef {{cluster: string, node: string, at_ms: number, verdict: Verdict, warnings: Advice[], members: Member[],
  *   slots: Slots, samples: Sample[], events: Happening[], conflicts: Record<string, number>,
- *   locks?: Locks | null}} Overview
+ *   locks?: Locks | null, routing?: Routing | null}} Overview
  * @typedef {"good" | "warn" | "bad" | "busy" | "plain" | "unknown"} Tone A class of page.css and a shape of index.html.
  * @typedef {Node | string | null | false} Child
  */
@@ -186,6 +188,14 @@ function margin({ verdict, slots }) {
   return `${nodes} may fail, and every key still has a copy.`;
 }
 
+/** @param {Routing} routing */
+function leadership({ route, has_one_primary, primary, relay, needs_majority }) {
+  const nobody = has_one_primary ? "No node is the primary" : "Each slot has its own primary";
+  const who = primary ? `${primary} is the primary${relay ? `, reached through ${relay}` : ""}` : nobody;
+  const sides = needs_majority ? "only a majority continues" : "both sides continue";
+  return `${who} (route ${route}). In a partition, ${sides}.`;
+}
+
 /** @param {Overview} overview */
 function showVerdict(overview) {
   const { verdict, warnings } = overview;
@@ -200,6 +210,7 @@ function showVerdict(overview) {
     ? [verdict.cause && html("p", {}, "Cause at that time: ", ...prose(sentence(verdict.cause)))]
     : [
         html("p", {}, margin(overview), overview.slots.moving && " Slots are moving."),
+        overview.routing && html("p", {}, leadership(overview.routing)),
         verdict.action && html("p", {}, html("b", {}, "What to do: "), ...prose(sentence(verdict.action))),
       ];
   show(

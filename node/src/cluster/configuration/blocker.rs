@@ -107,7 +107,7 @@ impl ClusterConfig {
     }
 
     /// Whether nodes that are down keep the membership from changing.
-    pub(super) fn is_blocked_by_failure(&self) -> bool {
+    pub(crate) fn is_blocked_by_failure(&self) -> bool {
         self.blocker.as_ref().is_some_and(|blocker| blocker.reason != BlockReason::SlotsMoving)
     }
 

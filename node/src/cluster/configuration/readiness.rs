@@ -33,7 +33,8 @@ impl ClusterConfig {
     pub(crate) fn note_readiness(&mut self, is_oldest: bool, now: Instant) {
         let (is_filled, is_complete) = (self.filled.is_some(), self.unreachable().next().is_none());
         self.new_name.has_timed_out &= !is_complete;
-        self.new_name.is_over |= self.is_established && is_complete && self.is_settled();
+        let has_moved = self.is_settled() && self.suspension().is_none();
+        self.new_name.is_over |= self.is_established && is_complete && has_moved;
         let is_stalled = !is_complete || self.is_blocked_by_failure();
         let times_out = !self.new_name.is_over
             && self.has_waited_enough(is_stalled, is_oldest, now)
@@ -96,7 +97,8 @@ impl ClusterConfig {
         self.new_name.has_timed_out
     }
 
-    /// Returns the names of the members that are not connected, or known to be dead.
+    /// Returns the names of the members that are not connected or known to be dead, and of such nodes that suspended
+    /// slots wait for.
     pub(crate) fn unreachable_members(&self) -> Vec<NodeId> {
         names_of(self.unreachable())
     }
@@ -104,7 +106,8 @@ impl ClusterConfig {
     /// A member that was just killed does not count as down for some seconds, but no new node connects to it.
     fn unreachable(&self) -> impl Iterator<Item = &Share> {
         let present = self.present();
-        self.members().iter().filter(move |one| !present.contains(&one.incarnation) || self.is_dead(one))
+        let needed = self.members().iter().chain(self.undrained());
+        needed.filter(move |one| !present.contains(&one.incarnation) || self.is_dead(one))
     }
 
     pub(super) fn members(&self) -> &[Share] {

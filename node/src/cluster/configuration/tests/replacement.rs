@@ -52,6 +52,7 @@ async fn gracefully_stopped_name_skips_the_trial_once_and_only_for_five_minutes(
 #[tokio::test(start_paused = true)]
 async fn new_name_is_ready_only_once_the_dead_member_is_removed() {
     let mut world = three_of_five();
+    // Once it is a member, the first new node admits the second without a trial.
     world.trial = Duration::ZERO;
     world.start(3);
     assert!(time_to_ready(&mut world, 3, false, REBALANCE_AFTER + SOON).is_some());

@@ -1,0 +1,2 @@
+# For deploy/check: the recipe of docs/deploying.md.
+preset: one-redis
