@@ -1,13 +1,14 @@
 //! The lock under which commands are executed: shared by all connections, or held by one exclusively.
 //!
 //! A batch of requests takes the lock once, in shared mode. `EXEC` and commands that change several keys
-//! atomically take it exclusively, so that no other connection's command runs meanwhile. Replication does
-//! not take this lock, and the embedding API takes it only to change lists.
+//! atomically take it exclusively, so that no other connection's command runs meanwhile. Replication
+//! takes this lock only to merge units, and the embedding API only to change lists.
 //!
 //! A thread buffers the records of its writes while it holds the lock, and appends them to the peers' logs before it
 //! releases it. The writes made under the exclusive lock are one unit.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -54,6 +55,13 @@ impl ExecutionLock {
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
         let shared = Some(worker::read(&self.lock));
         ExecutionGuard { lock: self, shared, before: self.buffers.set_buffering(Buffering::Batch) }
+    }
+
+    /// Keeps commands from running while a peer's unit is merged. Returns `None` if a long command or script has the
+    /// lock, which may itself wait for replication.
+    pub(crate) fn pause_commands(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        const PATIENCE: Duration = Duration::from_millis(20);
+        worker::try_write(&self.lock, PATIENCE)
     }
 }
 

@@ -107,6 +107,12 @@ pub(crate) fn write<T>(lock: &RwLock<T>) -> RwLockWriteGuard<'_, T> {
     lock.try_write().or_else(soon).unwrap_or_else(|| occupy(|| lock.write()))
 }
 
+/// Like `write`, but gives up after about `patience`.
+pub(crate) fn try_write<T>(lock: &RwLock<T>, patience: Duration) -> Option<RwLockWriteGuard<'_, T>> {
+    let soon = || lock.try_write_for(SHORT_WAIT);
+    lock.try_write().or_else(soon).or_else(|| occupy(|| lock.try_write_for(patience)))
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;

@@ -86,10 +86,7 @@ impl Engine {
             self.drop_databases(Some(database));
             return Ok(());
         }
-        let watermark = self.inner.clock.mint(Some(self.inner.store.flushed()));
-        self.inner.store.flush(watermark);
-        self.inner.on_flush();
-        self.inner.fanout.announce();
+        self.inner.flush(self.inner.clock.mint(Some(self.inner.store.flushed())));
         Ok(())
     }
 }

@@ -120,6 +120,7 @@ pub(super) fn offline_replica(
         cluster: RankedMutex::new(cluster),
         slot_state: RankedMutex::new(SlotState::everything()),
         removals: Removals::default(),
+        units: crate::replica::Units::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
         progress_changed: tokio::sync::Notify::new(),

@@ -12,7 +12,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp, WriteRecord};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
-use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource};
+use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource, Units};
 use crate::base::counters::Counters;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::base::route::Route;
@@ -44,6 +44,7 @@ pub(crate) struct Replica {
     pub(crate) store: Store,
     pub(crate) clock: NodeClock,
     pub(crate) fanout: Fanout,
+    pub(crate) units: Units,
     pub(crate) counters: Arc<Counters>,
     pub(crate) conflicts: ConflictLog,
     pub(crate) namespaces: Arc<Namespaces>,
@@ -230,6 +231,10 @@ impl Replica {
         if self.clock.observe(clock).is_err() {
             self.counters.refused_future.add(1);
         }
+        self.follow_flush(flushed);
+    }
+
+    pub(crate) fn follow_flush(&self, flushed: Stamp) {
         if flushed > self.store.flushed() {
             if self.clock.observe(flushed.time).is_err() {
                 self.counters.refused_future.add(1);

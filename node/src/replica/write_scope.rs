@@ -6,9 +6,10 @@
 use std::any::Any;
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use rumour_crdt::{ActorId, Entry, Hlc, WriteRecord};
+use rumour_crdt::{ActorId, Entry, Hlc, Stamp, WriteRecord};
 
 use super::Replica;
 use crate::base::execution_lock::{Buffering, WriteBuffers};
@@ -39,6 +40,8 @@ struct Scope {
     replica: usize,
     buffering: Buffering,
     buffer: Buffer,
+    /// Whether the present unit has flushed, which counts as an open write.
+    has_flushed: bool,
     /// The [marks](super::outbox::Fanout::mark_buffered) of the buffered keys.
     marks: Vec<usize>,
     /// Guards that must outlive the buffered records.
@@ -60,8 +63,19 @@ impl WriteBuffers for Replica {
     fn set_buffering(&self, buffering: Buffering) -> Buffering {
         self.with_scope(|scope| {
             self.append(scope);
+            if std::mem::take(&mut scope.has_flushed) {
+                // The unit had no other change.
+                *self.units.flush.lock() = None;
+                self.store.open_writes().end_kept();
+            }
             scope.replica = self.address();
-            std::mem::replace(&mut scope.buffering, buffering)
+            let before = std::mem::replace(&mut scope.buffering, buffering);
+            match (before == Buffering::Unit, buffering == Buffering::Unit) {
+                (false, true) => _ = self.units.open.fetch_add(1, SeqCst),
+                (true, false) => _ = self.units.open.fetch_sub(1, SeqCst),
+                _ => {}
+            }
+            before
         })
     }
 }
@@ -116,7 +130,7 @@ impl Replica {
                 if scope.buffer.len() == 0 {
                     self.store.open_writes().keep_open();
                 }
-                if self.store.counts_changes() {
+                if scope.buffering == Buffering::Unit || self.store.counts_changes() {
                     scope.marks.push(self.fanout.mark_buffered(key));
                 }
             }
@@ -148,6 +162,36 @@ impl Replica {
         let is_nested = self.with_scope(|scope| scope.buffering == Buffering::Unit);
         let _unit = (!is_nested).then(|| Unit(self, self.set_buffering(Buffering::Unit)));
         run()
+    }
+
+    /// Ends this thread's present unit with an attachment, which the connected owners of `slots` [receive](Self::on_attachment)
+    /// with the unit's changes. A unit without changes is not sent.
+    pub(crate) fn attach(&self, slots: &[u16], attachment: &[u8]) {
+        self.with_scope(|scope| {
+            if scope.buffering == Buffering::Unit && scope.buffer.len() > 0 {
+                scope.buffer.attach(slots, attachment);
+                self.append(scope);
+            }
+        });
+    }
+
+    /// Removes the keys before `watermark`, here and at the peers. Inside a unit, the peers flush when they merge it.
+    pub(crate) fn flush(&self, watermark: Stamp) {
+        let is_in_unit = self.with_scope(|scope| {
+            // Otherwise the keys have different owners, and forwarded reads must carry the watermark at once.
+            if scope.buffering == Buffering::Unit && self.store.holds_all() && !scope.has_flushed {
+                scope.has_flushed = true;
+                self.store.open_writes().keep_open();
+            }
+            scope.has_flushed
+        });
+        if is_in_unit {
+            let before = self.shared_flush();
+            *self.units.flush.lock() = Some((before, watermark));
+        }
+        self.store.flush(watermark);
+        self.on_flush();
+        self.fanout.announce();
     }
 
     /// Drops `guard` once the writes that this thread has made are in the logs.
@@ -203,11 +247,11 @@ impl Replica {
         })
     }
 
-    fn append(&self, Scope { buffering, buffer, marks, guards, .. }: &mut Scope) {
+    fn append(&self, Scope { buffering, buffer, has_flushed, marks, guards, .. }: &mut Scope) {
         if buffer.len() == 0 {
             return;
         }
-        let is_unit = *buffering == Buffering::Unit && buffer.len() > 1;
+        let is_unit = *buffering == Buffering::Unit && (buffer.len() > 1 || *has_flushed);
         buffer.resolve_keys(is_unit, ActorId::new(self.incarnation), &|key| self.capture(key, is_unit));
         self.fanout.append(buffer, is_unit);
         buffer.unlogged().for_each(|key| self.keep_unsent(key));
@@ -215,6 +259,9 @@ impl Replica {
         guards.clear();
         buffer.clear();
         if *buffering != Buffering::Off {
+            self.store.open_writes().end_kept();
+        }
+        if std::mem::take(has_flushed) {
             self.store.open_writes().end_kept();
         }
     }

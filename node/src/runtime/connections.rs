@@ -157,7 +157,7 @@ impl Runtime {
         Greeting {
             clock,
             owners,
-            flushed: self.replica.store.flushed(),
+            flushed: self.replica.shared_flush(),
             serving: self.replica.phase.is_serving(),
             members: members.take(GREETING_MEMBERS_LIMIT).collect(),
         }

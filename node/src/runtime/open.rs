@@ -221,6 +221,7 @@ fn replica(
         cluster: RankedMutex::new(cluster(config, incarnation)),
         slot_state: RankedMutex::new(SlotState::everything()),
         removals: Removals::default(),
+        units: crate::replica::Units::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
         progress_changed: Notify::new(),

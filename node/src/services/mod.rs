@@ -66,7 +66,13 @@ impl Services {
     pub(crate) fn new(peers: Arc<Peers>, sync_kicks: mpsc::Sender<NodeId>, tuning: &Tuning) -> Self {
         let invalidation = Arc::new(InvalidationService::new(&peers));
         let reads = Arc::new(ReadService::new(&peers, invalidation.clone()));
-        let sync = Arc::new(SyncService::new(&peers, invalidation.clone(), sync_kicks, tuning.sync_rate));
+        let sync = Arc::new(SyncService::new(
+            &peers,
+            invalidation.clone(),
+            reads.clone(),
+            sync_kicks,
+            tuning.sync_rate,
+        ));
         let routing =
             Arc::new(RoutingService::new(&peers, sync.clone(), reads.clone(), invalidation.clone()));
         Self {

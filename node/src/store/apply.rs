@@ -202,6 +202,17 @@ impl Store {
         }
     }
 
+    /// Returns whether this node may need the whole key instead of a delta of this epoch. Slots that are still
+    /// being copied do not count.
+    pub(crate) fn may_lack_life_of(&self, key: &[u8], epoch: Stamp, now_ms: u64) -> bool {
+        let (slot, hash) = self.locate(key);
+        let shard = self.shard(slot);
+        self.served.contains(slot)
+            && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none_or(|record| {
+                record.stamp(shard.actors()) < epoch || record.has_expiry() && !record.is_shown(now_ms)
+            })
+    }
+
     /// Whether an entry for an absent key began after everything that this node has lost of the key.
     fn is_after_losses(&self, shard: &Shard, (slot, hash, _): Located<'_>, entry: &Entry) -> bool {
         let is_since_recall =

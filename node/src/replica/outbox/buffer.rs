@@ -119,6 +119,20 @@ impl Buffer {
         self.items.push(Item { encoded, slot, priority, tracker, is_repeat: false, is_logged, is_left_out });
     }
 
+    /// Adds an attachment for the owners of `slots`. It must be the last record.
+    pub(crate) fn attach(&mut self, slots: &[u16], attachment: &[u8]) {
+        let Encoded { bytes, time, .. } = self.encode(Record::attachment(attachment), Hlc::MAX);
+        self.items.extend(slots.iter().map(|slot| Item {
+            encoded: Encoded { bytes: bytes.clone(), time, shared: None },
+            slot: *slot,
+            priority: Priority::Awaited,
+            tracker: None,
+            is_repeat: false,
+            is_logged: Cell::new(true),
+            is_left_out: Cell::new(false),
+        }));
+    }
+
     #[inline]
     fn encode(&mut self, record: Record<'_>, time: Hlc) -> Encoded {
         let start = self.bytes.len();

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc};
 use smallvec::SmallVec;
 
-use super::record::{FOLLOWS, FOREIGN, Form, Record, Records};
+use super::record::{ATTACHMENT, FOLLOWS, FOREIGN, Form, Record, Records};
 
 /// A segment ends with the unit that reaches this size or this number of records.
 const SEGMENT_BYTES: usize = 192 * 1024;
@@ -43,6 +43,7 @@ pub(crate) struct Segment {
 /// The facts that let a link handle a segment without reading its records.
 #[derive(Debug, Clone)]
 pub(crate) struct Summary {
+    /// Attachments are not counted, here or in the log.
     pub(crate) records: usize,
     /// No write in the segment is earlier. Records by key have no time.
     pub(crate) oldest: Hlc,
@@ -73,6 +74,11 @@ impl<'a> Pending<'a> {
     #[inline]
     pub(super) fn form(&self) -> Form {
         Form::of(self.bytes[0])
+    }
+
+    #[inline]
+    pub(super) fn is_attachment(&self) -> bool {
+        self.bytes[0] & ATTACHMENT != 0
     }
 
     pub(super) fn record(&self) -> Record<'a> {
@@ -119,7 +125,7 @@ impl Segment {
     /// Removes and returns the records from `offset` on.
     fn split_off(&mut self, offset: u64) -> Self {
         let bytes = self.bytes.split_off((offset - self.start) as usize);
-        let kept = self.records().count();
+        let kept = self.records().changes().count();
         let summary = &mut self.summary;
         let shared = summary.shared.split_off(summary.shared.partition_point(|(at, _)| *at < offset));
         let records = std::mem::replace(&mut summary.records, kept) - kept;
@@ -175,7 +181,8 @@ impl Log {
         if follows {
             self.tail[at] |= FOLLOWS;
         }
-        summary.records += 1;
+        let counted = usize::from(!pending.is_attachment());
+        summary.records += counted;
         summary.oldest = summary.oldest.min(pending.time);
         summary.has_references |= !pending.form().is_inline();
         summary.may_release |= pending.bytes[0] & FOREIGN != 0 || pending.form() == Form::Key;
@@ -184,8 +191,8 @@ impl Log {
             summary.shared.push((offset, shared.clone()));
         }
         self.end += pending.bytes.len() as u64;
-        self.records += 1;
-        self.unsent_records += 1;
+        self.records += counted;
+        self.unsent_records += counted;
         offset
     }
 
@@ -261,12 +268,12 @@ impl Log {
         self.segments.range(..self.segment_at(offset))
     }
 
-    /// Returns the records from `offset` on.
+    /// Returns the changes from `offset` on.
     pub(super) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Record<'_>)> {
         let segments = self.segments.range(self.segment_at(offset)..);
         let parts = segments.map(|segment| (segment.start, &segment.bytes[..]));
         parts.chain([(self.tail_start(), &self.tail[..])]).flat_map(move |(start, bytes)| {
-            Records::new(start.max(offset), &bytes[offset.saturating_sub(start) as usize..])
+            Records::new(start.max(offset), &bytes[offset.saturating_sub(start) as usize..]).changes()
         })
     }
 }

@@ -11,6 +11,8 @@ pub(super) const FOLLOWS: u8 = 1 << 2;
 pub(super) const DELTA: u8 = 1 << 3;
 /// The writer did not own the key.
 pub(super) const FOREIGN: u8 = 1 << 4;
+/// The record changes no key. Its payload is the attachment of its unit.
+pub(super) const ATTACHMENT: u8 = 1 << 5;
 
 /// The content of a record's payload. The two forms without a payload are never sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +52,10 @@ impl<'a> Record<'a> {
     /// Returns the record that stands for the whole state of `key`.
     pub(super) fn by_key(key: &'a [u8]) -> Self {
         Self { tag: Form::Key as u8, key, payload: &[] }
+    }
+
+    pub(super) fn attachment(payload: &'a [u8]) -> Self {
+        Self { tag: ATTACHMENT, key: &[], payload }
     }
 
     /// Encodes an entry of the log of `writer` into `payload`. Returns `None` if it is too large for a frame.
@@ -100,6 +106,11 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn follows(self) -> bool {
         self.tag & FOLLOWS != 0
+    }
+
+    #[inline]
+    pub(crate) fn is_attachment(self) -> bool {
+        self.tag & ATTACHMENT != 0
     }
 
     pub(crate) fn is_delta(self) -> bool {
@@ -165,6 +176,11 @@ impl<'a> Records<'a> {
     /// Returns the offset of the next record.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
+    }
+
+    /// Leaves out the attachments.
+    pub(crate) fn changes(self) -> impl Iterator<Item = (u64, Record<'a>)> {
+        self.filter(|(_, record)| !record.is_attachment())
     }
 
     /// Fails unless all bytes were read. The iteration also ends at a truncated record.

@@ -52,6 +52,10 @@ async fn answer(
             .await
             .map_err(|_| "entries too large for a reply did not arrive in time")?;
     }
+    if !reply.entries.is_empty() {
+        let keys = Vec::from_iter(reply.entries.iter().map(|(key, _)| &key[..]));
+        await_units(replica, &keys, peer).await?;
+    }
     if replica.has_left_behind(rumour_crdt::ActorId::new(peer.incarnation)) {
         // The peer's own copy may be a deleted one, which a miss here would not replace.
         reply.progress.caught_up = None;
@@ -61,6 +65,16 @@ async fn answer(
     reply.progress =
         ConfigProgress { caught_up: reply.progress.caught_up, ..replica.cluster.lock().progress() };
     Ok(reply)
+}
+
+/// Waits until a crash of this node would not leave only that part of a unit which these keys show to `peer`.
+pub(super) async fn await_units(
+    replica: &Replica,
+    keys: &[&[u8]],
+    peer: &PeerInfo,
+) -> Result<(), &'static str> {
+    let delivered = timeout(ANSWER_TIMEOUT, replica.await_units_of(keys, &peer.node)).await;
+    delivered.map_err(|_| "a transaction on the keys was not replicated in time")
 }
 
 /// Builds the reply to a peer's read request. Entries that do not fit are queued for replication, and

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
+use bytes::Bytes;
 use rumour_crdt::{Hlc, Stamp};
 use serde::{Deserialize, Serialize};
 
@@ -11,6 +12,31 @@ use crate::replica::removal::LoggedTime;
 
 /// The maximum number of gaps, and of times, that a receiver keeps apart.
 const PENDING_LIMIT: usize = 64;
+/// The size of the waiting attachments above which later ones are dropped.
+const HELD_BYTES_LIMIT: usize = 1024 * 1024;
+
+/// The properties of a frame.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Flags(pub(super) u8);
+
+impl Flags {
+    /// The sender needs to know which records were overtaken.
+    pub(super) const AWAITED: u8 = 1;
+    /// The frame may have a unit, so it is merged whole or not at all.
+    pub(super) const UNITS: u8 = 1 << 1;
+    /// The receiver may reject the frame if it needs a whole key instead of a delta.
+    pub(super) const MAY_REJECT: u8 = 1 << 2;
+    /// Some entries were read from the store, and may show other writers' changes.
+    pub(super) const READS: u8 = 1 << 3;
+
+    pub(super) fn has(self, flag: u8) -> bool {
+        self.0 & flag != 0
+    }
+
+    pub(super) fn with(self, flag: u8, is_set: bool) -> Self {
+        Self(self.0 | if is_set { flag } else { 0 })
+    }
+}
 
 /// The start of a log frame. Records follow it. Offsets are given as distances from `end`, which take fewer bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,8 +46,7 @@ pub(crate) struct LogHeader {
     /// The sender's clock before it read or wrote any of the records.
     pub(super) clock: Hlc,
     pub(super) flushed: Stamp,
-    /// Whether the sender needs to know which records were overtaken.
-    pub(super) is_awaited: bool,
+    pub(super) flags: Flags,
     /// The bytes before `end` for which the sender had no answer yet.
     unanswered: u64,
     /// The bytes before `end` that may have changes which only a later frame repeats.
@@ -37,13 +62,14 @@ impl LogHeader {
         (clock, flushed): (Hlc, Stamp),
         (logged_until, log_end): (Hlc, u64),
     ) -> Self {
-        let FrameEnd { end, acknowledged, complete, is_awaited, runs_version } = frame;
+        let FrameEnd { end, acknowledged, complete, is_awaited, has_units, may_reject, runs_version } = frame;
+        let flags = Flags::default().with(Flags::AWAITED, is_awaited).with(Flags::UNITS, has_units);
         let logged = runs_version.map(|runs_version| LoggedTime { runs_version, until: logged_until });
         Self {
             end,
             clock,
             flushed,
-            is_awaited,
+            flags: flags.with(Flags::MAY_REJECT, may_reject),
             unanswered: end - acknowledged,
             incomplete: end - complete,
             logged: logged.map(|logged| (logged, log_end.saturating_sub(end))),
@@ -60,6 +86,10 @@ pub(super) struct LogProgress {
     gaps: VecDeque<Range<u64>>,
     /// The stated times, each with the offset that must be reached first.
     times: VecDeque<(LoggedTime, u64)>,
+    /// The offset before which every change is merged, unless it was refused.
+    complete: u64,
+    /// The attachments whose units may still lack a key, each with the end of its frame.
+    attachments: VecDeque<(u64, Bytes)>,
 }
 
 impl LogProgress {
@@ -76,8 +106,17 @@ impl LogProgress {
             let joined = if self.gaps.len() >= PENDING_LIMIT { self.gaps.pop_back() } else { None };
             self.gaps.push_back(joined.map_or(start, |gap| gap.start)..end);
         }
-        let header = header?;
+        let Some(header) = header else {
+            // Only a header shows whether a key that was missing has arrived.
+            if is_merged && self.complete == start {
+                self.complete = end;
+            }
+            return None;
+        };
         self.gaps.retain(|gap| gap.end > end.saturating_sub(header.unanswered));
+        let complete =
+            self.gaps.iter().map(|gap| gap.start).fold(end.saturating_sub(header.incomplete), u64::min);
+        self.complete = complete;
         let Some((logged, unsent)) = header.logged else {
             self.times.clear();
             return None;
@@ -86,10 +125,17 @@ impl LogProgress {
         self.times.retain(|(earlier, _)| earlier.runs_version == logged.runs_version);
         self.times.truncate(PENDING_LIMIT - 1);
         self.times.push_back((logged, end.saturating_add(unsent)));
-        let complete =
-            self.gaps.iter().map(|gap| gap.start).fold(end.saturating_sub(header.incomplete), u64::min);
         let reached = std::iter::from_fn(|| self.times.pop_front_if(|(_, offset)| *offset <= complete));
         reached.last().map(|(logged, _)| logged)
+    }
+
+    /// Takes the attachments of the frame that was handled last. Returns those whose units are now complete.
+    pub(super) fn release(&mut self, attachments: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
+        let (end, complete) = (self.end, self.complete);
+        if self.attachments.iter().map(|(_, held)| held.len()).sum::<usize>() <= HELD_BYTES_LIMIT {
+            self.attachments.extend(attachments.into_iter().map(|attachment| (end, attachment)));
+        }
+        std::iter::from_fn(move || Some(self.attachments.pop_front_if(|(end, _)| *end <= complete)?.1))
     }
 }
 
@@ -104,7 +150,7 @@ mod tests {
     }
 
     fn frame(end: u64, acknowledged: u64, complete: u64) -> FrameEnd {
-        FrameEnd { end, acknowledged, complete, is_awaited: false, runs_version: Some(1) }
+        FrameEnd { end, acknowledged, complete, runs_version: Some(1), ..FrameEnd::default() }
     }
 
     #[test]

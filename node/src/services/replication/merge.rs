@@ -1,5 +1,6 @@
 //! Merges one frame. Locks, clocks and counters are used once for all its records, where that is possible.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
@@ -7,7 +8,7 @@ use rumour_crdt::{ActorId, Dot, Entry, Hlc, Stamp, WriteRecord};
 use rumour_transport::codec::CodecError;
 
 use super::fragmentation::Incoming;
-use super::log_frame::LogProgress;
+use super::log_frame::{Flags, LogProgress};
 use super::messages::Ack;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
@@ -16,7 +17,8 @@ use crate::replica::outbox::{Change, Form, Priority, Records};
 use crate::replica::watermarks::CollectedKey;
 use crate::store::{Applied, Delivery, PREFETCH_LIMIT, Sender, is_written_only_by};
 
-/// Merges the entries of a frame. Also returns the keys that the source must send whole.
+/// Merges the entries of a frame. Also returns the keys that the source must send whole. Returns no acknowledgement
+/// if the frame is rejected, because its units cannot be merged without those keys.
 ///
 /// # Errors
 /// Fails at the first malformed entry of a batch. Nothing of a malformed log frame is merged.
@@ -25,16 +27,22 @@ pub(super) fn apply(
     from: ActorId,
     mut batch: Incoming,
     progress: &mut LogProgress,
-) -> Result<(Ack, BTreeSet<Bytes>), CodecError> {
-    replica.follow(batch.clock, batch.flushed);
+) -> Result<(Option<Ack>, BTreeSet<Bytes>), CodecError> {
+    replica.follow(batch.clock, Stamp::ZERO);
     let caught_up = replica.cluster.lock().progress().caught_up;
     let has_entries = !batch.is_empty();
-    let mut merger = Merger::new(replica, from, &batch);
-    match batch.records() {
+    let mut merger = Merger::new(replica, from, &mut batch);
+    let is_admitted = match batch.records() {
         Some(records) => merger.merge_records(records)?,
         None => merger.merge_entries(&mut batch)?,
+    };
+    let Merger {
+        oldest, last_seq, newest, applied, refused, gone, overtaken, wanted, mut attachments, ..
+    } = merger;
+    if !is_admitted {
+        return Ok((None, wanted));
     }
-    let Merger { oldest, last_seq, applied, refused, gone, overtaken, wanted, .. } = merger;
+    replica.units.note_frame(from, newest, batch.flags.has(Flags::UNITS));
     replica.counters.replication_applied.add(applied);
     if last_seq > 0 {
         replica.sight([Dot { actor: from, seq: last_seq }]);
@@ -53,19 +61,18 @@ pub(super) fn apply(
     {
         replica.note_merged(from, logged);
     }
+    attachments.retain(|_| complete);
+    progress.release(attachments).for_each(|attachment| replica.units.deliver(from, &attachment));
     // Read the progress after merging, so that everything acknowledged under a configuration is already
     // stored when that configuration is reported.
     let progress = ConfigProgress { caught_up, ..replica.cluster.lock().progress() };
-    Ok((Ack { number: batch.number, clock, refused, gone, complete, overtaken, progress }, wanted))
+    Ok((Some(Ack { number: batch.number, clock, refused, gone, complete, overtaken, progress }), wanted))
 }
 
 /// A validated record of a log frame.
 struct Received<'a> {
     key: &'a [u8],
     write: Write<'a>,
-    /// Whether it belongs to the same unit as the record before it.
-    follows: bool,
-    is_refused: bool,
 }
 
 enum Write<'a> {
@@ -80,93 +87,169 @@ impl Received<'_> {
             Write::Entry(entry) => entry.newest(),
         }
     }
+
+    fn outline(&self) -> Outline<'_> {
+        match &self.write {
+            Write::Record(record) => (self.key, record.is_delta().then(|| record.epoch())),
+            Write::Entry(entry) => outline(self.key, entry),
+        }
+    }
+
+    fn expires_at_ms(&self) -> Option<u64> {
+        match &self.write {
+            Write::Record(record) => record.to_entry().expiry().at_ms,
+            Write::Entry(entry) => entry.expiry().at_ms,
+        }
+    }
+}
+
+/// The key of a change, and its epoch if it is a delta.
+type Outline<'a> = (&'a [u8], Option<Stamp>);
+
+fn outline<'a>(key: &'a [u8], entry: &Entry) -> Outline<'a> {
+    (key, entry.is_delta().then(|| entry.stamp()))
 }
 
 /// The facts that all entries of a frame share, and the answer that they add up to.
 struct Merger<'a> {
     replica: &'a Replica,
     sender: Sender,
-    is_awaited: bool,
+    flags: Flags,
+    flushed: Stamp,
     needs_bases: bool,
     /// The time through which this node is known to have the sender's writes. Repairs and access hints also send those.
     confirmed: Hlc,
     /// The time of the sender's oldest write that is new here, and the sequence number of its latest.
     oldest: Hlc,
     last_seq: u64,
+    /// The time of the sender's latest write, whether or not it is new.
+    newest: Hlc,
     applied: u64,
     refused: Vec<Dot>,
     gone: Vec<CollectedKey>,
     overtaken: BTreeSet<u16>,
     wanted: BTreeSet<Bytes>,
+    attachments: Vec<Bytes>,
 }
 
 impl<'a> Merger<'a> {
-    fn new(replica: &'a Replica, from: ActorId, batch: &Incoming) -> Self {
+    fn new(replica: &'a Replica, from: ActorId, batch: &mut Incoming) -> Self {
         let confirmed = replica.store.peers().confirmations.received_until(from);
         Self {
             replica,
             sender: Sender { actor: from, read: batch.read },
-            is_awaited: batch.header.is_none_or(|header| header.is_awaited),
+            flags: batch.flags,
+            flushed: batch.flushed,
             needs_bases: replica.store.may_either_evict(from),
             confirmed,
             oldest: Hlc::MAX,
             last_seq: 0,
+            newest: Hlc::ZERO,
             applied: 0,
             refused: Vec::new(),
             gone: Vec::new(),
             overtaken: BTreeSet::new(),
             wanted: BTreeSet::new(),
+            attachments: std::mem::take(&mut batch.attachments),
         }
     }
 
-    fn merge_records(&mut self, bytes: &[u8]) -> Result<(), CodecError> {
+    /// Returns whether the frame is [admitted](Self::admit), as does `merge_entries`.
+    fn merge_records(&mut self, bytes: &Bytes) -> Result<bool, CodecError> {
         /// A guess that avoids most reallocations.
         const RECORD_BYTES: usize = 48;
         let (replica, from, mut records) = (self.replica, self.sender.actor, Records::new(0, bytes));
         let mut received = Vec::with_capacity((bytes.len() / RECORD_BYTES).min(4096));
         for (_, record) in records.by_ref() {
             let write = match record.form() {
+                _ if record.is_attachment() => {
+                    self.attachments.push(bytes.slice_ref(record.payload));
+                    continue;
+                }
                 Form::Write => Write::Record(record.to_write(from)?),
                 _ => Write::Entry(Box::new(record.to_entry(from)?)),
             };
-            received.push(Received { key: record.key, write, follows: record.follows(), is_refused: false });
+            received.push(Received { key: record.key, write });
         }
         records.finish()?;
-        if !self.observe(received.iter().map(Received::newest)) {
-            for unit in received.chunk_by_mut(|_, next| next.follows) {
-                let is_refused = !self.observe(unit.iter().map(Received::newest));
-                unit.iter_mut().for_each(|one| one.is_refused = is_refused);
-            }
+        if !self.admit(received.len(), &|at| received[at].outline(), &|at| received[at].expires_at_ms()) {
+            return Ok(false);
         }
+        let are_observed = self.observe(received.iter().map(Received::newest));
         let (due_ms, mut rest) = (replica.clock.due_ms(), received.into_iter());
         while rest.len() > 0 {
             replica.store.prefetch(rest.as_slice().iter().map(|one| one.key));
             for one in rest.by_ref().take(PREFETCH_LIMIT) {
                 match one.write {
-                    _ if one.is_refused => self.refuse(one.newest()),
+                    _ if !are_observed && !self.accepts(one.newest()) => self.refuse(one.newest()),
                     Write::Record(record) => self.merge_record(one.key, record, due_ms),
                     Write::Entry(entry) => self.merge_entry(one.key, *entry, due_ms),
                 }
             }
         }
-        Ok(())
+        Ok(true)
     }
 
-    fn merge_entries(&mut self, batch: &mut Incoming) -> Result<(), CodecError> {
+    fn merge_entries(&mut self, batch: &mut Incoming) -> Result<bool, CodecError> {
+        let all = if self.flags.has(Flags::UNITS) { batch.peek()? } else { Cow::default() };
+        if !self.admit(all.len(), &|at| outline(&all[at].0, &all[at].1), &|at| all[at].1.expiry().at_ms) {
+            return Ok(false);
+        }
+        let is_refused = !self.observe(all.iter().map(|(_, entry)| entry.newest()));
+        drop(all);
         let mut entries = Vec::with_capacity(PREFETCH_LIMIT);
         while !batch.is_empty() {
             batch.take(PREFETCH_LIMIT, &mut entries)?;
             self.replica.store.prefetch(entries.iter().map(|(key, _)| &key[..]));
-            let are_observed = self.observe(entries.iter().map(|(_, entry)| entry.newest()));
+            let are_observed = !is_refused && self.observe(entries.iter().map(|(_, entry)| entry.newest()));
             let due_ms = self.replica.clock.due_ms();
             for (key, entry) in entries.drain(..) {
-                match are_observed || self.observe([entry.newest()].into_iter()) {
+                match are_observed || self.accepts(entry.newest()) {
                     true => self.merge_entry(&key, entry, due_ms),
                     false => self.refuse(entry.newest()),
                 }
             }
         }
-        Ok(())
+        Ok(true)
+    }
+
+    /// Applies the frame's flush and returns `true`, unless some of its `count` changes are deltas that would be left
+    /// out of their units. Their keys are then wanted.
+    fn admit<'k>(
+        &mut self,
+        count: usize,
+        outline: &dyn Fn(usize) -> Outline<'k>,
+        expires_at_ms: &dyn Fn(usize) -> Option<u64>,
+    ) -> bool {
+        let (replica, store) = (self.replica, &self.replica.store);
+        let deltas = (0..count).filter_map(|at| Some((at, outline(at).0, outline(at).1?)));
+        // A node that evicts lacks many keys, and has parts of units anyway.
+        if self.flags.has(Flags::MAY_REJECT) && !store.has_evicted_keys() {
+            let (deltas, due_ms) = (Vec::from_iter(deltas), replica.clock.due_ms());
+            for side_by_side in deltas.chunks(PREFETCH_LIMIT) {
+                store.prefetch(side_by_side.iter().map(|(_, key, _)| *key));
+                let lacking = side_by_side.iter().filter(|(at, key, epoch)| {
+                    store.may_lack_life_of(key, *epoch, due_ms)
+                        && expires_at_ms(*at).is_none_or(|at_ms| at_ms > due_ms)
+                });
+                self.wanted.extend(lacking.map(|(_, key, _)| Bytes::copy_from_slice(key)));
+            }
+        }
+        if !self.wanted.is_empty() {
+            for (key, _) in (0..count).map(outline).filter(|(_, delta)| delta.is_none()) {
+                self.wanted.remove(key);
+            }
+            if !self.wanted.is_empty() {
+                return false;
+            }
+        }
+        replica.follow_flush(self.flushed);
+        true
+    }
+
+    /// Returns whether a write is merged although another in its frame is too far in the future.
+    fn accepts(&self, newest: Stamp) -> bool {
+        !self.flags.has(Flags::UNITS) && self.observe([newest].into_iter())
     }
 
     /// Advances the clock past the stamps, and returns whether it could. None may be too far in the future.
@@ -182,8 +265,11 @@ impl<'a> Merger<'a> {
 
     #[inline]
     fn note_write(&mut self, newest: Stamp) {
-        if newest.actor == self.sender.actor && newest.time > self.confirmed && !newest.is_derived() {
-            (self.oldest, self.last_seq) = (self.oldest.min(newest.time), self.last_seq.max(newest.seq));
+        if newest.actor == self.sender.actor && !newest.is_derived() {
+            self.newest = self.newest.max(newest.time);
+            if newest.time > self.confirmed {
+                (self.oldest, self.last_seq) = (self.oldest.min(newest.time), self.last_seq.max(newest.seq));
+            }
         }
     }
 
@@ -214,7 +300,7 @@ impl<'a> Merger<'a> {
         self.note_write(newest);
         // The sender's own write may have lost to this entry before it was sent. That counts as overtaken
         // even if the entry is already stored here.
-        let has_won = self.is_awaited
+        let has_won = self.flags.has(Flags::AWAITED)
             && newest.actor != from
             && replica.store.newest_at(replica.store.position(key)).contains(&newest);
         let evicts = replica.store.has_evicted_keys();
@@ -247,7 +333,7 @@ impl<'a> Merger<'a> {
         // The sender's threads append out of order. Its own later value is no reason to repeat a write.
         let is_own =
             |held: Stamp| write.actor == from && held.actor == from && !held.is_derived() && held > write;
-        if self.is_awaited && !self.replica.store.epoch(key, 0).is_some_and(is_own) {
+        if self.flags.has(Flags::AWAITED) && !self.replica.store.epoch(key, 0).is_some_and(is_own) {
             self.overtaken.insert(slot_of(key));
         }
     }

@@ -27,6 +27,10 @@ pub(super) mod kind {
     pub(crate) const TRACE: u8 = 25;
     /// Frame on a replication channel, before an [`ACK`]: the keys of that batch whose deltas were not merged, and must be sent whole.
     pub(crate) const SEND_WHOLE: u8 = 31;
+    /// Frame on a replication channel, since wire version 4: the flags of the next batch, and some of its attachments.
+    pub(crate) const UNITS: u8 = 70;
+    /// Frame on a replication channel, instead of an [`ACK`]: nothing was merged, and later frames are ignored. Empty.
+    pub(crate) const REJECT: u8 = 71;
     /// Frame on a replication channel, since wire version 4: a header and the records of a part of a log.
     pub(crate) const LOG: u8 = 80;
 }
@@ -73,6 +77,8 @@ pub(crate) enum ChannelError {
     Injected(#[from] InjectedFailure),
     #[error("the peer stopped acknowledging")]
     Stalled,
+    #[error("the peer needs some keys whole in order to merge a unit")]
+    Rejected(BTreeSet<Bytes>),
     #[error("another link has taken over")]
     Replaced,
     #[error("a batch was sent too long ago: a process stalled, or the clocks differ")]

@@ -5,16 +5,32 @@ use rumour_crdt::ActorId;
 use rumour_transport::{FrameReceiver, FrameSender, NodeId, codec};
 
 use super::fragmentation::{Incoming, JoinError, Reassembler, process};
-use super::log_frame::LogProgress;
+use super::log_frame::{Flags, LogProgress};
 use super::merge::apply;
 use super::messages::{ChannelError, kind};
+use crate::base::execution_lock::ExecutionLock;
 use crate::base::fault_points::FaultPoint;
 use crate::base::traces::SpanKind;
 use crate::replica::Replica;
 
 /// Applies the frames of the peer `from` until it closes the channel.
 pub(crate) async fn receive(
-    replica: &Replica,
+    (replica, lock): (&Replica, &ExecutionLock),
+    (from, source): (&NodeId, ActorId),
+    tx: FrameSender,
+    rx: FrameReceiver,
+) -> Result<(), ChannelError> {
+    let ended = serve((replica, lock), (from, source), tx, rx).await;
+    if matches!(ended, Err(ChannelError::Rejected(_))) {
+        // The peer continues on a new channel.
+        return Ok(());
+    }
+    replica.units.forget(source);
+    ended
+}
+
+async fn serve(
+    (replica, lock): (&Replica, &ExecutionLock),
     (from, source): (&NodeId, ActorId),
     mut tx: FrameSender,
     mut rx: FrameReceiver,
@@ -31,6 +47,10 @@ pub(crate) async fn receive(
                     .map(|tracer| tracer.message("replicate", SpanKind::Server, from, parents));
                 continue;
             }
+            kind::UNITS => {
+                joiner.units(&frame.body).map_err(|error| refuse(replica, from, error))?;
+                continue;
+            }
             kind::PART => {
                 joiner.part(frame.body).map_err(|error| refuse(replica, from, error))?;
                 replica.counters.replication_parts_received.add(1);
@@ -45,22 +65,33 @@ pub(crate) async fn receive(
                 };
                 let mut batch = process(bytes, decode).map_err(|error| refuse(replica, from, error))?;
                 replica.await_growth_for(|| batch.written()).await;
-                let _pinned = match replica.store.disk() {
-                    Some(_) => {
-                        let entries = batch.peek().map_err(|error| refuse(replica, from, error.into()))?;
-                        replica.load_for_merge(&entries).await
+                let may_overtake = batch.flags.has(Flags::READS) && replica.units.has_writers_besides(source);
+                let mut _pinned = None;
+                if may_overtake || replica.store.disk().is_some() {
+                    let entries = batch.peek().map_err(|error| refuse(replica, from, error.into()))?;
+                    if may_overtake {
+                        replica.units.await_writers(source, &entries, true).await;
                     }
-                    None => None,
-                };
+                    _pinned = replica.load_for_merge(&entries).await;
+                }
                 check_age(replica, &batch)?;
-                let (ack, wanted) = process(bytes, || apply(replica, source, batch, &mut progress))
-                    .map_err(|error| refuse(replica, from, error.into()))?;
+                let merge = || {
+                    let _paused = batch.flags.has(Flags::UNITS).then(|| lock.pause_commands());
+                    apply(replica, source, batch, &mut progress)
+                };
+                let (ack, wanted) =
+                    process(bytes, merge).map_err(|error| refuse(replica, from, error.into()))?;
                 replica.store.fault_points().pass(FaultPoint::Acknowledgement).await?;
                 if !wanted.is_empty() {
-                    let wanted = codec::encode(&wanted)?;
-                    tx.send(kind::SEND_WHOLE, wanted).await?;
+                    tx.send(kind::SEND_WHOLE, codec::encode(&wanted)?).await?;
                 }
                 spans.take().unwrap_or_default().end(None);
+                let Some(ack) = ack else {
+                    tx.send(kind::REJECT, Bytes::new()).await?;
+                    // Closing the channel first would fail the peer's next frame before it has read the answer.
+                    while let Ok(Some(_)) = rx.recv().await {}
+                    return Err(ChannelError::Rejected(wanted));
+                };
                 (kind::ACK, codec::encode(&ack)?)
             }
             other => {

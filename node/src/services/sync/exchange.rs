@@ -17,7 +17,7 @@ use super::{
 use crate::base::fault_points::Limit;
 use crate::replica::Replica;
 use crate::replica::watermarks::CollectedKey;
-use crate::store::Sender;
+use crate::store::{Copies, Found, Sender};
 
 /// Maximum number of requests whose entries are not fully merged. With two, one reply is merged while the
 /// next is in flight. The limit drops to one if replies take longer than [`QUICK`], because two replies would
@@ -27,6 +27,8 @@ const QUICK: Duration = Duration::from_secs(1);
 /// Maximum number of entries merged per step, which bounds the time that other tasks are blocked to about 0.5
 /// ms.
 const MERGED_LIMIT: usize = 512;
+/// The size from which a recently changed entry is not requested whole, because replication is delivering its changes.
+const LARGE_ENTRY_BYTES: usize = 32 * 1024;
 /// The average number of bytes that a session spends on one entry that keeps changing.
 const BUSY_ENTRY_BYTES: usize = 1024 * 1024;
 /// An entry that keeps changing is requested at least once in this many sessions, on average.
@@ -57,6 +59,8 @@ pub(super) struct Exchange {
     peer_may_lack: bool,
     /// Whether the session ends only after replication has delivered the entries handed to it.
     pub(super) awaits_handed: bool,
+    /// The large collections that are being written, if the peer can compare them without sending them.
+    pub(super) busy: Option<Vec<Bytes>>,
     /// Entries from the peer that are dead here, to be reported in the next request.
     pub(super) gone: Vec<CollectedKey>,
     pub(super) mine: Side,
@@ -96,6 +100,7 @@ impl Exchange {
             arrived: VecDeque::new(),
             peer_may_lack: false,
             awaits_handed: false,
+            busy: None,
             gone: Vec::new(),
             mine: Side::default(),
             theirs: Side::default(),
@@ -138,12 +143,7 @@ impl Exchange {
             Some(stamp) => {
                 self.mine.leave_out(stamp);
                 self.report.left_out = true;
-                if self.postpones(replica, at) {
-                    // The oldest part of the peer's entry may have any timestamp.
-                    self.theirs.leave_out(Hlc::ZERO);
-                } else {
-                    self.want(at);
-                }
+                self.want_recent(replica, at, settled_before_ms);
             }
             None if newest.is_empty() && replica.store.on_disk_at(at, replica.clock.due_ms()).is_none() => {
                 return false;
@@ -153,13 +153,31 @@ impl Exchange {
         true
     }
 
-    /// Returns whether a recently changed entry is left to a later session because of its size. A long queue in
-    /// use differs in every session, nearly always by deltas that are in flight. It is still requested now and
-    /// then, because a delta is lost if its writer crashes.
-    fn postpones(&self, replica: &Replica, at: Position) -> bool {
-        let sessions =
-            replica.store.message_bytes_at(at).div_ceil(BUSY_ENTRY_BYTES).clamp(1, BUSY_SESSIONS_LIMIT);
-        !(self.salt ^ at.hash).is_multiple_of(sessions as u64) && replica.cluster.lock().has_caught_up()
+    /// Queues a request for an entry that has changed since `settled_before_ms`, unless it is large. A key in use differs
+    /// in every session, nearly always by changes in flight. It still needs repair, because those are lost if their
+    /// writer crashes.
+    fn want_recent(&mut self, replica: &Replica, at: Position, settled_before_ms: u64) {
+        let (store, bytes) = (&replica.store, replica.store.message_bytes_at(at));
+        if bytes < LARGE_ENTRY_BYTES || !replica.cluster.lock().has_caught_up() {
+            return self.want(at);
+        }
+        let key = match store.entries_at(at, 0, replica.clock.due_ms(), &mut Copies::default()) {
+            Found::TooLarge(mut keys) if keys.len() == 1 => keys.pop(),
+            _ => None,
+        };
+        let epoch = key.as_ref().and_then(|key| store.epoch_of(key));
+        let sessions = bytes.div_ceil(BUSY_ENTRY_BYTES).clamp(1, BUSY_SESSIONS_LIMIT);
+        if let Some(epoch) = epoch.filter(|epoch| epoch.millis() > settled_before_ms) {
+            // The key was just replaced, so only the peer's later writes matter.
+            self.theirs.leave_out(epoch);
+        } else if let Some(busy) = self.busy.as_mut().filter(|_| key.is_some() && store.is_large_at(at)) {
+            busy.extend(key);
+        } else if (self.salt ^ at.hash).is_multiple_of(sessions as u64) {
+            self.want(at);
+        } else {
+            // The oldest part of the peer's entry may have any timestamp.
+            self.theirs.leave_out(Hlc::ZERO);
+        }
     }
 
     /// Returns the number of keys waiting to be exchanged.

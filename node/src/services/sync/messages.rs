@@ -37,6 +37,13 @@ pub(crate) enum SyncRequest {
     Done { until: Hlc, owners: OwnerTable, common: Common, gone: Vec<CollectedKey> },
 }
 
+impl SyncRequest {
+    /// Returns whether the request or its reply may carry entries or the flush watermark.
+    pub(super) fn shows_state(&self) -> bool {
+        matches!(self, Self::Root { .. } | Self::Exchange { .. })
+    }
+}
+
 impl Rpc for SyncRequest {
     const KIND: u8 = 3;
     const SINCE: u16 = VERSION_3;

@@ -18,6 +18,7 @@ mod exchange;
 mod listing;
 mod messages;
 mod respond;
+mod sending;
 mod service;
 mod session;
 mod settlement;

@@ -16,19 +16,17 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::messages::{Stage, SyncReply};
+use super::sending::{Answered, ask, await_units};
 use super::{Report, STALE, Scope, Step, SyncRequest};
 use crate::base::worker;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot_set::SlotSet;
 use crate::peers::{PeerError, Peers, Rpc, Serve, actor_of, malformed, unavailable};
 use crate::replica::Replica;
-use crate::replica::watermarks::Transfer;
 use crate::services::invalidation::InvalidationService;
+use crate::services::reads::{PositionsRequest, ReadService};
 use crate::services::removal::MergedRequest;
 use crate::services::sync::{Answer, SyncSession, respond};
-
-/// How long one step may take.
-const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time limit for a whole session. Entries merged before the timeout are kept.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(300);
@@ -76,6 +74,7 @@ pub(crate) struct SyncService {
     pub(super) peers: Arc<Peers>,
     pub(super) replica: Arc<Replica>,
     invalidation: Arc<InvalidationService>,
+    reads: Arc<ReadService>,
     syncing: Mutex<SyncState>,
     /// The peers with which the scheduler is to start a session soon.
     kicks: mpsc::Sender<NodeId>,
@@ -88,12 +87,13 @@ impl SyncService {
     pub(crate) fn new(
         peers: &Arc<Peers>,
         invalidation: Arc<InvalidationService>,
+        reads: Arc<ReadService>,
         kicks: mpsc::Sender<NodeId>,
         bytes_a_second: usize,
     ) -> Self {
         let (turns, pace) = (Semaphore::new(SESSIONS_LIMIT), pace(bytes_a_second));
         let (peers, replica) = (peers.clone(), peers.replica.clone());
-        Self { peers, replica, invalidation, syncing: Mutex::default(), kicks, turns, pace }
+        Self { peers, replica, invalidation, reads, syncing: Mutex::default(), kicks, turns, pace }
     }
 
     pub(crate) fn is_syncing(&self, peer: &NodeId) -> bool {
@@ -167,6 +167,9 @@ impl SyncService {
             salt,
             is_routine || scope.is_none() && care == Thoroughness::Settled,
         );
+        if PositionsRequest::is_supported_by(link) {
+            session.pull_busy_keys();
+        }
         if let Some(scope) = scope {
             session = session.with_scope(scope);
         }
@@ -237,6 +240,10 @@ impl SyncService {
             if scope.is_none() && self.replica.store.has_evicted_keys() {
                 self.request_sync(link.node());
                 return Err(PeerError::Protocol("eviction began during the session"));
+            }
+            let busy = session.take_busy_keys();
+            if !busy.is_empty() && !self.reads.pull(link, &busy).await {
+                session.leave_out_busy_keys();
             }
             let step = self.next_step(session).await.map_err(PeerError::Protocol)?;
             let must_wait = matches!(step, Step::Wait);
@@ -357,7 +364,10 @@ impl SyncService {
             session.heard = Instant::now();
         }
         let pinned = match &reply {
-            SyncReply::Exchange { entries, .. } => self.replica.load_for_merge(entries).await,
+            SyncReply::Exchange { entries, .. } => {
+                self.replica.units.await_writers(actor_of(link), entries, false).await;
+                self.replica.load_for_merge(entries).await
+            }
             _ => None,
         };
         session.reply(&self.replica, number, reply, Instant::now()).map_err(PeerError::Protocol)?;
@@ -376,6 +386,7 @@ impl Serve<SyncRequest> for SyncService {
     ) -> Result<SyncReply, RequestRefused> {
         let _pinned = match &mut request {
             SyncRequest::Exchange { entries, want, .. } => {
+                self.replica.units.await_writers(ActorId::new(from.incarnation), entries, false).await;
                 [self.replica.load_for_merge(entries).await, self.replica.load_for_peer(want, |at| *at).await]
             }
             _ => [None, None],
@@ -383,13 +394,22 @@ impl Serve<SyncRequest> for SyncService {
         if matches!(request, SyncRequest::Root { .. }) {
             self.invalidation.send_before_reply(from).await?;
         }
+        let shows_state = request.shows_state();
         self.peers.timer("sync-step");
         let peer = (&from.node, ActorId::new(from.incarnation));
         let refuse = |reason| if reason == STALE { unavailable(reason) } else { malformed(reason) };
         let mut answer = respond(&self.replica, peer, request, Instant::now()).map_err(refuse)?;
         loop {
             match answer {
-                Answer::Ready(reply) => return Ok(reply),
+                Answer::Ready(reply) => {
+                    if shows_state {
+                        let link = self.peers.sender(from);
+                        await_units(&self.replica, &from.node, link.as_ref().ok())
+                            .await
+                            .map_err(unavailable)?;
+                    }
+                    return Ok(reply);
+                }
                 Answer::Working(comparing) => {
                     worker::yield_between_steps().await;
                     answer = comparing.step(&self.replica);
@@ -397,26 +417,6 @@ impl Serve<SyncRequest> for SyncService {
             }
         }
     }
-}
-
-/// The reply to the request with this number, and the size of both together.
-struct Answered {
-    number: u32,
-    reply: SyncReply,
-    bytes: usize,
-}
-
-async fn ask(
-    replica: &Replica,
-    link: &Peer,
-    number: u32,
-    request: SyncRequest,
-) -> Result<Answered, PeerError> {
-    // On a slow link, the entries in either direction would otherwise be refused as too old.
-    let has_entries = matches!(request, SyncRequest::Exchange { .. });
-    let _transfer = has_entries.then(|| Transfer::begin(&replica.watermarks, Instant::now()));
-    let (reply, bytes) = request.send_counted(link, STEP_TIMEOUT).await?;
-    Ok(Answered { number, reply, bytes })
 }
 
 /// A guard that marks a session as in progress until it is dropped.

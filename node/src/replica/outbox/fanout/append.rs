@@ -108,6 +108,13 @@ impl Fanout {
             for Target { item, is_owner, is_needed } in targets {
                 let item = &buffer.items[item];
                 let pending = buffer.pending(item);
+                if pending.is_attachment() {
+                    if overflowed == 0 {
+                        outbox.push_attachment(pending, logged > 0);
+                    }
+                    // The remaining items are its copies for other slots.
+                    break;
+                }
                 let offset = match item.is_repeat {
                     _ if is_dropped => None,
                     true => Some(outbox.sent()),
@@ -125,7 +132,7 @@ impl Fanout {
                     is_urgent |= is_needed;
                 }
             }
-            if is_unit && logged > 1 {
+            if is_unit && logged > 0 {
                 outbox.end_unit();
             }
             if is_urgent {

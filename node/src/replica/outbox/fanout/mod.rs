@@ -3,6 +3,7 @@
 mod append;
 mod backlog;
 mod marks;
+mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -244,10 +245,7 @@ impl Fanout {
     /// Returns a tracker for the present end of the log of `peer`, or `None` if it has acknowledged all of it.
     pub(crate) fn track_queued(&self, peer: &NodeId) -> Option<Arc<AckTracker>> {
         let queues = self.queues.read();
-        let queue = queues.by_node.get(peer).filter(|queue| !queue.outbox.lock().is_empty())?;
-        let tracker = Arc::new(AckTracker::default());
-        tracker.add(AckTracker::EVERYTHING);
-        (queue.change(|outbox| outbox.await_queued(&tracker)) == Behind::Awaited).then_some(tracker)
+        queues.by_node.get(peer).filter(|queue| !queue.outbox.lock().is_empty())?.track()
     }
 
     /// Queues a whole key for one peer that lacks it and cannot get it through sync. Returns whether the

@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rumour_crdt::Stamp;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::Outbox;
+use super::units::REJECTIONS_LIMIT;
 use crate::cluster::configuration::ConfigProgress;
 use crate::replica::outbox::awaited::Waiter;
 use crate::replica::outbox::log::Segment;
@@ -27,6 +29,8 @@ pub(super) struct Flight {
     reach: u64,
     /// The number of its records whose keys were logged again.
     repeated: usize,
+    /// Its flush watermark, if that is new to the peer.
+    flushed: Stamp,
 }
 
 /// The change of the log that must wake the link.
@@ -67,6 +71,10 @@ pub(crate) struct FrameStart {
     pub(crate) log_end: u64,
     /// Whether the frame was [announced](Outbox::announce).
     pub(crate) is_requested: bool,
+    /// Whether it replaces a [rejected](Outbox::reject) frame, and so needs all units.
+    pub(crate) is_retry: bool,
+    /// The flush watermark of the earlier frames.
+    pub(crate) flushed: Stamp,
     pub(crate) taken: Option<Taken>,
 }
 
@@ -89,6 +97,9 @@ pub(crate) struct FrameEnd {
     pub(crate) complete: u64,
     /// Whether a tracker may wait for one of the frame's records.
     pub(crate) is_awaited: bool,
+    /// Whether the frame may have a unit, and whether the peer may then [reject](Outbox::reject) it.
+    pub(crate) has_units: bool,
+    pub(crate) may_reject: bool,
     /// The version of the runs of slots for which no write was dropped, if that is still true.
     pub(crate) runs_version: Option<u64>,
 }
@@ -168,7 +179,7 @@ impl Outbox {
             return None;
         }
         let start = self.log.sent();
-        self.frames.push_back(Flight { start, end: start, reach: start, repeated: 0 });
+        self.frames.push_back(Flight { start, end: start, reach: start, repeated: 0, flushed: Stamp::ZERO });
         let taken = self.take_segment();
         self.announce = false;
         self.is_busy =
@@ -176,6 +187,8 @@ impl Outbox {
         Some(FrameStart {
             log_end: self.log.end(),
             is_requested: std::mem::take(&mut self.is_requested),
+            is_retry: self.units.rejections > 0 && self.frames.len() == 1,
+            flushed: self.units.sent_flush,
             taken,
         })
     }
@@ -184,7 +197,7 @@ impl Outbox {
         let (frame, segment) = (self.frames.back_mut()?, self.log.take()?);
         frame.end = segment.end();
         let is_linked = self.linked.is_some() && segment.start >= self.linked_at;
-        Some(Taken { is_linked, has_units: self.units_end > segment.start, segment })
+        Some(Taken { is_linked, has_units: self.units.end > segment.start, segment })
     }
 
     fn latest_frame(&mut self, link: u64) -> Option<&mut Flight> {
@@ -194,7 +207,7 @@ impl Outbox {
     /// Returns the next segment that the latest frame needs. If the link `has_read` an entry from the store, that may
     /// show a part of any unit that is now in the log, so the frame needs all of them.
     pub(crate) fn extend_frame(&mut self, link: u64, has_read: bool) -> Option<Taken> {
-        let units_end = self.units_end;
+        let units_end = self.units.end;
         let frame = self.latest_frame(link)?;
         if has_read {
             frame.reach = units_end;
@@ -244,15 +257,27 @@ impl Outbox {
         }
     }
 
+    /// Records that the latest frame brings a new flush watermark.
+    pub(crate) fn add_flush(&mut self, link: u64, flushed: Stamp) {
+        if let Some(frame) = self.latest_frame(link) {
+            frame.flushed = flushed;
+            self.units.sent_flush = flushed;
+        }
+    }
+
     /// Ends the latest frame. Returns `None` if it must not be sent.
     pub(crate) fn finish_frame(&mut self, link: u64) -> Option<FrameEnd> {
-        let end = self.latest_frame(link)?.end;
+        let Flight { start, end, .. } = *self.latest_frame(link)?;
+        let has_units = start < self.units.end;
         let open = self.gaps.iter().filter(|gap| gap.end > end);
         Some(FrameEnd {
             end,
             acknowledged: self.log.acknowledged(),
             complete: open.map(|gap| gap.start).fold(end, u64::min),
             is_awaited: !self.awaited.is_empty(),
+            has_units,
+            // A peer that has missed writes lacks many keys.
+            may_reject: has_units && self.units.rejections < REJECTIONS_LIMIT && self.is_all_queued(),
             runs_version: self.delivery.version(),
         })
     }
@@ -274,13 +299,20 @@ impl Outbox {
         self.keys.acknowledge(frame.end);
         segments.iter().for_each(|segment| self.whole.acknowledge(segment));
         if !answer.wanted.is_empty() {
-            let records = segments.iter().flat_map(Segment::records);
+            let records = segments.iter().flat_map(|segment| segment.records().changes());
             for (_, record) in records.filter(|(_, record)| answer.wanted.contains(record.key)) {
                 frame.repeated += 1;
                 self.repeat(record.key, frame.start, frame.end);
             }
         }
-        answer.refused.iter().for_each(|(key, again)| self.refuse(key, *again));
+        self.units.rejections = 0;
+        self.units.delivered_flush = self.units.delivered_flush.max(frame.flushed);
+        if !answer.refused.is_empty() {
+            let had_units = self.units.are_refused && !self.refused.is_empty();
+            self.units.are_refused = had_units || frame.start < self.units.end;
+            let retried = answer.refused.iter().filter(|(key, again)| self.refuse(key, *again));
+            Vec::from_iter(retried).into_iter().for_each(|(key, _)| self.retry_unit_of(key));
+        }
         self.gaps.retain(|gap| gap.end > frame.end);
         self.lag.acknowledge(frame.end - frame.start);
         self.confirm_delivered();

@@ -6,8 +6,9 @@
 
 mod backlog;
 mod frames;
+mod units;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +28,7 @@ use super::record::{Form, Record};
 use crate::config::HANDED_KEYS_LIMIT;
 pub(crate) use frames::{Answer, FrameEnd, FrameStart, Next, Taken, Window};
 use frames::{Flight, WakeOn};
+use units::Units;
 
 /// The maximum size of a log. Beyond it, as beyond the limit of keys, changes are left to sync.
 const BYTES_LIMIT: usize = if cfg!(test) { 4 } else { 64 } * 1024 * 1024;
@@ -54,8 +56,7 @@ pub(crate) struct Outbox {
     awaited: Awaited,
     /// The records before this offset are sent without delay.
     urgent_until: u64,
-    /// The end of the last unit of several records.
-    units_end: u64,
+    units: Units,
     /// Whether a sync session has delivered the writes that the peer missed before this log tracked them.
     acquainted: bool,
     overflowed: bool,
@@ -159,6 +160,7 @@ impl Outbox {
             self.refused_bytes -= key.len();
             // The peer also lacks the refused write, so send the whole key.
             pending = None;
+            self.retry_unit_of(key);
         }
         if let Some(offset) = self.whole.find(&self.log, key).filter(|offset| *offset >= self.log.sent()) {
             return Some(offset);
@@ -171,26 +173,6 @@ impl Outbox {
             Some(pending) => self.log.append(pending, follows),
             None => self.append_key(key, follows),
         })
-    }
-
-    /// Returns whether the keys of a unit's records all have room. Otherwise the whole unit is left to sync.
-    pub(super) fn admit_unit<'a>(
-        &mut self,
-        records: impl ExactSizeIterator<Item = (Pending<'a>, Priority)>,
-    ) -> bool {
-        if self.log.records() + self.refused.len() + records.len() <= self.keys_limit {
-            return true;
-        }
-        let (mut new, mut extra) = (BTreeSet::new(), HANDED_KEYS_LIMIT);
-        for (pending, priority) in records {
-            extra = extra.min(priority.extra_keys());
-            new.extend(Some(pending.record().key).filter(|key| !self.holds(key)));
-        }
-        let has_room = new.is_empty() || self.len() + new.len() <= self.keys_limit.saturating_add(extra);
-        if !has_room {
-            self.overflow();
-        }
-        has_room
     }
 
     fn has_room(&mut self, key: &[u8], keys_limit: usize) -> bool {
@@ -224,11 +206,6 @@ impl Outbox {
     fn interrupt_marks(&mut self) {
         self.confirmed.interrupt();
         self.delivery.interrupt();
-    }
-
-    /// Records that the changes just pushed are a unit.
-    pub(super) fn end_unit(&mut self) {
-        self.units_end = self.log.end();
     }
 
     /// Registers `tracker` to be acknowledged when the peer has the change of `key` that was just logged at `offset`.
@@ -267,20 +244,22 @@ impl Outbox {
     }
 
     /// Records that the peer refused a write of `key` for having a future timestamp. The whole key is retried
-    /// at `again`.
-    fn refuse(&mut self, key: &[u8], again: Instant) {
+    /// at `again`. Returns whether it is retried at once, because the log has a later write of it.
+    fn refuse(&mut self, key: &[u8], again: Instant) -> bool {
         self.confirmed.interrupt();
         self.delivery.acknowledged.interrupt();
         if let Some(due) = self.refused.get_mut(key) {
             *due = again;
         } else if self.holds(key) {
             self.log_again(key, self.log.acknowledged());
+            return true;
         } else if self.has_room(key, self.keys_limit) {
             self.refused_bytes += key.len();
             self.refused.insert(Bytes::copy_from_slice(key), again);
         } else {
             self.overflow();
         }
+        false
     }
 
     /// Logs the refused keys whose retry time has come.
@@ -288,6 +267,7 @@ impl Outbox {
         for (key, _) in Vec::from_iter(self.refused.extract_if(.., |_, again| *again <= now)) {
             self.refused_bytes -= key.len();
             self.log_again(&key, self.log.sent());
+            self.retry_unit_of(&key);
         }
     }
 
@@ -325,6 +305,7 @@ impl Outbox {
     fn rewind(&mut self) {
         self.frames.clear();
         self.log.rewind();
+        self.units.sent_flush = self.units.delivered_flush;
         // A lost frame may have been the one that carried the watermark.
         self.announce();
     }

@@ -1,3 +1,5 @@
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;

@@ -10,9 +10,10 @@ use tokio::time::Instant;
 
 use super::Positions;
 use crate::base::worker;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_4, actor_of};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_4, actor_of, unavailable};
 use crate::replica::Replica;
 use crate::services::reads::request::LargeKeys;
+use crate::services::reads::respond::await_units;
 use crate::services::reads::{ANSWER_TIMEOUT, Key, ReadService, Wanted};
 use crate::store::Delivery;
 use crate::store::compared_keys::Comparison;
@@ -131,6 +132,7 @@ impl Serve<CompareRequest> for ReadService {
         let positions = Positions::of(replica, at, &self.connected_writers()).map(|(_, positions)| positions);
         let entry = positions.as_ref().and_then(|_| snapshot(replica, &key));
         let state = worker::occupy(|| State::of(entry?, &fingerprints, replica.fanout.whole_entry_bytes()));
+        await_units(replica, &[&key[..]], from).await.map_err(unavailable)?;
         Ok(CompareReply { clock, positions, state })
     }
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use rumour_transport::{PeerInfo, RequestRefused};
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
@@ -32,6 +32,13 @@ impl Rpc for PullRequest {
 }
 
 impl ReadService {
+    /// Returns whether this node has merged all that `peer` now has of these large keys, which both own.
+    pub(crate) async fn pull(self: &Arc<Self>, peer: &Peer, keys: &[Bytes]) -> bool {
+        let (keys, deadline) = (Key::locate_all(&self.replica.store, keys), Instant::now() + ANSWER_TIMEOUT);
+        let given = timeout_at(deadline, self.fetch_batched(peer, &keys, Wanted::Latest, deadline)).await;
+        matches!(given, Ok(Ok(given)) if given.is_whole())
+    }
+
     /// Returns whether as many owners as `level` requires have merged this node's current copy of a large key.
     pub(crate) async fn share(&self, key: &Bytes, level: Consistency) -> bool {
         let (replica, keys) = (&self.replica, Key::locate_all(&self.replica.store, [key]));

@@ -75,7 +75,7 @@ fn retries_of(replica: &Replica, queue: &PeerQueue, refused: &[Dot]) -> Vec<(Byt
     let newest = |key: &[u8]| replica.store.peek(key, replica.clock.due_ms(), Entry::newest);
     let (mut all_keys, mut keys, mut found) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for segment in &segments {
-        for (offset, record) in segment.records() {
+        for (offset, record) in segment.records().changes() {
             let decoded = || Some(record.to_entry(ActorId::new(replica.incarnation)).ok()?.newest());
             let logged = segment.shared(offset).map(|entry| entry.newest()).or_else(decoded);
             let dots = logged.into_iter().chain(newest(record.key)).map(Stamp::dot);

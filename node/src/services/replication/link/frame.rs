@@ -5,30 +5,25 @@
 //! have outlived its key, and is checked against the store.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use rumour_crdt::{ActorId, Entry, Hlc};
-use tokio::time::timeout;
+use rumour_crdt::{ActorId, Entry, Hlc, Stamp};
 
 use crate::base::fault_points::Limit;
 use crate::replica::Replica;
 use crate::replica::outbox::{Form, FrameStart, INLINE_BYTES_LIMIT, PeerQueue, Record, Segment, Taken};
 use crate::services::replication::fragmentation::{Item, Outgoing};
-use crate::services::replication::log_frame::LogHeader;
+use crate::services::replication::log_frame::{Flags, LogHeader};
 use crate::store::{Copies, PREFETCH_LIMIT};
 
 /// The size at which a frame is closed. Its last entry or unit may exceed it.
 pub(super) const FRAME_BYTES_LIMIT: usize = 224 * 1024;
-/// The size up to which a frame grows in order to include the units whose keys it has read.
-const EXTENDED_BYTES_LIMIT: usize = 16 * 1024 * 1024;
+/// The size up to which a frame grows in order to include the units whose keys it has read. A log with a longer backlog
+/// would overflow if it held the values.
+const EXTENDED_BYTES_LIMIT: usize = 64 * 1024 * 1024;
 /// The size at which a frame is closed even within a unit.
-const UNIT_BYTES_LIMIT: usize = 64 * 1024 * 1024;
-/// How often and how long a frame waits for running units. Both are bounded, because it delays all later writes.
-const UNIT_WAITS: usize = 3;
-const UNIT_PATIENCE: Duration = Duration::from_millis(50);
+const UNIT_BYTES_LIMIT: usize = 2 * EXTENDED_BYTES_LIMIT;
 /// The size of each buffer into which a frame's values are copied, so that they need no allocations of their own.
 const VALUES_CHUNK_BYTES: usize = 16 * 1024;
 /// The age up to which a record is fresh. It is far below the maximum message age.
@@ -46,18 +41,9 @@ pub(super) struct Frame {
 /// Builds a frame if there is something to send.
 pub(super) async fn next_frame(replica: &Replica, queue: &PeerQueue, link: (u64, ActorId)) -> Option<Frame> {
     let mut builder = Builder::begin(replica, queue, link)?;
-    // A key that was read may show a part of a unit that another thread is still executing.
-    for _ in 0..UNIT_WAITS {
-        if builder.reads > builder.extended_reads {
-            let mut logged = pin!(replica.await_logged());
-            // Usually no write is open, and no timer is needed.
-            if (&mut logged).now_or_never().is_none() {
-                let _ = timeout(UNIT_PATIENCE, logged).await;
-            }
-            builder.extend();
-        }
-    }
-    while builder.reads > builder.extended_reads {
+    // A key that was read, or a flush, may belong to a unit that another thread is still executing.
+    while builder.has_read() {
+        replica.await_logged_if(&|| builder.may_show_unlogged()).await;
         builder.extend();
     }
     builder.finish()
@@ -76,7 +62,10 @@ struct Builder<'a> {
     clock: Hlc,
     items: Vec<Item>,
     bytes: usize,
-    /// The number of items that were read from the store, in all and before the frame was last extended.
+    /// The flush watermark, and whether it is new to the peer.
+    flushed: Stamp,
+    has_flush: bool,
+    /// The number of reads from the store, in all and before the frame was last extended.
     reads: usize,
     extended_reads: usize,
     /// A time, and the end of the log after all writes through that time.
@@ -122,7 +111,8 @@ impl<'a> Builder<'a> {
     fn begin(replica: &'a Replica, queue: &'a PeerQueue, (link, peer): (u64, ActorId)) -> Option<Self> {
         // In this order, all writes through the time lie before the end of the log.
         let logged_until = replica.logged_until();
-        let FrameStart { log_end, is_requested, taken } = queue.outbox.lock().begin_frame(link)?;
+        let FrameStart { log_end, is_requested, is_retry, flushed, taken } =
+            queue.outbox.lock().begin_frame(link)?;
         let due = (is_requested || taken.is_some()).then(|| replica.clock.latest());
         // Read the clock before the entries, so that they do not appear newer than they are.
         let began = replica.clock.send_time();
@@ -137,7 +127,9 @@ impl<'a> Builder<'a> {
             clock: began,
             items: Vec::new(),
             bytes: 0,
-            reads: 0,
+            flushed,
+            has_flush: false,
+            reads: usize::from(is_retry),
             extended_reads: 0,
             logged: (logged_until, log_end),
             due,
@@ -145,6 +137,21 @@ impl<'a> Builder<'a> {
         };
         taken.iter().for_each(|taken| builder.add(taken));
         Some(builder)
+    }
+
+    /// Reads the flush watermark. Returns whether anything new was read since the frame was last extended.
+    fn has_read(&mut self) -> bool {
+        let flushed = self.replica.store.flushed();
+        if flushed > self.flushed {
+            (self.flushed, self.has_flush, self.reads) = (flushed, true, self.reads + 1);
+        }
+        self.reads > self.extended_reads
+    }
+
+    fn may_show_unlogged(&self) -> bool {
+        let is_unlogged =
+            |item: &Item| matches!(item, Item::Entry(key, _) if self.replica.may_show_unlogged(key));
+        self.has_flush || self.items.iter().any(is_unlogged)
     }
 
     /// Adds the units that are now in the log, because the entries that were read may show parts of them.
@@ -158,9 +165,14 @@ impl<'a> Builder<'a> {
     }
 
     fn finish(self) -> Option<Frame> {
-        let Self { replica, queue, link, clock, items, bytes, logged, due, .. } = self;
-        let end = queue.outbox.lock().finish_frame(link)?;
-        let header = LogHeader::new(end, (clock, replica.store.flushed()), logged);
+        let Self { replica, queue, link, clock, items, bytes, flushed, logged, due, .. } = self;
+        let mut outbox = queue.outbox.lock();
+        if self.has_flush {
+            outbox.add_flush(link, flushed);
+        }
+        let mut header = LogHeader::new(outbox.finish_frame(link)?, (clock, flushed), logged);
+        drop(outbox);
+        header.flags = header.flags.with(Flags::READS, self.reads > 0);
         let batch = Outgoing { header, writer: ActorId::new(replica.incarnation), items, bytes };
         Some(Frame { batch, logged_until: logged.0, due })
     }
@@ -181,7 +193,7 @@ impl<'a> Builder<'a> {
     }
 
     fn add_records(&mut self, segment: &Segment, is_fresh: bool, has_units: bool) {
-        let is_plain = |record: Record<'_>| is_fresh && record.form().is_inline();
+        let is_plain = |record: Record<'_>| is_fresh && record.form().is_inline() || record.is_attachment();
         let (mut records, mut plain, mut stale) =
             (segment.records(), segment.start..segment.start, BTreeMap::new());
         for count in 0_usize.. {

@@ -7,6 +7,8 @@ mod gathering;
 mod promise_tests;
 #[cfg(test)]
 pub(crate) mod testing;
+#[cfg(test)]
+mod unit_tests;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
@@ -20,6 +22,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::ack_timeout::AckTimeout;
 use super::fragmentation::{Cut, Item, Outgoing, Piece, TRANSFER_BYTES_LIMIT, process};
+use super::log_frame::Flags;
 use super::messages::{ChannelError, kind};
 use crate::base::fault_points::Limit;
 use crate::base::traces::{MessageSpans, SpanKind};
@@ -42,20 +45,30 @@ const NEAR: Duration = Duration::from_millis(5);
 /// Sends a peer's log until the connection breaks. On an idle link, a change is sent immediately.
 pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelError> {
     let queue = replica.fanout.queue(&peer.info().node);
-    let (tx, rx) = peer.open_channel().await?;
+    let mut channel = peer.open_channel().await?;
     let incarnation = peer.info().incarnation;
-    let link = queue.outbox.lock().connected(incarnation);
-    let answers = Answers {
-        replica,
-        queue: &queue,
-        link: (link, ActorId::new(incarnation)),
-        rx,
-        ack_timeout: AckTimeout::default(),
-        spans: VecDeque::new(),
-        wanted: BTreeSet::new(),
-        due: None,
+    let mut link = queue.outbox.lock().connected(incarnation);
+    let ended = loop {
+        let (tx, rx) = channel;
+        let answers = Answers {
+            replica,
+            queue: &queue,
+            link: (link, ActorId::new(incarnation)),
+            rx,
+            ack_timeout: AckTimeout::default(),
+            spans: VecDeque::new(),
+            wanted: BTreeSet::new(),
+            due: None,
+        };
+        let ended = SendLoop { peer, tx, gathering: Gathering::default(), answers }.run().await;
+        let Err(ChannelError::Rejected(wanted)) = &ended else { break ended };
+        let Some(next) = queue.outbox.lock().reject(link, wanted) else { break Err(ChannelError::Replaced) };
+        link = next;
+        channel = match peer.open_channel().await {
+            Ok(channel) => channel,
+            Err(error) => break Err(error.into()),
+        };
     };
-    let ended = SendLoop { peer, tx, gathering: Gathering::default(), answers }.run().await;
     queue.outbox.lock().disconnected(link);
     queue.sample(Instant::now());
     // Wake any newer link, which may have found nothing to send while this link had the records in flight.
@@ -105,7 +118,11 @@ impl SendLoop<'_> {
             let wakes_at = match next {
                 Next::Frame => {
                     if let Some(frame) = next_frame(replica, queue, link).await {
-                        self.gathering.sent(began, frame.batch.bytes, frame.batch.header.is_awaited);
+                        self.gathering.sent(
+                            began,
+                            frame.batch.bytes,
+                            frame.batch.header.flags.has(Flags::AWAITED),
+                        );
                         self.send_frame(frame, began).await?;
                     }
                     continue;
@@ -147,7 +164,8 @@ impl SendLoop<'_> {
     ) -> Result<(), ChannelError> {
         let (replica, version) = (self.answers.replica, self.peer.protocol_version());
         let contexts = self.trace(&batch)?;
-        let encoded = process(batch.bytes, || encode(replica, batch, version, TRANSFER_BYTES_LIMIT))?;
+        let (units, encoded) =
+            process(batch.bytes, || encode(replica, batch, version, TRANSFER_BYTES_LIMIT))?;
         // Allow for the maximum skew, because stamps can be ahead of real time and then stand still
         // while it catches up.
         let oldest = began.checked_sub(FRESH_AGE_MAX + replica.clock.max_skew()).unwrap_or(began);
@@ -157,6 +175,9 @@ impl SendLoop<'_> {
         self.answers.due = self.answers.due.max(due).filter(|due| version >= VERSION_4 && !is_stated(due));
         if let Some(contexts) = contexts {
             self.send(kind::TRACE, contexts).await?;
+        }
+        for body in units {
+            self.send(kind::UNITS, body).await?;
         }
         match encoded {
             Encoded::Log(body) => {
@@ -221,6 +242,7 @@ impl Answers<'_> {
         let frame = received.ok_or(ChannelError::Stalled)?;
         match frame.kind {
             kind::SEND_WHOLE => self.wanted = codec::decode(&frame.body)?,
+            kind::REJECT => return Err(ChannelError::Rejected(std::mem::take(&mut self.wanted))),
             kind::PART_ACK => self.ack_timeout.answered(Instant::now()),
             kind::ACK => {
                 self.ack_timeout.answered(Instant::now());
@@ -239,18 +261,18 @@ impl Answers<'_> {
 }
 
 /// Encodes a frame for a peer of some wire version. An entry that is too large to ever be sent is dropped, logged and
-/// counted, so that it does not block the rest.
+/// counted, so that it does not block the rest. Also returns the bodies of the `UNITS` frames that must precede it.
 fn encode(
     replica: &Replica,
     mut batch: Outgoing,
     version: u16,
     bytes_limit: usize,
-) -> Result<Encoded, CodecError> {
+) -> Result<(Vec<Bytes>, Encoded), CodecError> {
     let piece_bytes = replica.fanout.whole_entry_bytes();
     if version >= VERSION_4
         && let Some(body) = batch.to_log_frame(piece_bytes)
     {
-        return Ok(Encoded::Log(body));
+        return Ok((Vec::new(), Encoded::Log(body)));
     }
     let mut cut = Cut::new(&batch, piece_bytes, bytes_limit);
     if let Err(CodecError::TooLarge { limit }) = cut {
@@ -262,7 +284,7 @@ fn encode(
         tracing::error!(left_out, limit, "a key is too large to send to a peer: remove some of its elements");
         cut = Cut::new(&batch, piece_bytes, bytes_limit);
     }
-    cut.map(Encoded::Batch)
+    Ok((if version >= VERSION_4 { batch.to_units_frames() } else { Vec::new() }, Encoded::Batch(cut?)))
 }
 
 #[cfg(test)]

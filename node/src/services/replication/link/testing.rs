@@ -39,25 +39,35 @@ impl<'a> Wire<'a> {
         let (queue, link) = (from.fanout.queue(&to.node), (self.link, ActorId::new(to.incarnation)));
         let (frame, writer) = (frame_of(from, &queue, link)?, ActorId::new(from.incarnation));
         let (mut bytes, mut pieces, mut joiner) = (0, 0, Reassembler::default());
-        let incoming =
-            match encode(from, frame.batch, self.version, TRANSFER_BYTES_LIMIT).expect("it encodes") {
-                Encoded::Log(body) => {
-                    (bytes, pieces) = (body.len(), 1);
-                    Incoming::of_log(body, writer)
+        let (units, encoded) =
+            encode(from, frame.batch, self.version, TRANSFER_BYTES_LIMIT).expect("it encodes");
+        for body in &units {
+            joiner.units(body).expect("own bytes");
+        }
+        let incoming = match encoded {
+            Encoded::Log(body) => {
+                (bytes, pieces) = (body.len(), 1);
+                Incoming::of_log(body, writer)
+            }
+            Encoded::Batch(mut cut) => loop {
+                let piece = cut.next(|| from.clock.send_time()).expect("a batch has an end");
+                let (Piece::Part(body) | Piece::Last(body)) = &piece;
+                (bytes, pieces) = (bytes + body.len(), pieces + 1);
+                match piece {
+                    Piece::Part(body) => joiner.part(body).expect("there is room"),
+                    Piece::Last(body) => break joiner.last(body),
                 }
-                Encoded::Batch(mut cut) => loop {
-                    let piece = cut.next(|| from.clock.send_time()).expect("a batch has an end");
-                    let (Piece::Part(body) | Piece::Last(body)) = &piece;
-                    (bytes, pieces) = (bytes + body.len(), pieces + 1);
-                    match piece {
-                        Piece::Part(body) => joiner.part(body).expect("there is room"),
-                        Piece::Last(body) => break joiner.last(body),
-                    }
-                },
-            };
+            },
+        };
         let (ack, wanted) =
             apply(to, writer, incoming.expect("own bytes"), &mut self.progress).expect("own bytes");
-        acknowledge(from, &queue, link, &ack, &wanted).expect("in order");
+        match ack {
+            Some(ack) => acknowledge(from, &queue, link, &ack, &wanted).expect("in order"),
+            None => {
+                self.link = queue.outbox.lock().reject(self.link, &wanted).expect("it is the latest");
+                self.progress = LogProgress::default();
+            }
+        }
         Some((bytes, pieces))
     }
 

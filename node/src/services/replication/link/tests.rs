@@ -323,7 +323,9 @@ fn oversized_entry_is_counted_and_does_not_block_batch() {
     }
     let batch = frame_of(&a, &queue, (0, ActorId::new(b.incarnation))).expect("three keys wait").batch;
     assert_eq!(batch.items.len(), 3);
-    let Ok(Encoded::Batch(mut cut)) = encode(&a, batch, VERSION_4, 1_000) else { panic!("the rest encodes") };
+    let Ok((_, Encoded::Batch(mut cut))) = encode(&a, batch, VERSION_4, 1_000) else {
+        panic!("the rest encodes")
+    };
     assert_eq!(a.counters.replication_too_large.get(), 1);
     let mut joiner = Reassembler::default();
     let mut arrived = loop {
@@ -342,7 +344,7 @@ fn increment(engine: &Engine, key: &[u8]) {
     engine.write(key, |key| key.add(1)).expect("it serves").expect("a number");
 }
 
-fn versions(replica: &Replica) -> Vec<(Bytes, u64)> {
+pub(super) fn versions(replica: &Replica) -> Vec<(Bytes, u64)> {
     replica.export().into_iter().map(|(key, entry)| (key, entry.version())).collect()
 }
 
@@ -408,41 +410,6 @@ fn batch_of_commands_is_logged_when_it_releases_the_lock() {
 }
 
 #[test]
-fn peer_never_shows_a_part_of_a_unit() {
-    let large = |byte| vec![byte; 300_000];
-    for breaks in [false, true] {
-        let [a, b] = engines();
-        let (here, there, mut wire) = (a.engine(), b.engine(), Wire::connect(&a, &b));
-        // This record is read when it is sent, and then shows the last unit.
-        here.set_plain("a", large(0));
-        for round in 1..4 {
-            a.as_unit(|| ["a", "b", "a", "c"].iter().for_each(|key| here.set_plain(key, large(round))));
-        }
-        if breaks {
-            wire = Wire::connect(&a, &b);
-        }
-        while wire.step().is_some() {
-            let shown = [b"a", b"b", b"c"].map(|key| there.get(key).map(|value| value[0]));
-            assert_eq!(shown, [shown[0]; 3]);
-        }
-        assert_eq!(versions(&a), versions(&b));
-    }
-}
-
-#[test]
-fn unit_holds_large_values_as_they_were() {
-    let [a, b] = engines();
-    let (here, there, mut wire) = (a.engine(), b.engine(), Wire::connect(&a, &b));
-    for round in 0..2 {
-        a.as_unit(|| ["a", "b"].iter().for_each(|key| here.set_plain(key, vec![round; 300_000])));
-    }
-    for round in 0..2 {
-        wire.step();
-        assert_eq!([b"a", b"b"].map(|key| there.get(key).map(|value| value[0])), [Some(round); 2]);
-    }
-}
-
-#[test]
 fn frames_state_the_time_of_the_writes_that_they_complete() {
     let [a, b] = linked(engines());
     let (here, writer, mut wire) = (a.engine(), ActorId::new(a.incarnation), Wire::connect(&a, &b));
@@ -458,19 +425,4 @@ fn frames_state_the_time_of_the_writes_that_they_complete() {
     (0..20).for_each(|key| here.set_plain([key], "overflows"));
     wire.carry();
     assert_eq!(merged(), written);
-}
-
-#[tokio::test(start_paused = true)]
-async fn frame_that_has_read_a_key_waits_for_a_running_unit() {
-    let [a, b] = engines();
-    let (here, queue) = (a.engine(), a.fanout.queue(&b.node));
-    let link = (queue.outbox.lock().connected(b.incarnation), ActorId::new(b.incarnation));
-    a.fanout.enqueue(b"a", &Change::Whole, Priority::Normal, None);
-    let mut frame = pin!(next_frame(&a, &queue, link));
-    a.as_unit(|| {
-        here.set_plain("a", "half");
-        assert!(futures_util::FutureExt::now_or_never(&mut frame).is_none());
-        here.set_plain("b", "half");
-    });
-    assert_eq!(frame.await.expect("it waits").batch.keys(), ["a", "a", "b"]);
 }

@@ -3,7 +3,8 @@
 //!
 //! All pieces but the last are sent in `PART` frames, and the last in a `BATCH` frame. If there are several
 //! pieces, the last one ends with a 16-byte trailer: the sender's clock at send time, because the clock
-//! inside the batch may be old by then, and the total length of all pieces.
+//! inside the batch may be old by then, and the total length of all pieces. A batch has no room for
+//! flags and attachments, so `UNITS` frames precede it.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -15,7 +16,7 @@ use rumour_crdt::{ActorId, Entry, EntryRef, Hlc, Stamp};
 use rumour_transport::codec;
 use rumour_transport::codec::{CodecError, Pieces};
 
-use super::log_frame::LogHeader;
+use super::log_frame::{Flags, LogHeader};
 use super::messages::Batch;
 use crate::base::worker;
 use crate::replica::limits::PAYLOAD_BYTES_LIMIT;
@@ -78,11 +79,31 @@ impl Outgoing {
             match item {
                 Item::Entry(key, _) => keys.push(key.clone()),
                 Item::Logged(bytes) => {
-                    keys.extend(Records::new(0, bytes).map(|(_, it)| bytes.slice_ref(it.key)));
+                    keys.extend(Records::new(0, bytes).changes().map(|(_, it)| bytes.slice_ref(it.key)));
                 }
             }
         }
         keys
+    }
+
+    /// Returns the bodies of the `UNITS` frames that precede these items in a batch.
+    pub(super) fn to_units_frames(&self) -> Vec<Bytes> {
+        let flags = self.header.flags;
+        if !flags.has(Flags::UNITS) {
+            return Vec::new();
+        }
+        let (mut bodies, mut body) = (Vec::new(), vec![flags.0]);
+        for item in &self.items {
+            let Item::Logged(bytes) = item else { continue };
+            for (_, record) in Records::new(0, bytes).filter(|(_, record)| record.is_attachment()) {
+                if body.len() >= PIECE_BYTES_LIMIT {
+                    bodies.push(std::mem::replace(&mut body, vec![flags.0]).into());
+                }
+                record.put(&mut body);
+            }
+        }
+        bodies.push(body.into());
+        bodies
     }
 
     /// Returns the body of a log frame, or `None` if the items need more than one piece of `piece_bytes`.
@@ -147,7 +168,7 @@ impl Cut {
         let mut pieces = Pieces::new(piece_bytes, bytes_limit, HEAD_BYTES + batch.bytes);
         let entries = batch.items.iter().map(|item| match item {
             Item::Entry(..) => 1,
-            Item::Logged(bytes) => Records::new(0, bytes).count() as u64,
+            Item::Logged(bytes) => Records::new(0, bytes).changes().count() as u64,
         });
         let LogHeader { end, clock, flushed, .. } = batch.header;
         pieces.encode(&(end, clock, flushed, entries.sum::<u64>()))?;
@@ -155,7 +176,7 @@ impl Cut {
             match item {
                 Item::Entry(key, entry) => pieces.encode(&(key, &**entry))?,
                 Item::Logged(bytes) => {
-                    for (_, record) in Records::new(0, bytes) {
+                    for (_, record) in Records::new(0, bytes).changes() {
                         pieces.encode(&bytes.slice_ref(record.key))?;
                         match record.form() {
                             Form::Entry => pieces.append(record.payload)?,
@@ -194,12 +215,34 @@ impl Cut {
 pub(crate) struct Reassembler {
     pieces: VecDeque<Bytes>,
     bytes: usize,
+    /// The contents of the `UNITS` frames before the batch, and their size.
+    flags: Flags,
+    attachments: Vec<Bytes>,
+    units_bytes: usize,
 }
 
 impl Reassembler {
     /// Returns the size of the buffered parts.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Buffers the body of a `UNITS` frame.
+    ///
+    /// # Errors
+    /// Any [`JoinError`].
+    pub(crate) fn units(&mut self, body: &Bytes) -> Result<(), JoinError> {
+        let (flags, records) = body.split_first().ok_or(JoinError::Incomplete)?;
+        let mut records = Records::new(0, records);
+        for (_, record) in records.by_ref() {
+            self.units_bytes += record.payload.len() + size_of::<Bytes>();
+            if self.units_bytes > TRANSFER_BYTES_LIMIT {
+                return Err(JoinError::TooLong);
+            }
+            self.attachments.push(body.slice_ref(record.payload));
+        }
+        self.flags = Flags(*flags);
+        Ok(records.finish()?)
     }
 
     /// Buffers a part.
@@ -221,6 +264,9 @@ impl Reassembler {
     /// # Errors
     /// Any [`JoinError`].
     pub(crate) fn last(&mut self, mut piece: Bytes) -> Result<Incoming, JoinError> {
+        let flags = std::mem::take(&mut self.flags).with(Flags::AWAITED | Flags::READS, true);
+        let attachments = std::mem::take(&mut self.attachments);
+        self.units_bytes = 0;
         if self.pieces.is_empty() {
             let mut rest = &piece[..];
             let (number, clock, flushed, left) = codec::decode_next(&mut rest)?;
@@ -229,20 +275,38 @@ impl Reassembler {
                 return Err(CodecError::Trailing { extra: piece.len() }.into());
             }
             let entries = Entries::Encoded { left, bytes: piece };
-            return Ok(Incoming { number, clock, read: clock, flushed, header: None, entries });
+            return Ok(Incoming {
+                number,
+                clock,
+                read: clock,
+                flushed,
+                header: None,
+                flags,
+                attachments,
+                entries,
+            });
         }
         let at = piece.len().checked_sub(2 * size_of::<u64>()).ok_or(JoinError::Incomplete)?;
         let mut trailer = piece.split_off(at);
         let (clock, bytes) = (trailer.get_u64_le(), trailer.get_u64_le());
         self.part(piece)?;
-        let Self { pieces, bytes: arrived } = std::mem::take(self);
+        let Self { pieces, bytes: arrived, .. } = std::mem::take(self);
         if arrived as u64 != bytes {
             return Err(JoinError::Incomplete);
         }
         let batch: Batch = codec::decode_pieces::<_, TRANSFER_BYTES_LIMIT>(pieces)?;
         let Batch { number, clock: read, flushed, entries } = batch;
         let entries = Entries::Decoded(entries.into_iter());
-        Ok(Incoming { number, clock: Hlc::from_bits(clock), read, flushed, header: None, entries })
+        Ok(Incoming {
+            number,
+            clock: Hlc::from_bits(clock),
+            read,
+            flushed,
+            header: None,
+            flags,
+            attachments,
+            entries,
+        })
     }
 }
 
@@ -255,6 +319,9 @@ pub(crate) struct Incoming {
     pub(super) read: Hlc,
     pub(super) flushed: Stamp,
     pub(super) header: Option<LogHeader>,
+    pub(super) flags: Flags,
+    /// The attachments of a batch. Those of a log frame are among its records.
+    pub(super) attachments: Vec<Bytes>,
     entries: Entries,
 }
 
@@ -273,12 +340,13 @@ impl Incoming {
         let mut rest = &bytes[..];
         let header: LogHeader = codec::decode_next(&mut rest)?;
         bytes.advance(bytes.len() - rest.len());
-        let (LogHeader { end, clock, flushed, .. }, entries) = (header, Entries::Logged { writer, bytes });
-        Ok(Self { number: end, clock, read: clock, flushed, header: Some(header), entries })
+        let LogHeader { end: number, clock, flushed, flags, .. } = header;
+        let (attachments, entries) = (Vec::new(), Entries::Logged { writer, bytes });
+        Ok(Self { number, clock, read: clock, flushed, header: Some(header), flags, attachments, entries })
     }
 
     /// Returns the records of a log frame.
-    pub(super) fn records(&self) -> Option<&[u8]> {
+    pub(super) fn records(&self) -> Option<&Bytes> {
         match &self.entries {
             Entries::Logged { bytes, .. } => Some(bytes),
             Entries::Encoded { .. } | Entries::Decoded(_) => None,
@@ -292,8 +360,10 @@ impl Incoming {
             _ if self.is_empty() => Hlc::ZERO,
             Entries::Encoded { .. } => self.read,
             Entries::Logged { writer, bytes } => {
-                let first =
-                    Records::new(0, bytes).next().and_then(|(_, record)| record.to_entry(*writer).ok());
+                let first = Records::new(0, bytes)
+                    .changes()
+                    .next()
+                    .and_then(|(_, record)| record.to_entry(*writer).ok());
                 first.map_or(Hlc::ZERO, |entry| entry.newest().time)
             }
             Entries::Decoded(entries) => {
@@ -316,19 +386,24 @@ impl Incoming {
         let mut entries = Vec::new();
         if let Entries::Logged { writer, bytes } = &self.entries {
             // The records stay, because only they show the units and can be merged in place.
-            let copy = Entries::Logged { writer: *writer, bytes: bytes.clone() };
-            Self { entries: copy, ..*self }.take(usize::MAX, &mut entries)?;
+            let mut records = Records::new(0, bytes);
+            for (_, record) in records.by_ref().filter(|(_, record)| !record.is_attachment()) {
+                entries.push((bytes.slice_ref(record.key), record.to_entry(*writer)?));
+            }
+            records.finish()?;
             return Ok(entries.into());
         }
-        self.take(usize::MAX, &mut entries)?;
-        self.entries = Entries::Decoded(entries.into_iter());
+        if !matches!(self.entries, Entries::Decoded(_)) {
+            self.take(usize::MAX, &mut entries)?;
+            self.entries = Entries::Decoded(entries.into_iter());
+        }
         Ok(Cow::Borrowed(match &self.entries {
             Entries::Decoded(entries) => entries.as_slice(),
             Entries::Encoded { .. } | Entries::Logged { .. } => &[],
         }))
     }
 
-    /// Appends at most `limit` of the next entries to `to`.
+    /// Appends at most `limit` of a batch's next entries to `to`.
     ///
     /// # Errors
     /// Returns [`CodecError`] if the remaining bytes are malformed. Earlier entries may already have been
@@ -350,20 +425,7 @@ impl Incoming {
                     _ => Ok(()),
                 }
             }
-            Entries::Logged { writer, bytes } => {
-                let mut records = Records::new(0, bytes);
-                let mut taken = 0;
-                for (_, record) in records.by_ref().take(limit) {
-                    to.push((bytes.slice_ref(record.key), record.to_entry(*writer)?));
-                    taken += 1;
-                }
-                let read = records.offset() as usize;
-                if taken < limit {
-                    records.finish()?;
-                }
-                bytes.advance(read);
-                Ok(())
-            }
+            Entries::Logged { .. } => Err(CodecError::Decode("a log frame has records, not entries".into())),
             Entries::Decoded(entries) => {
                 to.extend(entries.take(limit));
                 Ok(())
@@ -373,154 +435,4 @@ impl Incoming {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-    use rumour_crdt::Minter;
-
-    use super::*;
-    use crate::replica::outbox::FrameEnd;
-
-    fn batch(values: &[Vec<u8>]) -> Batch {
-        let mut minter = Minter::new(ActorId::new(1));
-        let mut entry = |value: &Vec<u8>| {
-            let stamp = minter.mint(1_000, None);
-            (Bytes::from(value.clone()), Entry::value(value.clone().into(), None, stamp, None))
-        };
-        let entries = values.iter().map(&mut entry).collect();
-        Batch { number: 7, clock: Hlc::from_parts(1_000, 0), flushed: Stamp::ZERO, entries }
-    }
-
-    fn outgoing(batch: &Batch) -> Outgoing {
-        let Batch { number, clock, flushed, entries } = batch.clone();
-        let writer = ActorId::new(1);
-        // Every second item is a record of the log.
-        let item = |(at, (key, entry)): (usize, (Bytes, Entry))| match at % 2 {
-            0 => Item::Entry(key, Arc::new(entry)),
-            _ => {
-                let mut bytes = Vec::new();
-                Record::of_entry(&key, &entry, writer, &mut Vec::new()).unwrap().put(&mut bytes);
-                Item::Logged(bytes.into())
-            }
-        };
-        let header =
-            LogHeader::new(FrameEnd { end: number, ..FrameEnd::default() }, (clock, flushed), (clock, 0));
-        Outgoing { header, writer, items: entries.into_iter().enumerate().map(item).collect(), bytes: 0 }
-    }
-
-    fn later() -> Hlc {
-        Hlc::from_parts(2_000, 3)
-    }
-
-    fn whole(mut incoming: Incoming) -> Result<Batch, JoinError> {
-        let mut entries = Vec::new();
-        while !incoming.is_empty() {
-            incoming.take(3, &mut entries)?;
-        }
-        let Incoming { number, clock, flushed, .. } = incoming;
-        Ok(Batch { number, clock, flushed, entries })
-    }
-
-    /// Splits and reassembles a batch. Returns the result with the number of frames.
-    fn carry(
-        joiner: &mut Reassembler,
-        batch: &Batch,
-        piece_bytes: usize,
-    ) -> Result<(Batch, usize), JoinError> {
-        let mut cut = Cut::new(&outgoing(batch), piece_bytes, TRANSFER_BYTES_LIMIT)?;
-        let mut frames = 0;
-        while let Some(piece) = cut.next(later) {
-            frames += 1;
-            match piece {
-                Piece::Part(piece) => joiner.part(piece)?,
-                Piece::Last(piece) => return Ok((whole(joiner.last(piece)?)?, frames)),
-            }
-        }
-        panic!("a batch has an end");
-    }
-
-    proptest! {
-        #[test]
-        fn a_batch_survives_pieces_of_any_length(
-            values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..80), 0..8),
-            piece_bytes in 1_usize..600,
-        ) {
-            let (sent, mut joiner) = (batch(&values), Reassembler::default());
-            let bytes = codec::encode(&sent).unwrap().len();
-            // Run twice to check that the first batch leaves no state behind.
-            for _ in 0..2 {
-                let (arrived, frames) = carry(&mut joiner, &sent, piece_bytes).unwrap();
-                prop_assert_eq!(frames, bytes.div_ceil(piece_bytes));
-                let clock = if frames > 1 { later() } else { sent.clock };
-                prop_assert_eq!(&arrived, &Batch { clock, ..sent.clone() });
-            }
-        }
-
-        #[test]
-        fn log_frame_has_the_entries_of_the_batch_and_survives_no_truncation(
-            values in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 1..8),
-            (at, flip) in (any::<prop::sample::Index>(), 1_u8..),
-        ) {
-            let sent = batch(&values);
-            let body = outgoing(&sent).to_log_frame(PIECE_BYTES_LIMIT).unwrap();
-            let decode = |body: Bytes| whole(Incoming::of_log(body, ActorId::new(1))?);
-            let mut peeked = Incoming::of_log(body.clone(), ActorId::new(1)).unwrap();
-            prop_assert_eq!(&peeked.peek().unwrap().into_owned(), &sent.entries);
-            prop_assert!(peeked.records().is_some());
-            prop_assert_eq!(decode(body.clone()), Ok(sent));
-            prop_assert!(decode(body.slice(..body.len() - 1)).is_err());
-            let mut corrupt = body.to_vec();
-            corrupt[at.index(body.len())] ^= flip;
-            let _ = decode(corrupt.into());
-        }
-
-        #[test]
-        fn batch_with_missing_part_is_rejected(piece_bytes in 1_usize..40, missing in any::<prop::sample::Index>()) {
-            let mut cut = Cut::new(&outgoing(&batch(&[vec![b'v'; 100]])), piece_bytes, TRANSFER_BYTES_LIMIT).unwrap();
-            let missing = missing.index(cut.pieces.len() - 1);
-            let mut joiner = Reassembler::default();
-            for turn in 0.. {
-                match cut.next(later) {
-                    Some(Piece::Part(_)) if turn == missing => {}
-                    Some(Piece::Part(piece)) => joiner.part(piece).unwrap(),
-                    Some(Piece::Last(piece)) => {
-                        prop_assert_eq!(joiner.last(piece).err(), Some(JoinError::Incomplete));
-                        break;
-                    }
-                    None => panic!("a batch has an end"),
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn small_batch_is_sent_as_one_plain_frame() {
-        let sent = batch(&[vec![1; 1000]]);
-        let mut cut = Cut::new(&outgoing(&sent), PIECE_BYTES_LIMIT, TRANSFER_BYTES_LIMIT).unwrap();
-        assert!(!cut.is_fragmented());
-        assert_eq!(cut.next(later), Some(Piece::Last(codec::encode(&sent).unwrap())));
-        assert_eq!(cut.next(later), None);
-    }
-
-    #[test]
-    fn parts_beyond_the_limit_are_refused() {
-        let mut joiner = Reassembler::default();
-        // Cloning one buffer uses no additional memory.
-        let piece = Bytes::from(vec![0; PIECE_BYTES_LIMIT]);
-        for _ in 0..TRANSFER_BYTES_LIMIT / PIECE_BYTES_LIMIT {
-            assert_eq!(joiner.part(piece.clone()), Ok(()));
-        }
-        assert_eq!(joiner.part(Bytes::from_static(b"x")), Err(JoinError::TooLong));
-        let mut joiner = Reassembler::default();
-        for _ in 0..PIECES_LIMIT {
-            assert_eq!(joiner.part(Bytes::new()), Ok(()));
-        }
-        assert_eq!(joiner.part(Bytes::new()), Err(JoinError::TooLong));
-    }
-
-    #[test]
-    fn a_last_piece_that_is_too_short_is_refused() {
-        let mut joiner = Reassembler::default();
-        joiner.part(Bytes::from_static(b"part")).unwrap();
-        assert_eq!(joiner.last(Bytes::from_static(b"short")).err(), Some(JoinError::Incomplete));
-    }
-}
+mod tests;
