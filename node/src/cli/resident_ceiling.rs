@@ -39,8 +39,9 @@ impl Ceiling {
     /// Returns the ceiling for a memory limit, or `None` if the limit needs none. `idle_bytes` is the resident
     /// memory without entries.
     pub(super) fn new(limit_bytes: u64, idle_bytes: u64) -> Option<Self> {
-        // A round of compaction adds another sixteenth of the limit, which makes a quarter.
-        let room = (limit_bytes / 16 * 3 + 6 * MB).max(16 * MB);
+        // A round of compaction adds a sixteenth of the limit, and one rise of the ceiling half as much. That makes a
+        // quarter. A slow round can look fruitless, because writers stop waiting for it.
+        let room = (limit_bytes / 32 * 5 + 6 * MB).max(16 * MB);
         let full_bytes = limit_bytes.saturating_add(idle_bytes.max(IDLE_BYTES_MIN));
         let (bytes, steady_bytes) =
             (full_bytes.saturating_add(room), full_bytes.saturating_add(STEADY_ROOM_BYTES));
@@ -96,7 +97,7 @@ impl Ceiling {
     }
 
     fn above(&self, resident: u64) -> u64 {
-        resident + (self.limit_bytes / 16).max(8 * MB)
+        resident + (self.limit_bytes / 32).max(8 * MB)
     }
 }
 
@@ -118,6 +119,16 @@ mod tests {
     }
 
     #[test]
+    fn bound_holds_after_one_rise_of_the_ceiling() {
+        for limit in [200 * MB, 50_000 * MB] {
+            let (mut ceiling, now) = (Ceiling::new(limit, 20 * MB).expect("a large limit"), Instant::now());
+            let reached = ceiling.allowance(0, now);
+            ceiling.handle_round(reached, false, now);
+            assert!(ceiling.allowance(0, now) + limit / 16 <= limit / 4 * 5 + 40 * MB, "{limit}");
+        }
+    }
+
+    #[test]
     fn buffers_of_a_small_node_hold_writers_only_while_sizes_change() {
         let (mut ceiling, began) = (Ceiling::new(20 * MB, 20 * MB).expect("a large limit"), Instant::now());
         let allowances = [(0, 200), (2, 205), (3, 300), (5, 300)].map(|(seconds, mean_bytes)| {
@@ -135,7 +146,7 @@ mod tests {
             ceiling.handle_round(resident, true, now);
             assert_eq!(ceiling.allowance(resident, now), 0);
         }
-        assert_eq!(ceiling.allowance(260 * MB, now), 9_500_000);
+        assert_eq!(ceiling.allowance(260 * MB, now), 3_250_000);
     }
 
     #[test]
@@ -145,10 +156,10 @@ mod tests {
             ceiling.handle_round(400 * MB, true, now);
             ceiling.allowance(400 * MB, now)
         });
-        assert_eq!(allowances, [0, 0, 0, 12_500_000]);
+        assert_eq!(allowances, [0, 0, 0, 8 * MB]);
         ceiling.handle_round(500 * MB, false, now);
-        assert_eq!(ceiling.allowance(230 * MB, now), 282_500_000);
-        assert_eq!(ceiling.allowance(500 * MB, now + RAISED_FOR), 12_500_000);
-        assert_eq!(ceiling.allowance(230 * MB, now + RAISED_FOR), 39_500_000);
+        assert_eq!(ceiling.allowance(230 * MB, now), 278 * MB);
+        assert_eq!(ceiling.allowance(500 * MB, now + RAISED_FOR), 8 * MB);
+        assert_eq!(ceiling.allowance(230 * MB, now + RAISED_FOR), 33_250_000);
     }
 }

@@ -198,6 +198,7 @@ impl Engine {
         if intent == Intent::Write {
             self.note_absent_keys(&keys);
         }
+        self.await_forwarded(&keys).await;
         Ok(kept)
     }
 

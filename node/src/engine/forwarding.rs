@@ -9,12 +9,22 @@ use rumour_crdt::Hlc;
 use super::{Access, Engine, Intent, PinGuard};
 use crate::base::consistency::Consistency;
 use crate::base::traces::Tracer;
-use crate::services::reads::{ForwardedCommands, Query, UPDATE_AGE_LIMIT, Wanted};
+use crate::services::reads::{ForwardedCommands, Query, UPDATE_AGE_LIMIT, UPDATE_WAIT_LIMIT, Wanted};
 
 impl Engine {
     /// Returns whether this node holds the complete state of a key, and can serve a read of it.
     pub(crate) fn has_full_state(&self, key: &[u8], intent: Intent) -> bool {
         self.inner.store.serves(key) && !self.lacks(key, intent.search())
+    }
+
+    /// Returns whether a recall that returned `pins` has found all that the owners hold of an owned key.
+    pub(crate) fn is_recalled(&self, key: &[u8], pins: &PinGuard) -> bool {
+        self.serves_key(key) && self.inner.store.is_pinned(key) && pins.has_pins() && pins.check(key).is_ok()
+    }
+
+    /// Returns whether this node owns a key's slot and has its data.
+    pub(crate) fn serves_key(&self, key: &[u8]) -> bool {
+        self.inner.store.serves(key)
     }
 
     /// Returns whether this node owns a slot and has its data.
@@ -49,13 +59,31 @@ impl Engine {
     }
 
     /// Lets owners execute commands for which [`may_forward_key`](Self::may_forward_key) holds.
-    pub(crate) async fn forward(&self, commands: &mut ForwardedCommands, resp3: bool) {
+    pub(crate) async fn forward(&self, commands: &mut ForwardedCommands, resp3: bool, takes_turn: bool) {
         let reads = &self.services().reads;
-        reads.forward(commands, resp3).await;
+        reads.forward(commands, resp3, takes_turn).await;
         if self.inner.tracked.has_listeners() || reads.has_fetches() {
             self.forget_near_copies(commands.updated_keys());
         }
         self.inner.counters.fetched.add(commands.hits());
+    }
+
+    /// Sets whether the fetches of this handle belong to a pipeline that has forwarded commands and is not complete.
+    pub(crate) fn set_holds_turn(&mut self, holds_turn: bool) {
+        self.holds_turn = holds_turn;
+    }
+
+    /// Returns how long updates from the incarnation `sender` may wait here before it takes this node for silent.
+    pub(crate) fn forwarding_patience(&self, sender: u64) -> Duration {
+        let rtt = self.services().peers.by_incarnation(sender).map(|peer| peer.rtt());
+        UPDATE_WAIT_LIMIT + 2 * rtt.unwrap_or_default()
+    }
+
+    /// Calls `write`. Returns its result with a time that covers its writes, or with zero if nothing was written.
+    pub(crate) fn with_time_of_writes<R>(&self, write: impl FnOnce() -> R) -> (R, Hlc) {
+        let clock = &self.inner.clock;
+        let (minted, result) = (clock.minted(), write());
+        (result, if clock.minted() == minted { Hlc::ZERO } else { clock.latest() })
     }
 
     /// Checks that this node may execute the updates that a peer has forwarded at its time `sent`.

@@ -138,6 +138,8 @@ pub struct Engine {
     written: Option<Arc<Mutex<Option<SlotSet>>>>,
     /// The cached current time, while the time is [held](Self::freeze_time).
     held_ms: Option<u64>,
+    /// Whether other clients may be waiting for this handle's pipeline, so that it must not wait for theirs.
+    holds_turn: bool,
     /// The listener ID of the client that writes through this handle, if that client tracks changes.
     listener: Option<u64>,
     /// The hit and miss counters for lookups through this handle, if counting is enabled.
@@ -177,6 +179,7 @@ impl Engine {
             written: None,
             listener: None,
             held_ms: None,
+            holds_turn: false,
             lookups: None,
             trace: None,
             #[cfg(feature = "redis")]

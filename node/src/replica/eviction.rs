@@ -188,6 +188,11 @@ impl Replica {
         }
     }
 
+    /// Like [`await_growth_for`](Self::await_growth_for), for writes whose sender awaits the reply before it sends more.
+    pub(crate) async fn await_growth(&self) {
+        self.await_growth_for(|| Hlc::MAX).await;
+    }
+
     pub(crate) fn is_filling(&self) -> bool {
         self.filling.lock().is_active
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rumour_crdt::Hlc;
 use rumour_transport::{PeerInfo, RequestRefused};
 
 use super::Runtime;
@@ -25,7 +26,7 @@ use crate::services::locks::{GroupRequest, RaftRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
-    CompareRequest, Forward, ForwardReply, ForwardUpdates, KeysRequest, PositionsRequest, Prompt,
+    CompareRequest, Forward, ForwardReply, ForwardUpdates, HasMerged, KeysRequest, PositionsRequest, Prompt,
     PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
 };
 use crate::services::removal::MergedRequest;
@@ -111,6 +112,7 @@ impl Runtime {
                 let reply = request.serve::<ForwardUpdates>(self).await?;
                 self.count_reply(reply.clone()).or(Ok(reply))
             }
+            HasMerged::KIND => request.serve::<HasMerged>(reads).await,
             Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
@@ -128,7 +130,10 @@ impl Runtime {
 
     async fn execute_job(self: &Arc<Self>, job: Job) -> JobResult {
         match job.kind {
-            JobKind::List => Box::pin(self.engine().execute_list_job(job)).await,
+            JobKind::List => {
+                self.replica.await_growth().await;
+                Box::pin(self.engine().execute_list_job(job)).await
+            }
             #[cfg(feature = "redis")]
             JobKind::Redis | JobKind::RedisWith(_) => self.answerer().execute_job(job).await,
             // Only a relay can bring such a job here. Its sender chooses a primary again.
@@ -195,13 +200,13 @@ impl Serve<ForwardUpdates> for Runtime {
     #[cfg(feature = "redis")]
     async fn serve(
         self: &Arc<Self>,
-        _: &PeerInfo,
-        ForwardUpdates(Forward { clock, flushed, resp3, commands }): ForwardUpdates,
-    ) -> Result<ForwardReply, RequestRefused> {
-        self.replica.follow(clock, flushed);
-        let executed = self.answerer().execute_updates(commands, resp3, QUERIES_LIMIT, clock);
-        let (outcomes, replies) = executed.map_err(unavailable)?;
-        Ok(ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies })
+        from: &PeerInfo,
+        ForwardUpdates(request): ForwardUpdates,
+    ) -> Result<(ForwardReply, Hlc), RequestRefused> {
+        self.replica.follow(request.clock, request.flushed);
+        let executed = self.answerer().execute_updates(from.incarnation, request, QUERIES_LIMIT).await;
+        let ((outcomes, replies), written) = executed.map_err(unavailable)?;
+        Ok((ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies }, written))
     }
 
     #[cfg(not(feature = "redis"))]
@@ -209,7 +214,7 @@ impl Serve<ForwardUpdates> for Runtime {
         self: &Arc<Self>,
         _: &PeerInfo,
         _: ForwardUpdates,
-    ) -> Result<ForwardReply, RequestRefused> {
+    ) -> Result<(ForwardReply, Hlc), RequestRefused> {
         Err(unavailable("this node was built without Redis commands"))
     }
 }

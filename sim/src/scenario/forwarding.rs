@@ -5,7 +5,7 @@
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, try_join, try_join_all};
 use rand::Rng;
 use rumour::Tuning;
 use tokio::time::{Instant, sleep};
@@ -72,6 +72,8 @@ impl Receiver<'_> {
         self.check_replication().await?;
         self.set_links(Some(SLOW), Some(SHUFFLING)).await;
         self.check_order().await?;
+        self.check_order_across_keys().await?;
+        self.check_paused_owner().await?;
         self.check_lost_reply().await?;
         for fault in [Fault::Crash, Fault::CrashWhileIdle, Fault::Stop] {
             self.check_failure(fault).await?;
@@ -201,6 +203,73 @@ impl Receiver<'_> {
                 "a client reads its writes, and a pipeline keeps its order",
                 || format!("{commands:?} returned {replies:?}"),
             );
+        }
+        Ok(())
+    }
+
+    /// One client increments several keys in pipelines, while others read a later key and then an earlier one.
+    async fn check_order_across_keys(&self) -> Result<(), Failed> {
+        let keys = [0, 1, 2, 3, 4].map(|at| self.key(format_args!("across-{at}"), at == 0));
+        let increments = keys.each_ref().map(|key| ["INCR", key.as_str()]);
+        let (mut writer, pipeline) = (self.connect().await?, increments.each_ref().map(|it| &it[..]));
+        writer.pipeline(&pipeline).await?;
+        let (keys, until) = (&keys, Instant::now() + SECOND / 2);
+        let write = async {
+            while Instant::now() < until {
+                writer.pipeline(&pipeline).await?;
+                sleep(SECOND / 1_000).await;
+            }
+            Ok::<_, Failed>(())
+        };
+        let observe = |(later, earlier, fetches): (usize, usize, bool)| async move {
+            let (mut client, later, earlier) =
+                (self.connect().await?, keys[later].as_str(), keys[earlier].as_str());
+            while Instant::now() < until {
+                let seen = match fetches {
+                    true => client.call(&["MGET", later, later]).await?.items()?.swap_remove(0).number()?,
+                    false => client.call(&["GET", later]).await?.number()?,
+                };
+                let total = client.call(&["GET", earlier]).await?.number()?;
+                require(self.cluster, total >= seen, "other clients see a pipeline in its order", || {
+                    format!("{later} was {seen}, and afterwards {earlier} was {total}")
+                });
+                sleep(SECOND / 1_000).await;
+            }
+            Ok::<_, Failed>(())
+        };
+        let observers = [(1, 0, false), (2, 0, true), (3, 1, false), (4, 2, false)].map(observe);
+        try_join(write, try_join_all(observers)).await.map(drop)
+    }
+
+    /// A read waits for a paused owner if no other has its client's update, and only then.
+    async fn check_paused_owner(&self) -> Result<(), Failed> {
+        let (cluster, mut client, key) = (self.cluster, self.connect().await?, self.key("paused", false));
+        let owner = self.find_owner(&key).await?;
+        let others = Vec::from_iter((0..cluster.len()).filter(|node| ![owner, self.node].contains(node)));
+        for is_replicated in [true, false] {
+            if !is_replicated {
+                cluster.cut(Cut::OneWay, &[owner], &others);
+            }
+            let expected = client.call(&["INCR", &key]).await?.number()?;
+            sleep(SECOND / 20).await;
+            cluster.pause(owner);
+            let began = Instant::now();
+            let read = async { (client.call(&["GET", &key]).await, began.elapsed()) };
+            let resume = async {
+                sleep(SECOND * 8 / 10).await;
+                cluster.resume(owner);
+            };
+            let ((total, took), ()) = join(read, resume).await;
+            let total = total?.number()?;
+            require(cluster, total == expected, "a client reads its update while the owner is late", || {
+                format!("it read {total} after {expected}")
+            });
+            let is_prompt = !is_replicated || took < SECOND * 7 / 10;
+            require(cluster, is_prompt, "a read leaves a late owner whose updates are replicated", || {
+                format!("it took {took:?}")
+            });
+            cluster.join_sides();
+            sleep(2 * SECOND).await;
         }
         Ok(())
     }

@@ -79,10 +79,6 @@ impl Session {
         self.cache.engine().node()
     }
 
-    pub(crate) fn uses_redis(&self) -> bool {
-        self.redis.is_some()
-    }
-
     pub(crate) async fn get(&mut self, key: &str) -> Result<Option<Bytes>, Failed> {
         match &mut self.redis {
             Some(redis) => redis.call(&["GET", key]).await?.value(),

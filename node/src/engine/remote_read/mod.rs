@@ -141,7 +141,15 @@ impl Engine {
         }
         self.count_fetched(&lacking, &fetched);
         self.apply_fetched(&mut kept, fetched, intent);
+        self.await_forwarded(&lacking).await;
         kept
+    }
+
+    /// Waits until the pipelines whose forwarded updates a fetch of `keys` may have seen have taken full effect.
+    pub(super) async fn await_forwarded(&self, keys: &[Bytes]) {
+        if !self.holds_turn && !self.serves_all() {
+            self.services().reads.await_turns(keys).await;
+        }
     }
 
     /// Pins the keys of a change that has several steps, so that an eviction cannot fail a later step. Returns the
@@ -241,7 +249,7 @@ impl PinGuard {
     }
 
     /// Returns a guard that pins nothing.
-    pub(super) fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self {
             keys: None,
             unpinned: None,
@@ -269,6 +277,12 @@ impl PinGuard {
     pub fn check(&self, key: &[u8]) -> Result<(), CacheError> {
         let is_given_up = self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves(key));
         if is_given_up || self.unsure.contains(key) { Err(CacheError::Unanswered) } else { Ok(()) }
+    }
+
+    /// Returns whether the guard pins any key.
+    #[cfg(feature = "redis")]
+    pub(super) fn has_pins(&self) -> bool {
+        self.keys.is_some()
     }
 
     /// Returns whether [`check`](Self::check) may fail for any key.

@@ -75,8 +75,7 @@ impl Executor {
                 // These commands may change one key before they use another, and cannot be repeated after that.
                 let has_steps = command.exclusive || command.has(flag::BLOCKING | flag::MOVABLE_KEYS);
                 let pinned = has_steps.then(|| self.pin_keys(command, args));
-                if matches!(pinned, Some((_, true))) && may_postpone && !self.session.engine.is_unconfirmed()
-                {
+                if matches!(pinned, Some((_, true))) && may_postpone {
                     needs_recall = true;
                     return Err(CacheError::Evicted.into());
                 }
@@ -88,8 +87,7 @@ impl Executor {
             Ok(None) => Ok(()),
             Err(error) => Err(self.refuse(args, error)),
         });
-        // A recall would send the replies so far, which must wait while they are unconfirmed.
-        if needs_recall && may_postpone && !self.session.engine.is_unconfirmed() {
+        if needs_recall && may_postpone {
             output.truncate(start);
             return false;
         }

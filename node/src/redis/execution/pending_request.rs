@@ -60,6 +60,8 @@ pub(crate) struct PendingRequest {
     pub(crate) depends: Vec<Bytes>,
     /// The result of the fetch, for this request and its followers.
     pub(crate) fetched: FetchedKeys,
+    /// The number of times that the keys were fetched.
+    pub(crate) fetches: u8,
 }
 
 impl PendingRequest {
@@ -137,6 +139,7 @@ impl PendingRequest {
             level,
             depends,
             fetched: FetchedKeys::default(),
+            fetches: 0,
         });
         let query = pending.query_of(args, engine).filter(|_| transaction.open().is_none());
         if query.is_none() {
@@ -186,6 +189,7 @@ impl PendingRequest {
 
     /// Fetches the keys.
     pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol) {
+        self.fetches += 1;
         let keys = Vec::from_iter((0..self.keys.ends.len()).map(|index| self.keys.get(index)));
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
         if queries.is_empty() {

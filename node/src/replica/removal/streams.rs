@@ -36,6 +36,11 @@ impl Replica {
         known.map_or(Hlc::ZERO, |logged| logged.until)
     }
 
+    /// Returns a time through which this node has merged what `writer` has logged for it, or zero if it knows none.
+    pub(crate) fn log_merged_through(&self, writer: ActorId) -> Hlc {
+        self.removals.state.lock().logged.get(&writer).map_or(Hlc::ZERO, |logged| logged.until)
+    }
+
     /// Waits until [`merged_through`](Self::merged_through) reaches `time`, which may never happen.
     pub(crate) async fn await_merged(&self, writer: ActorId, slot: u16, time: Hlc) {
         loop {

@@ -94,7 +94,7 @@ impl RecallState {
                     .filter(|own| evidence.copies.iter().any(|copy| copy.version == *own));
                 self.fetched.copies.extend(same.map(|version| (key.clone(), version)));
             } else if verdict != Verdict::Held && ends(verdict) {
-                let answered = if verdict == Verdict::Stale { evidence.answered.clone() } else { Vec::new() };
+                let answered = if verdict.is_stale() { evidence.answered.clone() } else { Vec::new() };
                 ended.push((key.clone(), verdict, answered));
             }
             verdict != Verdict::Held && !ends(verdict)
@@ -104,8 +104,7 @@ impl RecallState {
 
     /// Stores the copies that are current. With `accepts_misses`, keys without any copy are not asked for again.
     pub(super) fn close(&mut self, replica: &Replica, accepts_misses: bool) {
-        for (key, verdict, _) in self.conclude(replica, |verdict| accepts_misses && verdict != Verdict::Stale)
-        {
+        for (key, verdict, _) in self.conclude(replica, |verdict| accepts_misses && !verdict.is_stale()) {
             let missing =
                 if verdict == Verdict::Absent { &mut self.fetched.absent } else { &mut self.fetched.stale };
             missing.insert(key);
@@ -123,24 +122,27 @@ impl ReadService {
     ) -> Fetched {
         let mut first_round_ended = None;
         while !state.open.is_empty() {
-            let rtt = self.recall_round(&mut state, intent, deadline).await;
+            let (rtt, is_complete) = self.recall_round(&mut state, intent, deadline).await;
             // A slow first answer must not use up the time for confirmations.
             let began = *first_round_ended.get_or_insert_with(Instant::now);
             let is_last = Instant::now() >= deadline.min(began + CONFIRMATION_TIMEOUT + 6 * rtt);
-            for (key, verdict, answered) in
-                state.conclude(&self.replica, |verdict| is_last || verdict != Verdict::Stale)
-            {
+            let ends = |verdict: Verdict| {
+                is_last || !verdict.is_stale() || is_complete && verdict == Verdict::Overdue
+            };
+            for (key, verdict, answered) in state.conclude(&self.replica, ends) {
                 let fetched = &mut state.fetched;
-                if verdict == Verdict::Stale {
+                if verdict.is_stale() {
                     self.replica.store.drop_stale(&key);
                 }
                 match verdict {
-                    Verdict::Stale
+                    Verdict::Stale | Verdict::Overdue
                         if intent != Intent::ReadCollection && self.is_any_silent(&key, &answered) =>
                     {
                         fetched.unsure.insert(key);
                     }
-                    Verdict::Stale | Verdict::StaleElsewhere => _ = fetched.stale.insert(key),
+                    Verdict::Stale | Verdict::Overdue | Verdict::StaleElsewhere => {
+                        _ = fetched.stale.insert(key)
+                    }
                     Verdict::Absent | Verdict::Held => _ = fetched.absent.insert(key),
                 }
             }
@@ -152,13 +154,13 @@ impl ReadService {
     }
 
     /// Asks every connected holder once, and waits until all keys are held, or each holder has answered, is suspect
-    /// or has let the request time out. Returns the longest round trip.
+    /// or has let the request time out. Returns the longest round trip, and whether all have answered.
     async fn recall_round(
         self: &Arc<Self>,
         state: &mut RecallState,
         intent: Intent,
         deadline: Instant,
-    ) -> Duration {
+    ) -> (Duration, bool) {
         let mut holders =
             self.connected_holders(&Keys::from_iter(state.open.iter().map(|(key, _)| key.clone())));
         holders.retain(|(peer, _)| !self.probes.is_running(actor_of(peer)));
@@ -172,12 +174,13 @@ impl ReadService {
         let mut asking: FuturesUnordered<_> = (0..holders.len()).map(ask).collect();
         let late_at = Instant::now() + patience;
         let (parts, mut until) = (&self.replica.counters.replication_parts_received, late_at);
-        let mut parts_before = parts.get();
+        let (mut parts_before, mut answers) = (parts.get(), 0);
         while !state.open.is_empty() {
             match timeout_at(until.min(deadline), asking.next()).await {
                 Ok(Some((index, given))) => {
                     late.remove(&index);
                     if let Ok(given) = given {
+                        answers += 1;
                         state.take(actor_of(&holders[index].0), &holders[index].1, &given);
                         // Most recalls find nothing, and their keys are concluded once, after the last answer.
                         if !late.is_empty() && state.has_copies() {
@@ -209,7 +212,7 @@ impl ReadService {
                 }
             }
         }
-        rtt
+        (rtt, answers == holders.len())
     }
 
     pub(super) fn is_suspect(&self, peer: &Peer) -> bool {

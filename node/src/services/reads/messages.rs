@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use rumour_crdt::{Entry, Hlc, Stamp, ValueType};
+use rumour_crdt::{ActorId, Entry, Hlc, Stamp, ValueType};
 use rumour_transport::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 
@@ -188,7 +188,8 @@ impl Rpc for Forward {
 }
 
 /// Like a [`Forward`], with commands that may change their keys. A refusal means that none was executed. After a
-/// command that the owner leaves out, it leaves out all later commands on the same key.
+/// command that the owner leaves out, it leaves out all later commands on the same key. The reply has a time
+/// that covers the writes, or zero if there were none.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForwardUpdates(pub(crate) Forward);
 
@@ -197,7 +198,17 @@ impl Rpc for ForwardUpdates {
     const SINCE: u16 = VERSION_4;
     const NEEDS_DATA: bool = true;
     const STREAMED: bool = true;
-    type Reply = ForwardReply;
+    type Reply = (ForwardReply, Hlc);
+}
+
+/// Asks whether the receiver has merged what each of these writers had logged for it at the given time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HasMerged(pub(crate) Vec<(ActorId, Hlc)>);
+
+impl Rpc for HasMerged {
+    const KIND: u8 = 75;
+    const SINCE: u16 = VERSION_4;
+    type Reply = bool;
 }
 
 /// Asks an owner that has executed updates to reply once the connected members have its writes.

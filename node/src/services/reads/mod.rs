@@ -51,7 +51,7 @@ use crate::replica::Replica;
 
 pub(crate) use keys::{Key, Keys};
 pub(crate) use messages::{
-    Forward, ForwardReply, ForwardUpdates, KeyState, KeysReply, KeysRequest, PositionsReply,
+    Forward, ForwardReply, ForwardUpdates, HasMerged, KeyState, KeysReply, KeysRequest, PositionsReply,
     PositionsRequest, QueryReply, QueryRequest, ReadReply, ReadRequest, RequestedKey, Spread, Wanted,
 };
 pub use outcome::Access;
@@ -59,7 +59,7 @@ pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
 pub(crate) use positions::{CompareRequest, Prompt, PullRequest};
 #[cfg(feature = "redis")]
 pub(crate) use {
-    forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_AGE_LIMIT},
+    forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_AGE_LIMIT, UPDATE_WAIT_LIMIT},
     messages::Outcome,
     query::Query,
 };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rand::seq::SliceRandom;
 use rumour_transport::{NodeId, Peer};
@@ -57,7 +58,10 @@ impl ReadService {
         loop {
             let next = search.next(&mut self.paces.lock(), Instant::now());
             ended.extend(next.ended);
-            asking.extend(next.questions.into_iter().map(|(source, keys)| ask(source, keys)));
+            asking.extend(next.questions.into_iter().map(|(source, keys)| {
+                let (updated, asked) = (self.await_updates_at(&source, &keys), ask(source, keys));
+                OptionFuture::from(updated).then(|_| asked)
+            }));
             if search.is_over() {
                 return ended;
             }

@@ -365,6 +365,9 @@ impl SyncService {
         }
         let pinned = match &reply {
             SyncReply::Exchange { entries, .. } => {
+                if !entries.is_empty() {
+                    self.replica.await_growth().await;
+                }
                 self.replica.units.await_writers(actor_of(link), entries, false).await;
                 self.replica.load_for_merge(entries).await
             }
@@ -386,6 +389,9 @@ impl Serve<SyncRequest> for SyncService {
     ) -> Result<SyncReply, RequestRefused> {
         let _pinned = match &mut request {
             SyncRequest::Exchange { entries, want, .. } => {
+                if !entries.is_empty() {
+                    self.replica.await_growth().await;
+                }
                 self.replica.units.await_writers(ActorId::new(from.incarnation), entries, false).await;
                 [self.replica.load_for_merge(entries).await, self.replica.load_for_peer(want, |at| *at).await]
             }

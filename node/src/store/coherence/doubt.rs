@@ -49,6 +49,15 @@ pub(crate) enum Verdict {
     StaleElsewhere,
     /// All copies may be stale. Confirmations in flight can change that.
     Stale,
+    /// Like `Stale`, but only a sync session can change that, which takes seconds and usually purges the copies.
+    Overdue,
+}
+
+impl Verdict {
+    /// Returns whether there are copies that may be stale.
+    pub(crate) fn is_stale(self) -> bool {
+        matches!(self, Self::Stale | Self::Overdue)
+    }
 }
 
 impl Doubt {

@@ -49,10 +49,12 @@ impl Pipeline {
             self.prepare_together(parser, input);
         }
         if let Some(pending) = self.pending.take().filter(|_| !self.executor.session.closing) {
-            commands +=
-                u64::from(self.resume_pending(*pending, routes_by_default, output, &mut guard, began));
+            commands += u64::from(self.resume_pending(pending, routes_by_default, output, &mut guard, began));
         }
         let batch = loop {
+            if self.pending.is_some() {
+                break Batch::LacksKeys;
+            }
             if let Some(batch) = self.finish_earlier(output, &mut guard) {
                 break batch;
             }
@@ -119,6 +121,9 @@ impl Pipeline {
                 }
             }
         };
+        // A fetch sends the replies so far, which must be confirmed first.
+        let is_early = batch == Batch::LacksKeys && self.executor.session.engine.is_unconfirmed();
+        let batch = if is_early { Batch::Unconfirmed } else { batch };
         self.release(&mut guard);
         parser.discard(input);
         self.executor.session.input =

@@ -136,10 +136,12 @@ impl Pipeline {
 
     /// Lets the owners execute their part of the window.
     pub(super) async fn forward(&mut self) {
+        let steps = &self.window.steps;
+        let takes_turn = steps.len() > 1 && steps.iter().any(|step| step.command.has(flag::WRITE));
         let (Session { engine, protocol, tracking, .. }, forwarded) =
             (&self.executor.session, &mut self.window.forwarded);
         let is_tracking = tracking.is_some();
-        engine.forward(forwarded, *protocol == Protocol::Resp3).await;
+        engine.forward(forwarded, *protocol == Protocol::Resp3, takes_turn).await;
         if is_tracking {
             // The owner reports the change too, but the client could read its old copy until then.
             engine.forget_copies(forwarded.updated_keys());

@@ -10,6 +10,8 @@ mod primary;
 mod request;
 mod routed;
 mod runs;
+#[cfg(test)]
+mod tests;
 mod waits;
 
 use std::sync::Arc;

@@ -15,11 +15,15 @@ use crate::redis::execution::shown_request::for_display;
 use crate::redis::protocol::{Args, CommandError, ProtocolError};
 use crate::redis::server_state::RedisStats;
 
+/// How often the keys of one request are fetched. A purge drops even a pinned key, which must then be recalled again.
+const FETCHES_LIMIT: u8 = 3;
+
 impl Pipeline {
-    /// Executes the request whose keys were fetched, unless it now needs another primary. Returns whether it did.
+    /// Executes the request whose keys were fetched, unless it now needs another primary or another fetch. Returns
+    /// whether it did.
     pub(super) fn resume_pending(
         &mut self,
-        pending: PendingRequest,
+        mut pending: Box<PendingRequest>,
         routes_by_default: bool,
         output: &mut BytesMut,
         guard: &mut ExecutionGuard<'_>,
@@ -33,17 +37,22 @@ impl Pipeline {
             self.hold(pending.args);
             return false;
         }
-        let PendingRequest { args, depends, fetched, .. } = pending;
-        let (args, engine) = (args.args(), &self.executor.session.server.engine);
+        let engine = &self.executor.session.server.engine;
         let lacks = |key: &Bytes| engine.is_state_uncertain(key);
-        let is_state_uncertain = !fetched.failed() && depends.iter().any(lacks);
-        self.fetched = fetched;
-        if is_state_uncertain {
+        let is_state_uncertain = !pending.fetched.failed() && pending.depends.iter().any(lacks);
+        let may_fetch =
+            !pending.depends.is_empty() && pending.fetches < FETCHES_LIMIT && !pending.fetched.is_in_doubt();
+        self.fetched = std::mem::take(&mut pending.fetched);
+        let must_fetch = pending.fetches == 0 || is_state_uncertain && may_fetch;
+        if is_state_uncertain && !must_fetch {
             // The result would depend on keys that cannot be read.
             self.refuse(args, CacheError::Evicted.into(), output);
-        } else {
-            self.execute(args, None, output, guard, false);
+        } else if !must_fetch && self.execute(args, None, output, guard, may_fetch) {
             self.log_if_slow(args, began.elapsed());
+        } else {
+            pending.fetched = std::mem::take(&mut self.fetched);
+            self.pending = Some(pending);
+            return false;
         }
         true
     }
@@ -71,7 +80,9 @@ impl Pipeline {
     ) -> bool {
         self.pending = PendingRequest::of(args, &self.executor.session, &self.executor.transaction);
         if self.pending.is_some() {
-            self.fetched = FetchedKeys::default();
+            // The earlier writes keep their pins until they are confirmed.
+            let pins = self.fetched.pins.take().filter(|_| self.executor.session.engine.is_unconfirmed());
+            self.fetched = FetchedKeys { pins, ..FetchedKeys::default() };
             return false;
         }
         self.execute(args, None, output, guard, false)
@@ -109,6 +120,7 @@ impl Pipeline {
         if let Some(error) = refused.or_else(fetched) {
             self.refuse(args, error, output);
         } else if !self.executor.execute(args, output, guard, may_postpone && !self.fetched.is_in_doubt()) {
+            self.unconfirmed.count -= 1;
             return false;
         }
         if std::mem::take(&mut self.executor.session.is_routed) {

@@ -82,7 +82,9 @@ impl Pipeline {
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
+            session.engine.set_holds_turn(self.window.is_open());
             pending.fetch(&session.engine, session.protocol).await;
+            session.engine.set_holds_turn(false);
         }
     }
 

@@ -4,10 +4,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use rumour_crdt::Hlc;
 use rumour_transport::NodeId;
-use tokio::time::Instant;
 
 use super::queue::{BatchResult, Patience, SharedResult};
+use super::turns::Turn;
 
 /// A larger buffer is freed after use.
 const BUFFER_BYTES_KEPT: usize = 4096;
@@ -18,6 +19,8 @@ pub(crate) struct ForwardedCommands {
     pub(super) bytes: BytesMut,
     pub(super) commands: Vec<Command>,
     pub(super) parts: Vec<Part>,
+    /// Holds back other clients' replies about the same slots until the commands are [cleared](Self::clear).
+    pub(super) turn: Option<Turn>,
 }
 
 #[derive(Debug)]
@@ -43,10 +46,18 @@ pub(super) struct Part {
     pub(super) takes_updates: bool,
     pub(super) has_updates: bool,
     pub(super) count: usize,
-    /// Before this time, the other owners may lack earlier updates of its slots.
-    pub(super) settles_at: Instant,
     /// The result of its batch. `None` if it was not submitted, or is no longer awaited.
     pub(super) result: Option<Arc<SharedResult>>,
+}
+
+impl Part {
+    /// Returns a time of the owner that covers the part's writes, or zero if it knows none.
+    pub(super) fn written(&self) -> Hlc {
+        match self.result.as_ref().and_then(|result| result.get()) {
+            Some(BatchResult::Answered { written, .. }) => *written,
+            _ => Hlc::ZERO,
+        }
+    }
 }
 
 /// The answer to a forwarded command.
@@ -84,7 +95,7 @@ impl ForwardedCommands {
         let command = self.commands.get(index)?;
         let part = &self.parts[command.part?];
         match part.result.as_ref()?.get()? {
-            BatchResult::Answered { replies, places } => {
+            BatchResult::Answered { replies, places, .. } => {
                 let (place, is_hit) = places[command.index].clone()?;
                 Some(Answer::Reply { reply: &replies[place], is_hit, owner: part.incarnation })
             }
@@ -116,5 +127,6 @@ impl ForwardedCommands {
         self.bytes.clear();
         self.commands.clear();
         self.parts.clear();
+        self.turn = None;
     }
 }

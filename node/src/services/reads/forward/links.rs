@@ -1,17 +1,19 @@
 //! Chooses the owner that executes the commands of a slot.
 //!
 //! An owner replies to an update before the other owners have it. The slot therefore stays with that owner, so that
-//! this node's clients read their writes. It moves only once the update has *settled*, which means that it has had
-//! the time to reach the others.
+//! this node's clients read their writes. While that owner is silent, the keys are fetched, and another owner must
+//! [confirm](super::updated_slots) that it has the update.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use rumour_crdt::Hlc;
 use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::queue::{Health, OwnerQueue};
+use super::turns::Turns;
 use crate::cluster::placement::Owners;
 use crate::cluster::slot::SLOTS;
 use crate::peers::Rpc;
@@ -54,6 +56,9 @@ impl Drop for Link {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Affinity {
     pub(super) incarnation: u64,
+    /// A time of that owner which covers the updates that it has answered, or zero.
+    pub(super) written: Hlc,
+    /// When the updates have had the time to reach the other owners.
     pub(super) settles_at: Instant,
 }
 
@@ -70,6 +75,7 @@ pub(super) struct Links {
     pub(super) updates: u64,
     /// The value of `updates` up to which the owners have replicated them.
     pub(super) spread: u64,
+    pub(super) turns: Turns,
 }
 
 impl Links {
@@ -107,7 +113,17 @@ impl Links {
 
     pub(super) fn set_affinity(&mut self, slot: u16, affinity: Affinity) {
         self.affinities.resize(SLOTS, None);
-        self.affinities[usize::from(slot)] = Some(affinity);
+        let place = &mut self.affinities[usize::from(slot)];
+        let earlier = place.filter(|earlier| earlier.incarnation == affinity.incarnation);
+        let written = earlier.map_or(affinity.written, |earlier| earlier.written.max(affinity.written));
+        *place = Some(Affinity { written, ..affinity });
+    }
+
+    /// Treats the updates of a slot as lost, unless the owner has answered later ones.
+    pub(super) fn give_up(&mut self, slot: u16, lost: Affinity) {
+        if let Some(place) = self.affinities.get_mut(usize::from(slot)) {
+            place.take_if(|it| (it.incarnation, it.written) == (lost.incarnation, lost.written));
+        }
     }
 
     /// Returns the owner for a command, or `None` if its key must be fetched.
@@ -122,9 +138,8 @@ impl Links {
         let previous =
             affinity.and_then(|it| candidates.clone().find(|link| link.incarnation == it.incarnation));
         // An owner that is late because of its load may be slow to replicate too, so the slot stays with it.
-        let previous = previous.filter(responds);
         if previous.is_some() || affinity.is_some_and(|affinity| now < affinity.settles_at) {
-            return previous;
+            return previous.filter(responds);
         }
         candidates.clone().find(is_prompt).or_else(|| candidates.clone().find(responds))
     }

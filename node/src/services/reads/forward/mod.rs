@@ -7,6 +7,8 @@ mod commands;
 mod links;
 mod queue;
 mod sender;
+mod turns;
+mod updated_slots;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +22,8 @@ use self::commands::Part;
 use self::links::{Affinity, Links};
 use self::queue::{Health, Patience};
 use self::sender::Sender;
-use super::search::Search;
+use self::turns::{EarlierTurns, Turn};
 use super::{ReadService, Spread};
-use crate::cluster::slot::slot_of;
 use crate::peers::{PeerError, Rpc};
 
 #[cfg(feature = "redis")]
@@ -31,6 +32,8 @@ pub(crate) use commands::{Answer, ForwardedCommands};
 
 /// How long an owner may take to reply, and an update to reach the other owners, besides three round trips.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
+/// How long an owner may keep updates waiting, besides two round trips. Its reply then arrives within the lag limit.
+pub(crate) const UPDATE_WAIT_LIMIT: Duration = Duration::from_millis(200);
 /// How long an owner may take to confirm that it has replicated its updates, besides its lag limit.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -45,20 +48,30 @@ pub(super) struct Forwarded {
 
 impl ReadService {
     /// Lets owners execute the commands, whose keys are foreign. Afterwards each has its
-    /// [answer](ForwardedCommands::answer).
-    pub(crate) async fn forward(self: &Arc<Self>, forwarded: &mut ForwardedCommands, resp3: bool) {
+    /// [answer](ForwardedCommands::answer). With `takes_turn`, other clients see their effects only once they are
+    /// [cleared](ForwardedCommands::clear).
+    pub(crate) async fn forward(
+        self: &Arc<Self>,
+        forwarded: &mut ForwardedCommands,
+        resp3: bool,
+        takes_turn: bool,
+    ) {
         self.assign_owners(forwarded, Instant::now());
         if forwarded.commands.iter().any(|command| command.has_copy) {
             Box::pin(self.deliver_own_writes(forwarded)).await;
         }
         let asked_at = Instant::now();
-        self.submit(forwarded, resp3, asked_at);
+        let earlier = self.submit(forwarded, (resp3, takes_turn), asked_at);
         for part in &mut forwarded.parts {
             self.await_result(part, asked_at).await;
         }
         if forwarded.parts.iter().any(|part| part.has_updates) {
             self.note_updates(forwarded);
         }
+        // Without a turn of its own, it can also wait for later windows, whose batches may have overtaken its own.
+        let slots = forwarded.commands.iter().map(|command| command.slot);
+        let earlier = earlier.unwrap_or_else(|| self.forwarded.links.lock().turns.on(slots));
+        earlier.wait().await;
     }
 
     fn rank_owners(&self, now: Instant) {
@@ -80,7 +93,7 @@ impl ReadService {
     /// Groups the commands by owner. All commands of a slot get the same owner, or none.
     fn assign_owners(
         &self,
-        ForwardedCommands { bytes, commands, parts }: &mut ForwardedCommands,
+        ForwardedCommands { bytes, commands, parts, .. }: &mut ForwardedCommands,
         now: Instant,
     ) {
         // An owner would decline a long reply, but asking it keeps the read in order with the updates.
@@ -110,7 +123,6 @@ impl ReadService {
                             takes_updates: link.takes_updates,
                             has_updates: false,
                             count: 0,
-                            settles_at: now,
                             result: None,
                         });
                         parts.len() - 1
@@ -123,15 +135,16 @@ impl ReadService {
             part.has_updates |= is_update;
             if is_update {
                 links.set_affinity(slot, affinity_for(part, now));
-            } else if let Some(affinity) = links.affinity(slot, now) {
-                part.settles_at = part.settles_at.max(affinity.settles_at);
             }
         }
     }
 
     /// Waits until the chosen owners have this node's writes to the keys, so that no command overtakes them. An
     /// owner that may lack one gets no commands.
-    async fn deliver_own_writes(&self, ForwardedCommands { bytes, commands, parts }: &mut ForwardedCommands) {
+    async fn deliver_own_writes(
+        &self,
+        ForwardedCommands { bytes, commands, parts, .. }: &mut ForwardedCommands,
+    ) {
         let copies = |index: usize| commands.iter().filter(move |it| it.has_copy && it.part == Some(index));
         let (replica, began) = (&self.replica, Instant::now());
         let affected = parts.iter_mut().enumerate().filter(|(index, _)| copies(*index).next().is_some());
@@ -152,9 +165,13 @@ impl ReadService {
         }
     }
 
-    /// Appends each part to a batch for its owner.
-    fn submit(self: &Arc<Self>, forwarded: &mut ForwardedCommands, resp3: bool, now: Instant) {
-        let ForwardedCommands { bytes, commands, parts } = forwarded;
+    /// Appends each part to a batch for its owner. If the commands take a turn, returns the turns before it.
+    fn submit(
+        self: &Arc<Self>,
+        ForwardedCommands { bytes, commands, parts, turn }: &mut ForwardedCommands,
+        (resp3, takes_turn): (bool, bool),
+        now: Instant,
+    ) -> Option<EarlierTurns> {
         let (mut links, mut new_senders) = (self.forwarded.links.lock(), Vec::new());
         for (index, part) in parts.iter_mut().enumerate().filter(|(_, part)| part.count > 0) {
             let Some(link) = links.to(part.incarnation) else { continue };
@@ -170,12 +187,19 @@ impl ReadService {
                 None => new_senders.push((link.peer.clone(), link.sender.insert(Arc::default()).clone())),
             }
         }
+        // Under the same lock, so that the turns have the order of the batches.
+        let slots = commands.iter().map(|command| command.slot);
+        let patience = parts.iter().map(|part| part.patience.silent).max().unwrap_or(LAG_LIMIT);
+        let earlier = takes_turn.then(|| links.turns.on(slots.clone()));
+        let number = takes_turn.then(|| links.turns.begin(slots, now + patience));
         drop(links);
+        *turn = number.map(|number| Turn { service: self.clone(), number });
         for (peer, wake) in new_senders {
             self.peers.spawn(Sender { service: self.clone(), peer, wake }.run());
         }
         let mut paces = self.paces.lock();
         parts.iter().for_each(|_| paces.asks());
+        earlier
     }
 
     /// Waits for the result of a part. If it only reads, gives up once another owner should be tried.
@@ -186,7 +210,7 @@ impl ReadService {
         }
         // An owner that lacks invalidations gets them first. That round trip does not make it late.
         let trips = if self.replica.store.invalidations().has_any() { 2 } else { 1 };
-        let mut late_at = part.settles_at.max(asked_at + trips * part.patience.late);
+        let mut late_at = asked_at + trips * part.patience.late;
         while timeout_at(late_at, result.wait()).await.is_err() {
             if self.paces.lock().try_hedge([&part.owner], Instant::now()) {
                 part.result = None;
@@ -213,19 +237,6 @@ impl ReadService {
         for part in forwarded.parts.iter().filter(|part| part.has_updates) {
             links.to(part.incarnation).into_iter().for_each(|link| link.last_updates = updates);
         }
-    }
-
-    /// Makes a search begin with the owners that have executed this node's updates of the keys' slots.
-    pub(super) fn prefer_updated_owners(&self, search: &mut Search, now: Instant) {
-        let links = self.forwarded.links.lock();
-        if links.updates == 0 {
-            return;
-        }
-        search.prefer(|key| {
-            let Affinity { incarnation, settles_at } = links.affinity(slot_of(key), now)?;
-            let owner = links.all.iter().find(|link| link.incarnation == incarnation)?.peer.node();
-            (now < settles_at || !self.paces.lock().is_penalized(owner, now)).then_some((owner, settles_at))
-        });
     }
 
     /// Waits until the owners that respond have replicated the updates that they have executed for this node.
@@ -291,5 +302,9 @@ impl ReadService {
 }
 
 fn affinity_for(part: &Part, now: Instant) -> Affinity {
-    Affinity { incarnation: part.incarnation, settles_at: now + part.patience.silent }
+    Affinity {
+        incarnation: part.incarnation,
+        written: part.written(),
+        settles_at: now + part.patience.silent,
+    }
 }

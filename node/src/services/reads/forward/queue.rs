@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use rumour_crdt::Hlc;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -48,6 +49,8 @@ pub(super) enum BatchResult {
     Answered {
         replies: Bytes,
         places: Vec<Option<(Range<usize>, bool)>>,
+        /// A time of the owner that covers the writes, or zero if there were none.
+        written: Hlc,
     },
     NotExecuted,
     /// It was sent, and may have been executed.
@@ -56,14 +59,22 @@ pub(super) enum BatchResult {
 
 impl BatchResult {
     /// Splits a reply into the answers to its `commands`. Returns `None` if it is malformed.
-    pub(super) fn of(ForwardReply { outcomes, replies, .. }: ForwardReply, commands: usize) -> Option<Self> {
+    pub(super) fn of(
+        ForwardReply { outcomes, replies, .. }: ForwardReply,
+        written: Hlc,
+        commands: usize,
+    ) -> Option<Self> {
         let mut end = 0_usize;
         let places = Vec::from_iter(outcomes.into_iter().map(|outcome| {
             let (start, outcome) = (end, outcome?);
             end = start.saturating_add(outcome.reply_bytes as usize);
             Some((start..end, outcome.is_hit))
         }));
-        (places.len() == commands && end == replies.len()).then_some(Self::Answered { replies, places })
+        (places.len() == commands && end == replies.len()).then_some(Self::Answered {
+            replies,
+            places,
+            written,
+        })
     }
 }
 
@@ -235,8 +246,6 @@ impl OwnerQueue {
 
 #[cfg(test)]
 mod tests {
-    use rumour_crdt::Hlc;
-
     use super::*;
     use crate::services::reads::messages::Outcome;
 
@@ -295,10 +304,14 @@ mod tests {
         let split = |lengths: &[Option<u32>], commands| {
             let outcome = |reply_bytes| Outcome { reply_bytes, is_hit: true };
             let outcomes = lengths.iter().map(|length| length.map(outcome)).collect();
-            BatchResult::of(ForwardReply { clock: Hlc::ZERO, outcomes, replies: "abc".into() }, commands)
+            BatchResult::of(
+                ForwardReply { clock: Hlc::ZERO, outcomes, replies: "abc".into() },
+                Hlc::ZERO,
+                commands,
+            )
         };
         let places = vec![Some((0..1, true)), None, Some((1..3, true))];
-        let answered = BatchResult::Answered { replies: "abc".into(), places };
+        let answered = BatchResult::Answered { replies: "abc".into(), places, written: Hlc::ZERO };
         assert_eq!(split(&[Some(1), None, Some(2)], 3), Some(answered));
         assert_eq!(split(&[Some(1), Some(2)], 3), None);
         assert_eq!(split(&[Some(u32::MAX), Some(4)], 2), None);

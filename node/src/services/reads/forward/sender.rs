@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::OptionFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use rumour_crdt::Stamp;
+use rumour_crdt::{Hlc, Stamp};
 use rumour_transport::Peer;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -118,13 +118,14 @@ impl Sender {
         batch.is_sent = true;
         let reply = match batch.has_updates {
             true => ForwardUpdates(request).send(peer, UPDATE_TIMEOUT).await,
-            false => request.send(peer, ANSWER_TIMEOUT).await,
+            false => request.send(peer, ANSWER_TIMEOUT).await.map(|reply| (reply, Hlc::ZERO)),
         };
         batch.is_sent = !matches!(&reply, Err(PeerError::Request(error)) if !error.may_have_run());
-        let reply = reply?;
+        let (reply, written) = reply?;
         // The client's next write must get a later timestamp than the data that it has read or changed.
         replica.follow(reply.clock, Stamp::ZERO);
-        BatchResult::of(reply, batch.count).ok_or(PeerError::Protocol("the reply does not match the request"))
+        BatchResult::of(reply, written, batch.count)
+            .ok_or(PeerError::Protocol("the reply does not match the request"))
     }
 }
 

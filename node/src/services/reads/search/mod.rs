@@ -133,8 +133,6 @@ struct KeySearch {
     heard: bool,
     /// Whether an owner that may be alive failed to answer.
     unheard: bool,
-    /// The time before which the first owner's answer does not count as late.
-    patient_until: Option<Instant>,
 }
 
 impl KeySearch {
@@ -171,20 +169,16 @@ impl Search {
         let Sources { mut owners, others, out_of_sight } = sources;
         paces.sort(&mut owners, now);
         let (owners, asked) = (owners.into(), Vec::new());
-        self.keys.insert(
-            key,
-            KeySearch { owners, others, asked, heard: false, unheard: out_of_sight, patient_until: None },
-        );
+        self.keys.insert(key, KeySearch { owners, others, asked, heard: false, unheard: out_of_sight });
     }
 
-    /// Asks for each key first the owner that `preferred` returns, and no other before the time that it returns.
-    pub(crate) fn prefer<'a>(&mut self, preferred: impl Fn(&[u8]) -> Option<(&'a NodeId, Instant)>) {
+    /// Asks for each key first the owner that `preferred` returns.
+    pub(crate) fn prefer<'a>(&mut self, preferred: impl Fn(&[u8]) -> Option<&'a NodeId>) {
         for (key, sought) in &mut self.keys {
-            if let Some((owner, until)) = preferred(key)
+            if let Some(owner) = preferred(key)
                 && let Some(index) = sought.owners.iter().position(|other| other == owner)
             {
                 sought.owners.make_contiguous()[..=index].rotate_right(1);
-                sought.patient_until = Some(until);
             }
         }
     }
@@ -238,7 +232,7 @@ impl Search {
             }
             for node in turn {
                 next.questions.entry(node.clone()).or_default().push(key.clone());
-                let late_at = sought.patient_until.take().unwrap_or(now).max(now + paces.late_after(&node));
+                let late_at = now + paces.late_after(&node);
                 sought.asked.push(Asked { late_at, node, is_owner });
             }
             true

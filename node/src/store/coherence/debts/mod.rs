@@ -254,6 +254,11 @@ impl Debts {
         }
     }
 
+    /// Returns whether any debt is known, paid or not.
+    pub(in crate::store) fn has_any(&self) -> bool {
+        !self.accounts.is_empty()
+    }
+
     pub(crate) fn owes(&self, creditor: ActorId) -> bool {
         self.accounts.get(&creditor).is_some_and(|account| account.outstanding().next().is_some())
     }

@@ -21,6 +21,8 @@ use crate::store::{EvictionPolicy, SLOTS_PER_SHARD, Store};
 
 /// Two nodes that recreate a key within this time cannot be expected to know of each other's write.
 const CONCURRENT_START_MS: u64 = 1_000;
+/// A write is confirmed within this time, unless a repair must come first.
+const CONFIRMATION_MS: u64 = 750;
 
 /// Why an entry leaves memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -199,13 +201,29 @@ impl Store {
             };
         };
         let is_concurrent = |doubt: &Doubt| doubt.is_delta && doubt.write.time > evidence.until;
-        if !doubts.iter().all(|doubt| is_concurrent(doubt) || doubt.is_resolved(epoch, &copies)) {
-            return Verdict::Stale;
+        doubts.retain(|doubt| !is_concurrent(doubt) && !doubt.is_resolved(epoch, &copies));
+        if !doubts.is_empty() {
+            let is_overdue = doubts.iter().any(|doubt| self.is_overdue(doubt, &copies, evidence.until));
+            tracing::trace!(?doubts, ?copies, is_overdue, "the copies of a key may be stale");
+            return if is_overdue { Verdict::Overdue } else { Verdict::Stale };
         }
         self.admit_unproven(&mut shard, (slot, hash, key), now_ms, |_| true);
         drop(shard);
         self.keep_within_limit();
         Verdict::Held
+    }
+
+    /// Returns whether no confirmation will resolve a doubt soon: its write is old at `now`, confirmations have failed
+    /// before, and every copy is on an owner that awaits a purge or a repair.
+    fn is_overdue(&self, doubt: &Doubt, copies: &[Copy], now: Hlc) -> bool {
+        let peers = self.peers();
+        let awaits_sync = |copy: &Copy| {
+            (doubt.lacking.contains(&copy.owner) || copy.read == Hlc::ZERO)
+                && (peers.debts.owes(copy.owner) || peers.confirmations.needs_repair(copy.owner))
+        };
+        doubt.write.time.millis() + CONFIRMATION_MS <= now.millis()
+            && peers.debts.has_any()
+            && copies.iter().all(awaits_sync)
     }
 
     /// Records that no owner had a pinned key when asked at `asked`, so a write may recreate the key from

@@ -177,6 +177,20 @@ fn recalled_copy_counts_only_if_its_owner_has_the_evicted_write() {
 }
 
 #[test]
+fn recall_waits_for_a_confirmation_but_not_for_a_purge() {
+    let (store, old) = (after_eviction(), value("old", 100));
+    store.pin(&[Bytes::from_static(KEY)]);
+    let verdict = |ms| {
+        store.review_evictions(at(ms), None);
+        store.apply(KEY, old.clone(), 0, Delivery::AsHeld, |_, _| false);
+        let copies = vec![Copy { owner: OTHER, read: at(ms + 1), version: old.version() }];
+        let evidence = Evidence { copies, doubts: Vec::new(), answered: vec![WRITER, OTHER], until: at(ms) };
+        store.conclude(KEY, &evidence, 0)
+    };
+    assert_eq!([300, 2_000, 2_300].map(verdict), [Verdict::Stale, Verdict::Stale, Verdict::Overdue]);
+}
+
+#[test]
 fn unconfirmed_eviction_purges_the_older_copy_unless_its_node_evicts_nothing() {
     let debtor = after_eviction();
     [300, 2_300].into_iter().for_each(|ms| _ = debtor.review_evictions(at(ms), None));

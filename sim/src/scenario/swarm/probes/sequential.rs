@@ -100,10 +100,6 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
             (false, true) => ("an owner reads without waiting", Duration::ZERO),
             (false, false) => ("a read takes one exchange", stage.trips(trips)),
             (true, true) if !stage.is_full() => ("an owner writes without waiting", Duration::ZERO),
-            // An idle owner is probed, and declines a key that it lacks. The node then fetches and recalls the key.
-            (true, false) if level == Consistency::One && stage.is_full() && session.uses_redis() => {
-                ("a forwarded update recalls its key promptly", stage.trips(trips * 3 + 1))
-            }
             // A full node may have to recall the key first.
             (true, _) => {
                 ("a write takes two exchanges", stage.trips(trips * (2 + u64::from(stage.is_full()))))

@@ -1,24 +1,30 @@
 //! Executes commands for other nodes: forwarded commands on keys that this node owns, and routed commands.
 
+mod preparation;
+
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::join;
 use rumour_crdt::Hlc;
 use tokio::time::Instant;
 
+use self::preparation::{await_room, intent_of, prepare};
 use super::executor::Executor;
 use super::forwardable::forwardable;
 use super::pipeline::Pipeline;
 use crate::base::consistency::Consistency;
 use crate::base::worker;
-use crate::engine::{Engine, Outcome};
+use crate::engine::{Engine, Intent, Outcome, PinGuard};
 use crate::error::CacheError;
 use crate::redis::command::{Command, KeyUse, category, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::protocol::{Args, BufferShare, CommandError, Parser, Protocol, Reply, UNCOUNTED_BYTES};
 use crate::redis::server_state::ServerState;
+use crate::services::reads::Forward;
 use crate::services::routing::{Job, JobResult};
 
 /// The maximum total size of the replies to one message. The largest value fits. Beyond the limit, the other
@@ -33,6 +39,11 @@ const SHORT_REPLIES_BYTES_LIMIT: usize = 4 * 1024 * 1024;
 /// reply may not fit into a message.
 const POPPED_KEY_BYTES_LIMIT: usize = 2 * 1024 * 1024;
 
+/// The longest that routed writes wait for room in memory or on disk.
+const JOB_BACKLOG_WAIT: Duration = Duration::from_millis(500);
+/// The number of queues in which forwarded updates await their turn. Peers share them.
+const UPDATE_QUEUES: usize = 16;
+
 /// The outcome of each command of a pipeline, and all replies.
 type Outcomes = (Vec<Option<Outcome>>, Bytes);
 
@@ -40,13 +51,16 @@ type Outcomes = (Vec<Option<Outcome>>, Bytes);
 #[derive(Debug)]
 pub(crate) struct QueryExecutor {
     server: Arc<ServerState>,
+    /// Keep a peer's batches of updates in order while some of them wait.
+    update_queues: [tokio::sync::Mutex<()>; UPDATE_QUEUES],
 }
 
 impl QueryExecutor {
     pub(crate) fn new(engine: Engine) -> Self {
         // No client connects to this server state, so it needs no real address.
         let nowhere = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        Self { server: Arc::new(ServerState::new(engine, nowhere, Arc::default(), COMMANDS.names())) }
+        let server = Arc::new(ServerState::new(engine, nowhere, Arc::default(), COMMANDS.names()));
+        Self { server, update_queues: Default::default() }
     }
 
     /// Returns the reply to each command. A reply is `None` if the command is not a single-key read, if this
@@ -63,7 +77,8 @@ impl QueryExecutor {
             let (args, mut output) = (parser.next(&mut input, true).ok().flatten(), BytesMut::new());
             let outcome = args.and_then(|args| {
                 let request = forwardable(COMMANDS.find(args.at(0))?, args)?;
-                read(&mut executor, request, args, Patience::Long, (&mut output, room))
+                has_state(&executor.session.engine, request, args, None).then_some(())?;
+                read(&mut executor, request.0, args, Patience::Long, (&mut output, room))
             });
             let reply = outcome.map(|_| output.freeze());
             room -= reply.as_ref().map_or(0, Bytes::len);
@@ -75,18 +90,27 @@ impl QueryExecutor {
     /// Like [`answer`](Self::answer), for a pipeline of short commands. Returns the outcome of each command,
     /// and all replies. Stops at the first malformed command, or after `limit` commands.
     pub(crate) fn answer_short(&self, commands: Bytes, resp3: bool, limit: usize) -> Outcomes {
-        execute_pipeline(self.executor(resp3), commands, limit, false)
+        execute_pipeline(self.executor(resp3), commands, limit, None)
     }
 
-    /// Like [`answer_short`](Self::answer_short), for commands that may be updates. The other node has checked the
-    /// user's permissions, and has sent them at its time `sent`. On error, nothing was executed.
-    pub(crate) fn execute_updates(
+    /// Like [`answer_short`](Self::answer_short), for commands that may be updates. Their sender, the incarnation
+    /// `from`, has checked the user's permissions. Also returns a time that covers their writes, or zero if there are
+    /// none. On error, nothing was executed.
+    pub(crate) async fn execute_updates(
         &self,
-        commands: Bytes,
-        resp3: bool,
+        from: u64,
+        Forward { clock: sent, resp3, commands, .. }: Forward,
         limit: usize,
-        sent: Hlc,
-    ) -> Result<Outcomes, &'static str> {
+    ) -> Result<(Outcomes, Hlc), &'static str> {
+        let engine = &self.server.engine;
+        let prepared = async {
+            match engine.has_evicted_keys() || engine.write_backlog().is_some() {
+                true => Box::pin(prepare(engine, &commands, limit, engine.forwarding_patience(from))).await,
+                false => PinGuard::none(),
+            }
+        };
+        let queue = &self.update_queues[(from % UPDATE_QUEUES as u64) as usize];
+        let (_turn, recalled) = join(queue.lock(), prepared).await;
         let mut executor = self.executor(resp3);
         executor.session.set_consistency(Consistency::One.into());
         // As in a transaction, a long change cannot be continued later.
@@ -94,11 +118,12 @@ impl QueryExecutor {
         // A script may hold the lock for long, so the age is checked afterwards.
         let _guard = self.server.execution_lock.shared();
         executor.session.engine.check_forwarded_updates(sent)?;
-        Ok(execute_pipeline(executor, commands, limit, true))
+        Ok(engine.with_time_of_writes(|| execute_pipeline(executor, commands, limit, Some(&recalled))))
     }
 
     /// Executes commands that were routed to this node.
     pub(crate) async fn execute_job(&self, job: Job) -> JobResult {
+        await_room(&self.server.engine, &job.commands, Instant::now() + JOB_BACKLOG_WAIT).await;
         let addr = self.server.local_addr;
         let client = self.server.clients.unlisted(addr, addr, Instant::now());
         let mut result = Box::pin(Pipeline::new(Arc::clone(&self.server), client).execute_job(job)).await;
@@ -147,7 +172,14 @@ enum Patience {
     Long,
 }
 
-fn execute_pipeline(mut executor: Executor, commands: Bytes, limit: usize, may_update: bool) -> Outcomes {
+/// Executes updates only if their keys were `recalled`.
+fn execute_pipeline(
+    mut executor: Executor,
+    commands: Bytes,
+    limit: usize,
+    recalled: Option<&PinGuard>,
+) -> Outcomes {
+    let may_update = recalled.is_some();
     let mut output = BytesMut::with_capacity(commands.len().min(SHORT_REPLY_BYTES_LIMIT));
     let (mut parser, mut input, mut outcomes) = (Parser::default(), BytesMut::from(commands), Vec::new());
     // The other node executes a command that is left out, so no later command on its key may overtake it.
@@ -161,11 +193,12 @@ fn execute_pipeline(mut executor: Executor, commands: Bytes, limit: usize, may_u
         let has_room = output.len() + SHORT_REPLY_BYTES_LIMIT <= SHORT_REPLIES_BYTES_LIMIT;
         let request = executor.finder.find(args.at(0)).and_then(|named| forwardable(named, args));
         let outcome = request.filter(|(_, key)| has_room && !left_out.contains(*key)).and_then(|request| {
+            has_state(&executor.session.engine, request, args, recalled).then_some(())?;
             match may_update && request.0.has(flag::WRITE) {
                 true => update(&mut executor, request, args, &mut output),
                 false => read(
                     &mut executor,
-                    request,
+                    request.0,
                     args,
                     Patience::Short,
                     (&mut output, SHORT_REPLY_BYTES_LIMIT),
@@ -180,21 +213,31 @@ fn execute_pipeline(mut executor: Executor, commands: Bytes, limit: usize, may_u
     (outcomes, output.freeze())
 }
 
+/// Returns whether this node knows as much about a command's key as the command needs.
+fn has_state(
+    engine: &Engine,
+    (command, key): (&Command, &[u8]),
+    args: Args<'_>,
+    recalled: Option<&PinGuard>,
+) -> bool {
+    let is_held = match intent_of(command, args) {
+        Intent::Write => recalled.is_some() && engine.reserve(key),
+        intent => engine.has_full_state(key, intent),
+    };
+    is_held || recalled.is_some_and(|pins| engine.is_recalled(key, pins))
+}
+
 /// Executes a read and appends its reply of at most `room` bytes to `output`. Returns `None` and appends
 /// nothing if the other node must read the key in another way.
 fn read(
     executor: &mut Executor,
-    (command, key): (&Command, &[u8]),
+    command: &Command,
     args: Args<'_>,
     patience: Patience,
     (output, room): (&mut BytesMut, usize),
 ) -> Option<Outcome> {
     let (takes_long, engine) = (executor.takes_long(command, args), &executor.session.engine);
-    if command.has(flag::WRITE)
-        || !engine.is_serving()
-        || !engine.has_full_state(key, command.read_intent())
-        || takes_long && patience == Patience::Short
-    {
+    if command.has(flag::WRITE) || !engine.is_serving() || takes_long && patience == Patience::Short {
         return None;
     }
     let start = output.len();
@@ -223,13 +266,6 @@ fn update(
         takes_elements_out && args.len() > 2 && engine.record_bytes(key) > Some(POPPED_KEY_BYTES_LIMIT);
     let is_full = command.has(flag::DENYOOM) && engine.check_memory().is_err();
     if !engine.is_serving() || engine.notifies() || is_full || may_exceed_message {
-        return None;
-    }
-    let has_state = match command.is_update(args) && !command.is_if_absent(args) {
-        true => engine.reserve(key),
-        false => engine.has_full_state(key, command.read_intent()),
-    };
-    if !has_state {
         return None;
     }
     let start = output.len();
@@ -267,155 +303,4 @@ fn call(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::engine::testing::{engine_at, engine_within, evict};
-    use crate::engine::{Query, SetOptions, VALUE_BYTES_LIMIT};
-    use crate::redis::execution::forwardable::query_for_owner;
-
-    /// Returns the query that would be forwarded to an owner for `request`, if any.
-    fn query(request: &str) -> Option<Query> {
-        let (mut parser, mut input) =
-            (Parser::default(), BytesMut::from(format!("{request}\r\n").as_bytes()));
-        let args = parser.next(&mut input, true).expect("it is one").expect("it is whole");
-        query_for_owner(args, &mut BytesMut::new())
-    }
-
-    fn commands(requests: &[&str]) -> Vec<Bytes> {
-        requests.iter().map(|request| query(request).expect(request).command).collect()
-    }
-
-    #[test]
-    fn only_single_key_reads_are_forwarded() {
-        for request in ["HGET k f", "zrange k 0 1", "EXISTS k", "OBJECT ENCODING k", "SINTERCARD 1 k"] {
-            assert_eq!(query(request).map(|query| query.key), Some("k".into()), "{request}");
-        }
-        for request in [
-            "HSET k f v",
-            "GETDEL k",
-            "EXISTS k l",
-            "SDIFF k l",
-            "SCAN 0",
-            "PING",
-            "HGET k",
-            "WATCH k",
-            "NONE k",
-        ] {
-            assert!(query(request).is_none(), "{request}");
-        }
-    }
-
-    fn answer(answerer: &QueryExecutor, commands: Vec<Bytes>, resp3: bool) -> Vec<Option<String>> {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        let replies = runtime.block_on(answerer.answer(commands, resp3));
-        replies.iter().map(|reply| Some(reply.as_ref()?.escape_ascii().to_string())).collect()
-    }
-
-    fn put(engine: &Engine, member: &[u8]) {
-        let put = engine.write(b"set", |key| key.members().map(|mut set| set.put(member, (), None)));
-        put.expect("it serves").expect("a set");
-    }
-
-    #[test]
-    fn owner_answers_forwarded_reads_and_refuses_writes() {
-        let engine = Engine::offline(engine_at(1, 1_000_000));
-        put(&engine, b"a");
-        let answerer = QueryExecutor::new(engine.clone());
-        let mut asked = commands(&["SISMEMBER set a", "SMEMBERS set", "GET none", "HGET set a"]);
-        asked.push(Bytes::from_static(b"*2\r\n$3\r\nDEL\r\n$3\r\nset\r\n"));
-        asked.push(Bytes::from_static(b"*2\r\n$3\r\nGET"));
-        let replies = answer(&answerer, asked.clone(), true);
-        let expected = [Some(r":1\r\n"), Some(r"~1\r\n$1\r\na\r\n"), Some(r"_\r\n")];
-        assert_eq!(replies[..3], expected.map(|reply| reply.map(str::to_owned)));
-        assert!(replies[3].as_ref().is_some_and(|reply| reply.starts_with("-WRONGTYPE")), "{replies:?}");
-        assert_eq!(replies[4..], [None, None]);
-        assert_eq!(answer(&answerer, asked, false)[1].as_deref(), Some(r"*1\r\n$1\r\na\r\n"));
-    }
-
-    #[test]
-    fn pipeline_of_short_commands_reports_hits_and_leaves_out_long_replies() {
-        let engine = Engine::offline(engine_at(1, 1_000_000));
-        put(&engine, b"a");
-        let long = vec![b'x'; SHORT_REPLY_BYTES_LIMIT + 1];
-        engine.set(b"long", long.into(), SetOptions::default()).expect("it serves");
-        let mut pipeline = commands(&["SISMEMBER set b", "GET long", "SCARD none"]).concat();
-        pipeline.extend_from_slice(b"DEL set\r\nSCARD set\r\n*1\r\n$x\r\nSCARD set\r\n");
-        let answerer = QueryExecutor::new(engine.clone());
-        let (outcomes, replies) = answerer.answer_short(pipeline.clone().into(), false, 10);
-        let hits = Vec::from_iter(outcomes.iter().map(|outcome| outcome.map(|outcome| outcome.is_hit)));
-        assert_eq!(hits, [Some(true), None, Some(false), None, Some(true)]);
-        assert_eq!(replies, ":0\r\n:0\r\n:1\r\n");
-        assert_eq!(answerer.answer_short(pipeline.into(), false, 2).0.len(), 2);
-        assert_eq!(engine.namespace(b"set").1.hits, 0, "the node that forwards counts the lookups");
-    }
-
-    fn forward(engine: &Engine, sent_ms: u64, pipeline: &str) -> Result<(Vec<bool>, Bytes), &'static str> {
-        let (commands, sent) =
-            (Bytes::from(pipeline.replace(", ", "\r\n") + "\r\n"), Hlc::from_parts(sent_ms, 0));
-        let (outcomes, replies) =
-            QueryExecutor::new(engine.clone()).execute_updates(commands, false, 10, sent)?;
-        Ok((outcomes.iter().map(Option::is_some).collect(), replies))
-    }
-
-    #[test]
-    fn owner_executes_updates_in_order_unless_they_are_too_old() {
-        let engine = Engine::offline(engine_at(1, 1_000_000));
-        let pipeline = "INCR n, GET n, DEL n, INCRBY n 5, SET blind 1, LPUSH routed a, DEL one two";
-        let executed = [true, true, true, true, false, false, false].to_vec();
-        assert_eq!(
-            forward(&engine, 1_000_000, pipeline),
-            Ok((executed, ":1\r\n$1\r\n1\r\n:1\r\n:5\r\n".into()))
-        );
-        assert!(forward(&engine, 995_000, "INCR n").is_err());
-        assert_eq!(engine.get(b"n"), Some("5".into()));
-    }
-
-    #[test]
-    fn no_command_overtakes_one_on_its_key_that_was_left_out() {
-        let engine = Engine::offline(engine_at(1, 1_000_000));
-        let long = vec![b'x'; SHORT_REPLY_BYTES_LIMIT + 1];
-        engine.set(b"long", long.into(), SetOptions::default()).expect("it serves");
-        let outcome = forward(&engine, 1_000_000, "GET long, DEL long, INCR n, EXISTS long");
-        assert_eq!(outcome, Ok(([false, false, true, false].to_vec(), ":1\r\n".into())));
-        let (executed, reply) = forward(&engine, 1_000_000, "GETDEL long").expect("it serves");
-        assert!(executed == [true] && reply.len() > SHORT_REPLY_BYTES_LIMIT, "an update is always answered");
-    }
-
-    #[test]
-    fn owner_leaves_out_an_update_of_an_evicted_key() {
-        let replica = engine_within(1, 1_000_000, 60_000);
-        replica.store.set_alone(false);
-        let engine = Engine::offline(replica);
-        put(&engine, b"a");
-        evict(&engine, b"set");
-        assert_eq!(forward(&engine, 1_000_000, "SADD set b"), Ok((vec![false], Bytes::new())));
-    }
-
-    #[test]
-    fn unsent_replies_to_peers_are_limited_by_the_buffer_budget() {
-        let answerer = QueryExecutor::new(Engine::offline(engine_at(1, 1_000_000)));
-        let long = Bytes::from(vec![0; 8 << 20]);
-        let mut unsent = Vec::from_iter((0..100).map_while(|_| answerer.count(long.clone())));
-        assert_eq!(unsent.len(), 64);
-        assert!(answerer.count(long.slice(..UNCOUNTED_BYTES)).is_some(), "short replies are always sent");
-        unsent.pop();
-        assert!(answerer.count(long).is_some());
-    }
-
-    #[test]
-    fn owner_answers_only_plain_reads_of_an_evicted_key_and_limits_the_length_of_replies() {
-        let replica = engine_within(1, 1_000_000, 60_000);
-        replica.store.set_alone(false);
-        let engine = Engine::offline(replica);
-        put(&engine, b"a");
-        evict(&engine, b"set");
-        let replies = answer(&QueryExecutor::new(engine), commands(&["GET set", "SCARD set"]), false);
-        assert_eq!(replies, [Some(r"$-1\r\n".to_owned()), None]);
-
-        let engine = Engine::offline(engine_at(1, 1_000_000));
-        engine.set(b"k", vec![b'x'; VALUE_BYTES_LIMIT].into(), SetOptions::default()).expect("it serves");
-        let replies = answer(&QueryExecutor::new(engine), commands(&["GET k", "GET k", "STRLEN k"]), false);
-        let lengths = replies.iter().map(|reply| reply.as_ref().map(|reply| reply.len() > VALUE_BYTES_LIMIT));
-        assert_eq!(lengths.collect::<Vec<_>>(), [Some(true), None, Some(false)]);
-    }
-}
+mod tests;

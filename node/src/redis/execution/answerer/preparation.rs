@@ -1,0 +1,64 @@
+//! The waits before another node's writes are executed: for evicted keys, and for room in memory.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::future::{join, join_all};
+use tokio::time::{Instant, timeout_at};
+
+use crate::base::consistency::Consistency;
+use crate::engine::{Engine, Intent, PinGuard};
+use crate::redis::command::{Command, category, flag};
+use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::forwardable::forwardable;
+use crate::redis::protocol::{Args, Parser};
+
+/// Returns how the key of a forwarded command is recalled.
+pub(super) fn intent_of(command: &Command, args: Args<'_>) -> Intent {
+    if command.is_update(args) && !command.is_if_absent(args) { Intent::Write } else { command.read_intent() }
+}
+
+/// Recalls the keys of the first `limit` commands, and waits until their writes have room. Returns the pins of the
+/// keys whose recall has ended within `patience`.
+pub(super) async fn prepare(engine: &Engine, commands: &Bytes, limit: usize, patience: Duration) -> PinGuard {
+    let (deadline, engine) = (Instant::now() + patience, engine.at(Consistency::One.into()));
+    let (mut names, mut keys) = (Vec::with_capacity(commands.len()), Vec::new());
+    visit(commands, |command, args| {
+        if let Some((command, key)) = forwardable(command, args).filter(|_| keys.len() < limit) {
+            keys.push((intent_of(command, args), names.len()..names.len() + key.len()));
+            names.extend_from_slice(key);
+        }
+    });
+    let recalls = [Intent::Write, Intent::ReadCollection, Intent::Read].map(|intent| {
+        let wanted =
+            keys.iter().filter(|(of_key, _)| *of_key == intent).map(|(_, name)| &names[name.clone()]);
+        let served = Vec::from_iter(wanted.filter(|key| engine.serves_key(key)));
+        timeout_at(deadline, engine.prepare_for(served, intent, Consistency::One))
+    });
+    let (recalled, ()) = join(join_all(recalls), await_room(&engine, commands, deadline)).await;
+    let mut pins = PinGuard::none();
+    recalled.into_iter().flatten().flatten().for_each(|more| pins.join(more));
+    pins
+}
+
+/// Waits while local clients would have to wait after these commands, but not beyond `deadline`.
+pub(super) async fn await_room(engine: &Engine, commands: &Bytes, deadline: Instant) {
+    let Some(backlog) = engine.write_backlog() else { return };
+    let mut may_grow = false;
+    visit(commands, |command, _| {
+        may_grow |= command.has(flag::DENYOOM) || command.categories & category::SCRIPTING != 0;
+    });
+    if may_grow {
+        let _ = timeout_at(deadline, backlog).await;
+    }
+}
+
+/// Calls `visit` with each known command of a pipeline, up to the first malformed one.
+fn visit(commands: &Bytes, mut visit: impl FnMut(&'static Command, Args<'_>)) {
+    let (mut parser, mut input) = (Parser::default(), BytesMut::from(&commands[..]));
+    while let Ok(Some(args)) = parser.next(&mut input, true) {
+        if let Some(command) = COMMANDS.find(args.at(0)) {
+            visit(command, args);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Lets a fetch see the updates that this node has forwarded.
+//!
+//! The owner that has executed them is asked first, unless it is late. Another owner is asked only once it confirms that it has them, or
+//! the first one counts as failed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use rumour_crdt::{ActorId, Hlc};
+use rumour_transport::{NodeId, PeerInfo, RequestRefused};
+use tokio::time::{Instant, sleep};
+
+use super::LAG_LIMIT;
+use super::links::{Affinity, Links};
+use crate::cluster::slot::slot_of;
+use crate::peers::{Rpc, Serve};
+use crate::services::reads::search::Search;
+use crate::services::reads::{ANSWER_TIMEOUT, HasMerged, RECHECK_INTERVAL, ReadService};
+
+/// Returns the connected owner that was sent the latest update of a slot.
+fn updated_owner(links: &Links, slot: u16, now: Instant) -> Option<(&NodeId, Affinity)> {
+    let affinity = links.affinity(slot, now)?;
+    let link = links.all.iter().find(|link| link.incarnation == affinity.incarnation)?;
+    Some((link.peer.node(), affinity))
+}
+
+impl ReadService {
+    /// Makes a search begin with the owners that have executed this node's updates of the keys' slots.
+    pub(in crate::services::reads) fn prefer_updated_owners(&self, search: &mut Search, now: Instant) {
+        let links = self.forwarded.links.lock();
+        if links.updates == 0 {
+            return;
+        }
+        search.prefer(|key| {
+            let (owner, _) = updated_owner(&links, slot_of(key), now)?;
+            (!self.paces.lock().is_penalized(owner, now)).then_some(owner)
+        });
+    }
+
+    /// Returns a future that must complete before `source` is asked for these keys, if it may lack updates of them.
+    pub(in crate::services::reads) fn await_updates_at(
+        &self,
+        source: &NodeId,
+        keys: &[Bytes],
+    ) -> Option<BoxFuture<'_, ()>> {
+        let (now, links) = (Instant::now(), self.forwarded.links.lock());
+        let elsewhere = keys.iter().filter(|_| links.updates > 0).filter_map(|key| {
+            let slot = slot_of(key);
+            let (owner, affinity) = updated_owner(&links, slot, now)?;
+            (owner != source && affinity.written > Hlc::ZERO).then_some((slot, affinity))
+        });
+        let updated: BTreeMap<u16, Affinity> = elsewhere.collect();
+        if updated.is_empty() {
+            None
+        } else {
+            Some(Box::pin(self.await_confirmation(source.clone(), updated)))
+        }
+    }
+
+    async fn await_confirmation(&self, source: NodeId, mut updated: BTreeMap<u16, Affinity>) {
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        while let Some(peer) = self.peers.by_name(&source) {
+            // A node of release 0.3.0 confirms nothing, so it is only given the time to receive the updates.
+            let (now, confirms) = (Instant::now(), HasMerged::is_supported_by(&peer));
+            updated.retain(|slot, it| {
+                (confirms || now < it.settles_at) && self.may_answer(it.incarnation, *slot)
+            });
+            if updated.is_empty() {
+                return;
+            }
+            if now >= deadline {
+                let mut links = self.forwarded.links.lock();
+                return updated.into_iter().for_each(|(slot, affinity)| links.give_up(slot, affinity));
+            }
+            let request =
+                HasMerged(updated.values().map(|it| (ActorId::new(it.incarnation), it.written)).collect());
+            if confirms && matches!(request.send(&peer, LAG_LIMIT + 3 * peer.rtt()).await, Ok(true)) {
+                return;
+            }
+            sleep(RECHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether an incarnation still owns a slot, and is not suspected to have failed.
+    fn may_answer(&self, incarnation: u64, slot: u16) -> bool {
+        self.peers.by_incarnation(incarnation).is_some_and(|owner| !self.is_suspect(&owner))
+            && self.replica.cluster.lock().owns(incarnation, slot)
+    }
+}
+
+impl Serve<HasMerged> for ReadService {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        HasMerged(writes): HasMerged,
+    ) -> Result<bool, RequestRefused> {
+        Ok(writes.into_iter().all(|(writer, time)| self.replica.log_merged_through(writer) >= time))
+    }
+}
