@@ -53,6 +53,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::scripts::ScriptRequest>(),
     rpc::<crate::services::pubsub::Broadcast>(),
     rpc::<crate::services::pubsub::Census>(),
+    rpc::<crate::services::clients::ClientRequest>(),
     rpc::<crate::services::pubsub::EventSetting>(),
     rpc::<crate::services::pubsub::Received>(),
     rpc::<crate::services::routing::Holders>(),

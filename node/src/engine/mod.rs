@@ -5,6 +5,8 @@
 
 mod admission;
 mod blind_write;
+#[cfg(feature = "redis")]
+mod clients;
 mod consistency_levels;
 mod control;
 #[cfg(feature = "redis")]

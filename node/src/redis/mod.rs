@@ -27,7 +27,10 @@ mod server_state;
 mod session;
 
 pub use acl::{Users, UsersError, UsersFile};
-pub use config::{InvalidBufferLimit, LogFilter, OutputBufferLimit, Password, RedisConfig, ScriptLimits};
+pub use config::{
+    InvalidBufferLimit, InvalidMasterName, LogFilter, MasterName, OutputBufferLimit, Password, RedisConfig,
+    ScriptLimits,
+};
 pub(crate) use execution::QueryExecutor;
 pub use server::{LimitsHandle, LocalConnection, LocalServer, RedisDoor, RedisError, serve};
 pub use server_state::{RedisStats, Shutdown};

@@ -18,6 +18,8 @@ pub(crate) struct StatusSource {
     parts: Mutex<Vec<ReadStatus>>,
     cluster: String,
     redis: Mutex<Option<RedisAddresses>>,
+    /// The listen address of the Sentinel port.
+    sentinel: Mutex<Option<SocketAddr>>,
 }
 
 type ReadStatus = Box<dyn Fn(&mut Status) + Send>;
@@ -29,7 +31,7 @@ struct RedisAddresses {
 
 impl StatusSource {
     pub(crate) fn new(cluster: String) -> Self {
-        Self { parts: Mutex::default(), cluster, redis: Mutex::default() }
+        Self { parts: Mutex::default(), cluster, redis: Mutex::default(), sentinel: Mutex::default() }
     }
 
     /// Records that the Redis port is listening.
@@ -42,6 +44,19 @@ impl StatusSource {
         let listens = self.redis.lock();
         let RedisAddresses { at, advertise } = listens.as_ref()?;
         Some(advertise.clone().unwrap_or_else(|| RedisAddr::listening(*at, peers)))
+    }
+
+    /// Records that the Sentinel port is listening.
+    #[cfg(feature = "redis")]
+    pub(crate) fn set_sentinel_address(&self, at: SocketAddr) {
+        *self.sentinel.lock() = Some(at);
+    }
+
+    /// Like [`redis`](Self::redis), for the Sentinel port. An advertised Redis address provides the host.
+    pub(crate) fn sentinel(&self, peers: IpAddr) -> Option<RedisAddr> {
+        let at = (*self.sentinel.lock())?;
+        let advertised = self.redis.lock().as_ref()?.advertise.as_ref().map(|addr| addr.with_port(at.port()));
+        Some(advertised.unwrap_or_else(|| RedisAddr::listening(at, peers)))
     }
 
     pub(crate) fn register(&self, read: impl Fn(&mut Status) + Send + 'static) {

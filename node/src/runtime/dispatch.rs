@@ -17,6 +17,7 @@ use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standi
 use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
 use crate::replica::removal::DeliveryRequest;
 use crate::services::Services;
+use crate::services::clients::ClientRequest;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
 use crate::services::loading::LoadRequest;
@@ -66,6 +67,7 @@ impl Runtime {
             removal,
             pubsub,
             scripts,
+            clients,
             ..
         } = &self.services;
         let request = Incoming::new(peers, from, (kind, body), !self.awaits_snapshot())?;
@@ -112,6 +114,7 @@ impl Runtime {
             Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
+            ClientRequest::KIND => request.serve::<ClientRequest>(clients).await,
             Census::KIND => request.serve::<Census>(pubsub).await,
             EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,
             Received::KIND => request.serve::<Received>(pubsub).await,

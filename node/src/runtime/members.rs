@@ -10,7 +10,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::Runtime;
 use crate::cluster::membership::{
-    MemberState, Reported, ViewEvent, digest_bytes, facts, publish_redis_addr, read_members,
+    MemberState, Reported, ViewEvent, digest_bytes, facts, publish_client_addrs, read_members,
 };
 use crate::error::NodeError;
 use crate::report::events::Event;
@@ -34,9 +34,10 @@ impl Runtime {
                 _ = tick.tick() => {}
             }
             let redis = self.replica.status.redis(self.me.addr.ip());
+            let sentinel = self.replica.status.sentinel(self.me.addr.ip());
             let seen = gossip
                 .with_chitchat(|chitchat| {
-                    redis.iter().for_each(|addr| publish_redis_addr(chitchat, addr));
+                    publish_client_addrs(chitchat, [redis.as_ref(), sentinel.as_ref()]);
                     self.gossip_bytes.store(digest_bytes(chitchat), Relaxed);
                     read_members(chitchat)
                 })

@@ -1,6 +1,8 @@
 //! The features that talk to peers. Each is one struct with its own state, messages and handlers, except
 //! replication, which has one link per peer.
 
+#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node only answers its peers"))]
+pub(crate) mod clients;
 pub(crate) mod eviction;
 pub(crate) mod invalidation;
 pub(crate) mod loading;
@@ -28,6 +30,7 @@ use tracking::TrackingService;
 use crate::base::execution_lock::ExecutionLock;
 use crate::config::Tuning;
 use crate::peers::Peers;
+use crate::services::clients::ClientService;
 use crate::services::invalidation::InvalidationService;
 use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
@@ -55,6 +58,7 @@ pub(crate) struct Services {
     pub(crate) routing: Arc<RoutingService>,
     pub(crate) pubsub: Arc<PubSubService>,
     pub(crate) scripts: Arc<ScriptService>,
+    pub(crate) clients: Arc<ClientService>,
     pub(crate) execution_lock: Arc<ExecutionLock>,
     /// Whether the log has named the setting `route`.
     #[cfg(feature = "redis")]
@@ -72,6 +76,7 @@ impl Services {
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             scripts: Arc::new(ScriptService::new(&peers)),
+            clients: Arc::new(ClientService::new(&peers)),
             routing,
             execution_lock: Arc::new(ExecutionLock::new(peers.replica.clone())),
             #[cfg(feature = "redis")]

@@ -15,7 +15,7 @@ use crate::base::route::Route;
 use crate::cluster::membership::RedisAddr;
 use crate::cluster::placement::Replicas;
 use crate::config::{EvictionPolicy, NamespaceSettings};
-use crate::redis::OutputBufferLimit;
+use crate::redis::{MasterName, OutputBufferLimit};
 
 /// Flags override the environment, which overrides the configuration file, which overrides the defaults.
 #[derive(Debug, Default, Args)]
@@ -103,6 +103,16 @@ pub struct RunArgs {
     /// node separately [default: cluster]
     #[arg(long, env = "RUMOUR_REDIS_KEYS", value_name = "cluster|node")]
     pub redis_keys: Option<RedisKeys>,
+    /// Scope of CLIENT LIST, CLIENT KILL and CLIENT UNBLOCK [default: node]
+    #[arg(long, env = "RUMOUR_REDIS_CLIENTS", value_name = "cluster|node")]
+    pub redis_clients: Option<RedisKeys>,
+    /// TCP address at which Sentinel clients find the primary, or "off"; it has the users, TLS and limits of
+    /// the Redis port [default: off]
+    #[arg(long, env = "RUMOUR_SENTINEL", value_name = "ADDR")]
+    pub sentinel: Option<String>,
+    /// The master's name that Sentinel clients ask for [default: mymaster]
+    #[arg(long, env = "RUMOUR_SENTINEL_MASTER", value_name = "NAME")]
+    pub sentinel_master: Option<MasterName>,
     /// TCP address of the admin port, or "off" [default: 127.0.0.1:7480]
     #[arg(long, env = "RUMOUR_ADMIN", value_name = "ADDR")]
     pub admin: Option<String>,
@@ -234,7 +244,7 @@ pub struct RunArgs {
     pub sources: Vec<SourceTable>,
 }
 
-/// The scope of `SCAN`, `KEYS` and `RANDOMKEY`.
+/// The scope of the commands that list keys or clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RedisKeys {
     Cluster,

@@ -26,8 +26,16 @@ impl BoundPorts {
         empower: impl FnOnce(RedisDoor) -> RedisDoor,
     ) -> Result<Self, SettingsError> {
         let (mut redis, mut admin, mut metrics) = (None, None, None);
-        if let Some(RedisSetup { config, keys, users, tls, limits, subscribers, scripts }) = doors.redis {
-            let door = empower(RedisDoor::bind(config).await.map_err(SettingsError::failed)?);
+        if let Some(setup) = doors.redis {
+            let RedisSetup { config, keys, clients, sentinel, users, tls, limits, subscribers, scripts } =
+                setup;
+            let mut door = empower(RedisDoor::bind(config).await.map_err(SettingsError::failed)?);
+            if let Some((addr, master)) = sentinel {
+                door = door.bind_sentinel(addr, master).await.map_err(SettingsError::failed)?;
+            }
+            if clients == RedisKeys::Cluster {
+                door = door.covering_all_clients();
+            }
             door.limits().set(limits);
             let door = door.limiting_subscribers(subscribers).limiting_scripts(scripts);
             let door = tls

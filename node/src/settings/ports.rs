@@ -11,7 +11,7 @@ use super::watched_files::WatchedFiles;
 use super::{SettingsError, text_file};
 use crate::admin::AdminTokens;
 use crate::door::{ClientLimits, DoorTls, TlsPem};
-use crate::redis::{OutputBufferLimit, Password, RedisConfig, ScriptLimits, Users, UsersFile};
+use crate::redis::{MasterName, OutputBufferLimit, Password, RedisConfig, ScriptLimits, Users, UsersFile};
 
 #[derive(Default)]
 pub struct ClientPorts {
@@ -23,6 +23,8 @@ pub struct ClientPorts {
 pub struct RedisSetup {
     pub config: RedisConfig,
     pub keys: RedisKeys,
+    pub clients: RedisKeys,
+    pub sentinel: Option<(SocketAddr, MasterName)>,
     pub users: Option<Users>,
     pub tls: Option<DoorTls>,
     pub limits: ClientLimits,
@@ -45,6 +47,8 @@ impl RedisSetup {
             limits: ClientLimits::new(config.max_clients),
             config,
             keys: RedisKeys::Cluster,
+            clients: RedisKeys::Node,
+            sentinel: None,
             users: None,
             tls: None,
             subscribers: OutputBufferLimit::default(),
@@ -52,10 +56,17 @@ impl RedisSetup {
         }
     }
 
-    fn of(addr: SocketAddr, args: &RunArgs, watched: &mut WatchedFiles<'_>) -> Result<Self, SettingsError> {
+    fn of(
+        addr: SocketAddr,
+        sentinel: Option<SocketAddr>,
+        args: &RunArgs,
+        watched: &mut WatchedFiles<'_>,
+    ) -> Result<Self, SettingsError> {
         Ok(Self {
             config: RedisConfig { addr, advertise: args.redis_advertise.clone(), ..RedisConfig::default() },
             keys: args.redis_keys.unwrap_or(RedisKeys::Cluster),
+            clients: args.redis_clients.unwrap_or(RedisKeys::Node),
+            sentinel: sentinel.map(|addr| (addr, args.sentinel_master.clone().unwrap_or_default())),
             users: users(args, watched)?,
             tls: tls(
                 ("redis", "Redis certificate"),
@@ -90,10 +101,14 @@ impl ClientPorts {
         [redis, admin]: [&str; 2],
     ) -> Result<Self, SettingsError> {
         let redis = address("redis", args.redis.as_deref().unwrap_or(redis))?;
+        let sentinel = address("sentinel", args.sentinel.as_deref().unwrap_or("off"))?;
+        if sentinel.is_some() && redis.is_none() {
+            return Err(SettingsError::usage("--sentinel needs the Redis port: give --redis an address"));
+        }
         let admin = address("admin", args.admin.as_deref().unwrap_or(admin))?;
         Ok(Self {
             metrics: address("metrics", args.metrics.as_deref().unwrap_or("off"))?,
-            redis: redis.map(|addr| RedisSetup::of(addr, args, watched)).transpose()?,
+            redis: redis.map(|addr| RedisSetup::of(addr, sentinel, args, watched)).transpose()?,
             admin: admin.map(|addr| AdminSetup::of(addr, args, watched)).transpose()?,
         })
     }

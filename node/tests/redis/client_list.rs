@@ -1,9 +1,9 @@
-//! Tests what `CLIENT LIST` and `CLIENT INFO` show of a connection, at a primary and at a node that forwards.
+//! Tests what `CLIENT LIST` and `CLIENT INFO` show of a connection, and which clients the `CLIENT` commands reach.
 
 use rumour::Route;
 
 use crate::support::cluster::Nodes;
-use crate::support::{Door, Reply, encode, eventually, is_error, line};
+use crate::support::{Client, Door, Reply, assert_line, encode, eventually, is_error, line};
 
 /// Returns the fields that follow the client's requests.
 fn activity(info: &Reply) -> String {
@@ -48,4 +48,38 @@ fn waiting_client_is_shown_as_blocked_and_can_be_unblocked() {
         assert_eq!(other.say(&format!("CLIENT UNBLOCK {id} ERROR")), line(":1"));
         assert!(is_error(&client.reply(), "UNBLOCKED"));
     }
+}
+
+fn id_of(client: &mut Client) -> i64 {
+    client.say("CLIENT ID").number().unwrap()
+}
+
+#[test]
+fn id_from_another_node_matches_no_client() {
+    let doors = [Door::open(), Door::open()];
+    let [mut here, mut there] = doors.each_ref().map(Door::client);
+    let (id, mut operator) = (id_of(&mut there), doors[0].client());
+    assert!((1..1_i64 << 53).contains(&id), "{id}");
+    assert_line(&mut operator, &format!("CLIENT TRACKING ON REDIRECT {id}"), "-ERR The client ID");
+    assert_eq!(operator.say(&format!("CLIENT KILL ID {id}")), line(":0"));
+    assert_eq!(here.say("PING"), line("+PONG"));
+}
+
+#[test]
+fn client_commands_can_cover_the_cluster() {
+    let nodes = Nodes::start_equipped(2, |node| node, |door, _| door.covering_all_clients());
+    let (mut operator, mut worker) = (nodes[0].client(), nodes[1].client());
+    let (own_id, id) = (id_of(&mut operator), id_of(&mut worker));
+    let is_listed = |list: &Reply, id: i64| list.text().contains(&format!("id={id} "));
+    let list = operator.say("CLIENT LIST");
+    assert!(is_listed(&list, own_id) && is_listed(&list, id), "{list:?}");
+    let replies = operator.say_all(&["MULTI", "CLIENT LIST", "EXEC"]);
+    assert!(is_listed(&replies[2].items()[0], own_id) && !is_listed(&replies[2].items()[0], id));
+
+    worker.send(&encode(&["WAIT", "5", "0"]));
+    operator.wait_reply(&format!("CLIENT UNBLOCK {id} ERROR"), &line(":1"));
+    assert!(is_error(&worker.reply(), "UNBLOCKED"));
+    assert_eq!(operator.say("CLIENT KILL TYPE pubsub"), line(":0"));
+    assert_eq!(operator.say("CLIENT KILL USER default SKIPME no"), line(":2"));
+    assert!(operator.is_closed() && worker.is_closed());
 }

@@ -35,6 +35,7 @@ mod pubsub;
 mod routed_tracking;
 mod routing;
 mod scripts;
+mod sentinel;
 mod serialization;
 mod sets;
 #[path = "../support/mod.rs"]

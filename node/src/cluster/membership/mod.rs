@@ -11,7 +11,7 @@ mod view;
 
 pub(crate) use dial::DialPlan;
 pub(crate) use gossip::{
-    GossipTransport, SendGossip, digest_bytes, facts, gossip_config, publish_redis_addr, read_members,
+    GossipTransport, SendGossip, digest_bytes, facts, gossip_config, publish_client_addrs, read_members,
 };
 pub(crate) use joining::Joining;
 pub use redis_addr::{InvalidRedisAddr, RedisAddr};

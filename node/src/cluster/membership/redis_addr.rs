@@ -34,6 +34,11 @@ impl RedisAddr {
         Self { host: ip.to_string(), port: at.port(), local: ip.is_loopback() }
     }
 
+    /// Returns the address of another port of the same host.
+    pub(crate) fn with_port(&self, port: u16) -> Self {
+        Self { port, ..self.clone() }
+    }
+
     /// Returns the host name or IP address. An IPv6 address has no brackets.
     #[must_use]
     pub fn host(&self) -> &str {

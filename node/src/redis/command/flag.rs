@@ -31,6 +31,8 @@ pub(crate) const MAY_REPLICATE: u32 = 1 << 18;
 
 // Redis does not have the following flags, and they are not reported.
 
+/// The Sentinel port serves the command.
+pub(crate) const SENTINEL: u32 = 1 << 31;
 /// The command selects the database of the commands that follow it.
 pub(crate) const SELECTS_DATABASE: u32 = 1 << 19;
 /// The command removes the keys of a whole database.

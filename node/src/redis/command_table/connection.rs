@@ -4,15 +4,15 @@ use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, ANYWHERE, GREETING, UNST
 use super::cost;
 use crate::redis::command::category::CONNECTION;
 use crate::redis::command::flag::{
-    ADMIN, FAST, LOADING, NO_MULTI, SELECTS_DATABASE, STALE, WHILE_SUBSCRIBED,
+    ADMIN, FAST, LOADING, NO_MULTI, SELECTS_DATABASE, SENTINEL, STALE, WHILE_SUBSCRIBED,
 };
 use crate::redis::command::{Command, Control, StrongUse};
 use crate::redis::commands::connection::{
-    auth, client, consistency, ping, quit, route, select, tracking, wait,
+    auth, client, consistency, other_clients, ping, quit, route, select, tracking, wait,
 };
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("auth", -2, GREETING, CONNECTION)
+    Command::new("auth", -2, GREETING | SENTINEL, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Logs the connection in as a user.")
         .credentials(|_, _| true)
         .run(auth::auth),
@@ -23,7 +23,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("connection", "1.0.0", cost::VALUE, "Replies with its argument.")
         .strong_use(StrongUse::Keyless)
         .run(ping::echo),
-    Command::new("hello", -1, GREETING, CONNECTION)
+    Command::new("hello", -1, GREETING | SENTINEL, CONNECTION)
         .doc(
             "connection",
             "6.0.0",
@@ -32,12 +32,12 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .credentials(|args, at| has_option(args.until(at), at.saturating_sub(2), &["auth"]))
         .run(auth::hello),
-    Command::new("ping", -1, FAST | WHILE_SUBSCRIBED, CONNECTION)
+    Command::new("ping", -1, FAST | WHILE_SUBSCRIBED | SENTINEL, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Replies with PONG, or with its argument.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
         .strong_use(StrongUse::Keyless)
         .run(ping::ping),
-    Command::new("quit", -1, GREETING | WHILE_SUBSCRIBED, CONNECTION)
+    Command::new("quit", -1, GREETING | WHILE_SUBSCRIBED | SENTINEL, CONNECTION)
         .doc("connection", "1.0.0", cost::CONSTANT, "Replies OK and disconnects.")
         .never_queued()
         .run(quit::quit),
@@ -88,7 +88,7 @@ const CLIENT: &[Command] = &[
             "Includes the next command's keys in tracking, or excludes them.",
         )
         .run(tracking::caching),
-    Command::new("client|getname", 2, ANYWHERE, CONNECTION)
+    Command::new("client|getname", 2, ANYWHERE | SENTINEL, CONNECTION)
         .doc("connection", "2.6.9", cost::CONSTANT, "Returns the name given with CLIENT SETNAME.")
         .run(client::get_name),
     Command::new("client|getredir", 2, ANYWHERE, CONNECTION)
@@ -100,7 +100,7 @@ const CLIENT: &[Command] = &[
         )
         .run(tracking::get_redirection),
     help("client|help", CONNECTION),
-    Command::new("client|id", 2, ANYWHERE, CONNECTION)
+    Command::new("client|id", 2, ANYWHERE | SENTINEL, CONNECTION)
         .doc("connection", "5.0.0", cost::CONSTANT, "Returns this connection's ID.")
         .run(client::id),
     Command::new("client|info", 2, ANYWHERE, CONNECTION)
@@ -108,26 +108,26 @@ const CLIENT: &[Command] = &[
         .tips(&[UNSTABLE])
         .run(client::info),
     Command::new("client|unblock", -3, ADMIN | ANYWHERE, CONNECTION)
-        .doc("connection", "5.0.0", cost::CONSTANT, "Ends the wait of a client of this node for an element.")
-        .run(client::unblock),
+        .doc("connection", "5.0.0", cost::CONSTANT, "Ends another client's wait for an element.")
+        .run(other_clients::unblock),
     Command::new("client|kill", -3, ADMIN | ANYWHERE, CONNECTION)
         .doc("connection", "2.4.0", cost::CLIENTS, "Disconnects the clients that match the filters.")
-        .run(client::kill),
+        .run(other_clients::kill),
     Command::new("client|list", -2, ADMIN | ANYWHERE, CONNECTION)
-        .doc("connection", "2.4.0", cost::CLIENTS, "Describes each connection to this node in one line.")
+        .doc("connection", "2.4.0", cost::CLIENTS, "Describes each connection in one line.")
         .tips(&[UNSTABLE])
-        .run(client::list),
+        .run(other_clients::list),
     Command::new("client|no-evict", 3, ADMIN | ANYWHERE, CONNECTION)
         .doc("connection", "7.0.0", cost::CONSTANT, "Only sets a flag: rumour never evicts connections.")
         .run(client::no_evict),
     Command::new("client|no-touch", 3, ANYWHERE, CONNECTION)
         .doc("connection", "7.2.0", cost::CONSTANT, "Only sets a flag: reads still count as use of a key.")
         .run(client::no_touch),
-    Command::new("client|setinfo", 4, ANYWHERE, CONNECTION)
+    Command::new("client|setinfo", 4, ANYWHERE | SENTINEL, CONNECTION)
         .doc("connection", "7.2.0", cost::CONSTANT, "Records the name or version of the client library.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(client::set_info),
-    Command::new("client|setname", 3, ANYWHERE, CONNECTION)
+    Command::new("client|setname", 3, ANYWHERE | SENTINEL, CONNECTION)
         .doc("connection", "2.6.9", cost::CONSTANT, "Gives this connection a name for CLIENT LIST.")
         .run(client::set_name),
     Command::new("client|tracking", -3, ANYWHERE, CONNECTION)

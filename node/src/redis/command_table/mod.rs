@@ -19,6 +19,7 @@ mod pubsub;
 mod reference;
 #[cfg(feature = "scripts")]
 mod scripts;
+mod sentinel;
 mod serialization;
 mod server;
 mod sets;
@@ -58,9 +59,13 @@ static GROUPS: &[&[Command]] = &[
     transactions::COMMANDS,
 ];
 
-/// Every command.
+/// Every command of the Redis port.
 pub(crate) static COMMANDS: LazyLock<CommandTable> =
     LazyLock::new(|| CommandTable::new(GROUPS.iter().copied().flatten()));
+
+/// The commands that only the Sentinel port has.
+pub(crate) static SENTINEL_COMMANDS: LazyLock<CommandTable> =
+    LazyLock::new(|| CommandTable::new(sentinel::COMMANDS.iter()));
 
 /// A command lookup that caches its latest result, because most requests name the same command as the
 /// previous one.

@@ -2,7 +2,7 @@
 
 use super::common::{ANYWHERE, help};
 use super::cost;
-use crate::redis::command::flag::{FAST, LOADING, MAY_REPLICATE, PUBSUB, STALE, WHILE_SUBSCRIBED};
+use crate::redis::command::flag::{FAST, LOADING, MAY_REPLICATE, PUBSUB, SENTINEL, STALE, WHILE_SUBSCRIBED};
 use crate::redis::command::{Channels, Command, Keys};
 use crate::redis::commands::pubsub::census::{channels, patterns, subscribers};
 use crate::redis::commands::pubsub::publish::publish;
@@ -16,7 +16,7 @@ const PUBLISHES: u32 = COUNTS | FAST | MAY_REPLICATE;
 const NAMES: &str = "O(N) for N names with subscribers on each node.";
 
 pub(super) static COMMANDS: &[Command] = &[
-    Command::new("psubscribe", -2, SUBSCRIBES, 0)
+    Command::new("psubscribe", -2, SUBSCRIBES | SENTINEL, 0)
         .doc(GROUP, "2.0.0", cost::ARGUMENTS, "Receives the messages of all channels that match patterns.")
         .channels(Channels::Patterns)
         .run(|session, args, reply| subscribe(Topic::Pattern, session, args, reply)),
@@ -33,7 +33,7 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("pubsub", -2, 0, 0)
         .doc(GROUP, "2.8.0", cost::BY_SUBCOMMAND, "Describes the subscriptions at all nodes.")
         .containing(PUBSUB_COMMANDS),
-    Command::new("punsubscribe", -1, SUBSCRIBES, 0)
+    Command::new("punsubscribe", -1, SUBSCRIBES | SENTINEL, 0)
         .doc(GROUP, "2.0.0", cost::ARGUMENTS, "Ends the subscriptions to some or all patterns.")
         .run(|session, args, reply| unsubscribe(Topic::Pattern, session, args, reply)),
     Command::new("spublish", 3, PUBLISHES, 0)
@@ -47,7 +47,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .shard_channels(Keys::ALL)
         .channels(Channels::Subscribed)
         .run(|session, args, reply| subscribe(Topic::ShardChannel, session, args, reply)),
-    Command::new("subscribe", -2, SUBSCRIBES, 0)
+    Command::new("subscribe", -2, SUBSCRIBES | SENTINEL, 0)
         .doc(GROUP, "2.0.0", cost::ARGUMENTS, "Receives the messages of channels, from all nodes.")
         .channels(Channels::Subscribed)
         .run(|session, args, reply| subscribe(Topic::Channel, session, args, reply)),
@@ -55,7 +55,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc(GROUP, "7.0.0", cost::ARGUMENTS, "Like UNSUBSCRIBE, for shard channels.")
         .shard_channels(Keys::ALL)
         .run(|session, args, reply| unsubscribe(Topic::ShardChannel, session, args, reply)),
-    Command::new("unsubscribe", -1, SUBSCRIBES, 0)
+    Command::new("unsubscribe", -1, SUBSCRIBES | SENTINEL, 0)
         .doc(GROUP, "2.0.0", cost::ARGUMENTS, "Ends the subscriptions to some or all channels.")
         .run(|session, args, reply| unsubscribe(Topic::Channel, session, args, reply)),
 ];

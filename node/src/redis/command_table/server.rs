@@ -5,10 +5,11 @@ use super::cost;
 use crate::redis::command::category::{ADMINISTRATION, CONNECTION, DANGEROUS, KEYSPACE};
 use crate::redis::command::flag::{
     ADMIN, ALLOW_BUSY, CONFIDENTIAL, FAST, FLUSHES, LOADING, NO_ASYNC_LOADING, NO_MULTI, NOSCRIPT, READONLY,
-    STALE, WRITE,
+    SENTINEL, STALE, WRITE,
 };
 use crate::redis::command::{Command, StrongUse};
 use crate::redis::commands::connection::select;
+use crate::redis::commands::sentinel;
 use crate::redis::commands::server::{command, config, dbsize, flush, info, namespace, save, slowlog, time};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -40,7 +41,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("server", "1.0.0", cost::NODE_KEYS, "Empties the selected database on every node.")
         .tips(&[ALL_SHARDS, ALL_SUCCEED])
         .run(flush::flush_database),
-    Command::new("info", -1, LOADING | STALE, DANGEROUS)
+    Command::new("info", -1, LOADING | STALE | SENTINEL, DANGEROUS)
         .doc(
             "server",
             "1.0.0",
@@ -53,6 +54,9 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("server", "1.0.0", cost::CONSTANT, "Returns when the latest snapshot finished, in Unix seconds.")
         .tips(&[UNSTABLE])
         .run(save::last_save),
+    Command::new("role", 1, ANYWHERE | FAST | SENTINEL, ADMINISTRATION | DANGEROUS)
+        .doc("server", "2.8.12", cost::CONSTANT, "Reports a master, because every node accepts writes.")
+        .run(sentinel::role),
     Command::new("rumour.namespace", -2, 0, 0)
         .doc("server", "7.4.0", cost::BY_SUBCOMMAND, "Manages this node's rules for key prefixes.")
         .containing(NAMESPACE),

@@ -52,7 +52,7 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
         "primaries are chosen automatically, and a node that stops hands over first",
     ),
     row(
-        "role cluster|replicas cluster|replicate cluster|slaves",
+        "cluster|replicas cluster|replicate cluster|slaves",
         "every node accepts writes; see CLUSTER SHARDS for the owners",
     ),
     row(
@@ -60,6 +60,21 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
          cluster|delslots cluster|delslotsrange cluster|flushslots cluster|getslotmigrations cluster|migrateslots \
          cluster|migration cluster|saveconfig cluster|set-config-epoch cluster|setslot cluster|syncslots",
         "slots are assigned and moved automatically",
+    ),
+    row("sentinel", "only the Sentinel port serves it; start the node with --sentinel"),
+    row(
+        "sentinel|failover sentinel|simulate-failure",
+        "the primary is chosen automatically; stop its node to move it",
+    ),
+    row(
+        "sentinel|config sentinel|flushconfig sentinel|monitor sentinel|remove sentinel|reset sentinel|set",
+        "the only master is this cluster; name it with --sentinel-master",
+    ),
+    row("sentinel|ckquorum", "nodes vote among themselves; ask the admin port for /readyz?majority"),
+    row(
+        "sentinel|debug sentinel|info-cache sentinel|is-master-down-by-addr \
+         sentinel|is-primary-down-by-addr sentinel|myid sentinel|pending-scripts",
+        "it concerns the internals of Sentinel; use rumour members",
     ),
     row("cluster|meet", "a node joins through its seeds; start it with --seed"),
     row(

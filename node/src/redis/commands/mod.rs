@@ -19,6 +19,7 @@ pub(crate) mod pubsub;
 mod random_elements;
 #[cfg(feature = "scripts")]
 pub(crate) mod scripts;
+pub(crate) mod sentinel;
 pub(crate) mod serialization;
 pub(crate) mod server;
 pub(crate) mod set_clauses;

@@ -4,6 +4,7 @@ mod limits;
 
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::str::FromStr;
 
 use crate::cluster::membership::RedisAddr;
 use crate::door::SecretDigest;
@@ -33,6 +34,45 @@ impl Default for RedisConfig {
     fn default() -> Self {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 6379));
         Self { addr, advertise: None, password: None, max_clients: 10_000 }
+    }
+}
+
+/// The name by which Sentinel clients ask for the cluster. The default is `mymaster`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MasterName(String);
+
+/// The error for a text that cannot be a [`MasterName`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the master's name must have 1 to 256 printable ASCII characters, without spaces or commas")]
+pub struct InvalidMasterName;
+
+impl MasterName {
+    /// Returns the name as text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Default for MasterName {
+    fn default() -> Self {
+        Self("mymaster".to_owned())
+    }
+}
+
+impl fmt::Display for MasterName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.0)
+    }
+}
+
+impl FromStr for MasterName {
+    type Err = InvalidMasterName;
+
+    fn from_str(name: &str) -> Result<Self, InvalidMasterName> {
+        // Messages separate their fields with spaces, and `INFO` with commas.
+        let is_plain = name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b',');
+        (is_plain && (1..=256).contains(&name.len())).then(|| Self(name.to_owned())).ok_or(InvalidMasterName)
     }
 }
 
@@ -86,6 +126,17 @@ mod tests {
     impl Password {
         fn is(&self, candidate: &[u8]) -> bool {
             self.digests().contains(&SecretDigest::of(candidate))
+        }
+    }
+
+    #[test]
+    fn master_name_must_fit_into_a_message() {
+        assert_eq!(
+            "cache-1.eu".parse::<MasterName>().map(|name| name.to_string()),
+            Ok("cache-1.eu".to_owned())
+        );
+        for wrong in ["", "my master", "a,b", "a\r\n", "é", &"x".repeat(257)] {
+            assert_eq!(wrong.parse::<MasterName>(), Err(InvalidMasterName), "{wrong}");
         }
     }
 

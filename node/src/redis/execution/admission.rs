@@ -3,11 +3,11 @@
 use super::authorization::authorize;
 use super::executor::Executor;
 use super::strong;
-use super::unknown_command::{unknown_command, unknown_subcommand};
+use super::unknown_command::{unknown_at_sentinel, unknown_command, unknown_subcommand};
 use crate::base::route::Route;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
-use crate::redis::command_table::COMMANDS;
+use crate::redis::command_table::{COMMANDS, SENTINEL_COMMANDS};
 use crate::redis::protocol::{Args, CommandError, CommandResult};
 use crate::redis::server_state::RedisStats;
 
@@ -21,20 +21,10 @@ impl Executor {
     /// Returns the request's command if it may be executed now, or `None` if the request gets no reply.
     #[inline(always)]
     pub(super) fn admit(&mut self, args: Args<'_>) -> Result<Option<&'static Command>, CommandError> {
-        let Some(mut command) = self.finder.find(args.at(0)) else {
+        let Some(command) = self.finder.find(args.at(0)) else {
             return self.refuse_unknown(args).map(|()| None);
         };
-        if !command.subcommands.is_empty()
-            && let Some(name) = args.get(1)
-        {
-            command = command.subcommand(name).ok_or_else(|| unknown_subcommand(command, name))?;
-        }
-        if command.action.is_none() || !command.accepts(args.len()) {
-            return Err(CommandError::Arity { command: command.name });
-        }
-        if !self.session.authenticated && !command.has(flag::NO_AUTH) {
-            return Err(CommandError::AuthRequired);
-        }
+        let command = self.resolve(command, args)?;
         self.check_user(command, args)?;
         if self.transaction.open().is_some() && command.has(flag::NO_MULTI) {
             return Err(CommandError::InsideMulti);
@@ -50,6 +40,42 @@ impl Executor {
             return Err(error.into());
         }
         Ok(Some(command))
+    }
+
+    /// Like [`admit`](Self::admit), at the Sentinel port. The user's permissions do not apply there.
+    pub(super) fn admit_as_sentinel(
+        &mut self,
+        args: Args<'_>,
+    ) -> Result<Option<&'static Command>, CommandError> {
+        let Some(command) = SENTINEL_COMMANDS.find(args.at(0)).or_else(|| COMMANDS.find(args.at(0))) else {
+            return self.refuse_unknown(args).map(|()| None);
+        };
+        let command = self.resolve(command, args)?;
+        if !command.has(flag::SENTINEL) {
+            return Err(unknown_at_sentinel(args));
+        }
+        self.check_mode(command).map(|()| Some(command))
+    }
+
+    /// Returns the subcommand that a request names, or else `command`. Checks the arity and the authentication.
+    #[inline(always)]
+    fn resolve(
+        &self,
+        mut command: &'static Command,
+        args: Args<'_>,
+    ) -> Result<&'static Command, CommandError> {
+        if !command.subcommands.is_empty()
+            && let Some(name) = args.get(1)
+        {
+            command = command.subcommand(name).ok_or_else(|| unknown_subcommand(command, name))?;
+        }
+        if command.action.is_none() || !command.accepts(args.len()) {
+            return Err(CommandError::Arity { command: command.name });
+        }
+        if !self.session.authenticated && !command.has(flag::NO_AUTH) {
+            return Err(CommandError::AuthRequired);
+        }
+        Ok(command)
     }
 
     #[inline]

@@ -8,6 +8,15 @@ use crate::redis::protocol::{Args, CommandError};
 const QUOTED_BYTES_LIMIT: usize = 128;
 
 pub(super) fn unknown_command(args: Args<'_>) -> CommandError {
+    explained(unsupported_reason(&quote(args.at(0), QUOTED_BYTES_LIMIT)), quote_request(args))
+}
+
+/// Returns the error for a command of the Redis port that was sent to the Sentinel port.
+pub(super) fn unknown_at_sentinel(args: Args<'_>) -> CommandError {
+    explained(Some("this is the Sentinel port; send it to the Redis port"), quote_request(args))
+}
+
+fn quote_request(args: Args<'_>) -> CommandError {
     let mut arguments = String::new();
     for argument in args.from(1) {
         if arguments.len() >= QUOTED_BYTES_LIMIT {
@@ -16,8 +25,7 @@ pub(super) fn unknown_command(args: Args<'_>) -> CommandError {
         let quoted = quote(argument, QUOTED_BYTES_LIMIT - arguments.len());
         arguments += &format!("'{quoted}' ");
     }
-    let name = quote(args.at(0), QUOTED_BYTES_LIMIT);
-    explained(unsupported_reason(&name), CommandError::UnknownCommand { name, arguments })
+    CommandError::UnknownCommand { name: quote(args.at(0), QUOTED_BYTES_LIMIT), arguments }
 }
 
 pub(super) fn unknown_subcommand(command: &Command, name: &[u8]) -> CommandError {

@@ -51,9 +51,11 @@ impl Admitted {
         stream: &TcpStream,
         peer: SocketAddr,
         seat: ConnectionPermit,
+        is_sentinel: bool,
     ) -> Self {
         let local = stream.local_addr().unwrap_or(server.local_addr);
         let client = server.clients.add(peer, local, Instant::now());
+        client.update(|details| details.is_sentinel = is_sentinel);
         #[cfg(unix)]
         client.update(|details| details.descriptor = std::os::fd::AsRawFd::as_raw_fd(stream));
         RedisStats::add(&server.stats.connections, 1);

@@ -1,32 +1,22 @@
-//! Listens for Redis clients, and starts a task for each connection.
+//! The Redis server: its settings, and the tasks that run while it serves.
 
 use std::io;
 use std::net::SocketAddr;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use tokio::net::{TcpListener, TcpStream};
+use futures_util::future::{BoxFuture, join, join3};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::connection::{self, Admitted};
-use crate::base::worker;
+use super::port::Port;
 use crate::door::{self, Admission, ClientLimits, DoorTls};
 use crate::engine::Engine;
 use crate::redis::acl::Users;
 use crate::redis::command_table::COMMANDS;
-use crate::redis::config::{LogFilter, OutputBufferLimit, RedisConfig, ScriptLimits};
+use crate::redis::config::{LogFilter, MasterName, OutputBufferLimit, RedisConfig, ScriptLimits};
 use crate::redis::server_state::{RedisStats, SAMPLE_INTERVAL, ServerState, Shutdown};
-
-/// The pause after a failed accept. The usual cause is a lack of file descriptors, and some are soon freed.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// How long connections may take to write their last replies when the server stops.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An error that prevented the server from starting. No port is left open.
 #[derive(Debug, thiserror::Error)]
@@ -45,10 +35,12 @@ pub enum RedisError {
 /// A Redis server that has bound its port but does not serve clients yet.
 #[derive(Debug)]
 pub struct RedisDoor {
-    listener: TcpListener,
-    local_addr: SocketAddr,
+    port: Port,
+    sentinel: Option<Port>,
+    master_name: MasterName,
     config: RedisConfig,
     lists_own_keys: bool,
+    covers_all_clients: bool,
     shutdown: Option<mpsc::Sender<Shutdown>>,
     users: Users,
     tls: Option<DoorTls>,
@@ -80,13 +72,13 @@ impl RedisDoor {
     /// # Errors
     /// Returns [`RedisError::Listen`] if the address cannot be bound. No port is left open.
     pub async fn bind(config: RedisConfig) -> Result<Self, RedisError> {
-        let failed = |source| RedisError::Listen { addr: config.addr, source };
-        let listener = TcpListener::bind(config.addr).await.map_err(failed)?;
-        let local_addr = listener.local_addr().map_err(failed)?;
+        let addr = config.addr;
         Ok(Self {
-            listener,
-            local_addr,
+            port: Port::bind(addr, false).await.map_err(|source| RedisError::Listen { addr, source })?,
+            sentinel: None,
+            master_name: MasterName::default(),
             lists_own_keys: false,
+            covers_all_clients: false,
             shutdown: None,
             users: Users::with_password(config.password.as_ref()),
             tls: None,
@@ -96,6 +88,16 @@ impl RedisDoor {
             script_limits: ScriptLimits::default(),
             config,
         })
+    }
+
+    /// Also binds a Sentinel port, at which clients find the primary under the name `master`. It shares the users,
+    /// TLS and limits of the Redis port, and closes as soon as the node begins to stop.
+    ///
+    /// # Errors
+    /// Returns [`RedisError::Listen`] if the address cannot be bound. No port is left open.
+    pub async fn bind_sentinel(self, addr: SocketAddr, master: MasterName) -> Result<Self, RedisError> {
+        let port = Port::bind(addr, true).await.map_err(|source| RedisError::Listen { addr, source })?;
+        Ok(Self { sentinel: Some(port), master_name: master, ..self })
     }
 
     /// Requires TLS for all connections.
@@ -141,6 +143,12 @@ impl RedisDoor {
         Self { lists_own_keys: true, ..self }
     }
 
+    /// Makes `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK` cover the clients of all nodes.
+    #[must_use]
+    pub fn covering_all_clients(self) -> Self {
+        Self { covers_all_clients: true, ..self }
+    }
+
     /// Enables the `SHUTDOWN` command, whose requests are sent on this channel. Without a channel the command
     /// is refused.
     #[must_use]
@@ -151,7 +159,13 @@ impl RedisDoor {
     /// Returns the bound address, including the port that was actually assigned.
     #[must_use]
     pub fn local_addr(&self) -> SocketAddr {
-        self.local_addr
+        self.port.addr
+    }
+
+    /// Returns the bound address of the Sentinel port, if there is one.
+    #[must_use]
+    pub fn sentinel_addr(&self) -> Option<SocketAddr> {
+        self.sentinel.as_ref().map(|port| port.addr)
     }
 
     /// Serves clients until `stop` is cancelled. Then it answers the requests that have been read, closes all connections, and returns.
@@ -168,7 +182,7 @@ impl RedisDoor {
 
     fn show_in_status(&self, engine: &Engine) {
         let (addr, users, tls, admission) =
-            (self.local_addr, self.users.clone(), self.tls.clone(), Arc::clone(&self.admission));
+            (self.port.addr, self.users.clone(), self.tls.clone(), Arc::clone(&self.admission));
         engine.extend_status(door::status_reporter("redis", addr, admission, tls, move || {
             !users.has_open_user()
         }));
@@ -176,86 +190,80 @@ impl RedisDoor {
 
     async fn serve(self, engine: Engine, stop: CancellationToken, stats: Arc<RedisStats>) {
         self.show_in_status(&engine);
-        let Self {
-            listener,
-            local_addr,
-            config,
-            lists_own_keys,
-            shutdown,
-            users,
-            tls,
-            admission,
-            log_filter,
-            buffer_limit,
-            script_limits,
-        } = self;
-        tracing::info!(addr = %local_addr, "serving Redis clients");
-        engine.announce_redis(local_addr, config.advertise);
-        buffer_limit.into_iter().for_each(|limit| engine.pubsub().subscribers.set_limits(limit.0));
-        let mut server = ServerState::new(engine, local_addr, stats, COMMANDS.names());
-        (server.users, server.admission, server.log_filter) = (users, admission, log_filter);
-        server.has_sockets = true;
-        server.lists_own_keys = lists_own_keys;
-        server.shutdown = shutdown;
-        server.script_limits = script_limits.into();
-        let server = Arc::new(server);
-        let (mut connections, mut user_changes) = (JoinSet::new(), 0);
-        let mut tick = interval(SAMPLE_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => break,
-                now = tick.tick() => {
-                    server.sample(now);
-                    server.load_turns.drop_expired();
-                    let changes = server.users.changes();
-                    if std::mem::replace(&mut user_changes, changes) != changes {
-                        server.close_revoked();
-                    }
-                }
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, peer)) => admit(&server, stream, peer, tls.as_ref(), &mut connections),
-                    Err(error) => {
-                        tracing::warn!(%error, "cannot accept a Redis connection");
-                        sleep(ACCEPT_PAUSE).await;
-                    }
-                },
-                // Removes connections that have ended.
-                Some(_) = connections.join_next() => {}
-            }
+        tracing::info!(addr = %self.port.addr, "serving Redis clients");
+        engine.announce_redis(self.port.addr, self.config.advertise);
+        let mut server = ServerState::new(engine, self.port.addr, stats, COMMANDS.names());
+        if let Some(limit) = self.buffer_limit {
+            server.engine.pubsub().subscribers.set_limits(limit.0);
+            server.sentinel.subscribers.set_limits(limit.0);
         }
-        drop(listener);
-        server.clients.list().iter().for_each(|client| client.closed.cancel());
-        let ended = async { while connections.join_next().await.is_some() {} };
-        if timeout(SHUTDOWN_TIMEOUT, ended).await.is_err() {
-            tracing::debug!("closing Redis connections that do not read their replies");
-            connections.shutdown().await;
+        (server.users, server.admission, server.log_filter) = (self.users, self.admission, self.log_filter);
+        server.has_sockets = true;
+        server.lists_own_keys = self.lists_own_keys;
+        server.covers_all_clients = self.covers_all_clients;
+        server.sentinel.name = self.master_name;
+        server.shutdown = self.shutdown;
+        server.script_limits = self.script_limits.into();
+        let (server, tls) = (Arc::new(server), self.tls.as_ref());
+        server.engine.clients().add_port(Arc::<ServerState>::downgrade(&server));
+        let redis = self.port.serve(&server, tls, Box::pin(stop.cancelled()));
+        let sentinel = serve_sentinel(self.sentinel, &server, tls, &stop);
+        let chores = join(maintain(&server), close_clients_when_cut_off(&server));
+        join3(redis, sentinel, stop.run_until_cancelled(chores)).await;
+    }
+}
+
+/// Serves the Sentinel port until the node is stopping. Some clients keep asking a Sentinel for as long as it answers.
+async fn serve_sentinel(
+    port: Option<Port>,
+    server: &Arc<ServerState>,
+    tls: Option<&DoorTls>,
+    stop: &CancellationToken,
+) {
+    let (Some(port), engine) = (port, &server.engine) else { return };
+    tracing::info!(addr = %port.addr, master = %server.sentinel.name, "serving Sentinel clients");
+    engine.announce_sentinel(port.addr);
+    let own_addr =
+        engine.members().into_iter().find(|member| member.node == *engine.node()).and_then(|me| me.redis);
+    if own_addr.is_some_and(|addr| addr.is_local()) && !port.addr.ip().to_canonical().is_loopback() {
+        tracing::warn!(
+            "the Sentinel port names a loopback address, which clients on other machines cannot reach: set --redis or \
+             --redis-advertise"
+        );
+    }
+    let stopping = async {
+        stop.run_until_cancelled(server.sentinel.follow(engine)).await;
+    };
+    port.serve(server, tls, Box::pin(stopping)).await;
+}
+
+/// Closes all connections whenever the node finds itself in a minority. Libraries look for another node after a closed
+/// connection, but not after an error.
+async fn close_clients_when_cut_off(server: &ServerState) {
+    if !server.engine.wants_majority() {
+        return;
+    }
+    let mut views = server.engine.routing().watch_primary();
+    while views.wait_for(|view| view.is_cut_off).await.is_ok() {
+        server.clients.list().iter().for_each(|client| client.kill());
+        if views.wait_for(|view| !view.is_cut_off).await.is_err() {
+            return;
         }
     }
 }
 
-/// Starts to serve a connection, or refuses it if too many are open.
-fn admit(
-    server: &Arc<ServerState>,
-    stream: TcpStream,
-    peer: SocketAddr,
-    tls: Option<&DoorTls>,
-    connections: &mut JoinSet<()>,
-) {
-    while connections.try_join_next().is_some() {}
-    let Some(seat) = server.admission.admit(peer.ip()) else {
-        RedisStats::add(&server.stats.rejected_connections, 1);
-        // With TLS, sending the error would need a handshake, which is the cost that the limit should avoid.
-        if tls.is_none() {
-            connection::turn_away(&stream);
+/// Does the periodic work of a server.
+async fn maintain(server: &ServerState) {
+    let (mut tick, mut user_changes) = (interval(SAMPLE_INTERVAL), 0);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        server.sample(tick.tick().await);
+        server.load_turns.drop_expired();
+        let changes = server.users.changes();
+        if std::mem::replace(&mut user_changes, changes) != changes {
+            server.close_revoked();
         }
-        return;
-    };
-    let admitted = Admitted::new(server, &stream, peer, seat);
-    let client = Arc::clone(&admitted.client);
-    let task = connections.spawn(worker::spawned(connection::serve(admitted, stream, tls.cloned())));
-    client.task.get_or_init(|| task);
+    }
 }
 
 /// Binds and runs a Redis server.

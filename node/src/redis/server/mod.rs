@@ -4,6 +4,7 @@ mod connection;
 mod encryption;
 mod listener;
 mod local;
+mod port;
 mod unsent;
 
 pub use listener::{LimitsHandle, RedisDoor, RedisError, serve};

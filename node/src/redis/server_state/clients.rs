@@ -11,6 +11,7 @@ use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::caching::tracked_keys::Inbox;
 use crate::redis::acl::{DEFAULT_USER, User};
@@ -25,6 +26,14 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
+    /// Creates the list of the server that listens on `addr`. Its identifiers count up from a point that the node's
+    /// incarnation determines, so that one from another node or an earlier start matches none of them. The point has
+    /// 52 bits, because JavaScript represents integers exactly only below 2^53.
+    pub(crate) fn new(incarnation: u64, addr: SocketAddr) -> Self {
+        let start = xxh3_64_with_seed(addr.to_string().as_bytes(), incarnation) >> (u64::BITS - 52);
+        Self { last_id: AtomicU64::new(start), open: Mutex::default() }
+    }
+
     /// Adds a connection.
     pub(crate) fn add(&self, peer: SocketAddr, local: SocketAddr, now: Instant) -> Arc<Client> {
         let client = self.unlisted(peer, local, now);
@@ -62,6 +71,7 @@ impl Clients {
                 is_blocked: false,
                 unblock: None,
                 is_monitor: false,
+                is_sentinel: false,
                 tracking: None,
                 last_command: "NULL",
                 last_at: now,
@@ -140,6 +150,8 @@ pub(crate) struct Details {
     /// The request of `CLIENT UNBLOCK`, until the connection sees it.
     unblock: Option<Unblock>,
     pub(crate) is_monitor: bool,
+    /// Whether the client has connected to the Sentinel port.
+    pub(crate) is_sentinel: bool,
     /// `None` unless `CLIENT TRACKING` is on.
     pub(crate) tracking: Option<TrackingDetails>,
     pub(crate) last_command: &'static str,

@@ -2,11 +2,13 @@
 //! statistics.
 
 mod batch_turns;
+mod client_requests;
 mod clients;
 mod command_stats;
 mod load_turns;
 mod monitors;
 mod samples;
+mod sentinel;
 mod slow_log;
 mod stats;
 
@@ -28,6 +30,8 @@ pub(crate) use command_stats::{Calls, Totals};
 use load_turns::ClientLoadLeases;
 use monitors::Monitors;
 pub(crate) use samples::SAMPLE_INTERVAL;
+pub(crate) use sentinel::Master;
+use sentinel::Sentinel;
 use slow_log::SLOW;
 pub(crate) use slow_log::{ENTRIES_LIMIT, SlowLog};
 pub use stats::RedisStats;
@@ -74,6 +78,9 @@ pub(crate) struct ServerState {
     pub(crate) script_limits: Mutex<ScriptLimits>,
     /// Whether `SCAN`, `KEYS` and `RANDOMKEY` return only the keys that this node holds.
     pub(crate) lists_own_keys: bool,
+    /// Whether `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK` cover the clients of all nodes.
+    pub(crate) covers_all_clients: bool,
+    pub(crate) sentinel: Sentinel,
     /// Whether the clients are connected through sockets, so that the server can send them to another node by
     /// closing their connections.
     pub(crate) has_sockets: bool,
@@ -110,6 +117,7 @@ impl ServerState {
     ) -> Self {
         Self {
             execution_lock: engine.execution_lock(),
+            clients: Clients::new(engine.incarnation(), local_addr),
             engine,
             users: Users::with_password(None),
             denials: Mutex::default(),
@@ -119,13 +127,14 @@ impl ServerState {
             slow_us: AtomicI64::new(SLOW.as_micros() as i64),
             script_limits: Mutex::default(),
             lists_own_keys: false,
+            covers_all_clients: false,
+            sentinel: Sentinel::default(),
             has_sockets: false,
             shutdown: None,
             local_addr,
             started: Instant::now(),
             stats,
             command_stats: CommandStats::new(commands),
-            clients: Clients::default(),
             batch_turns: BatchTurns::default(),
             load_turns: ClientLoadLeases::default(),
             buffer_budget: Arc::default(),

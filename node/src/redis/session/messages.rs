@@ -106,7 +106,11 @@ impl Session {
     pub(crate) fn subscriber(&mut self) -> &mut Subscriber {
         self.subscriber.get_or_insert_with(|| {
             let client = Arc::downgrade(&self.client);
-            Box::new(self.server.engine.pubsub().subscribers.add(self.client.inbox.clone(), move |loss| {
+            let subscribers = match self.is_sentinel {
+                true => &self.server.sentinel.subscribers,
+                false => &self.server.engine.pubsub().subscribers,
+            };
+            Box::new(subscribers.add(self.client.inbox.clone(), move |loss| {
                 let Some(client) = client.upgrade() else { return };
                 let reason = match loss {
                     Loss::TooSlow => "it does not read its messages",
@@ -137,7 +141,11 @@ impl Session {
         let is_allowed = |subscriber: &Subscriber, topic| {
             subscriber.names(topic).iter().all(|name| self.user.may_subscribe(name, topic == Topic::Pattern))
         };
-        self.subscriber.as_ref().is_none_or(|it| Topic::ALL.into_iter().all(|topic| is_allowed(it, topic)))
+        self.is_sentinel
+            || self
+                .subscriber
+                .as_ref()
+                .is_none_or(|it| Topic::ALL.into_iter().all(|topic| is_allowed(it, topic)))
     }
 
     /// Writes the messages that wait for this client, until they exceed `bytes_limit`.

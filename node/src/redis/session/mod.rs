@@ -65,6 +65,8 @@ pub(crate) struct Session {
     user_changes: u64,
     /// Whether the client has sent `MONITOR`.
     pub(crate) is_monitor: bool,
+    /// Whether the client has connected to the Sentinel port, where every authenticated user may do everything.
+    pub(crate) is_sentinel: bool,
     /// Whether the connection closes after the reply to the current request.
     pub(crate) closing: bool,
     /// Whether the current command is being executed by `EXEC` or by a script, so that it cannot wait.
@@ -118,6 +120,7 @@ impl Session {
             user_changes: server.users.changes(),
             user: server.users.default_user(),
             is_monitor: false,
+            is_sentinel: client.update(|details| details.is_sentinel),
             server,
             client,
             protocol: Protocol::default(),

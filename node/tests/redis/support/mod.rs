@@ -22,9 +22,13 @@ pub(crate) use crate::shared::resp::{RawClient as Client, encode};
 pub(crate) use crate::shared::server::Server;
 pub(crate) use crate::shared::{PATIENCE, assert_contains, eventually, wait_value};
 
+/// Changes a listener before it serves.
+pub(crate) type Equip = fn(RedisDoor, &Runtime) -> RedisDoor;
+
 /// A node with a running Redis listener. By default it forms its own cluster.
 pub(crate) struct Door {
     pub(crate) addr: SocketAddr,
+    pub(crate) sentinel_addr: Option<SocketAddr>,
     pub(crate) stats: Arc<RedisStats>,
     stop: CancellationToken,
     _stops_listener: DropGuard,
@@ -54,6 +58,15 @@ impl Door {
         settings: impl FnOnce(NodeBuilder) -> NodeBuilder,
         change: impl FnOnce(&mut RedisConfig),
     ) -> Self {
+        Self::open_equipped(settings, change, |door, _| door)
+    }
+
+    /// Like [`open_on`](Self::open_on), and lets `equip` change the bound listener.
+    pub(crate) fn open_equipped(
+        settings: impl FnOnce(NodeBuilder) -> NodeBuilder,
+        change: impl FnOnce(&mut RedisConfig),
+        equip: Equip,
+    ) -> Self {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let mut config = RedisConfig { addr: (Ipv4Addr::LOCALHOST, 0).into(), ..RedisConfig::default() };
@@ -62,10 +75,13 @@ impl Door {
             let node = settings(single().name("door")).start().await.unwrap();
             (node, RedisDoor::bind(config).await.unwrap())
         });
+        let door = equip(door, &runtime);
+        let sentinel_addr = door.sentinel_addr();
         let (addr, stop, stats) = (door.local_addr(), CancellationToken::new(), Arc::<RedisStats>::default());
         let task = runtime.spawn(door.run(node.engine(), stop.clone(), Arc::clone(&stats)));
         Self {
             addr,
+            sentinel_addr,
             stats,
             node,
             _stops_listener: stop.clone().drop_guard(),

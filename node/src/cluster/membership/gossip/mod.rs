@@ -37,6 +37,7 @@ const DEAD_INCARNATION_RETENTION: Duration = Duration::from_secs(600);
 const KEY_STATE: &str = "state";
 const KEY_STARTED: &str = "started";
 const KEY_REDIS: &str = "redis";
+const KEY_SENTINEL: &str = "sentinel";
 
 /// A callback that sends a gossip message to the peer at an address. It must not block, and may drop the
 /// message.
@@ -53,9 +54,13 @@ pub(crate) fn facts(reported: Reported, started_ms: u64) -> Vec<(String, String)
     vec![(KEY_STATE.into(), state.into()), (KEY_STARTED.into(), started_ms.to_string())]
 }
 
-/// Publishes this node's Redis address in gossip. Publishing an unchanged address is a no-op.
-pub(crate) fn publish_redis_addr(chitchat: &mut Chitchat, addr: &RedisAddr) {
-    chitchat.self_node_state().set(KEY_REDIS, addr.to_gossip());
+/// Publishes the addresses of this node's Redis and Sentinel ports. Publishing an unchanged address is a no-op.
+pub(crate) fn publish_client_addrs(chitchat: &mut Chitchat, [redis, sentinel]: [Option<&RedisAddr>; 2]) {
+    for (key, addr) in [(KEY_REDIS, redis), (KEY_SENTINEL, sentinel)] {
+        if let Some(addr) = addr {
+            chitchat.self_node_state().set(key, addr.to_gossip());
+        }
+    }
 }
 
 /// Returns the ID of a node in gossip.
@@ -111,8 +116,9 @@ pub(crate) fn read_members(chitchat: &Chitchat) -> Vec<Seen> {
         let started_ms = state.get(KEY_STARTED).and_then(|text| text.parse().ok()).unwrap_or(0);
         let info =
             PeerInfo { node, incarnation: id.generation_id, started_ms, addr: id.gossip_advertise_addr };
-        let redis = state.get(KEY_REDIS).and_then(RedisAddr::from_gossip);
-        seen.push(Seen { info, alive: alive.contains(id), reported, redis });
+        let [redis, sentinel] =
+            [KEY_REDIS, KEY_SENTINEL].map(|key| state.get(key).and_then(RedisAddr::from_gossip));
+        seen.push(Seen { info, alive: alive.contains(id), reported, redis, sentinel });
     }
     seen
 }

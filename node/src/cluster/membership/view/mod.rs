@@ -60,6 +60,16 @@ pub struct Member {
     pub connected_ms: Option<u64>,
 }
 
+#[cfg(feature = "redis")]
+impl Member {
+    /// Returns whether two members run on one machine: they have the same peer IP address, or one of them has a
+    /// loopback address.
+    pub(crate) fn shares_machine_with(&self, other: &Self) -> bool {
+        let (one, other) = (self.addr.ip(), other.addr.ip());
+        one == other || one.is_loopback() || other.is_loopback()
+    }
+}
+
 /// The state that a node reports for itself in gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reported {
@@ -78,6 +88,7 @@ pub(crate) struct Seen {
     pub(crate) alive: bool,
     pub(crate) reported: Reported,
     pub(crate) redis: Option<RedisAddr>,
+    pub(crate) sentinel: Option<RedisAddr>,
 }
 
 /// A change in the view.
@@ -115,6 +126,7 @@ struct Peer {
     heard_in_gossip: bool,
     reported: Reported,
     redis: Option<RedisAddr>,
+    sentinel: Option<RedisAddr>,
     connected: bool,
     /// When the peer disconnected or its gossip heartbeats stopped.
     quiet_since: Option<Instant>,
@@ -180,6 +192,12 @@ impl MembershipView {
     /// Returns the known incarnation of the named peer.
     pub(crate) fn incarnation(&self, node: &NodeId) -> Option<u64> {
         self.peers.get(node).map(|peer| peer.info.incarnation)
+    }
+
+    /// Returns the address of the named peer's Sentinel port.
+    #[cfg(feature = "redis")]
+    pub(crate) fn sentinel(&self, node: &NodeId) -> Option<&RedisAddr> {
+        self.peers.get(node)?.sentinel.as_ref()
     }
 
     /// Dismisses a peer if its incarnation is among those that an operator has declared dead.
@@ -280,6 +298,7 @@ impl MembershipView {
         peer.report(seen.reported);
         peer.heard_in_gossip |= seen.alive;
         peer.redis.clone_from(&seen.redis);
+        peer.sentinel.clone_from(&seen.sentinel);
     }
 
     fn adopt(&mut self, info: &PeerInfo, reported: Reported, events: &mut Vec<ViewEvent>) -> &mut Peer {
@@ -324,6 +343,7 @@ impl Peer {
             heard_in_gossip: false,
             reported,
             redis: None,
+            sentinel: None,
             connected: false,
             quiet_since: None,
         }

@@ -12,7 +12,7 @@ fn info(name: &str, incarnation: u64) -> PeerInfo {
 }
 
 fn seen(name: &str, incarnation: u64, alive: bool) -> Seen {
-    Seen { info: info(name, incarnation), alive, reported: Reported::Ready, redis: None }
+    Seen { info: info(name, incarnation), alive, reported: Reported::Ready, redis: None, sentinel: None }
 }
 
 fn view() -> MembershipView {

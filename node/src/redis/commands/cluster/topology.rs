@@ -52,7 +52,7 @@ impl Topology {
     fn new(me: &NodeId, members: &[Member], slots: &[SlotRange], client: &Client) -> Self {
         let own = members.iter().find(|member| member.node == *me);
         let reach = |member: &Member| -> Option<(String, u16)> {
-            let is_near = client.is_here() && own.is_some_and(|own| share_a_machine(own, member));
+            let is_near = client.is_here() && own.is_some_and(|own| own.shares_machine_with(member));
             match &member.redis {
                 Some(addr) if !addr.is_local() || is_near => Some((addr.host().to_owned(), addr.port())),
                 // Use the address at which the client has reached this node.
@@ -138,13 +138,6 @@ impl SlotRoute {
     fn leads(&self, node: usize) -> bool {
         self.nodes.first() == Some(&node)
     }
-}
-
-/// Returns whether two members run on one machine: they have the same peer IP address, or one of them has a
-/// loopback address.
-fn share_a_machine(one: &Member, other: &Member) -> bool {
-    let (one, other) = (one.addr.ip(), other.addr.ip());
-    one == other || one.is_loopback() || other.is_loopback()
 }
 
 /// Returns the ID of a node or of its shard: 40 hexadecimal digits that are stable across restarts.

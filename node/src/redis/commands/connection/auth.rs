@@ -59,7 +59,12 @@ pub(crate) fn hello(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     }
     session.protocol = protocol;
     reply.switch_to(protocol);
-    reply.map(7);
+    let identity: &[(&str, &str)] = if session.is_sentinel {
+        &[("mode", "sentinel")]
+    } else {
+        &[("mode", "standalone"), ("role", "master")]
+    };
+    reply.map(5 + identity.len());
     for (field, value) in [("server", "redis"), ("version", REDIS_VERSION)] {
         reply.bulk(field);
         reply.bulk(value);
@@ -68,7 +73,7 @@ pub(crate) fn hello(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     reply.integer(protocol.number());
     reply.bulk("id");
     reply.integer(session.client.number());
-    for (field, value) in [("mode", "standalone"), ("role", "master")] {
+    for (field, value) in identity {
         reply.bulk(field);
         reply.bulk(value);
     }

@@ -3,6 +3,7 @@
 pub(crate) mod auth;
 pub(crate) mod client;
 pub(crate) mod consistency;
+pub(crate) mod other_clients;
 pub(crate) mod ping;
 pub(crate) mod quit;
 pub(crate) mod route;

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::base::process::{ProcessorTime, memory_limit_bytes};
 use crate::redis::commands::cluster::topology::id_of;
+use crate::redis::commands::sentinel::address_of;
 use crate::redis::protocol::{Args, CommandResult, Reply};
 use crate::redis::server_state::{Calls, Details, REDIS_VERSION, RedisStats, Totals};
 use crate::redis::session::Session;
@@ -69,6 +70,9 @@ const SECTIONS: [(&str, Section); 14] = [
     ("Namespaces", namespaces),
 ];
 
+/// The sections of the Sentinel port. They reveal nothing about the data, because every user may read them.
+const SENTINEL_SECTIONS: [(&str, Section); 2] = [("Server", server), ("Sentinel", sentinel)];
+
 /// This section is long: it is included only if the client asks for it or for everything.
 const COMMANDS: &str = "Commandstats";
 
@@ -86,7 +90,8 @@ pub(crate) fn info(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     let status = session.engine.status();
     let facts = Facts { totals: session.server.totals(&status), session, status };
     let mut text = Text(String::new());
-    for (title, fill) in SECTIONS {
+    let sections: &[(&str, Section)] = if facts.session.is_sentinel { &SENTINEL_SECTIONS } else { &SECTIONS };
+    for &(title, fill) in sections {
         if asked(title) {
             text.section(title);
             fill(&facts, &mut text);
@@ -103,12 +108,12 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     if let Some(commit) = crate::base::version::COMMIT {
         text.field("rumour_commit", commit);
     }
-    text.field("redis_mode", "standalone");
+    text.field("redis_mode", if session.is_sentinel { "sentinel" } else { "standalone" });
     text.field("os", std::env::consts::OS);
     text.field("arch_bits", usize::BITS);
     text.field("process_id", std::process::id());
     text.field("run_id", run_id(session, status));
-    text.field("tcp_port", session.server.local_addr.port());
+    text.field("tcp_port", session.client.local().port());
     text.field("server_time_usec", session.engine.now_ms().saturating_mul(1000));
     text.field("uptime_in_seconds", uptime_s);
     text.field("uptime_in_days", uptime_s / 86_400);
@@ -117,6 +122,18 @@ fn server(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
 /// Returns an identifier that changes with each start of the node.
 fn run_id(session: &Session, status: &Status) -> String {
     id_of(&format!("run {}", session.engine.incarnation()), &status.node)
+}
+
+fn sentinel(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
+    let (name, master) = (&session.server.sentinel.name, session.server.sentinel.master());
+    let ((host, port), sentinels) =
+        (address_of(&master, session), session.engine.other_sentinels().len() + 1);
+    let status = if master.is_up { "ok" } else { "sdown" };
+    text.field("sentinel_masters", 1);
+    text.field(
+        "master0",
+        format_args!("name={name},status={status},address={host}:{port},slaves=0,sentinels={sentinels}"),
+    );
 }
 
 fn clients(Facts { session, .. }: &Facts<'_>, text: &mut Text) {

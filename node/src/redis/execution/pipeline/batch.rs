@@ -19,7 +19,7 @@ use crate::redis::protocol::{Args, OwnedArgs, Parser};
 use crate::redis::server_state::{InputDetails, RedisStats};
 
 /// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
-const BATCH_BYTES_LIMIT: usize = 64 * 1024;
+pub(super) const BATCH_BYTES_LIMIT: usize = 64 * 1024;
 
 /// Returns the word that is most likely a key, without looking up the command. Prefetching any other word is harmless.
 #[inline(always)]
@@ -38,6 +38,9 @@ impl Pipeline {
         input: &mut BytesMut,
         output: &mut BytesMut,
     ) -> Batch {
+        if self.executor.session.is_sentinel {
+            return self.answer_as_sentinel(parser, input, output);
+        }
         let server = Arc::clone(&self.executor.session.server);
         self.executor.session.refresh_namespaces();
         self.executor.session.refresh_user();

@@ -10,6 +10,7 @@ mod primary;
 mod request;
 mod routed;
 mod runs;
+mod sentinel;
 mod waits;
 
 use std::sync::Arc;
