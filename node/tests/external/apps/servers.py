@@ -15,6 +15,7 @@ import redis
 
 NODES = 3
 READY_SECONDS_LIMIT = 60
+UNUSED_PORTS = list(range(20_000, 30_000))
 
 
 class Servers(ABC):
@@ -32,10 +33,12 @@ class Servers(ABC):
 
     def start(self, node: int) -> None:
         """Starts a node unless its port already has a process."""
-        port = self.ports[node]
+        self.launch(self.ports[node], self.command(node), f"node{node}")
+
+    def launch(self, port: int, command: list[str], name: str) -> None:
         if port not in self.processes:
-            with (self.folder / f"node{node}.log").open("a") as log:
-                self.processes[port] = subprocess.Popen(self.command(node), cwd=self.folder, stdout=log, stderr=log)
+            with (self.folder / f"{name}.log").open("a") as log:
+                self.processes[port] = subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log)
 
     def wait_until_ready(self, node: int) -> None:
         deadline = time.monotonic() + READY_SECONDS_LIMIT
@@ -46,13 +49,21 @@ class Servers(ABC):
 
     def stop(self, node: int, how: signal.Signals) -> int:
         """Sends a signal to a node, and returns its exit status."""
-        self.processes[self.ports[node]].send_signal(how)
-        status = self.processes[self.ports[node]].wait(30)
-        del self.processes[self.ports[node]]
+        return self.end(self.ports[node], how)
+
+    def end(self, port: int, how: signal.Signals) -> int:
+        self.processes[port].send_signal(how)
+        status = self.processes[port].wait(30)
+        del self.processes[port]
         return status
 
     def crash_primary(self) -> None:
         self.stop(0, signal.SIGKILL)
+
+    def kill_all(self) -> None:
+        for process in self.processes.values():
+            process.kill()
+            process.wait()
 
 
 class Cluster(Servers):
@@ -106,10 +117,13 @@ class OneRedis(Servers):
         self.start(0)
 
 
-@contextlib.contextmanager
-def start_servers(server: str, folder: Path) -> Iterator[Servers]:
+def start_servers(server: str, folder: Path) -> contextlib.AbstractContextManager[Servers]:
     """Runs the servers. `server` is the path of rumour, or the word `redis`."""
-    servers = OneRedis(folder) if server == "redis" else Cluster(server, folder)
+    return running(OneRedis(folder) if server == "redis" else Cluster(server, folder))
+
+
+@contextlib.contextmanager
+def running(servers: Servers) -> Iterator[Servers]:
     try:
         for node in range(NODES):
             servers.start(node)
@@ -117,18 +131,16 @@ def start_servers(server: str, folder: Path) -> Iterator[Servers]:
             servers.wait_until_ready(node)
         yield servers
     finally:
-        for process in servers.processes.values():
-            process.kill()
-            process.wait()
+        servers.kill_all()
 
 
 def free_ports(count: int) -> list[int]:
     """Returns ports below the ephemeral range, so that no client takes one while its server restarts."""
-    ports: set[int] = set()
+    ports: list[int] = []
     while len(ports) < count:
-        port = random.randrange(20_000, 30_000)
+        port = UNUSED_PORTS.pop(random.randrange(len(UNUSED_PORTS)))
         with socket.socket() as tcp, socket.socket(type=socket.SOCK_DGRAM) as udp, contextlib.suppress(OSError):
             tcp.bind(("127.0.0.1", port))
             udp.bind(("127.0.0.1", port))
-            ports.add(port)
+            ports.append(port)
     return sorted(ports)
