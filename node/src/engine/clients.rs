@@ -7,7 +7,7 @@ use std::time::Duration;
 use rumour_transport::NodeId;
 
 use super::Engine;
-use crate::base::route::Partition;
+use crate::base::partition::Partition;
 use crate::cluster::membership::{Member, RedisAddr};
 use crate::peers::{Probe, Rpc};
 use crate::services::clients::ClientService;

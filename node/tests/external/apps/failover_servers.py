@@ -124,7 +124,7 @@ class Valkey(WithSentinels):
         for port in self.sentinel_ports:
             for kind in "REPLICAS", "SENTINELS":
                 flags = [record[record.index("flags") + 1] for record in ask(port, "SENTINEL", kind, MASTER)]
-                if len(flags) != NODES - 1 or any("," in flag for flag in flags):
+                if len(flags) != NODES - 1 or any("s_down" in flag or "disconnected" in flag for flag in flags):
                     return False
         return True
 
