@@ -136,7 +136,7 @@ class Valkey(WithSentinels):
 
     def prepare_stop(self, node: int) -> None:
         if self.primary() == node:
-            wait_for("a failover begins", lambda: ask(self.sentinel_ports[node], "SENTINEL", "FAILOVER", MASTER) == "OK")
+            wait_for("a failover begins", lambda: ask(self.sentinel_ports[node], "SENTINEL", "FAILOVER", MASTER, "COORDINATED") == "OK")
             wait_for("all Sentinels have switched", lambda: all(self.named_by(other) != node for other in range(NODES)))
 
     def check_port(self, node: int) -> int:
