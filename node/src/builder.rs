@@ -9,6 +9,7 @@ use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::base::env::Environment;
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::SpanSink;
 use crate::caching::namespace::{
@@ -65,6 +66,7 @@ pub struct NodeBuilder {
     bootstrap_expect: Option<NonZeroUsize>,
     replicas: Option<Replicas>,
     route: Route,
+    partition: Partition,
     keyspace_events: KeyspaceEvents,
     /// `Duration::MAX` means never.
     accept_loss_after: Option<Duration>,
@@ -169,6 +171,14 @@ impl NodeBuilder {
     /// or a connection can override it. The Rust API is not routed. Default [`Route::Local`].
     pub fn route(mut self, route: Route) -> Self {
         self.route = route;
+        self
+    }
+
+    /// Sets which sides of a network partition execute routed commands and list operations.
+    /// [`Partition::Majority`] needs [`Replicas::All`], and applies once all members have it. Default
+    /// [`Partition::Continue`].
+    pub fn partition(mut self, partition: Partition) -> Self {
+        self.partition = partition;
         self
     }
 
@@ -377,6 +387,10 @@ impl NodeBuilder {
                 remove the seeds, or set it to the number of nodes that start together";
             return Err(NodeError::Config(text.into()));
         }
+        if self.partition == Partition::Majority && self.replicas != Some(Replicas::All) {
+            let text = "partition majority needs one primary for all keys: set replicas to all";
+            return Err(NodeError::Config(text.into()));
+        }
         let accept_loss_after =
             Some(self.accept_loss_after.unwrap_or(ACCEPT_LOSS_AFTER)).filter(|time| *time < Duration::MAX);
         if accept_loss_after.is_some_and(|time| time < ACCEPT_LOSS_AFTER_MIN) {
@@ -428,6 +442,7 @@ impl NodeBuilder {
             bootstrap_expect: self.bootstrap_expect,
             replicas: self.replicas.unwrap_or_default(),
             route: self.route,
+            partition: self.partition,
             keyspace_events: self.keyspace_events,
             accept_loss_after,
             locks,

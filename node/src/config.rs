@@ -10,6 +10,7 @@ pub use rumour_crdt::ExpiryPolicy;
 use rumour_transport::{ClusterKey, ClusterName, NodeId};
 
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::SpanSink;
 #[cfg(feature = "redis")]
@@ -141,6 +142,7 @@ pub(crate) struct Config {
     pub(crate) bootstrap_expect: Option<NonZeroUsize>,
     pub(crate) replicas: Replicas,
     pub(crate) route: Route,
+    pub(crate) partition: Partition,
     pub(crate) keyspace_events: KeyspaceEvents,
     pub(crate) accept_loss_after: Option<Duration>,
     pub(crate) locks: LockSettings,

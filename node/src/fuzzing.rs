@@ -57,6 +57,8 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::pubsub::EventSetting>(),
     rpc::<crate::services::pubsub::Received>(),
     rpc::<crate::services::routing::Holders>(),
+    rpc::<crate::services::routing::DetailedAnnouncement>(),
+    rpc::<crate::services::routing::Heartbeat>(),
     rpc::<sync::SyncRequest>(),
     rpc::<sync::Settlement>(),
     rpc::<sync::Purge>(),

@@ -85,6 +85,7 @@ mod store;
 pub use base::consistency;
 #[doc(inline)]
 pub use base::keyspace_events::{KeyspaceEvents, UnknownEventClass};
+pub use base::partition::{Partition, UnknownPartition};
 pub use base::route::{Route, UnknownRoute};
 pub use base::shutdown::shutdown_signal;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ pub(crate) mod lock_order;
 #[cfg(feature = "objects")]
 pub(crate) mod object_location;
 pub(crate) mod operations;
+pub(crate) mod partition;
 pub(crate) mod prefix;
 pub(crate) mod process;
 pub(crate) mod route;

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::Engine;
 use crate::base::env::WallClock;
 use crate::base::lock_order::RankedMutex;
+use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
@@ -99,6 +100,7 @@ pub(super) fn offline_replica(
         fanout: Fanout::new(10, whole_entry_bytes, Arc::clone(&counters)),
         counters,
         route: Route::Local,
+        partition: Partition::Continue,
         phase: Phase::default(),
         tracer: None,
         status: StatusSource::new("offline".into()),

@@ -171,8 +171,8 @@ impl Engine {
 
     /// Returns `None`, and changes nothing, if this node is not the primary.
     async fn execute_as_primary(&self, operation: &ListOperation) -> Option<ListResult> {
-        let (routing, has_peers) = (self.routing(), self.has_peers());
-        let lead = || match has_peers.then(|| routing.primary(slot_of(&operation.key))) {
+        let (routing, needs_primary) = (self.routing(), self.needs_primary());
+        let lead = || match needs_primary.then(|| routing.primary(slot_of(&operation.key))) {
             None => Some(None),
             Some(Primary::Here(term)) => Some(Some(term)),
             Some(Primary::Other(_) | Primary::Undecided) => None,
@@ -189,7 +189,7 @@ impl Engine {
             let lock = self.execution_lock();
             let mut guard = lock.shared();
             // The primary may have changed during the fetch.
-            let Some(_term) = lead() else { return Ok(None) };
+            let Some(term) = lead() else { return Ok(None) };
             let result = match operation.change {
                 ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
                 _ => own.apply_list_operation(operation),
@@ -200,18 +200,21 @@ impl Engine {
             }
             match result {
                 Err(CacheError::Evicted) => Err(CacheError::Evicted),
-                result => Ok(Some(result)),
+                result => Ok(Some((result, term.map(|term| term.mandate)))),
             }
         };
-        let (result, _pins) = match own.prepare_and_change(&keys, Access::Write, level, execute).await {
-            Ok((result, pins)) => (result?, pins),
-            Err(error) => return Some(Err(error)),
-        };
+        let ((result, mandate), _pins) =
+            match own.prepare_and_change(&keys, Access::Write, level, execute).await {
+                Ok((result, pins)) => (result?, pins),
+                Err(error) => return Some(Err(error)),
+            };
         let confirmed = own.confirm().await;
-        if self.has_peers() {
+        if let Some(mandate) = mandate {
             routing.count_if_spanning(operation.keys().map(slot_of));
             routing.count_writes();
-            routing.barrier().await;
+            if !routing.confirm(mandate).await {
+                return Some(Err(Failure::Unknown.into()));
+            }
         }
         Some(confirmed.and(result))
     }

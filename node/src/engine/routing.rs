@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::Engine;
 use crate::base::execution_lock::ExecutionLock;
+use crate::base::partition::Partition;
 #[cfg(feature = "redis")]
 use crate::base::route::Route;
 use crate::caching::tracked_keys::{Notices, Reason};
@@ -26,6 +27,11 @@ impl Engine {
     /// Returns whether other nodes receive this node's writes.
     pub(crate) fn has_peers(&self) -> bool {
         self.inner.fanout.has_peers()
+    }
+
+    /// Returns whether routed commands need a primary. A node without peers may be the rest of a minority.
+    pub(crate) fn needs_primary(&self) -> bool {
+        self.has_peers() || self.inner.partition == Partition::Majority
     }
 
     /// Returns whether a key may show a write that its writer has not queued for the other owners yet.

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource, Units};
 use crate::base::counters::Counters;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
 use crate::caching::key_signals::KeySignals;
@@ -51,6 +52,7 @@ pub(crate) struct Replica {
     pub(crate) strong: StrongPrefixes,
     /// The route of keys whose namespace has none.
     pub(crate) route: Route,
+    pub(crate) partition: Partition,
     pub(crate) phase: Phase,
     pub(crate) tracer: Option<Tracer>,
     pub(crate) status: StatusSource,

@@ -30,7 +30,8 @@ use crate::services::reads::{
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
-    Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
+    Announcement, DetailedAnnouncement, Heartbeat, Holders, Job, JobKind, JobResult, PayloadPart,
+    RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
@@ -113,6 +114,8 @@ impl Runtime {
             }
             Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
+            DetailedAnnouncement::KIND => request.serve::<DetailedAnnouncement>(routing).await,
+            Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
             Census::KIND => request.serve::<Census>(pubsub).await,
             EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,

@@ -196,6 +196,7 @@ fn replica(
         ),
         counters,
         route: config.route,
+        partition: config.partition,
         phase: Phase::default(),
         tracer: config.traces.clone().map(|traces| Tracer::new(traces, incarnation)),
         status: StatusSource::new(config.cluster.to_string()),

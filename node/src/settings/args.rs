@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use super::preset::Preset;
 use super::sources::SourceTable;
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::partition::Partition;
 use crate::base::process::memory_limit_bytes;
 use crate::base::route::Route;
 use crate::cluster::membership::RedisAddr;
@@ -176,6 +177,10 @@ pub struct RunArgs {
     /// writes and transactions, or all to behave like one Redis [default: local]
     #[arg(long, env = "RUMOUR_ROUTE", value_name = "ROUTE")]
     pub route: Option<Route>,
+    /// Which sides of a network partition execute routed commands: continue for all sides, or majority, which
+    /// needs --replicas all [default: continue]
+    #[arg(long, env = "RUMOUR_PARTITION", value_name = "MODE")]
+    pub partition: Option<Partition>,
     /// The keyspace notifications to publish, in Redis's letters, such as Ex for expired keys; CONFIG SET at any
     /// node overrides it [default: none]
     #[arg(long, env = "RUMOUR_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS")]

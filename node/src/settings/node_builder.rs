@@ -63,6 +63,9 @@ pub fn self_contained(args: &RunArgs) -> NodeBuilder {
     if let Some(route) = args.route {
         node = node.route(route);
     }
+    if let Some(partition) = args.partition {
+        node = node.partition(partition);
+    }
     if let Some(events) = args.notify_keyspace_events {
         node = node.notify_keyspace_events(events);
     }

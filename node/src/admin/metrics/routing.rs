@@ -19,6 +19,21 @@ pub(super) fn register(registry: &mut Registry, status: &RoutingStatus) {
             "Connected members that routed commands do not wait for",
             status.lagging.len() as f64,
         ),
+        (
+            "routing_needs_majority",
+            "1 if only a majority of the members executes routed commands",
+            f64::from(status.needs_majority),
+        ),
+        (
+            "routing_cut_off",
+            "1 if this node refuses routed commands for lack of a majority",
+            f64::from(status.is_cut_off),
+        ),
+        (
+            "routing_relayed",
+            "1 if this node reaches the primary only through another member",
+            f64::from(status.relay.is_some()),
+        ),
     ] {
         gauge(registry, name, help, Some(value));
     }
@@ -30,6 +45,11 @@ pub(super) fn register(registry: &mut Registry, status: &RoutingStatus) {
             status.unanswered,
         ),
         ("routing_spanning", "Requests executed here whose keys have different primaries", status.spanning),
+        (
+            "routing_interruptions",
+            "Times that this node was paused or lost the primary's lease",
+            status.interruptions,
+        ),
     ] {
         registry.register(name, help, ConstCounter::new(count));
     }

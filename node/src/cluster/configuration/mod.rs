@@ -31,6 +31,7 @@ mod suspension;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,6 +62,7 @@ pub(crate) use maintenance::{MAINTENANCE_LIMIT, Maintenance};
 use readiness::NewNameWait;
 pub(crate) use slot_state::{Common, Routes, SlotState};
 pub(crate) use standing::Standing;
+pub(crate) use voters::Voters;
 
 /// The interval at which an attempt resends unanswered requests.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

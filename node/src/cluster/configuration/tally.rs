@@ -173,7 +173,7 @@ impl ClusterConfig {
 
     /// Returns whether so many of a slot's former owners have moved on or are excused that no majority of
     /// them can answer a read.
-    fn are_former_owners_done(&self, owners: &Owners, slot: u16) -> bool {
+    pub(super) fn are_former_owners_done(&self, owners: &Owners, slot: u16) -> bool {
         let is_done = |member: &Share| {
             self.is_dead(member)
                 || self.stands(member.incarnation).moved_on >= Some(owners.placed())

@@ -245,7 +245,9 @@ pub(crate) enum CommandError {
     /// one.
     #[error("{}", write_error(.0))]
     Write(#[from] CacheError),
-    #[error("TRYAGAIN the keys have had no primary for 10 s; the command was not executed")]
+    #[error(
+        "TRYAGAIN the keys have no primary, or this node reaches no majority; the command was not executed"
+    )]
     NoPrimary,
     /// The command may have been executed.
     #[error("UNCONFIRMED the primary did not reply; the command may have been executed")]

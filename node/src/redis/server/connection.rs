@@ -209,9 +209,10 @@ impl Connection<'_> {
             // The replies to unconfirmed writes may still be replaced by errors.
             if batch != Batch::Unconfirmed {
                 if self.pipeline.needs_barrier() {
-                    self.unsent
-                        .write_during(&self.stream, Box::pin(self.pipeline.pass_barrier(&mut self.output)))
-                        .await?;
+                    let barrier = Box::pin(self.pipeline.pass_barrier(&mut self.output));
+                    if !self.unsent.write_during(&self.stream, barrier).await? {
+                        return Ok(false);
+                    }
                 }
                 self.pipeline.write_pushes(&mut self.output);
                 if batch == Batch::Closing {

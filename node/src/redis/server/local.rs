@@ -64,12 +64,14 @@ impl LocalConnection {
         input.extend_from_slice(requests);
         loop {
             let batch = pipeline.answer(parser, input, &mut output);
-            if batch != Batch::Unconfirmed && pipeline.needs_barrier() {
-                pipeline.pass_barrier(&mut output).await;
+            if batch != Batch::Unconfirmed {
+                if pipeline.needs_barrier() && !pipeline.pass_barrier(&mut output).await {
+                    break;
+                }
+                replies.unsplit(output.split());
             }
             match batch {
                 Batch::Drained | Batch::Closing => break,
-                Batch::Full => replies.unsplit(output.split()),
                 Batch::Blocked => pipeline.write_pushes(&mut output),
                 _ => {}
             }

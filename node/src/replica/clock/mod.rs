@@ -43,6 +43,8 @@ pub(crate) struct NodeClock {
     offset_ms: AtomicI64,
     /// The greater of `offset_ms` and the offset of the peers' median clock.
     latest_offset_ms: AtomicI64,
+    /// The steady time at which stamps stop following the clock. See [`hold_at`](NodeClock::hold_at).
+    held_at_ms: AtomicI64,
     /// The time of the snapshot that the node has loaded.
     snapshot_ms: AtomicU64,
     standing: AtomicU8,
@@ -97,6 +99,7 @@ impl NodeClock {
             skew: Mutex::new(Skew::new(max_skew_ms, offset_ms)),
             offset_ms: AtomicI64::new(offset_ms),
             latest_offset_ms: AtomicI64::new(offset_ms),
+            held_at_ms: AtomicI64::new(i64::MAX),
             snapshot_ms: AtomicU64::new(0),
             standing: AtomicU8::new(UNSETTLED),
             fault: Mutex::new(None),
@@ -132,21 +135,37 @@ impl NodeClock {
 
     /// Returns a new stamp that is later than `above` and every stamp that this node has minted or observed.
     pub(crate) fn mint(&self, above: Option<Stamp>) -> Stamp {
-        let now_ms = self.now_ms();
+        let now_ms = self.held(self.now_ms());
         self.minter.lock().mint(now_ms, above)
     }
 
     /// Like `mint`, for a caller that has just read the current time.
     pub(crate) fn mint_at(&self, now_ms: u64, above: Option<Stamp>) -> Stamp {
         // A script passes the time of its start, which may be seconds ago.
-        if self.standstill.is_active() { self.mint(above) } else { self.minter.lock().mint(now_ms, above) }
+        if self.standstill.is_active() {
+            self.mint(above)
+        } else {
+            self.minter.lock().mint(self.held(now_ms), above)
+        }
+    }
+
+    /// Keeps stamps from following the clock past the steady time at which a primary's lease ends. A command that
+    /// resumes after a pause then writes with an earlier stamp than any command of the successor.
+    pub(crate) fn hold_at(&self, steady_ms: Option<u64>) {
+        self.held_at_ms.store(steady_ms.map_or(i64::MAX, signed), Ordering::Release);
+    }
+
+    #[inline]
+    fn held(&self, now_ms: u64) -> u64 {
+        let offset_ms = self.offset_ms.load(Ordering::Acquire);
+        now_ms.min(self.held_at_ms.load(Ordering::Acquire).saturating_add(offset_ms).max(0) as u64)
     }
 
     /// Returns a stamp that is earlier than any write that any node makes from now on, as far as the clock
     /// offsets are known.
     pub(crate) fn mint_lower_bound(&self) -> Stamp {
         let behind_ms = self.skew.lock().behind_ms(self.steady_ms());
-        self.minter.lock().mint_back(self.now_ms().saturating_sub(behind_ms))
+        self.minter.lock().mint_back(self.held(self.now_ms().saturating_sub(behind_ms)))
     }
 
     /// Returns the time for an outgoing message, which is no earlier than any stamp that this node has
@@ -154,7 +173,7 @@ impl NodeClock {
     pub(crate) fn send_time(&self) -> Hlc {
         let mut minter = self.minter.lock();
         if self.standing.load(Ordering::Acquire) == RIGHT {
-            minter.clock_mut().tick(self.now_ms())
+            minter.clock_mut().tick(self.held(self.now_ms()))
         } else {
             minter.clock().now()
         }

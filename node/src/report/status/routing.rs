@@ -10,6 +10,7 @@ const WARNING_S: f64 = 3_600.0;
 
 /// The state of routing on one node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 #[non_exhaustive]
 pub struct RoutingStatus {
     /// The node's route, which namespaces and connections may override: `local`, `decisions` or `all`.
@@ -33,6 +34,18 @@ pub struct RoutingStatus {
     pub outgrown_s: Option<f64>,
     /// The connected members that may lack answered writes, because routed commands do not wait for them.
     pub lagging: Vec<NodeId>,
+    /// The node's setting for partitions: `continue` or `majority`.
+    pub partition: String,
+    /// Whether `majority` is in force.
+    pub needs_majority: bool,
+    /// The members that keep `majority` from being in force, because they lack that setting.
+    pub continuing: Vec<NodeId>,
+    /// Whether the node refuses routed commands, because no majority has had a primary for 5 s.
+    pub is_cut_off: bool,
+    /// The member through which this node reaches the primary of all keys, if it is not connected to it.
+    pub relay: Option<NodeId>,
+    /// How often this node was paused or lost the primary's lease, so that it left running writes unanswered.
+    pub interruptions: u64,
 }
 
 /// Returns the warning for a cluster that no longer has one primary for all keys.
@@ -60,6 +73,32 @@ impl RoutingStatus {
                 "Check that node's load and network. Commands wait for it again once it has caught up.",
             )
         }));
+        if let Some((primary, relay)) = self.primary.as_ref().zip(self.relay.as_ref()) {
+            warnings.push(Warning::new(
+                format!(
+                    "this node reaches the primary {primary} only through {relay}, and its own copies lag"
+                ),
+                "Check the network between this node and the primary.",
+            ));
+        }
+        if self.is_cut_off {
+            warnings.push(Warning::new(
+                "this node refuses routed commands, because it reaches no majority with a primary",
+                "Bring back the members that are down, or remove them with `rumour forget`.",
+            ));
+        }
+        if !self.continuing.is_empty() {
+            let names = Vec::from_iter(self.continuing.iter().map(ToString::to_string)).join(", ");
+            warnings.push(Warning::new(
+                format!("both sides of a partition would continue, because --partition majority is not set on {names}"),
+                "Give all members that setting. It needs release 0.4.0 or later.",
+            ));
+        } else if self.partition == "majority" && !self.needs_majority {
+            warnings.push(Warning::new(
+                "both sides of a partition would continue, because the members own different keys",
+                "--partition majority applies only to a cluster that has adopted --replicas all.",
+            ));
+        }
         warnings
     }
 }

@@ -10,13 +10,16 @@ use futures_util::future::{Either, join_all, select};
 use parking_lot::Mutex;
 use rumour_crdt::Stamp;
 use rumour_transport::{NodeId, Peer};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
-use super::RoutingService;
+use super::{HOLD_LIMIT, Mandate, RoutingService};
+use crate::base::partition::Partition;
 use crate::replica::outbox::AckTracker;
 
 /// How long a member may take to acknowledge, besides three round trips.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
+/// The interval at which a write looks for a majority that includes members which lag.
+const MAJORITY_CHECK: Duration = Duration::from_millis(5);
 
 #[derive(Default)]
 pub(super) struct BarrierState {
@@ -38,25 +41,73 @@ impl RoutingService {
         self.await_members().await;
     }
 
-    /// Waits until the connected members that do not lag have this node's writes, invalidations and flushes.
-    pub(crate) async fn await_members(self: &Arc<Self>) {
+    /// Like [`barrier`](Self::barrier), after this node has executed commands as a primary. Returns whether their
+    /// replies may be sent. If not, another primary may have executed conflicting commands.
+    pub(crate) async fn confirm(self: &Arc<Self>, mandate: Mandate) -> bool {
+        self.reads.await_spread().await;
+        let holders = self.await_members().await;
+        self.may_answer(mandate, &holders) || Box::pin(self.await_majority(mandate)).await
+    }
+
+    /// Waits until the connected members that do not lag have this node's writes, invalidations and flushes. Returns
+    /// the incarnations that count towards a majority for those writes, if this node asks for one.
+    pub(crate) async fn await_members(self: &Arc<Self>) -> Vec<u64> {
         self.activate();
         let (peers, flushed) = (self.state.read().connected.clone(), self.peers.replica.store.flushed());
         let sends_flush = flushed > self.barrier.flushed.lock().unwrap_or(Stamp::ZERO);
-        join_all(
-            peers.iter().filter(|peer| !self.is_lagging(peer)).map(|peer| self.await_peer(peer, sends_flush)),
-        )
-        .await;
+        let are_delivered = join_all(peers.iter().map(|peer| self.await_peer(peer, sends_flush))).await;
         if sends_flush {
             let mut delivered = self.barrier.flushed.lock();
             *delivered = (*delivered).max(Some(flushed));
         }
+        let holders =
+            peers.iter().zip(are_delivered).filter(|(peer, is_delivered)| *is_delivered && self.counts(peer));
+        holders.map(|(peer, _)| peer.info().incarnation).collect()
     }
 
-    async fn await_peer(&self, peer: &Peer, sends_flush: bool) {
+    /// Waits until a majority has this node's writes, however slow its members are. Returns whether it has.
+    async fn await_majority(&self, mandate: Mandate) -> bool {
+        let (replica, deadline) = (&self.peers.replica, Instant::now() + HOLD_LIMIT);
+        let mut trackers = BTreeMap::new();
+        while self.state.read().primaries.tenure.honours(mandate, replica.clock.steady_ms())
+            && Instant::now() < deadline
+        {
+            let (peers, mut holders) = (self.state.read().connected.clone(), Vec::new());
+            for peer in peers.iter() {
+                let incarnation = peer.info().incarnation;
+                let tracker =
+                    trackers.entry(incarnation).or_insert_with(|| replica.fanout.track_queued(peer.node()));
+                if tracker.as_ref().is_none_or(|it| it.is_held_by(incarnation)) && self.counts(peer) {
+                    holders.push(incarnation);
+                }
+            }
+            if self.may_answer(mandate, &holders) {
+                return true;
+            }
+            sleep(MAJORITY_CHECK).await;
+        }
+        false
+    }
+
+    fn may_answer(&self, mandate: Mandate, holders: &[u64]) -> bool {
+        self.state.read().primaries.may_answer(mandate, holders, self.peers.replica.clock.steady_ms())
+    }
+
+    /// Returns whether an acknowledged log counts towards a majority. The log drops writes when it overflows, and when
+    /// the peer restarts.
+    fn counts(&self, peer: &Peer) -> bool {
+        let replica = &self.peers.replica;
+        replica.partition == Partition::Majority && peer.is_open() && !replica.fanout.overflowed(peer.node())
+    }
+
+    /// Returns whether the peer has acknowledged everything.
+    async fn await_peer(&self, peer: &Peer, sends_flush: bool) -> bool {
+        if self.is_lagging(peer) {
+            return false;
+        }
         let tracker = self.peers.replica.fanout.track_queued(peer.node());
         if tracker.is_none() && !sends_flush && self.invalidation.has_acked_all(peer) {
-            return;
+            return true;
         }
         let deadline = Instant::now() + LAG_LIMIT + 3 * peer.rtt();
         let delivered = pin!(async {
@@ -67,14 +118,15 @@ impl RoutingService {
             let Some(tracker) = &tracker else { return has_invalidations };
             timeout_at(deadline, tracker.held_by(peer.info().incarnation)).await.is_ok() && has_invalidations
         });
-        let is_late =
-            matches!(select(delivered, pin!(self.await_closed(peer))).await, Either::Left((false, _)));
-        if is_late
+        let is_delivered =
+            matches!(select(delivered, pin!(self.await_closed(peer))).await, Either::Left((true, _)));
+        if !is_delivered
             && peer.is_open()
             && self.barrier.lagging.lock().insert(peer.node().clone(), tracker.clone()).is_none()
         {
             tracing::warn!(peer = %peer.node(), "a member lags: routed commands do not wait for it until it catches up");
         }
+        is_delivered
     }
 
     async fn await_closed(&self, peer: &Peer) {

@@ -10,21 +10,23 @@ use rumour_transport::{Peer, PeerInfo, RequestError, RequestRefused};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::primaries::{Candidacy, Connection, Surroundings};
+use super::primaries::{Candidacy, Connection, Details, Primaries, Surroundings};
 use super::{RoutingService, SILENCE_LIMIT, poll_until};
+use crate::base::partition::Partition;
+use crate::base::route::Route;
 use crate::cluster::slot_set::SlotSet;
-use crate::peers::{PeerError, Rpc, Serve, VERSION_3, unavailable};
+use crate::peers::{PeerError, Rpc, Serve, VERSION_3, VERSION_4, unavailable};
 use crate::replica::outbox::AckTracker;
 use crate::services::sync::Thoroughness;
 
 /// The interval at which the surroundings are read, and a failed round is repeated.
-const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How long a member delays its answer for a handover. It is below the limit for silence.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
 /// Extra time beyond `HANDOVER_LIMIT`, so that the writes of a command that ends late still reach the claimant.
 const DRAIN_RESERVE: Duration = Duration::from_millis(400);
 /// How long a stopping node waits for its running commands. It exceeds the time limit of a script.
-const TERM_LIMIT: Duration = Duration::from_secs(6);
+pub(super) const TERM_LIMIT: Duration = Duration::from_secs(6);
 
 /// A node's candidacy. The reply is the recipient's.
 #[derive(Debug, Serialize, Deserialize)]
@@ -42,6 +44,28 @@ impl Rpc for Announcement {
     type Reply = Self;
 }
 
+/// An [`Announcement`] with the details that its own encoding leaves out.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DetailedAnnouncement(Announcement, Option<Details>);
+
+impl Rpc for DetailedAnnouncement {
+    const KIND: u8 = 81;
+    const SINCE: u16 = VERSION_4;
+    type Reply = Self;
+}
+
+impl DetailedAnnouncement {
+    fn of(mut announcement: Announcement) -> Self {
+        let details = announcement.candidacy.details.take();
+        Self(announcement, details)
+    }
+
+    fn joined(mut self) -> Announcement {
+        self.0.candidacy.details = self.1;
+        self.0
+    }
+}
+
 fn connection_of(peer: &Peer) -> Connection {
     (peer.info().incarnation, peer.since())
 }
@@ -55,12 +79,28 @@ impl RoutingService {
             self.apply_surroundings();
             if !self.is_active.swap(true, SeqCst) {
                 self.peers.spawn(self.clone().run());
+                self.peers.spawn(self.clone().keep_time());
             }
         }
     }
 
+    /// Like [`activate`](Self::activate), and makes the cluster prepare for the failure of a primary.
+    #[inline]
+    pub(super) fn need_primary(self: &Arc<Self>) {
+        if !self.is_needed.load(SeqCst) {
+            self.activate();
+            self.update(Primaries::handle_need);
+            self.is_needed.store(true, SeqCst);
+            self.wake.notify_one();
+        }
+    }
+
     /// Reacts to a member that has connected or disconnected.
-    pub(crate) fn handle_members_changed(&self) {
+    pub(crate) fn handle_members_changed(self: &Arc<Self>) {
+        // A node must notice a pause even before its first routed command.
+        if self.peers.replica.route != Route::Local || self.peers.replica.partition == Partition::Majority {
+            self.need_primary();
+        }
         if self.is_active.load(SeqCst) {
             self.refresh();
             self.wake.notify_one();
@@ -79,6 +119,12 @@ impl RoutingService {
             self.refresh();
             self.announce(false).await;
             self.end_term(Instant::now() + TERM_LIMIT).await;
+            if self.state.read().primaries.is_needed() {
+                // Without the release, the successor would wait for the members' grants to expire.
+                let is_released = || self.state.read().primaries.releasing().is_empty();
+                poll_until(Instant::now() + HANDOVER_LIMIT, is_released).await;
+                self.announce(false).await;
+            }
         }
     }
 
@@ -90,53 +136,74 @@ impl RoutingService {
             .await;
     }
 
-    fn refresh(&self) {
+    pub(super) fn refresh(&self) {
         let _refreshing = self.refreshing.lock();
         self.apply_surroundings();
     }
 
     fn apply_surroundings(&self) {
         let (replica, peers) = (&self.peers.replica, self.peers.met());
-        let is_eligible =
-            !self.has_resigned.load(SeqCst) && replica.phase.is_serving() && replica.clock.check().is_ok();
-        let eligible = if is_eligible { replica.slot_state.lock().serves.clone() } else { SlotSet::none() };
-        let owners = replica.cluster.lock().owners().cloned();
+        let is_serving = replica.phase.is_serving();
+        let is_eligible = !self.has_resigned.load(SeqCst) && is_serving && replica.clock.check().is_ok();
+        let servable = if is_eligible { replica.slot_state.lock().serves.clone() } else { SlotSet::none() };
+        let (owners, voters) = {
+            let cluster = replica.cluster.lock();
+            (cluster.owners().cloned(), cluster.voters())
+        };
         let connected = peers.iter().map(|peer| (peer.node().clone(), connection_of(peer))).collect();
-        let surroundings = Surroundings { connected, owners, eligible, writes: self.writes.load(Relaxed) };
+        let (evicts, writes) = (replica.store.has_evicted_keys(), self.writes.load(Relaxed));
+        let surroundings = Surroundings { connected, owners, voters, servable, is_serving, evicts, writes };
         self.retain_lagging(&peers);
-        let mut state = self.state.write();
-        state.connected = peers.into();
-        if state.primaries.handle_surroundings(surroundings, Instant::now()) {
+        self.state.write().connected = peers.into();
+        if self.update(|primaries| primaries.handle_surroundings(surroundings)) {
             self.changed.notify_waiters();
         }
+    }
+
+    /// Passes the time and then an input to the election, and applies its effects on the clock.
+    pub(super) fn update<R>(&self, input: impl FnOnce(&mut Primaries) -> R) -> R {
+        let (replica, primaries) = (&self.peers.replica, &mut self.state.write().primaries);
+        let had_lease = primaries.tenure.has_lease();
+        let has_changed = primaries.handle_time(replica.clock.steady_ms());
+        let result = input(primaries);
+        replica.clock.hold_at(primaries.tenure.lease_end_ms());
+        if let Some(end_ms) = primaries.poll_deposed_stamps_end_ms() {
+            // A clock that is even further ahead is faulty, and its node refuses writes.
+            let _ = replica.clock.observe(Hlc::from_parts(end_ms.saturating_add(1), u16::MAX));
+        }
+        if has_changed || had_lease != primaries.tenure.has_lease() {
+            self.wake.notify_one();
+            self.changed.notify_waiters();
+        }
+        result
     }
 
     async fn run(self: Arc<Self>) {
         loop {
             self.refresh();
             self.start_sessions();
-            let round = self.state.write().primaries.poll_round();
-            if let Some(is_claim) = round {
+            if let Some(is_claim) = self.update(Primaries::poll_round) {
                 let kept = self.announce(is_claim).await;
                 let is_complete = kept.is_some();
-                self.state.write().primaries.finish_round(kept);
+                self.update(|primaries| primaries.finish_round(kept));
                 self.changed.notify_waiters();
                 // The answers may have made this node the first candidate.
                 if is_complete && !is_claim {
                     continue;
                 }
+                self.start_sessions();
             }
             let _ = timeout(TICK, self.wake.notified()).await;
         }
     }
 
     fn start_sessions(self: &Arc<Self>) {
-        let unsynced = self.state.read().primaries.unsynced();
-        for (node, incarnation) in unsynced {
+        let due = self.state.read().primaries.due_sessions();
+        for session in due {
             let service = self.clone();
-            self.sessions.spawn(&self.peers, incarnation, async move {
-                if service.sync.sync_with(&node, Thoroughness::Everything).await {
-                    service.state.write().primaries.handle_synced(&node);
+            self.sessions.spawn(&self.peers, session.incarnation, async move {
+                if service.sync.sync_with(&session.node, Thoroughness::Everything).await {
+                    service.update(|primaries| primaries.handle_synced(&session));
                     service.wake.notify_one();
                 }
             });
@@ -152,7 +219,15 @@ impl RoutingService {
     }
 
     pub(super) async fn announce_to(&self, peer: &Peer, is_claim: bool) -> Option<SlotSet> {
-        match self.announcement(peer, is_claim).send(peer, SILENCE_LIMIT).await {
+        let own = self.announcement(peer, is_claim);
+        let answer = match DetailedAnnouncement::is_supported_by(peer) {
+            true => DetailedAnnouncement::of(own)
+                .send(peer, SILENCE_LIMIT)
+                .await
+                .map(DetailedAnnouncement::joined),
+            false => own.send(peer, SILENCE_LIMIT).await,
+        };
+        match answer {
             Ok(answer) => {
                 let keeps = answer.candidacy.keeps.clone();
                 self.receive(peer, answer);
@@ -171,7 +246,7 @@ impl RoutingService {
 
     fn announcement(&self, to: &Peer, is_claim: bool) -> Announcement {
         let (replica, candidacy) =
-            (&self.peers.replica, self.state.write().primaries.candidacy_for(to.node()));
+            (&self.peers.replica, self.update(|primaries| primaries.candidacy_for(to.node())));
         Announcement {
             clock: replica.clock.send_time(),
             flushed: replica.store.flushed(),
@@ -182,17 +257,12 @@ impl RoutingService {
 
     fn receive(&self, from: &Peer, Announcement { clock, flushed, candidacy, .. }: Announcement) {
         self.peers.replica.follow(clock, flushed);
-        self.state.write().primaries.handle_candidacy(
-            from.node(),
-            connection_of(from),
-            candidacy,
-            Instant::now(),
-        );
+        self.update(|primaries| primaries.handle_candidacy(from.node(), connection_of(from), candidacy));
         self.changed.notify_waiters();
     }
 
     /// Waits for the commands that began under an earlier choice of primaries. Returns whether they have ended.
-    async fn end_term(&self, deadline: Instant) -> bool {
+    pub(super) async fn end_term(&self, deadline: Instant) -> bool {
         let ending = {
             let mut state = self.state.write();
             let term = Arc::downgrade(&std::mem::take(&mut state.term));
@@ -205,16 +275,30 @@ impl RoutingService {
         has_ended()
     }
 
-    /// Waits until the claimant has everything that this node has written.
-    async fn drain_to(&self, claimant: &Peer, deadline: Instant) {
+    /// Waits until the claimant has everything that this node has queued for it. Returns whether it may take over.
+    async fn drain_to(&self, claimant: &Peer, deadline: Instant) -> bool {
         // A batch of commands gives up its term before it appends its records.
         let _ = timeout_at(deadline, self.peers.replica.await_logged()).await;
         let tracker: Option<Arc<AckTracker>> = self.peers.replica.fanout.track_queued(claimant.node());
         if let Some(tracker) = tracker
             && timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_err()
         {
+            if self.needs_majority() {
+                return false;
+            }
             tracing::warn!(peer = %claimant.node(), "a new primary takes over before it has all writes of this node");
         }
+        true
+    }
+}
+
+impl Serve<DetailedAnnouncement> for RoutingService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        theirs: DetailedAnnouncement,
+    ) -> Result<DetailedAnnouncement, RequestRefused> {
+        Serve::<Announcement>::serve(self, from, theirs.joined()).await.map(DetailedAnnouncement::of)
     }
 }
 
@@ -236,10 +320,8 @@ impl Serve<Announcement> for RoutingService {
         // Take the answer first: slots that this node gives up during the drain may have later writes.
         let mut answer = self.announcement(&peer, false);
         if is_claim {
-            if self.end_term(deadline).await {
-                self.drain_to(&peer, deadline + DRAIN_RESERVE).await;
-            } else {
-                // A script is still running, so the claimant must try again.
+            if !self.end_term(deadline).await || !self.drain_to(&peer, deadline + DRAIN_RESERVE).await {
+                // A script or a transfer is still running, so the claimant must try again.
                 answer.candidacy.keeps = SlotSet::all();
             }
         }

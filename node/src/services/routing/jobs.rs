@@ -42,6 +42,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Where the commands of a slot are executed.
 pub(crate) enum Primary {
     Here(TermGuard),
+    /// The primary, or a member that relays to it.
     Other(Peer),
     /// A handover is in progress.
     Undecided,
@@ -98,6 +99,9 @@ pub(crate) struct JobResult {
     pub(crate) misses: u64,
     #[serde(skip)]
     pub(crate) replies: Bytes,
+    /// Whether the primary may have been replaced before the commands were confirmed, so that they are in doubt.
+    #[serde(skip)]
+    pub(crate) is_void: bool,
 }
 
 /// The primary did not reply, and may have executed the job.
@@ -165,10 +169,16 @@ impl RoutingService {
     /// Like [`primary`](Self::primary), for a command that this node executes itself if the primary lacks the
     /// `needed` capability.
     pub(crate) fn primary_for(self: &Arc<Self>, slot: u16, needed: Capability) -> Primary {
-        self.activate();
+        self.need_primary();
         let state = self.state.read();
         match state.primaries.choose_for(slot, needed) {
-            Choice::Here => Primary::Here(state.term.clone()),
+            Choice::Here => {
+                let (tenure, mandate) = (&state.primaries.tenure, state.primaries.tenure.mandate());
+                match tenure.honours(mandate, self.peers.replica.clock.steady_ms()) {
+                    true => Primary::Here(TermGuard { _term: state.term.clone(), mandate }),
+                    false => Primary::Undecided,
+                }
+            }
             Choice::Other(node) => {
                 let peer = state.connected.iter().find(|peer| peer.node() == node && peer.is_open());
                 peer.cloned().map_or(Primary::Undecided, Primary::Other)
@@ -321,7 +331,7 @@ impl RoutingService {
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
                     self.route(&earlier, Job { commands, is_relayed: true, ..job }).await
                 }
-                _ => Ok(execute(Job { commands, ..job }).await),
+                _ => Some(execute(Job { commands, ..job }).await).filter(|it| !it.is_void).ok_or(RouteError),
             }
         }))
         .await;

@@ -5,6 +5,7 @@
 mod barrier;
 mod capability;
 mod election;
+mod failover;
 mod holders;
 mod jobs;
 mod payload;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rumour_transport::Peer;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 use super::invalidation::InvalidationService;
@@ -25,25 +26,34 @@ use super::reads::ReadService;
 use super::sync::SyncService;
 use crate::peers::{Jobs, Peers};
 pub(crate) use capability::Capability;
-pub(crate) use election::Announcement;
+pub(crate) use election::{Announcement, DetailedAnnouncement};
+pub(crate) use failover::PrimaryView;
 pub(crate) use holders::Holders;
 pub(crate) use jobs::{
     CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutedReply, RoutedRequest,
 };
 pub(crate) use payload::PayloadPart;
 use primaries::Primaries;
+pub(crate) use primaries::{Heartbeat, Mandate};
 
 /// How long a member may be silent before it is disconnected, so that the next candidate takes over.
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
 
 /// A guard for commands that execute under one choice of primaries. A handover waits until it is dropped.
-pub(crate) type TermGuard = Arc<()>;
+#[derive(Debug)]
+pub(crate) struct TermGuard {
+    _term: Arc<()>,
+    /// Must be [confirmed](RoutingService::confirm) before a reply shows a write that is still being replicated.
+    pub(crate) mandate: Mandate,
+}
 
 pub(crate) struct RoutingService {
     peers: Arc<Peers>,
     sync: Arc<SyncService>,
     reads: Arc<ReadService>,
     is_active: AtomicBool,
+    /// Whether this node has needed a primary.
+    is_needed: AtomicBool,
     has_resigned: AtomicBool,
     state: RwLock<State>,
     /// Held while the surroundings are read and applied, so that older ones never replace newer ones.
@@ -54,6 +64,10 @@ pub(crate) struct RoutingService {
     changed: Notify,
     /// The running sync sessions, by the peer's incarnation.
     sessions: Jobs<u64>,
+    probes: Jobs<u64>,
+    heartbeats: Jobs<u64>,
+    releases: Jobs<()>,
+    view: watch::Sender<PrimaryView>,
     /// The number of batches of routed writes that this node has executed.
     writes: AtomicU64,
     counts: report::Counts,
@@ -67,7 +81,7 @@ struct State {
     primaries: Primaries,
     /// The connected members.
     connected: Arc<[Peer]>,
-    term: TermGuard,
+    term: Arc<()>,
     /// The earlier terms whose commands may still be running.
     ending: Vec<Weak<()>>,
 }
@@ -79,12 +93,14 @@ impl RoutingService {
         reads: Arc<ReadService>,
         invalidation: Arc<InvalidationService>,
     ) -> Self {
-        let primaries = Primaries::new(peers.me.node.clone(), Capability::OWN);
+        let (me, replica) = ((peers.me.node.clone(), peers.me.incarnation), &peers.replica);
+        let primaries = Primaries::new(me, Capability::OWN, replica.partition, replica.clock.steady_ms());
         Self {
             peers: peers.clone(),
             sync,
             reads,
             is_active: AtomicBool::new(false),
+            is_needed: AtomicBool::new(false),
             has_resigned: AtomicBool::new(false),
             state: RwLock::new(State {
                 primaries,
@@ -96,6 +112,10 @@ impl RoutingService {
             wake: Notify::new(),
             changed: Notify::new(),
             sessions: Jobs::default(),
+            probes: Jobs::default(),
+            heartbeats: Jobs::default(),
+            releases: Jobs::default(),
+            view: watch::Sender::default(),
             writes: AtomicU64::new(0),
             counts: report::Counts::default(),
             invalidation,

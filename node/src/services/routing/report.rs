@@ -56,7 +56,13 @@ impl RoutingService {
             unanswered: counts.unanswered.get(),
             spanning: counts.spanning.get(),
             spanning_last_s: counts.spanning_last.lock().map(seconds_since),
-            outgrown_s: primaries.outgrown_at().map(seconds_since),
+            outgrown_s: primaries.outgrown_ms().map(|ms| ms as f64 / 1e3),
+            partition: self.peers.replica.partition.to_string(),
+            needs_majority: primaries.needs_majority(),
+            continuing: primaries.continuing(),
+            is_cut_off: primaries.is_cut_off(),
+            relay: primaries.primary_of_all().and_then(|primary| primaries.relay_to(primary)).cloned(),
+            interruptions: primaries.tenure.interruptions(),
             lagging,
         })
     }

@@ -249,6 +249,7 @@ impl Pipeline {
             guard.exclusive(|| ());
         }
         self.routing.led = None;
+        self.routing.drop_unused_mandate();
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();
     }

@@ -48,8 +48,8 @@ impl Pipeline {
                 batch => _ = self.wait(batch, &mut output, pending).await,
             }
         }
-        if self.needs_barrier() {
-            self.pass_barrier(&mut output).await;
+        if self.needs_barrier() && !self.pass_barrier(&mut output).await {
+            return JobResult { is_void: true, ..JobResult::default() };
         }
         replies.unsplit(output);
         if let Some(log) = self.executor.session.key_log.take() {
@@ -59,7 +59,7 @@ impl Pipeline {
         let (hits, misses) = self.executor.stats.lookups().take();
         let watched =
             if job.transaction.is_some() { Vec::new() } else { self.executor.transaction.watched_versions() };
-        JobResult { executed, watched, hits, misses, replies: replies.freeze() }
+        JobResult { executed, watched, hits, misses, replies: replies.freeze(), is_void: false }
     }
 
     /// Takes on the state of the job's connection. Returns the number of requests, or `None` for a malformed job.

@@ -22,7 +22,7 @@ use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::ForwardedTracking;
-use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Primary, TermGuard};
+use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Mandate, Primary, TermGuard};
 #[cfg(feature = "scripts")]
 use crate::{redis::commands::scripts::compiled, services::scripts::Origin};
 
@@ -42,6 +42,8 @@ pub(super) struct Routing {
     pub(super) led: Option<(u16, Capability)>,
     /// Delays a handover until the end of the batch, and until its messages are delivered.
     pub(super) term: Option<TermGuard>,
+    /// The mandate of the oldest routed request whose reply is not confirmed yet.
+    mandate: Option<Mandate>,
     /// Whether the replies must wait until the other nodes have what they show.
     needs_barrier: bool,
     has_written: bool,
@@ -53,6 +55,12 @@ impl Routing {
     pub(super) fn drop_held(&mut self) {
         self.held.clear();
         self.held_since = None;
+    }
+
+    /// Forgets a mandate that no reply needs.
+    #[inline]
+    pub(super) fn drop_unused_mandate(&mut self) {
+        self.mandate.take_if(|_| !self.needs_barrier);
     }
 }
 
@@ -81,7 +89,7 @@ impl Pipeline {
     /// Returns whether this node may execute a request now. It must then do so within the current batch.
     pub(in crate::redis::execution) fn runs_here(&mut self, args: Args<'_>) -> bool {
         self.executor.session.is_routed = false;
-        if !self.executor.session.engine.has_peers() && self.routing.routed_for.is_none() {
+        if !self.executor.session.engine.needs_primary() && self.routing.routed_for.is_none() {
             return true;
         }
         let Some((command, slot)) = self.slot_of(args) else {
@@ -93,6 +101,7 @@ impl Pipeline {
         // The guard of the term keeps the slot here until the batch ends.
         if self.routing.led != led {
             let Primary::Here(term) = self.primary(command, slot) else { return false };
+            self.routing.mandate.get_or_insert(term.mandate);
             self.routing.term.get_or_insert(term);
             self.routing.led = led;
         }
@@ -185,22 +194,33 @@ impl Pipeline {
         self.routing.needs_barrier || self.executor.session.outgoing.is_awaited()
     }
 
-    /// Waits until the other nodes have the writes and the messages that the replies in `output` show.
-    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) {
+    /// Waits until the other nodes have the writes and the messages that the replies in `output` show. Returns
+    /// `false` if another primary may have taken over. The replies are then dropped, and the connection must close.
+    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) -> bool {
         if self.executor.session.outgoing.is_awaited() {
             self.executor.session.settle_messages(output).await;
             self.routing.term = None;
         }
         if !self.routing.needs_barrier {
-            return;
+            return true;
         }
         let routing = self.executor.session.engine.routing();
         if std::mem::take(&mut self.routing.has_written) {
             routing.count_writes();
         }
-        routing.barrier().await;
+        match self.routing.mandate {
+            Some(mandate) if !routing.confirm(mandate).await => {
+                output.clear();
+                self.executor.session.closing = true;
+                return false;
+            }
+            Some(_) => {}
+            None => routing.barrier().await,
+        }
         // A deferred reply may write too, so the barrier is passed again after it.
         self.routing.needs_barrier = self.executor.session.deferred.is_some();
+        self.routing.drop_unused_mandate();
+        true
     }
 
     /// Makes one attempt to have the held requests executed by their primary.
@@ -208,7 +228,8 @@ impl Pipeline {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
-        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT;
+        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT
+            || routing.is_cut_off();
         if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
             return;
         }
@@ -243,7 +264,7 @@ impl Pipeline {
         let began = Instant::now();
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
-        let JobResult { executed, watched, hits, misses, replies } = match outcome {
+        let JobResult { executed, watched, hits, misses, replies, .. } = match outcome {
             Ok(result) => result,
             Err(_) if only_reads => return false,
             // Workers reconnect after a closed connection, as after a crash of Redis, but some exit on an error.

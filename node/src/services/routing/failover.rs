@@ -1,0 +1,170 @@
+//! Keeps the choice of a primary true as time passes: probes the primary, renews its lease, and releases its slots.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestError, RequestRefused};
+#[cfg(feature = "redis")]
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+use super::RoutingService;
+use super::election::{TERM_LIMIT, TICK};
+use super::primaries::Heartbeat;
+use crate::peers::{PeerError, Probe, Rpc, Serve, VERSION_4};
+
+/// The pause between two probes or heartbeats to one member. A tick may add to it.
+const BEAT_PAUSE: Duration = Duration::from_millis(400);
+/// How long a member may leave a probe or a heartbeat unanswered. A pause this long is noticed by the paused node.
+const BEAT_TIMEOUT: Duration = Duration::from_millis(2_250);
+
+/// One node's knowledge of the primary.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PrimaryView {
+    /// The primary of all keys, or `None` during a handover and if each slot has its own.
+    pub(crate) primary: Option<NodeId>,
+    pub(crate) has_one_primary: bool,
+    /// Whether the node needs a majority, and has had no primary for so long that its clients should leave.
+    pub(crate) is_cut_off: bool,
+}
+
+impl Rpc for Heartbeat {
+    const KIND: u8 = 82;
+    const SINCE: u16 = VERSION_4;
+    type Reply = bool;
+}
+
+impl RoutingService {
+    /// Follows the primary. The cluster chooses and watches one from now on, even if it routes nothing.
+    #[cfg(feature = "redis")]
+    pub(crate) fn watch_primary(self: &Arc<Self>) -> watch::Receiver<PrimaryView> {
+        self.need_primary();
+        self.publish_view();
+        self.view.subscribe()
+    }
+
+    /// Returns whether this node is connected to a majority of the members.
+    pub(crate) fn has_majority(&self) -> bool {
+        let (peers, voters) = (self.peers.met(), self.peers.replica.cluster.lock().voters());
+        voters.is_majority(|voter| {
+            voter == self.peers.me.incarnation || peers.iter().any(|peer| peer.info().incarnation == voter)
+        })
+    }
+
+    /// Returns whether `Partition::Majority` is in force.
+    pub(crate) fn needs_majority(&self) -> bool {
+        self.state.read().primaries.needs_majority()
+    }
+
+    /// Returns whether routed commands should be refused at once.
+    #[cfg(feature = "redis")]
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.state.read().primaries.is_cut_off()
+    }
+
+    /// Runs the timers. Unlike the election task, this one never waits for a member.
+    pub(super) async fn keep_time(self: Arc<Self>) {
+        loop {
+            if self.state.read().primaries.is_needed() {
+                self.refresh();
+                self.start_release();
+                self.start_probes();
+                self.start_heartbeats();
+                self.publish_view();
+            }
+            let _ = timeout(TICK, self.changed.notified()).await;
+        }
+    }
+
+    fn publish_view(&self) {
+        let primaries = &self.state.read().primaries;
+        let view = PrimaryView {
+            primary: primaries.primary_of_all().cloned(),
+            has_one_primary: primaries.has_one_primary(),
+            is_cut_off: primaries.is_cut_off(),
+        };
+        self.view.send_if_modified(|published| std::mem::replace(published, view) != *published);
+    }
+
+    fn start_probes(&self) {
+        let peers = {
+            let state = self.state.read();
+            let watched = state.primaries.watched();
+            Vec::from_iter(state.connected.iter().filter(|peer| watched.contains(&peer.node())).cloned())
+        };
+        for peer in peers {
+            self.probes.spawn(&self.peers, peer.info().incarnation, async move {
+                ask_or_close(&peer, Probe).await;
+                sleep(BEAT_PAUSE).await;
+            });
+        }
+    }
+
+    fn start_heartbeats(self: &Arc<Self>) {
+        let clock = &self.peers.replica.clock;
+        let Some(heartbeat) = self.update(|primaries| primaries.poll_heartbeat(clock.now_ms())) else {
+            return;
+        };
+        let (peers, next) = (self.state.read().connected.clone(), Instant::now() + BEAT_PAUSE);
+        for peer in peers.iter().cloned() {
+            let (service, incarnation) = (self.clone(), peer.info().incarnation);
+            self.heartbeats.spawn(&self.peers, incarnation, async move {
+                if ask_or_close(&peer, heartbeat).await == Some(true) {
+                    service.update(|primaries| primaries.handle_grant(incarnation, &heartbeat));
+                }
+                // A successor asks at every tick, because the members' earlier grants may end at any moment.
+                let has_lease = service.state.read().primaries.tenure.has_lease();
+                if has_lease {
+                    sleep_until(next).await;
+                }
+            });
+        }
+    }
+
+    fn start_release(self: &Arc<Self>) {
+        if !self.state.read().primaries.releasing().is_empty() {
+            self.releases.spawn(&self.peers, (), self.clone().release());
+        }
+    }
+
+    /// Lets go of the slots that this node has ceased to lead, once the members have its last writes.
+    async fn release(self: Arc<Self>) {
+        let (slots, deadline) =
+            (self.state.read().primaries.releasing().clone(), Instant::now() + TERM_LIMIT);
+        if slots.is_empty()
+            || !self.end_term(deadline).await
+            || timeout_at(deadline, self.peers.replica.await_logged()).await.is_err()
+        {
+            return;
+        }
+        let mandate = {
+            let primaries = &self.state.read().primaries;
+            (!primaries.needs_majority() || primaries.tenure.has_lease()).then(|| primaries.tenure.mandate())
+        };
+        let is_replicated = match mandate {
+            Some(mandate) => self.confirm(mandate).await,
+            None => false,
+        };
+        self.update(|primaries| primaries.finish_release(&slots, is_replicated));
+        self.wake.notify_one();
+    }
+}
+
+/// Sends a request, and closes the connection if the member is silent.
+async fn ask_or_close<R: Rpc>(peer: &Peer, request: R) -> Option<R::Reply> {
+    let reply = request.send(peer, BEAT_TIMEOUT).await;
+    if matches!(reply, Err(PeerError::Request(RequestError::Timeout { .. }))) && peer.is_open() {
+        tracing::warn!(peer = %peer.node(), "a member is silent: routing continues without it");
+        peer.close("it is silent");
+    }
+    reply.ok()
+}
+
+impl Serve<Heartbeat> for RoutingService {
+    async fn serve(self: &Arc<Self>, from: &PeerInfo, heartbeat: Heartbeat) -> Result<bool, RequestRefused> {
+        self.need_primary();
+        // A grant must not rest on a configuration that this node knows to be outdated.
+        self.refresh();
+        Ok(self.update(|primaries| primaries.handle_heartbeat(from.incarnation, &heartbeat)))
+    }
+}

@@ -1,0 +1,169 @@
+//! What nodes announce about themselves, and about the members that the recipient cannot reach.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rumour_transport::NodeId;
+use serde::{Deserialize, Serialize};
+
+use super::{Connection, Primaries};
+use crate::base::partition::Partition;
+use crate::cluster::slot_set::SlotSet;
+use crate::services::routing::Capability;
+
+/// What a node announces about itself.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Candidacy {
+    /// Orders the candidacies of one incarnation, because requests and replies overtake each other.
+    pub(super) sequence: u64,
+    pub(super) capability: Capability,
+    pub(crate) offers: SlotSet,
+    /// The slots that the node leads or is claiming.
+    pub(crate) keeps: SlotSet,
+    /// Whether the node is about to offer slots, so that commands should wait for it.
+    pub(super) is_preparing: bool,
+    /// The node's side while it was disconnected from the recipient.
+    side: Side,
+    /// `None` if the node speaks wire version 3.
+    #[serde(skip)]
+    pub(crate) details: Option<Details>,
+}
+
+/// The part of a candidacy that wire version 4 adds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Details {
+    partition: Partition,
+    /// Whether any node has needed a primary.
+    is_needed: bool,
+    pub(super) is_serving: bool,
+    /// The slots for which the node is the first candidate, or whose last writes it is still replicating.
+    holds: SlotSet,
+    connected: BTreeSet<NodeId>,
+    /// The candidates that the node reaches, and the recipient does not.
+    distant: BTreeMap<NodeId, Distant>,
+}
+
+/// A candidate that is known only through another member.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Distant {
+    pub(super) capability: Capability,
+    pub(super) offers: SlotSet,
+    pub(super) holds: SlotSet,
+}
+
+/// The size and activity of one side of a partition. The smaller side has probably missed more writes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Side {
+    pub(super) members: u32,
+    pub(super) writes: u64,
+}
+
+impl Candidacy {
+    /// Returns the slots for which the node may have writes that the members lack.
+    pub(super) fn holds(&self) -> &SlotSet {
+        self.details.as_ref().map_or(&self.keeps, |details| &details.holds)
+    }
+
+    fn lacks(&self, node: &NodeId) -> bool {
+        self.details.as_ref().is_some_and(|details| !details.connected.contains(node))
+    }
+}
+
+impl Primaries {
+    /// Returns this node's candidacy, for one member.
+    pub(crate) fn candidacy_for(&mut self, recipient: &NodeId) -> Candidacy {
+        self.sequence += 1;
+        let theirs = self.candidacy_of(recipient);
+        let distant = self.members.keys().filter(|node| {
+            *node != recipient && self.is_needed && theirs.is_some_and(|theirs| theirs.lacks(node))
+        });
+        let details = Details {
+            partition: self.partition,
+            is_needed: self.is_needed,
+            is_serving: self.is_serving,
+            holds: &self.first | &self.releasing,
+            connected: self.members.keys().cloned().collect(),
+            distant: distant.filter_map(|node| Some((node.clone(), self.describe(node)?))).collect(),
+        };
+        Candidacy {
+            sequence: self.sequence,
+            capability: self.capability,
+            offers: self.offers.clone(),
+            keeps: &self.leads | &self.claiming,
+            is_preparing: self.is_preparing(),
+            side: self.members.get(recipient).map(|member| member.own_side).unwrap_or_default(),
+            details: Some(details),
+        }
+    }
+
+    /// Records a member's candidacy, and stops leading wherever another candidate precedes this node.
+    pub(crate) fn handle_candidacy(&mut self, from: &NodeId, on: Connection, theirs: Candidacy) {
+        let Some(member) = self.members.get_mut(from).filter(|member| member.connection == on) else {
+            return;
+        };
+        let known = member.candidacy.as_ref();
+        if known.is_some_and(|known| known.sequence > theirs.sequence) {
+            return;
+        }
+        let has_returned =
+            known.is_none() && !theirs.offers.is_empty() && (member.own_side, &self.me) < (theirs.side, from);
+        let has_new_offers = known.is_none_or(|known| known.offers != theirs.offers);
+        let is_news = has_new_offers || known.is_some_and(|known| known.holds() != theirs.holds());
+        if theirs.holds().is_empty() {
+            self.grant.handle_release(on.0, theirs.sequence);
+        }
+        if theirs.details.as_ref().is_some_and(|details| details.partition == Partition::Majority) {
+            self.continuing.remove(from);
+        } else {
+            self.continuing.insert(from.clone(), on.0);
+        }
+        let is_needed = theirs.details.as_ref().is_some_and(|details| details.is_needed);
+        member.candidacy = Some(theirs);
+        if is_needed {
+            self.handle_need();
+        }
+        if has_returned {
+            self.withdraw_to_sync();
+        }
+        self.has_news |= is_news && self.is_missed(from);
+        let has_new_distant = self.update_distant();
+        self.decide(has_new_offers || has_new_distant);
+    }
+
+    /// Returns whether this node reports a candidate to a member that cannot reach it.
+    pub(super) fn is_missed(&self, node: &NodeId) -> bool {
+        let mut others = self.members.iter().filter(|(other, _)| *other != node);
+        self.is_needed && others.any(|(_, other)| other.candidacy.as_ref().is_some_and(|it| it.lacks(node)))
+    }
+
+    /// Collects the candidates that only other members reach. Returns whether they have changed.
+    pub(super) fn update_distant(&mut self) -> bool {
+        let mut distant = BTreeMap::new();
+        for (relay, member) in &self.members {
+            let details = member.candidacy.as_ref().and_then(|theirs| theirs.details.as_ref());
+            for (node, candidate) in details.into_iter().flat_map(|details| &details.distant) {
+                if *node != self.me && !self.members.contains_key(node) {
+                    distant.entry(node.clone()).or_insert_with(|| (relay.clone(), candidate.clone()));
+                }
+            }
+        }
+        // Their writes do not reach this node by replication.
+        distant.values().for_each(|(_, candidate)| self.fall_behind(&candidate.holds));
+        std::mem::replace(&mut self.distant, distant) != self.distant
+    }
+
+    pub(super) fn candidacy_of(&self, node: &NodeId) -> Option<&Candidacy> {
+        self.members.get(node)?.candidacy.as_ref()
+    }
+
+    /// Describes a member for those that cannot reach it. One of wire version 3 is left out, because it would not
+    /// yield to them.
+    fn describe(&self, node: &NodeId) -> Option<Distant> {
+        let theirs = self.candidacy_of(node).filter(|theirs| theirs.details.is_some())?;
+        let Candidacy { capability, offers, .. } = theirs;
+        (!offers.is_empty() || !theirs.holds().is_empty()).then(|| Distant {
+            capability: *capability,
+            offers: offers.clone(),
+            holds: theirs.holds().clone(),
+        })
+    }
+}

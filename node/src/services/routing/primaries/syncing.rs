@@ -1,0 +1,132 @@
+//! Decides when a node must sync: before it offers slots after an absence, and before it takes slots over from a
+//! primary that could not hand them over.
+
+use std::collections::BTreeSet;
+
+use rumour_transport::NodeId;
+
+use super::{Primaries, without};
+use crate::cluster::configuration::Voters;
+use crate::cluster::slot_set::SlotSet;
+
+/// How long a node that has to sync leaves slots without any candidate.
+const SYNC_PATIENCE_MS: u64 = 3_000;
+/// How long a node tries to reach a member after a pause.
+pub(super) const ISOLATION_MS: u64 = 5_000;
+/// How long a successor waits for the members that it could do without.
+const CATCH_UP_PATIENCE_MS: u64 = 5_000;
+/// Like `CATCH_UP_PATIENCE_MS`, in a cache that evicts. Its sessions are slow, and may miss any key anyway.
+const CATCH_UP_PATIENCE_EVICTING_MS: u64 = 1_000;
+
+/// A sync session that is due. Only a session that starts after this was issued counts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct DueSession {
+    pub(crate) node: NodeId,
+    pub(crate) incarnation: u64,
+    round: u64,
+}
+
+/// The sessions between a successor's first claim and its second.
+pub(super) struct CatchUp {
+    pub(super) slots: SlotSet,
+    since_ms: u64,
+    /// The voters at the start. A member that catches up later may have been synced too early.
+    voters: Voters,
+    unsynced: BTreeSet<NodeId>,
+    synced: BTreeSet<u64>,
+}
+
+impl Primaries {
+    pub(crate) fn due_sessions(&self) -> Vec<DueSession> {
+        let may_offer = !self.eligible.is_empty() || self.was_paused && self.is_serving;
+        let due = self.members.iter().filter(|(node, member)| {
+            member.needs_sync && may_offer
+                || self.catch_up.as_ref().is_some_and(|it| it.unsynced.contains(*node))
+        });
+        let round = self.sync_round;
+        due.map(|(node, member)| DueSession { node: node.clone(), incarnation: member.connection.0, round })
+            .collect()
+    }
+
+    /// Records that a session has succeeded.
+    pub(crate) fn handle_synced(&mut self, session: &DueSession) {
+        let member = self.members.get_mut(&session.node).filter(|it| it.connection.0 == session.incarnation);
+        let Some(member) = member.filter(|_| session.round == self.sync_round) else { return };
+        (member.needs_sync, self.was_paused) = (false, false);
+        if let Some(catch_up) = &mut self.catch_up {
+            catch_up.unsynced.remove(&session.node);
+            catch_up.synced.insert(session.incarnation);
+        }
+        self.decide(false);
+    }
+
+    pub(super) fn withdraw_to_sync(&mut self) {
+        self.syncs_since_ms.get_or_insert(self.now_ms);
+        self.members.values_mut().for_each(|member| member.needs_sync = true);
+    }
+
+    /// The members may have closed their connections and gone on, although the connections still look open.
+    pub(super) fn handle_pause(&mut self) {
+        (self.was_paused, self.syncs_since_ms) = (true, None);
+        self.sync_round += 1;
+        self.withdraw_to_sync();
+    }
+
+    /// Lets this node offer slots again once it has synced, or has waited long enough.
+    pub(super) fn update_withdrawal(&mut self) {
+        let Some(waited_ms) = self.syncs_since_ms.map(|since_ms| self.now_ms - since_ms) else { return };
+        let is_uncovered =
+            || !self.other_offers().map(|(_, it)| it).fold(self.eligible.clone(), without).is_empty();
+        let is_over = if self.was_paused {
+            self.members.is_empty() && (waited_ms >= ISOLATION_MS || self.voters.members.len() <= 1)
+        } else {
+            !self.members.values().any(|member| member.needs_sync)
+                || waited_ms >= SYNC_PATIENCE_MS && is_uncovered()
+        };
+        if is_over {
+            (self.was_paused, self.syncs_since_ms) = (false, None);
+            self.members.values_mut().for_each(|member| member.needs_sync = false);
+        }
+    }
+
+    /// Records that members may have writes of these slots that this node lacks.
+    pub(super) fn fall_behind(&mut self, slots: &SlotSet) {
+        if self.is_needed {
+            self.behind = &self.behind | &without(slots.clone(), &self.leads);
+            self.catch_up.take_if(|catch_up| !(&catch_up.slots & slots).is_empty());
+        }
+    }
+
+    /// Starts to catch up with slots that no member keeps, so that no further writes of them can appear.
+    pub(super) fn begin_catch_up(&mut self, slots: SlotSet) {
+        let is_possible = !self.needs_majority || self.voters.have_all_writes(|voter| self.reaches(voter));
+        if slots.is_empty() || self.catch_up.is_some() || !is_possible {
+            return;
+        }
+        let has_data = |node: &&NodeId| {
+            self.candidacy_of(node).and_then(|it| it.details.as_ref()).is_none_or(|it| it.is_serving)
+        };
+        let unsynced = self.members.keys().filter(has_data).cloned().collect();
+        let (voters, synced) = (self.voters.clone(), BTreeSet::from([self.incarnation]));
+        self.catch_up = Some(CatchUp { slots, since_ms: self.now_ms, voters, unsynced, synced });
+        self.sync_round += 1;
+    }
+
+    pub(super) fn update_catch_up(&mut self) {
+        self.catch_up.take_if(|catch_up| (&catch_up.slots & &self.first).is_empty());
+        let Some(catch_up) = &mut self.catch_up else { return };
+        catch_up.unsynced.retain(|node| self.members.contains_key(node));
+        let patience_ms = if self.evicts { CATCH_UP_PATIENCE_EVICTING_MS } else { CATCH_UP_PATIENCE_MS };
+        let (is_finished, is_overdue) =
+            (catch_up.unsynced.is_empty(), self.now_ms - catch_up.since_ms >= patience_ms);
+        let suffices =
+            !self.needs_majority || catch_up.voters.have_all_writes(|voter| catch_up.synced.contains(&voter));
+        if suffices && (is_finished || is_overdue) {
+            self.behind = &self.behind & &!&(&catch_up.slots & &self.first);
+            self.catch_up = None;
+        } else if is_finished {
+            // The next claim starts again.
+            self.catch_up = None;
+        }
+    }
+}
