@@ -53,7 +53,7 @@ impl RoutingService {
     /// the incarnations that count towards a majority for those writes, if this node asks for one.
     pub(crate) async fn await_members(self: &Arc<Self>) -> Vec<u64> {
         self.activate();
-        let (peers, flushed) = (self.state.read().connected.clone(), self.peers.replica.store.flushed());
+        let (peers, flushed) = (self.state.read().connected.clone(), self.peers.replica.shared_flush());
         let sends_flush = flushed > self.barrier.flushed.lock().unwrap_or(Stamp::ZERO);
         let are_delivered = join_all(peers.iter().map(|peer| self.await_peer(peer, sends_flush))).await;
         if sends_flush {
@@ -93,11 +93,12 @@ impl RoutingService {
         self.state.read().primaries.may_answer(mandate, holders, self.peers.replica.clock.steady_ms())
     }
 
-    /// Returns whether an acknowledged log counts towards a majority. The log drops writes when it overflows, and when
-    /// the peer restarts.
+    /// Returns whether an acknowledged log counts towards a majority. The log is cleared when the peer restarts.
     fn counts(&self, peer: &Peer) -> bool {
         let replica = &self.peers.replica;
-        replica.partition == Partition::Majority && peer.is_open() && !replica.fanout.overflowed(peer.node())
+        replica.partition == Partition::Majority
+            && peer.is_open()
+            && !replica.fanout.lacks_unlogged(peer.node())
     }
 
     /// Returns whether the peer has acknowledged everything.

@@ -249,7 +249,7 @@ impl RoutingService {
             (&self.peers.replica, self.update(|primaries| primaries.candidacy_for(to.node())));
         Announcement {
             clock: replica.clock.send_time(),
-            flushed: replica.store.flushed(),
+            flushed: replica.shared_flush(),
             candidacy,
             is_claim,
         }

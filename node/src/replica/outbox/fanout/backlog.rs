@@ -120,6 +120,11 @@ impl Fanout {
         self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().overflowed())
     }
 
+    /// Returns whether writes have left the queue of `peer` without reaching it: they overflowed, or it refused them.
+    pub(crate) fn lacks_unlogged(&self, peer: &NodeId) -> bool {
+        self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().lacks_unlogged())
+    }
+
     /// Returns whether the queue of `peer` has overflowed and then emptied, and no sync session has started
     /// since the overflow.
     pub(crate) fn has_drained(&self, peer: &NodeId) -> bool {

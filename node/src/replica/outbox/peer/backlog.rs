@@ -31,7 +31,12 @@ impl Outbox {
 
     /// Returns whether every write that the peer lacks is queued or in flight.
     pub(crate) fn is_all_queued(&self) -> bool {
-        self.acquainted && !self.overflowed() && self.refused.is_empty()
+        self.acquainted && !self.lacks_unlogged()
+    }
+
+    /// Returns whether writes have left the log without reaching the peer.
+    pub(crate) fn lacks_unlogged(&self) -> bool {
+        self.overflowed() || !self.refused.is_empty()
     }
 
     /// Returns the timestamp after which the peer may lack writes that are not queued, or `None` if it lacks
