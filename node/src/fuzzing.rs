@@ -50,6 +50,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::routing::Announcement>(),
     rpc::<crate::services::routing::RoutedRequest>(),
     rpc::<crate::services::routing::PayloadPart>(),
+    rpc::<crate::services::routing::PassReceipts>(),
     rpc::<crate::services::scripts::ScriptRequest>(),
     rpc::<crate::services::pubsub::Broadcast>(),
     rpc::<crate::services::pubsub::Census>(),

@@ -37,11 +37,13 @@ pub(crate) struct ExecutionLock {
     buffers: Arc<dyn WriteBuffers>,
 }
 
-/// A guard that holds the lock in shared mode for one connection.
+/// A guard that holds the lock for one connection.
 pub(crate) struct ExecutionGuard<'a> {
     lock: &'a ExecutionLock,
     /// The read guard. It is `None` only while the lock is held exclusively.
     shared: Option<RwLockReadGuard<'a, ()>>,
+    /// The write guard, if the lock is held exclusively until this guard is dropped.
+    exclusive: Option<RwLockWriteGuard<'a, ()>>,
     /// The thread's buffering before it took the lock.
     before: Buffering,
 }
@@ -53,13 +55,24 @@ impl ExecutionLock {
 
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
         let shared = Some(worker::read(&self.lock));
-        ExecutionGuard { lock: self, shared, before: self.buffers.set_buffering(Buffering::Batch) }
+        let before = self.buffers.set_buffering(Buffering::Batch);
+        ExecutionGuard { lock: self, shared, exclusive: None, before }
+    }
+
+    /// Takes the lock exclusively, for a batch whose writes must be one unit.
+    pub(crate) fn exclusive(&self) -> ExecutionGuard<'_> {
+        let exclusive = Some(worker::write(&self.lock));
+        let before = self.buffers.set_buffering(Buffering::Unit);
+        ExecutionGuard { lock: self, shared: None, exclusive, before }
     }
 }
 
 impl ExecutionGuard<'_> {
     /// Calls `run` with the lock held exclusively, after other connections have stopped executing commands.
     pub(crate) fn exclusive<R>(&mut self, run: impl FnOnce() -> R) -> R {
+        if self.exclusive.is_some() {
+            return run();
+        }
         let ExecutionLock { lock, buffers } = self.lock;
         buffers.set_buffering(Buffering::Unit);
         self.shared = None;

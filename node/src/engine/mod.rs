@@ -31,6 +31,7 @@ mod namespaces;
 mod offline;
 mod operator;
 mod read_through;
+mod receipts;
 mod remote_read;
 mod replicas;
 mod routed_lists;

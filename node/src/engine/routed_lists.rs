@@ -15,7 +15,9 @@ use crate::base::consistency::{Consistency, Tally};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
-use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary};
+use crate::services::routing::{
+    CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, Receipt, Ticket, TicketGuard,
+};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ListOperation {
@@ -66,7 +68,7 @@ impl Engine {
         let (routing, deadline) = (self.routing(), Instant::now() + HOLD_LIMIT);
         while Instant::now() < deadline {
             self.check_list_operation(operation)?;
-            if let Some(result) = self.execute_as_primary(operation).await {
+            if let Some(result) = self.execute_as_primary(operation, None).await {
                 return result;
             }
             routing.barrier().await;
@@ -96,7 +98,7 @@ impl Engine {
         }
         // A node that refuses all writes resigns, so the sender should wait for the next primary.
         while self.check_accepts_writes().is_ok() {
-            if let Some(result) = engine.execute_as_primary(&operation).await {
+            if let Some(result) = engine.execute_as_primary(&operation, job.extension.ticket).await {
                 let replies = codec::encode(&result.map_err(Failure::from)).unwrap_or_default();
                 return JobResult { executed: 1, replies, ..JobResult::default() };
             }
@@ -157,20 +159,37 @@ impl Engine {
     async fn route_to(&self, primary: &Peer, operation: &ListOperation) -> Option<ListResult> {
         let (Levels { read, write }, slot) = (self.levels, slot_of(&operation.key));
         let commands = codec::encode(operation).ok()?;
-        let job = Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() };
-        let outcome = self.routing().route(primary, job).await;
-        self.routing().count_routed(&outcome);
-        self.forget_copies(operation.keys());
-        let reply = match outcome {
+        let (routing, mut job) =
+            (self.routing(), Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() });
+        let sent = routing.issue_ticket();
+        job.extension.ticket = Some(sent.ticket);
+        let outcome = routing.route(primary, job).await;
+        routing.count_routed(&outcome);
+        let replies = match outcome {
             Ok(JobResult { executed: 0, .. }) => return None,
-            Ok(JobResult { replies, .. }) => codec::decode::<Result<ListReply, Failure>>(&replies).ok(),
-            Err(_) => None,
+            Ok(JobResult { replies, .. }) => Some(replies),
+            Err(_) => self.recover(&sent, operation).await,
         };
+        self.forget_copies(operation.keys());
+        let reply = replies.and_then(|replies| codec::decode::<Result<ListReply, Failure>>(&replies).ok());
         Some(reply.unwrap_or(Err(Failure::Unknown)).map_err(CacheError::from))
     }
 
-    /// Returns `None`, and changes nothing, if this node is not the primary.
-    async fn execute_as_primary(&self, operation: &ListOperation) -> Option<ListResult> {
+    /// Returns the reply to an operation whose primary has not answered, if the next primaries have its receipt.
+    async fn recover(&self, job: &TicketGuard<'_>, operation: &ListOperation) -> Option<Bytes> {
+        let mut replies = None;
+        for slot in Vec::from_iter(operation.keys().map(slot_of)) {
+            replies = Some(self.routing().find_receipt(job, 0, slot).await?.replies);
+        }
+        replies
+    }
+
+    /// Returns `None`, and changes nothing, if this node is not the primary. A forwarded operation has a `ticket`.
+    async fn execute_as_primary(
+        &self,
+        operation: &ListOperation,
+        ticket: Option<Ticket>,
+    ) -> Option<ListResult> {
         let (routing, has_peers) = (self.routing(), self.has_peers());
         let lead = || match has_peers.then(|| routing.primary(slot_of(&operation.key))) {
             None => Some(None),
@@ -187,13 +206,19 @@ impl Engine {
             .then(|| PinGuard::new(&self.inner, keys.iter().copied().map(Bytes::copy_from_slice).collect()));
         let execute = || {
             let lock = self.execution_lock();
-            let mut guard = lock.shared();
+            let mut guard = if ticket.is_some() { lock.exclusive() } else { lock.shared() };
             // The primary may have changed during the fetch.
             let Some(_term) = lead() else { return Ok(None) };
             let result = match operation.change {
                 ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
                 _ => own.apply_list_operation(operation),
             };
+            if let (Some(ticket), Ok(reply)) = (ticket, &result)
+                && let Ok(replies) = codec::encode(&Ok::<_, Failure>(reply))
+            {
+                let slots = operation.keys().map(slot_of).collect();
+                own.log_receipt(Receipt { ticket, first: 0, slots, replies }, slot_of(&operation.key));
+            }
             // The reply may show another caller's write, and the barrier waits only for writes that are queued.
             if operation.keys().any(|key| self.has_unqueued_change(key)) {
                 guard.exclusive(|| ());

@@ -122,6 +122,18 @@ pub(crate) enum PeerError {
     Protocol(&'static str),
 }
 
+impl PeerError {
+    /// Returns whether the peer has certainly not acted on the request.
+    pub(crate) fn has_not_run(&self) -> bool {
+        match self {
+            // This code is also the answer to a request whose reply was too long to be encoded.
+            Self::Request(RequestError::Refused(refused)) => refused.code != MALFORMED,
+            Self::Request(error) => !error.may_have_run(),
+            _ => false,
+        }
+    }
+}
+
 /// Asks whether a peer still responds.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Probe;

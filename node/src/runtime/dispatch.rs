@@ -29,7 +29,7 @@ use crate::services::reads::{
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
-    Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
+    Announcement, Holders, Job, JobKind, JobResult, PassReceipts, PayloadPart, RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
@@ -119,6 +119,7 @@ impl Runtime {
             Holders::KIND => request.serve::<Holders>(self).await,
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
+            PassReceipts::KIND => request.serve::<PassReceipts>(routing).await,
             PayloadPart::KIND => request.serve::<PayloadPart>(routing).await,
             _ => Err(request.unknown()),
         }
@@ -126,6 +127,7 @@ impl Runtime {
 
     async fn execute_job(self: &Arc<Self>, job: Job) -> JobResult {
         match job.kind {
+            JobKind::Receipt(query) => Box::pin(self.services.routing.answer_query(query, job.slot)).await,
             JobKind::List => Box::pin(self.engine().execute_list_job(job)).await,
             #[cfg(feature = "redis")]
             JobKind::Redis | JobKind::RedisWith(_) => self.answerer().execute_job(job).await,

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rumour_transport::{PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::peers::{Peers, Rpc, Serve, VERSION_3};
 
@@ -49,6 +50,8 @@ pub(crate) enum Origin {
 struct Sources {
     /// Each source with its origin and the number of its latest use.
     scripts: BTreeMap<ScriptId, (Bytes, Origin, u64)>,
+    /// Recently inserted scripts, by one byte of a hash that is much faster than SHA-1.
+    recent: BTreeMap<u8, ScriptId>,
     bytes: usize,
     uses: u64,
 }
@@ -62,6 +65,7 @@ impl Sources {
     }
 
     fn insert(&mut self, id: ScriptId, source: &Bytes, origin: Origin) {
+        self.recent.insert(xxh3_64(source) as u8, id);
         if let Some((_, known, _)) = self.scripts.get_mut(&id) {
             *known = origin.max(*known);
             return;
@@ -106,6 +110,13 @@ impl ScriptService {
 
     pub(crate) fn insert(&self, id: ScriptId, source: &Bytes, origin: Origin) {
         self.sources.lock().insert(id, source, origin);
+    }
+
+    /// Returns whether a source is cached, without computing its digest. It may miss an older one.
+    pub(crate) fn has_recent(&self, source: &[u8]) -> bool {
+        let (hash, mut sources) = (xxh3_64(source) as u8, self.sources.lock());
+        let id = sources.recent.get(&hash).copied();
+        id.and_then(|id| sources.get(&id)).is_some_and(|cached| cached == source)
     }
 
     /// Returns the number of cached scripts, and their size in bytes.

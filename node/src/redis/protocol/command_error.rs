@@ -248,8 +248,6 @@ pub(crate) enum CommandError {
     #[error("TRYAGAIN the keys have had no primary for 10 s; the command was not executed")]
     NoPrimary,
     /// The command may have been executed.
-    #[error("UNCONFIRMED the primary did not reply; the command may have been executed")]
-    PrimaryLost,
     #[error("UNCONFIRMED the owner of the key did not reply; the command may have been executed")]
     OwnerLost,
     #[error("ERR strong and ordinary keys cannot be used in one command or transaction")]

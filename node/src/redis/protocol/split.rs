@@ -4,11 +4,13 @@ use super::number::parse_i64;
 
 /// Removes the first reply from `replies` and returns it. If it is malformed, returns an error reply instead.
 pub(crate) fn split_reply<'a>(replies: &mut &'a [u8]) -> &'a [u8] {
-    let Some((first, rest)) = length_of_first(replies).and_then(|len| replies.split_at_checked(len)) else {
-        return b"-UNCONFIRMED the reply of the primary cannot be read\r\n";
-    };
-    *replies = rest;
-    first
+    try_split_reply(replies).unwrap_or(b"-UNCONFIRMED the reply of the primary cannot be read\r\n")
+}
+
+/// Removes the first reply from `replies` and returns it, unless it is incomplete or malformed.
+pub(crate) fn try_split_reply<'a>(replies: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let len = length_of_first(replies)?;
+    replies.split_off(..len)
 }
 
 fn length_of_first(replies: &[u8]) -> Option<usize> {

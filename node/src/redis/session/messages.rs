@@ -38,6 +38,14 @@ impl Outgoing {
         !self.submitted.is_empty()
     }
 
+    /// Returns the first offset in the output at which [`Session::settle_messages`] will insert a whole reply.
+    pub(crate) fn first_missing_reply(&self) -> Option<usize> {
+        self.submitted.iter().find_map(|(_, dependence)| match dependence {
+            Dependence::Counts(place) if place.is_empty() => Some(place.start),
+            _ => None,
+        })
+    }
+
     /// Drops the messages of an attempt that had no effect.
     pub(crate) fn discard(&mut self) {
         self.buffered.clear();

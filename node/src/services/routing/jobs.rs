@@ -17,9 +17,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::payload::Payload;
 use super::primaries::Choice;
+use super::receipts::{ReceiptQuery, Ticket};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
-use crate::peers::{PeerError, Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
+use crate::peers::{Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
 use crate::replica::Version;
 
 /// How long a request waits for a primary.
@@ -57,6 +58,8 @@ pub(crate) enum JobKind {
     List,
     /// Like `Redis`, with options that the Redis port has encoded. Wire version 3 sends it as `Redis`.
     RedisWith(Bytes),
+    /// No commands: asks for the receipt of an earlier job. Wire version 3 lacks it.
+    Receipt(ReceiptQuery),
 }
 
 /// Commands for a primary, with the state of their connection.
@@ -84,6 +87,8 @@ pub(crate) struct Job {
 /// The fields of a job that wire version 3 lacks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobExtension {
+    /// If the job may write, the name of its receipt.
+    pub(crate) ticket: Option<Ticket>,
     /// If the job is an attempt of a blocked request, that request's place among the waiters.
     pub(crate) waiter: Option<[u64; 2]>,
 }
@@ -211,6 +216,10 @@ impl RoutingService {
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
     pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
+        if matches!(job.kind, JobKind::Receipt(_)) && primary.protocol_version() < VERSION_4 {
+            // Such a primary has no receipts.
+            return Ok(JobResult { executed: 1, ..JobResult::default() });
+        }
         let (link, (done, outcome)) = (self.link(primary), oneshot::channel());
         if link.queue.send((job, done)).is_err() {
             return Ok(JobResult::default());
@@ -282,8 +291,9 @@ impl RoutingService {
         };
         let reply = match request.send(peer, REPLY_TIMEOUT).await {
             Ok(reply) => reply,
-            Err(PeerError::Request(error)) if error.may_have_run() => return Vec::new(),
-            Err(PeerError::Request(_)) => return (0..count).map(|_| Ok(JobResult::default())).collect(),
+            Err(error) if error.has_not_run() => {
+                return (0..count).map(|_| Ok(JobResult::default())).collect();
+            }
             Err(_) => return Vec::new(),
         };
         replica.follow(reply.clock, Stamp::ZERO);

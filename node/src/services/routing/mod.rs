@@ -9,6 +9,7 @@ mod holders;
 mod jobs;
 mod payload;
 mod primaries;
+mod receipts;
 mod report;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -32,6 +33,7 @@ pub(crate) use jobs::{
 };
 pub(crate) use payload::PayloadPart;
 use primaries::Primaries;
+pub(crate) use receipts::{PassReceipts, RECEIPT_BYTES_LIMIT, Receipt, Ticket, TicketGuard};
 
 /// How long a member may be silent before it is disconnected, so that the next candidate takes over.
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
@@ -61,6 +63,7 @@ pub(crate) struct RoutingService {
     barrier: barrier::BarrierState,
     links: jobs::Links,
     payloads: payload::Payloads,
+    receipts: receipts::Receipts,
 }
 
 struct State {
@@ -102,6 +105,7 @@ impl RoutingService {
             barrier: barrier::BarrierState::default(),
             links: jobs::Links::default(),
             payloads: payload::Payloads::default(),
+            receipts: receipts::Receipts::new(&peers.replica),
         }
     }
 }

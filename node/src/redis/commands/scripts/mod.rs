@@ -1,5 +1,6 @@
 //! `SCRIPT`, which manages the cached scripts, and the arguments of `EVAL`.
 
+use crate::redis::command::{Action, Command, flag};
 use crate::redis::commands::arguments::{integer, owned};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::scripting::Script;
@@ -26,6 +27,19 @@ pub(crate) fn compiled(session: &Session, source: &[u8], origin: Origin) -> Resu
     let scripts = session.server.engine.scripts();
     script_id(&script.sha).into_iter().for_each(|id| scripts.insert(id, &script.source, origin));
     Ok(script)
+}
+
+/// Caches the source in a request that is about to be forwarded, if it has one. A primary that lacks the source asks
+/// its peers, so the client's later `EVALSHA` works with any primary. Errors are reported when the request runs.
+pub(crate) fn keep_source(session: &Session, command: &Command, args: Args<'_>) {
+    if command.has(flag::LOADS_SCRIPT) {
+        let _ = compiled(session, args.at(2), Origin::Loaded);
+    } else if matches!(command.action, Some(Action::Script))
+        && !command.has(flag::BY_SHA)
+        && let Some(source) = args.get(1).filter(|source| !session.engine.scripts().has_recent(source))
+    {
+        let _ = compiled(session, source, Origin::Evaluated);
+    }
 }
 
 /// Returns the number of keys that a request like `EVAL` declares.

@@ -41,7 +41,8 @@ impl Pipeline {
         let server = Arc::clone(&self.executor.session.server);
         self.executor.session.refresh_namespaces();
         self.executor.session.refresh_user();
-        let mut guard = server.execution_lock.shared();
+        let (lock, has_receipt) = (&server.execution_lock, self.routing.receipt.is_some());
+        let mut guard = if has_receipt { lock.exclusive() } else { lock.shared() };
         let (began, mut ended) = (Instant::now(), None);
         let (mut commands, routes_by_default) = (0, self.executor.session.engine.routes_any());
         self.executor.session.is_routed = false;
@@ -119,6 +120,9 @@ impl Pipeline {
                 }
             }
         };
+        if has_receipt {
+            self.log_receipt(output);
+        }
         self.release(&mut guard);
         parser.discard(input);
         self.executor.session.input =

@@ -7,6 +7,7 @@ mod batch;
 mod blocking;
 mod forwarded;
 mod primary;
+mod receipts;
 mod request;
 mod routed;
 mod runs;

@@ -28,7 +28,11 @@ impl Pipeline {
             (self.executor.session.engine.routing().clone(), Instant::now() + CLAIM_PATIENCE);
         let (mut parser, mut input) = (Parser::default(), BytesMut::new());
         let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
+        if let Some(ticket) = job.extension.ticket {
+            self.begin_receipts(ticket, job.slot);
+        }
         loop {
+            self.open_receipt(&output);
             match self.answer(&mut parser, &mut input, &mut output) {
                 Batch::Drained | Batch::Closing => break,
                 // A job never waits for an element.
@@ -36,6 +40,7 @@ impl Pipeline {
                 Batch::Full if replies.len() + output.len() >= REPLIES_BYTES_LIMIT => break,
                 Batch::Full => {
                     self.executor.session.settle_messages(&mut output).await;
+                    self.routing.receipt.iter_mut().for_each(|draft| draft.carry(&output));
                     replies.unsplit(output.split());
                 }
                 // A job is never routed on: it waits for this node to become the primary, or returns to its sender.

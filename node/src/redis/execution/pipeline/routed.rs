@@ -6,12 +6,15 @@ use bytes::BytesMut;
 use rumour_transport::Peer;
 use tokio::time::Instant;
 
+use super::receipts::ReceiptDraft;
 use super::{Batch, Pipeline};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, category, flag};
 use crate::redis::command_table::COMMANDS;
+#[cfg(feature = "scripts")]
+use crate::redis::commands::scripts::keep_source;
 use crate::redis::execution::databases::in_database;
 use crate::redis::execution::executor::Executor;
 use crate::redis::execution::fetched_keys::FetchedKeys;
@@ -23,8 +26,6 @@ use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Re
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::ForwardedTracking;
 use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Primary, TermGuard};
-#[cfg(feature = "scripts")]
-use crate::{redis::commands::scripts::compiled, services::scripts::Origin};
 
 /// The maximum number of requests that are routed together.
 const HELD_LIMIT: usize = 1024;
@@ -38,6 +39,8 @@ pub(super) struct Routing {
     held_since: Option<Instant>,
     /// If another node routed the requests, the slot that this node must lead to execute them.
     pub(super) routed_for: Option<u16>,
+    /// If those requests may write, their next receipt. Each batch is then one unit.
+    pub(super) receipt: Option<Box<ReceiptDraft>>,
     /// The slot that this node was last found to lead in this batch, and for which commands.
     pub(super) led: Option<(u16, Capability)>,
     /// Delays a handover until the end of the batch, and until its messages are delivered.
@@ -237,25 +240,17 @@ impl Pipeline {
 
     /// Routes the leading requests that share a primary. Returns whether any was answered.
     async fn route_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
-        let (job, count, only_reads) = self.job(primary, slot);
+        let (mut job, count, only_reads) = self.job(primary, slot);
         let routing = self.executor.session.engine.routing().clone();
         let mut tracking = self.begin_tracking(count);
-        let began = Instant::now();
+        let (began, sent) = (Instant::now(), (!only_reads).then(|| routing.issue_ticket()));
+        job.extension.ticket = sent.as_ref().map(|sent| sent.ticket);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
-        let JobResult { executed, watched, hits, misses, replies } = match outcome {
-            Ok(result) => result,
-            Err(_) if only_reads => return false,
-            // Workers reconnect after a closed connection, as after a crash of Redis, but some exit on an error.
-            Err(_) if self.is_blocked() && self.executor.session.server.has_sockets => {
-                self.end_blocking();
-                self.executor.session.closing = true;
-                return true;
-            }
-            Err(_) => {
-                let replies = format!("-{}\r\n", CommandError::PrimaryLost).repeat(count).into();
-                JobResult { executed: count as u32, replies, ..JobResult::default() }
-            }
+        let JobResult { executed, watched, hits, misses, replies } = match (outcome, sent) {
+            (Ok(result), _) => result,
+            (Err(_), None) => return false,
+            (Err(_), Some(sent)) => Box::pin(self.recover(&sent, slot, count)).await,
         };
         let stats = &self.executor.session.server.stats;
         RedisStats::add(&stats.keyspace_hits, hits);
@@ -284,6 +279,11 @@ impl Pipeline {
             self.routing.held_since = None;
         }
         self.executor.session.finish_forwarded(tracking, rest).await;
+        if self.executor.session.closing {
+            self.routing.drop_held();
+            self.end_blocking();
+            return true;
+        }
         executed > 0
     }
 
@@ -310,10 +310,7 @@ impl Pipeline {
                 only_reads &= !queued.command.may_write();
             }
             #[cfg(feature = "scripts")]
-            for load in open.queued().filter(|it| it.command.has(flag::LOADS_SCRIPT)) {
-                // A later `EVALSHA` of the transaction needs the source. `SCRIPT LOAD` reports errors when it runs.
-                let _ = compiled(&self.executor.session, load.args.args().at(2), Origin::Loaded);
-            }
+            open.queued().for_each(|it| keep_source(&self.executor.session, it.command, it.args.args()));
             (transaction, count) = (Some(self.executor.transaction.watched_versions()), 1);
         }
         for args in held.iter().skip(count).map(OwnedArgs::args) {
@@ -325,6 +322,8 @@ impl Pipeline {
                 break;
             }
             args.encode(&mut commands);
+            #[cfg(feature = "scripts")]
+            keep_source(&self.executor.session, command, args);
             only_reads &= !command.may_write();
             needs_user |= command.categories & category::SCRIPTING != 0;
             count += 1;

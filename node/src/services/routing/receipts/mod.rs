@@ -1,0 +1,146 @@
+//! Receipts give a forwarded write its real reply after its primary has failed.
+//!
+//! The primary logs a job's replies in the unit of its changes, so an owner has both or neither. A node that has got
+//! no reply never sends the job again. It asks the next primary for the receipt.
+
+mod table;
+mod tickets;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rumour_crdt::Hlc;
+use rumour_transport::{NodeId, PeerInfo, RequestRefused, codec};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+
+use self::table::{PassedReceipts, ReceiptTable, Takeover};
+pub(crate) use self::table::{Receipt, ReceiptQuery};
+use self::tickets::Lanes;
+pub(crate) use self::tickets::{Ticket, TicketGuard};
+use super::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutingService, SILENCE_LIMIT};
+use crate::cluster::slot_set::SlotSet;
+use crate::peers::{Rpc, Serve, VERSION_4};
+use crate::replica::Replica;
+use crate::services::sync::Thoroughness;
+
+/// The maximum size of a receipt's replies. A batch ends at 64 KiB, so any reply of that size fits behind the others.
+pub(crate) const RECEIPT_BYTES_LIMIT: usize = 128 * 1024;
+
+pub(super) struct Receipts {
+    table: Arc<Mutex<ReceiptTable>>,
+    lanes: Lanes,
+}
+
+/// Asks a member for its receipts, before the sender syncs with it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct PassReceipts;
+
+impl Rpc for PassReceipts {
+    const KIND: u8 = 90;
+    const SINCE: u16 = VERSION_4;
+    type Reply = PassedReceipts;
+}
+
+impl Receipts {
+    /// Starts to keep the receipts that arrive in the peers' logs.
+    pub(super) fn new(replica: &Replica) -> Self {
+        let table = Arc::<Mutex<ReceiptTable>>::default();
+        let shared = table.clone();
+        replica.on_attachment(Box::new(move |writer, attachment| {
+            if let Ok(receipt) = codec::decode(attachment) {
+                shared.lock().handle_receipt(receipt, writer.get(), Instant::now());
+            }
+        }));
+        Self { table, lanes: Lanes::default() }
+    }
+
+    /// Records that a node claims `slots`, or that this one is about to lead them.
+    pub(super) fn handle_takeover(&self, incarnation: u64, time: Hlc, slots: SlotSet) {
+        self.table.lock().handle_takeover(Takeover { incarnation, time, slots }, Instant::now());
+    }
+
+    /// Drops old receipts. Must be called regularly.
+    pub(super) fn expire(&self) {
+        self.table.lock().expire(Instant::now());
+    }
+}
+
+impl RoutingService {
+    /// Returns the ticket for a job that may write. Keep the guard until the job's outcome is known.
+    pub(crate) fn issue_ticket(&self) -> TicketGuard<'_> {
+        let replica = &self.peers.replica;
+        self.receipts.lanes.issue(replica.incarnation, replica.clock.latest())
+    }
+
+    /// Keeps the receipt of a job that this node has executed. Its sender may only have lost the connection.
+    pub(crate) fn keep_receipt(&self, receipt: Receipt) {
+        self.receipts.table.lock().handle_receipt(receipt, self.peers.replica.incarnation, Instant::now());
+    }
+
+    /// Waits for a primary of `slot`, and returns its receipt that may have the reply to a job's command `index`.
+    pub(crate) async fn find_receipt(
+        self: &Arc<Self>,
+        job: &TicketGuard<'_>,
+        index: u32,
+        slot: u16,
+    ) -> Option<Receipt> {
+        let query = ReceiptQuery { ticket: job.ticket, index, sent: job.sent };
+        let ask = async {
+            loop {
+                let outcome = match self.primary(slot) {
+                    Primary::Here(_) => Ok(self.answer_query(query, slot).await),
+                    Primary::Other(primary) => {
+                        self.route(&primary, Job { kind: JobKind::Receipt(query), slot, ..Job::default() })
+                            .await
+                    }
+                    Primary::Undecided => Ok(JobResult::default()),
+                };
+                if let Ok(JobResult { executed: 1.., replies, .. }) = outcome {
+                    return codec::decode::<Receipt>(&replies).ok();
+                }
+                self.await_change().await;
+            }
+        };
+        timeout(HOLD_LIMIT, ask).await.ok().flatten().filter(|receipt| receipt.first <= index)
+    }
+
+    /// Executes a query if this node is the primary of `slot`. The result has the encoded receipt, or no bytes.
+    pub(crate) async fn answer_query(self: &Arc<Self>, query: ReceiptQuery, slot: u16) -> JobResult {
+        let deadline = Instant::now() + CLAIM_PATIENCE;
+        while !matches!(self.primary(slot), Primary::Here(_)) {
+            if !self.await_claim(slot, deadline).await {
+                return JobResult::default();
+            }
+        }
+        let replies = self.receipts.table.lock().find(query, slot).and_then(|it| codec::encode(it).ok());
+        // If this node has executed the job, the members may still lack its changes.
+        self.peers.replica.await_logged().await;
+        self.barrier().await;
+        JobResult { executed: 1, replies: replies.unwrap_or_default(), ..JobResult::default() }
+    }
+
+    /// Copies a member's writes with their receipts. Returns whether that succeeded.
+    pub(super) async fn catch_up_with(&self, node: &NodeId) -> bool {
+        let Some(member) = self.peers.by_name(node) else { return false };
+        // The receipts come first, so that the session covers all their writes.
+        let passed = PassReceipts.send(&member, SILENCE_LIMIT).await;
+        let has_synced = self.sync.sync_with(node, Thoroughness::Everything).await;
+        if let Ok(passed) = passed {
+            self.receipts.table.lock().adopt(member.info().incarnation, passed, has_synced, Instant::now());
+        }
+        has_synced
+    }
+}
+
+impl Serve<PassReceipts> for RoutingService {
+    async fn serve(
+        self: &Arc<Self>,
+        _: &PeerInfo,
+        _: PassReceipts,
+    ) -> Result<PassedReceipts, RequestRefused> {
+        let replica = &self.peers.replica;
+        let held = replica.slot_state.lock().serves.clone();
+        Ok(self.receipts.table.lock().pass(replica.incarnation, &held))
+    }
+}

@@ -1,0 +1,68 @@
+//! The names under which the receipts of a node's jobs are kept.
+//!
+//! A job holds a *lane* until its outcome is known, and an owner keeps only the latest receipt of each lane. Owners
+//! therefore keep as many receipts as there were jobs in flight, however many connections have sent them.
+
+use parking_lot::Mutex;
+use rumour_crdt::Hlc;
+use serde::{Deserialize, Serialize};
+
+/// Identifies one attempt to have a job executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ticket {
+    /// The incarnation of the client's node.
+    pub(super) sender: u64,
+    pub(super) lane: u32,
+    /// Orders the jobs of a lane.
+    pub(super) number: u64,
+}
+
+/// A guard that keeps other jobs off a ticket's lane.
+pub(crate) struct TicketGuard<'a> {
+    pub(crate) ticket: Ticket,
+    /// A time before the job was sent.
+    pub(super) sent: Hlc,
+    lanes: &'a Lanes,
+}
+
+#[derive(Default)]
+pub(super) struct Lanes(Mutex<FreeLanes>);
+
+#[derive(Default)]
+struct FreeLanes {
+    /// Each lane that no job holds, with the number of its latest job.
+    free: Vec<(u32, u64)>,
+    created: u32,
+}
+
+impl Lanes {
+    pub(super) fn issue(&self, sender: u64, sent: Hlc) -> TicketGuard<'_> {
+        let FreeLanes { free, created } = &mut *self.0.lock();
+        let (lane, latest) = free.pop().unwrap_or_else(|| {
+            *created += 1;
+            (*created, 0)
+        });
+        TicketGuard { ticket: Ticket { sender, lane, number: latest + 1 }, sent, lanes: self }
+    }
+}
+
+impl Drop for TicketGuard<'_> {
+    fn drop(&mut self) {
+        self.lanes.0.lock().free.push((self.ticket.lane, self.ticket.number));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lane_is_reused_with_a_higher_number_once_its_job_has_ended() {
+        let lanes = Lanes::default();
+        let (first, second) = (lanes.issue(7, Hlc::ZERO), lanes.issue(7, Hlc::ZERO));
+        let ended = first.ticket;
+        assert_ne!(ended.lane, second.ticket.lane);
+        drop(first);
+        assert_eq!(lanes.issue(7, Hlc::ZERO).ticket, Ticket { number: ended.number + 1, ..ended });
+    }
+}
