@@ -4,22 +4,19 @@ Needs root, nftables and iproute2, and runs in a network namespace of its own. U
 """
 
 import json
-import os
 import random
 import signal
 import socket
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
-from pathlib import Path
+
+from cluster import cut, enter_namespace, mend, port, running
 
 NODES, CLIENTS, LEASE_MS = 5, 20, 1000
 SETTINGS = """
-key_file = "cluster.key"
-bootstrap_expect = 3
 rebalance_after = "5s"
 
 [[namespaces]]
@@ -28,11 +25,6 @@ prefix = "lock:"
 strong = true
 lease_limit = "2s"
 """
-
-
-def port(node):
-    """Returns a node's peer port. The Redis and admin ports follow it."""
-    return 7100 + 10 * node
 
 
 class Resource:
@@ -96,92 +88,65 @@ class Client(threading.Thread):
                 self.counts["broken connections"] += 1
 
 
-class Cluster:
-    def __init__(self, binary):
-        self.binary, self.nodes = binary, {}
-        Path("rumour.toml").write_text(SETTINGS)
-        subprocess.run([binary, "keygen", "--out", "cluster.key"], check=True, capture_output=True)
+def whole_group(cluster):
+    """Waits until all nodes vote again, and returns the group."""
+    deadline = time.monotonic() + 90
+    while True:
+        asked = [[cluster.binary, "locks", "--json", f"--admin=127.0.0.1:{port(node) + 2}"] for node in range(NODES)]
+        shown = [subprocess.run(command, capture_output=True, check=False).stdout for command in asked]
+        groups = [json.loads(text or "{}").get("group") or {} for text in shown]
+        if all(group.get("table") and group["leader"] and len(group["voters"]) == NODES and not group["next_voters"] for group in groups):
+            return groups[0]
+        assert time.monotonic() < deadline, f"the group does not heal: {groups}"
+        time.sleep(0.3)
 
-    def start(self, node):
-        ports = [f"--{flag}=127.0.0.1:{port(node) + at}" for at, flag in enumerate(["listen", "redis", "admin"])]
-        seeds = [f"--seed=127.0.0.1:{port(other)}" for other in range(NODES)]
-        with open(f"{node}.log", "a") as log:
-            self.nodes[node] = subprocess.Popen([self.binary, "run", f"--name=n{node}", *ports, *seeds], stdout=log, stderr=log)
 
-    def kill(self, node):
-        self.nodes[node].kill()
-        self.nodes[node].wait()
-
-    def whole_group(self):
-        """Waits until all nodes vote again, and returns the group."""
-        deadline = time.monotonic() + 90
-        while True:
-            asked = [[self.binary, "locks", "--json", f"--admin=127.0.0.1:{port(node) + 2}"] for node in range(NODES)]
-            shown = [subprocess.run(command, capture_output=True, check=False).stdout for command in asked]
-            groups = [json.loads(text or "{}").get("group") or {} for text in shown]
-            if all(
-                group.get("table") and group["leader"] and len(group["voters"]) == NODES and not group["next_voters"] for group in groups
-            ):
-                return groups[0]
-            assert time.monotonic() < deadline, f"the group does not heal: {groups}"
-            time.sleep(0.3)
-
-    def strike(self):
-        """Applies two faults at once, one of them usually to the leader, and ends them."""
-        leader = int(self.whole_group()["leader"][1:])
-        victims = random.sample(range(NODES), 2)
-        if leader not in victims and random.random() < 0.7:
-            victims[0] = leader
-        faults = [(victim, random.choice(["kill", "stop", "partition"])) for victim in victims]
-        for victim, fault in faults:
-            if fault == "kill":
-                self.kill(victim)
-            elif fault == "stop":
-                self.nodes[victim].send_signal(signal.SIGSTOP)
-            else:
-                side = {victim, random.randrange(NODES)}
-                here, there = (", ".join(str(port(node)) for node in nodes) for nodes in (side, set(range(NODES)) - side))
-                rules = "".join(f"udp sport {{ {a} }} udp dport {{ {b} }} drop\n" for a, b in [(here, there), (there, here)])
-                table = f"table inet wall {{\nchain input {{\ntype filter hook input priority 0;\n{rules}}}\n}}\n"
-                subprocess.run(["nft", "-f", "-"], input=table, text=True, check=True)
-            time.sleep(random.uniform(0, 2))
-        time.sleep(random.uniform(1, 12))
-        subprocess.run(["nft", "flush", "ruleset"], check=True)
-        for victim, fault in faults:
-            if fault == "kill":
-                self.start(victim)
-            self.nodes[victim].send_signal(signal.SIGCONT)
-        return [fault for _, fault in faults]
+def strike(cluster):
+    """Applies two faults at once, one of them usually to the leader, and ends them."""
+    leader = int(whole_group(cluster)["leader"][1:])
+    victims = random.sample(range(NODES), 2)
+    if leader not in victims and random.random() < 0.7:
+        victims[0] = leader
+    faults = [(victim, random.choice(["kill", "stop", "partition"])) for victim in victims]
+    for victim, fault in faults:
+        if fault == "kill":
+            cluster.kill(victim)
+        elif fault == "stop":
+            cluster.nodes[victim].send_signal(signal.SIGSTOP)
+        else:
+            side = {victim, random.randrange(NODES)}
+            cut(side, set(range(NODES)) - side)
+            cut(set(range(NODES)) - side, side)
+        time.sleep(random.uniform(0, 2))
+    time.sleep(random.uniform(1, 12))
+    mend()
+    for victim, fault in faults:
+        if fault == "kill":
+            cluster.start(victim)
+        cluster.nodes[victim].send_signal(signal.SIGCONT)
+    return [fault for _, fault in faults]
 
 
 def main(binary, seconds):
-    cluster, resource, stop, faults = Cluster(binary), Resource(), threading.Event(), Counter()
+    resource, stop, faults = Resource(), threading.Event(), Counter()
     clients = [Client(number, resource, stop) for number in range(CLIENTS)]
-    try:
-        for node in range(NODES):
-            cluster.start(node)
+    with running(binary, NODES, settings=SETTINGS) as cluster:
         for client in clients:
             client.start()
         end = time.monotonic() + seconds
         while time.monotonic() < end:
-            faults.update(cluster.strike())
-            cluster.whole_group()
+            faults.update(strike(cluster))
+            whole_group(cluster)
             before = resource.value
             time.sleep(4)
             assert resource.value > before, "no update succeeds in a healed cluster"
         stop.set()
         for client in clients:
             client.join()
-        group = cluster.whole_group()
+        group = whole_group(cluster)
         with socket.create_connection(("127.0.0.1", port(0) + 1), timeout=12) as connection:
             connection.sendall(b"INCRBY lock:counter 0\r\n")
             total = int(connection.makefile().readline()[1:])
-    except BaseException:
-        subprocess.run(["tail", "-n", "20", *(f"{node}.log" for node in cluster.nodes)], check=False)
-        raise
-    finally:
-        for node in cluster.nodes:
-            cluster.kill(node)
     counts, increments = sum((client.counts for client in clients), Counter()), [n for client in clients for n in client.increments]
     print(f"{dict(faults)}; {dict(counts)}; the fenced counter is {resource.value}")
     print(f"{len(increments)} confirmed INCRs, and the key is {total}; generation {group['generation']}")
@@ -192,11 +157,5 @@ def main(binary, seconds):
 
 
 if __name__ == "__main__":
-    if sys.argv[1] != "--inside":
-        os.execvp("unshare", ["unshare", "--net", "--", sys.executable, __file__, "--inside", *sys.argv[1:]])
-    assert os.readlink("/proc/self/ns/net") != os.readlink(f"/proc/{os.getppid()}/ns/net"), "the firewall is not this test's own"
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-    rumour = os.path.abspath(sys.argv[2])
-    with tempfile.TemporaryDirectory() as folder:
-        os.chdir(folder)
-        main(rumour, float(sys.argv[3]) if len(sys.argv) > 3 else 600)
+    enter_namespace()
+    main(sys.argv[1], float(sys.argv[2]) if len(sys.argv) > 2 else 600)
