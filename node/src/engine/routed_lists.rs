@@ -16,7 +16,7 @@ use crate::base::worker;
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::services::routing::{
-    CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, Receipt, Ticket, TicketGuard,
+    CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult, LaneGuard, Primary, Receipt,
 };
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -98,7 +98,7 @@ impl Engine {
         }
         // A node that refuses all writes resigns, so the sender should wait for the next primary.
         while self.check_accepts_writes().is_ok() {
-            if let Some(result) = engine.execute_as_primary(&operation, job.extension.ticket).await {
+            if let Some(result) = engine.execute_as_primary(&operation, job.extension.id).await {
                 let replies = codec::encode(&result.map_err(Failure::from)).unwrap_or_default();
                 return JobResult { executed: 1, replies, ..JobResult::default() };
             }
@@ -161,8 +161,8 @@ impl Engine {
         let commands = codec::encode(operation).ok()?;
         let (routing, mut job) =
             (self.routing(), Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() });
-        let sent = routing.issue_ticket();
-        job.extension.ticket = Some(sent.ticket);
+        let sent = routing.take_lane();
+        job.extension.id = Some(sent.id);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
         let replies = match outcome {
@@ -176,7 +176,7 @@ impl Engine {
     }
 
     /// Returns the reply to an operation whose primary has not answered, if the next primaries have its receipt.
-    async fn recover(&self, job: &TicketGuard<'_>, operation: &ListOperation) -> Option<Bytes> {
+    async fn recover(&self, job: &LaneGuard<'_>, operation: &ListOperation) -> Option<Bytes> {
         let mut replies = None;
         for slot in Vec::from_iter(operation.keys().map(slot_of)) {
             replies = Some(self.routing().find_receipt(job, 0, slot).await?.replies);
@@ -184,12 +184,8 @@ impl Engine {
         replies
     }
 
-    /// Returns `None`, and changes nothing, if this node is not the primary. A forwarded operation has a `ticket`.
-    async fn execute_as_primary(
-        &self,
-        operation: &ListOperation,
-        ticket: Option<Ticket>,
-    ) -> Option<ListResult> {
+    /// Returns `None`, and changes nothing, if this node is not the primary. A forwarded operation has an `id`.
+    async fn execute_as_primary(&self, operation: &ListOperation, id: Option<JobId>) -> Option<ListResult> {
         let (routing, has_peers) = (self.routing(), self.has_peers());
         let lead = || match has_peers.then(|| routing.primary(slot_of(&operation.key))) {
             None => Some(None),
@@ -206,18 +202,18 @@ impl Engine {
             .then(|| PinGuard::new(&self.inner, keys.iter().copied().map(Bytes::copy_from_slice).collect()));
         let execute = || {
             let lock = self.execution_lock();
-            let mut guard = if ticket.is_some() { lock.exclusive() } else { lock.shared() };
+            let mut guard = if id.is_some() { lock.exclusive() } else { lock.shared() };
             // The primary may have changed during the fetch.
             let Some(_term) = lead() else { return Ok(None) };
             let result = match operation.change {
                 ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
                 _ => own.apply_list_operation(operation),
             };
-            if let (Some(ticket), Ok(reply)) = (ticket, &result)
+            if let (Some(id), Ok(reply)) = (id, &result)
                 && let Ok(replies) = codec::encode(&Ok::<_, Failure>(reply))
             {
                 let slots = operation.keys().map(slot_of).collect();
-                own.log_receipt(Receipt { ticket, first: 0, slots, replies }, slot_of(&operation.key));
+                own.log_receipt(Receipt { id, first: 0, slots, replies }, slot_of(&operation.key));
             }
             // The reply may show another caller's write, and the barrier waits only for writes that are queued.
             if operation.keys().any(|key| self.has_unqueued_change(key)) {

@@ -48,3 +48,4 @@ mod throttle;
 mod tracking;
 mod transactions;
 mod unsupported;
+mod writes_in_doubt;

@@ -290,3 +290,16 @@ fn scripts_run_on_strong_keys() {
     let restore = client.say("RESTORE lock:a 0 payload REPLACE");
     assert!(matches!(&restore, Reply::Line(error) if error.contains("strong")), "{restore:?}");
 }
+
+#[test]
+fn a_forwarded_script_outlives_its_primary() {
+    let mut nodes = Nodes::start(3, |node| node);
+    let mut client = nodes[2].client();
+    let sha = Door::open().client().call(&["SCRIPT", "LOAD", INCREMENT]).text().to_owned();
+    assert_eq!(eval(&mut client, INCREMENT, &["n"]), line(":1"));
+    nodes.stop(0);
+    nodes.add_named("n0");
+    client.say("MULTI");
+    client.call(&["EVALSHA", &sha, "1", "n"]);
+    assert_eq!(client.say("EXEC").items()[0], line(":2"));
+}

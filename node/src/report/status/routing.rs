@@ -23,7 +23,7 @@ pub struct RoutingStatus {
     pub slots: u64,
     /// Requests of this node's clients that another node executed. A transaction counts as one.
     pub forwarded: u64,
-    /// Batches of forwarded requests whose primary did not reply, so that their outcome is unknown.
+    /// Batches of forwarded requests whose primary did not reply. The next primary may have had their replies.
     pub unanswered: u64,
     /// Requests that this node executed as a primary, although some of their keys have another primary.
     pub spanning: u64,

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::payload::Payload;
 use super::primaries::Choice;
-use super::receipts::{ReceiptQuery, Ticket};
+use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
 use crate::peers::{Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
@@ -88,7 +88,7 @@ pub(crate) struct Job {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobExtension {
     /// If the job may write, the name of its receipt.
-    pub(crate) ticket: Option<Ticket>,
+    pub(crate) id: Option<JobId>,
     /// If the job is an attempt of a blocked request, that request's place among the waiters.
     pub(crate) waiter: Option<[u64; 2]>,
 }

@@ -33,7 +33,7 @@ pub(crate) use jobs::{
 };
 pub(crate) use payload::PayloadPart;
 use primaries::Primaries;
-pub(crate) use receipts::{PassReceipts, RECEIPT_BYTES_LIMIT, Receipt, Ticket, TicketGuard};
+pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, Receipt};
 
 /// How long a member may be silent before it is disconnected, so that the next candidate takes over.
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);

@@ -89,13 +89,13 @@ def check_counter(operations: list[Operation], key: str) -> Iterator[Finding]:
     increments = [it for it in select(operations, key, "INCR") if it.outcome != "refused"]
     starts, done = sorted(it.start for it in increments), sorted(answered(increments), key=lambda it: it.end)
     ends = [it.end for it in done]
-    highest: list[Operation] = list(itertools.accumulate(done, lambda one, other: max(one, other, key=lambda it: int(it.reply))))
+    highest = list(itertools.accumulate((it.reply for it in done), max))
     first_with: dict[int, Operation] = {}
     for operation in answered(select(operations, key, "INCR", "GET")):
         value, is_increment = int(operation.reply or 0), operation.action == "INCR"
         earlier = bisect.bisect_left(ends, operation.start)
-        if earlier and value < max(earlier, highest[earlier - 1].reply) + is_increment:
-            yield Finding("an answered increment is missing", [highest[earlier - 1], operation])
+        if earlier and value < max(earlier, highest[earlier - 1]) + is_increment:
+            yield Finding("an answered increment is missing", [max(done[:earlier], key=lambda it: it.reply), operation])
         elif value > bisect.bisect_right(starts, operation.end):
             yield Finding("a counter exceeds the increments that were sent", [operation])
         elif is_increment and first_with.setdefault(value, operation) is not operation:

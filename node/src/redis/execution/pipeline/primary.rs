@@ -28,8 +28,8 @@ impl Pipeline {
             (self.executor.session.engine.routing().clone(), Instant::now() + CLAIM_PATIENCE);
         let (mut parser, mut input) = (Parser::default(), BytesMut::new());
         let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
-        if let Some(ticket) = job.extension.ticket {
-            self.begin_receipts(ticket, job.slot);
+        if let Some(id) = job.extension.id {
+            self.begin_receipts(id, job.slot);
         }
         loop {
             self.open_receipt(&output);

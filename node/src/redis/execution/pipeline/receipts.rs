@@ -11,14 +11,12 @@ use crate::redis::command::Command;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, try_split_reply};
-use crate::services::routing::{
-    JobResult, RECEIPT_BYTES_LIMIT, Receipt, RoutingService, Ticket, TicketGuard,
-};
+use crate::services::routing::{JobId, JobResult, LaneGuard, RECEIPT_BYTES_LIMIT, Receipt, RoutingService};
 
 /// The replies of a job that are in no logged receipt yet. A batch without changes logs none.
 #[derive(Debug)]
 pub(super) struct ReceiptDraft {
-    ticket: Ticket,
+    id: JobId,
     /// The number of requests in the job.
     requests: usize,
     slots: Vec<u16>,
@@ -63,21 +61,15 @@ impl ReceiptDraft {
 /// The primary's side.
 impl Pipeline {
     /// Makes each batch of the job that was just loaded log a receipt with its changes.
-    pub(super) fn begin_receipts(&mut self, ticket: Ticket, slot: u16) {
+    pub(super) fn begin_receipts(&mut self, id: JobId, slot: u16) {
         let (requests, mut slots) = (self.routing.held.len(), Vec::new());
         if !self.executor.session.engine.routing().has_one_primary() {
             slots.extend((0..requests).flat_map(|index| self.slots_of_held(index, slot)));
             slots.sort_unstable();
             slots.dedup();
         }
-        self.routing.receipt = Some(Box::new(ReceiptDraft {
-            ticket,
-            requests,
-            slots,
-            first: None,
-            earlier: Vec::new(),
-            start: 0,
-        }));
+        self.routing.receipt =
+            Some(Box::new(ReceiptDraft { id, requests, slots, first: None, earlier: Vec::new(), start: 0 }));
     }
 
     /// Notes where the replies of the batch that begins will be.
@@ -96,7 +88,7 @@ impl Pipeline {
         let gap = session.outgoing.first_missing_reply();
         let (replies, are_all) = draft.replies(gap.and_then(|gap| output.get(..gap)).unwrap_or(output));
         let Some(first) = draft.first.filter(|_| !replies.is_empty()) else { return };
-        let receipt = Receipt { ticket: draft.ticket, first, slots: draft.slots.clone(), replies };
+        let receipt = Receipt { id: draft.id, first, slots: draft.slots.clone(), replies };
         let is_logged = session.engine.log_receipt(receipt, slot);
         if is_logged && are_all && gap.is_none() && session.deferred.is_none() {
             draft.first = None;
@@ -124,7 +116,7 @@ impl Pipeline {
     /// Returns the replies that receipts have for a job of the first `count` held requests, whose primary has not
     /// answered. If a write stays in doubt, the connection closes after them: clients of Redis expect that of a
     /// crash, and many fail on an error.
-    pub(super) async fn recover(&mut self, job: &TicketGuard<'_>, slot: u16, count: usize) -> JobResult {
+    pub(super) async fn recover(&mut self, job: &LaneGuard<'_>, slot: u16, count: usize) -> JobResult {
         let session = &self.executor.session;
         let (routing, client) = (session.engine.routing().clone(), session.client.clone());
         let slots = match routing.has_one_primary() {
@@ -146,7 +138,7 @@ impl Pipeline {
 /// primaries of all its slots have the receipt, because each of them has only its own part of the unit.
 async fn find_replies(
     routing: &Arc<RoutingService>,
-    job: &TicketGuard<'_>,
+    job: &LaneGuard<'_>,
     slots: Vec<Vec<u16>>,
 ) -> Vec<Bytes> {
     // By slot, the index up to which its primary has the replies.
@@ -189,8 +181,8 @@ mod tests {
     use super::*;
 
     fn draft(start: usize) -> ReceiptDraft {
-        let ticket = codec::decode(&[1, 1, 1]).expect("a ticket has three numbers");
-        ReceiptDraft { ticket, requests: 9, slots: Vec::new(), first: Some(0), earlier: Vec::new(), start }
+        let id = codec::decode(&[1, 1, 1]).expect("an ID has three numbers");
+        ReceiptDraft { id, requests: 9, slots: Vec::new(), first: Some(0), earlier: Vec::new(), start }
     }
 
     #[test]
@@ -207,9 +199,9 @@ mod tests {
 
     #[test]
     fn overlapping_receipts_give_each_reply_once() {
-        let (ticket, mut replies) = (draft(0).ticket, Vec::new());
+        let (id, mut replies) = (draft(0).id, Vec::new());
         for (first, bytes, end) in [(0, ":0\r\n:1\r\n", 2), (1, ":1\r\n*1\r\n:2\r\n", 3), (0, ":0\r\n", 1)] {
-            let receipt = Receipt { ticket, first, slots: Vec::new(), replies: bytes.into() };
+            let receipt = Receipt { id, first, slots: Vec::new(), replies: bytes.into() };
             assert_eq!(append_replies(&mut replies, &receipt), end);
         }
         assert_eq!(replies, [":0\r\n", ":1\r\n", "*1\r\n:2\r\n"]);

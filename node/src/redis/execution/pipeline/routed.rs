@@ -243,8 +243,8 @@ impl Pipeline {
         let (mut job, count, only_reads) = self.job(primary, slot);
         let routing = self.executor.session.engine.routing().clone();
         let mut tracking = self.begin_tracking(count);
-        let (began, sent) = (Instant::now(), (!only_reads).then(|| routing.issue_ticket()));
-        job.extension.ticket = sent.as_ref().map(|sent| sent.ticket);
+        let (began, sent) = (Instant::now(), (!only_reads).then(|| routing.take_lane()));
+        job.extension.id = sent.as_ref().map(|sent| sent.id);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
         let JobResult { executed, watched, hits, misses, replies } = match (outcome, sent) {

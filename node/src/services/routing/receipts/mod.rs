@@ -3,8 +3,8 @@
 //! The primary logs a job's replies in the unit of its changes, so an owner has both or neither. A node that has got
 //! no reply never sends the job again. It asks the next primary for the receipt.
 
+mod lanes;
 mod table;
-mod tickets;
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use rumour_transport::{NodeId, PeerInfo, RequestRefused, codec};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 
+use self::lanes::Lanes;
+pub(crate) use self::lanes::{JobId, LaneGuard};
 use self::table::{PassedReceipts, ReceiptTable, Takeover};
 pub(crate) use self::table::{Receipt, ReceiptQuery};
-use self::tickets::Lanes;
-pub(crate) use self::tickets::{Ticket, TicketGuard};
 use super::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary, RoutingService, SILENCE_LIMIT};
 use crate::cluster::slot_set::SlotSet;
 use crate::peers::{Rpc, Serve, VERSION_4};
@@ -67,10 +67,10 @@ impl Receipts {
 }
 
 impl RoutingService {
-    /// Returns the ticket for a job that may write. Keep the guard until the job's outcome is known.
-    pub(crate) fn issue_ticket(&self) -> TicketGuard<'_> {
+    /// Returns the ID for a job that may write. Keep the guard until the job's outcome is known.
+    pub(crate) fn take_lane(&self) -> LaneGuard<'_> {
         let replica = &self.peers.replica;
-        self.receipts.lanes.issue(replica.incarnation, replica.clock.latest())
+        self.receipts.lanes.take(replica.incarnation, replica.clock.latest())
     }
 
     /// Keeps the receipt of a job that this node has executed. Its sender may only have lost the connection.
@@ -81,11 +81,11 @@ impl RoutingService {
     /// Waits for a primary of `slot`, and returns its receipt that may have the reply to a job's command `index`.
     pub(crate) async fn find_receipt(
         self: &Arc<Self>,
-        job: &TicketGuard<'_>,
+        job: &LaneGuard<'_>,
         index: u32,
         slot: u16,
     ) -> Option<Receipt> {
-        let query = ReceiptQuery { ticket: job.ticket, index, sent: job.sent };
+        let query = ReceiptQuery { id: job.id, index, sent: job.sent };
         let ask = async {
             loop {
                 let outcome = match self.primary(slot) {

@@ -11,7 +11,7 @@ use rumour_crdt::Hlc;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::tickets::Ticket;
+use super::lanes::JobId;
 use crate::cluster::slot_set::SlotSet;
 
 /// How long a receipt is kept.
@@ -25,7 +25,7 @@ const BYTES_LIMIT: usize = 12 * 1024 * 1024;
 /// The replies to consecutive commands of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Receipt {
-    pub(crate) ticket: Ticket,
+    pub(crate) id: JobId,
     /// The index of the first of these commands in the job.
     pub(crate) first: u32,
     /// The slots in which the holder has the commands' changes. Empty if every member owns every slot.
@@ -36,7 +36,7 @@ pub(crate) struct Receipt {
 /// Asks for the receipt that may have the reply to one command of a job.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ReceiptQuery {
-    pub(super) ticket: Ticket,
+    pub(super) id: JobId,
     pub(super) index: u32,
     /// A time before the job was sent.
     pub(super) sent: Hlc,
@@ -102,9 +102,9 @@ impl ReceiptTable {
     }
 
     fn insert(&mut self, mut new: Kept, now: Instant) {
-        let Ticket { sender, lane, number } = new.receipt.ticket;
+        let JobId { sender, lane, number } = new.receipt.id;
         let lane = self.lanes.entry((sender, lane)).or_insert(Lane { received: now, parts: Vec::new() });
-        let latest = lane.parts.first().map_or(0, |kept| kept.receipt.ticket.number);
+        let latest = lane.parts.first().map_or(0, |kept| kept.receipt.id.number);
         if number < latest {
             return;
         }
@@ -173,12 +173,8 @@ impl ReceiptTable {
     }
 
     /// Returns the valid receipt for `slot` that begins last before a command's reply, or with it.
-    pub(super) fn find(
-        &self,
-        ReceiptQuery { ticket, index, sent }: ReceiptQuery,
-        slot: u16,
-    ) -> Option<&Receipt> {
-        let lane = self.lanes.get(&(ticket.sender, ticket.lane)).filter(|_| sent >= self.forgotten)?;
+    pub(super) fn find(&self, ReceiptQuery { id, index, sent }: ReceiptQuery, slot: u16) -> Option<&Receipt> {
+        let lane = self.lanes.get(&(id.sender, id.lane)).filter(|_| sent >= self.forgotten)?;
         let later = || {
             let takeovers = self.takeovers.iter().map(|(takeover, _)| takeover);
             takeovers.filter(|takeover| takeover.time > sent && takeover.slots.contains(slot))
@@ -188,7 +184,7 @@ impl ReceiptTable {
         };
         let matches = |receipt: &&Receipt| {
             let has_slot = receipt.slots.is_empty() || receipt.slots.contains(&slot);
-            receipt.ticket == ticket && receipt.first <= index && has_slot
+            receipt.id == id && receipt.first <= index && has_slot
         };
         let valid = lane.parts.iter().filter(is_valid).map(|kept| &kept.receipt);
         valid.filter(matches).max_by_key(|receipt| receipt.first)
@@ -224,8 +220,8 @@ mod tests {
     const SENT_MS: u64 = 1_000;
 
     fn receipt(lane: u32, number: u64, first: u32, replies: &str) -> Receipt {
-        let ticket = Ticket { sender: 9, lane, number };
-        Receipt { ticket, first, slots: Vec::new(), replies: Bytes::copy_from_slice(replies.as_bytes()) }
+        let id = JobId { sender: 9, lane, number };
+        Receipt { id, first, slots: Vec::new(), replies: Bytes::copy_from_slice(replies.as_bytes()) }
     }
 
     fn holding(receipts: &[&Receipt]) -> ReceiptTable {
@@ -240,7 +236,7 @@ mod tests {
     }
 
     fn find<'a>(table: &'a ReceiptTable, of: &Receipt, index: u32, slot: u16) -> Option<&'a Receipt> {
-        table.find(ReceiptQuery { ticket: of.ticket, index, sent: Hlc::from_parts(SENT_MS, 0) }, slot)
+        table.find(ReceiptQuery { id: of.id, index, sent: Hlc::from_parts(SENT_MS, 0) }, slot)
     }
 
     fn has(table: &ReceiptTable, receipt: &Receipt) -> bool {

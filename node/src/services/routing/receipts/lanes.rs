@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Identifies one attempt to have a job executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ticket {
+pub(crate) struct JobId {
     /// The incarnation of the client's node.
     pub(super) sender: u64,
     pub(super) lane: u32,
@@ -17,9 +17,9 @@ pub(crate) struct Ticket {
     pub(super) number: u64,
 }
 
-/// A guard that keeps other jobs off a ticket's lane.
-pub(crate) struct TicketGuard<'a> {
-    pub(crate) ticket: Ticket,
+/// A guard that keeps other jobs off a job's lane.
+pub(crate) struct LaneGuard<'a> {
+    pub(crate) id: JobId,
     /// A time before the job was sent.
     pub(super) sent: Hlc,
     lanes: &'a Lanes,
@@ -36,19 +36,19 @@ struct FreeLanes {
 }
 
 impl Lanes {
-    pub(super) fn issue(&self, sender: u64, sent: Hlc) -> TicketGuard<'_> {
+    pub(super) fn take(&self, sender: u64, sent: Hlc) -> LaneGuard<'_> {
         let FreeLanes { free, created } = &mut *self.0.lock();
         let (lane, latest) = free.pop().unwrap_or_else(|| {
             *created += 1;
             (*created, 0)
         });
-        TicketGuard { ticket: Ticket { sender, lane, number: latest + 1 }, sent, lanes: self }
+        LaneGuard { id: JobId { sender, lane, number: latest + 1 }, sent, lanes: self }
     }
 }
 
-impl Drop for TicketGuard<'_> {
+impl Drop for LaneGuard<'_> {
     fn drop(&mut self) {
-        self.lanes.0.lock().free.push((self.ticket.lane, self.ticket.number));
+        self.lanes.0.lock().free.push((self.id.lane, self.id.number));
     }
 }
 
@@ -59,10 +59,10 @@ mod tests {
     #[test]
     fn lane_is_reused_with_a_higher_number_once_its_job_has_ended() {
         let lanes = Lanes::default();
-        let (first, second) = (lanes.issue(7, Hlc::ZERO), lanes.issue(7, Hlc::ZERO));
-        let ended = first.ticket;
-        assert_ne!(ended.lane, second.ticket.lane);
+        let (first, second) = (lanes.take(7, Hlc::ZERO), lanes.take(7, Hlc::ZERO));
+        let ended = first.id;
+        assert_ne!(ended.lane, second.id.lane);
         drop(first);
-        assert_eq!(lanes.issue(7, Hlc::ZERO).ticket, Ticket { number: ended.number + 1, ..ended });
+        assert_eq!(lanes.take(7, Hlc::ZERO).id, JobId { number: ended.number + 1, ..ended });
     }
 }
