@@ -25,7 +25,7 @@ use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::ForwardedTracking;
-use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Primary, TermGuard};
+use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Mandate, Primary, TermGuard};
 
 /// The maximum number of requests that are routed together.
 const HELD_LIMIT: usize = 1024;
@@ -45,6 +45,8 @@ pub(super) struct Routing {
     pub(super) led: Option<(u16, Capability)>,
     /// Delays a handover until the end of the batch, and until its messages are delivered.
     pub(super) term: Option<TermGuard>,
+    /// The mandate of the oldest routed request whose reply is not confirmed yet.
+    mandate: Option<Mandate>,
     /// Whether the replies must wait until the other nodes have what they show.
     needs_barrier: bool,
     has_written: bool,
@@ -56,6 +58,12 @@ impl Routing {
     pub(super) fn drop_held(&mut self) {
         self.held.clear();
         self.held_since = None;
+    }
+
+    /// Forgets a mandate that no reply needs.
+    #[inline]
+    pub(super) fn drop_unused_mandate(&mut self) {
+        self.mandate.take_if(|_| !self.needs_barrier);
     }
 }
 
@@ -84,7 +92,7 @@ impl Pipeline {
     /// Returns whether this node may execute a request now. It must then do so within the current batch.
     pub(in crate::redis::execution) fn runs_here(&mut self, args: Args<'_>) -> bool {
         self.executor.session.is_routed = false;
-        if !self.executor.session.engine.has_peers() && self.routing.routed_for.is_none() {
+        if !self.executor.session.engine.needs_primary() && self.routing.routed_for.is_none() {
             return true;
         }
         let Some((command, slot)) = self.slot_of(args) else {
@@ -96,6 +104,7 @@ impl Pipeline {
         // The guard of the term keeps the slot here until the batch ends.
         if self.routing.led != led {
             let Primary::Here(term) = self.primary(command, slot) else { return false };
+            self.routing.mandate.get_or_insert(term.mandate);
             self.routing.term.get_or_insert(term);
             self.routing.led = led;
         }
@@ -188,22 +197,33 @@ impl Pipeline {
         self.routing.needs_barrier || self.executor.session.outgoing.is_awaited()
     }
 
-    /// Waits until the other nodes have the writes and the messages that the replies in `output` show.
-    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) {
+    /// Waits until the other nodes have the writes and the messages that the replies in `output` show. Returns
+    /// `false` if another primary may have taken over. The replies are then dropped, and the connection must close.
+    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) -> bool {
         if self.executor.session.outgoing.is_awaited() {
             self.executor.session.settle_messages(output).await;
             self.routing.term = None;
         }
         if !self.routing.needs_barrier {
-            return;
+            return true;
         }
         let routing = self.executor.session.engine.routing();
         if std::mem::take(&mut self.routing.has_written) {
             routing.count_writes();
         }
-        routing.barrier().await;
+        match self.routing.mandate {
+            Some(mandate) if !routing.confirm(mandate).await => {
+                output.clear();
+                self.executor.session.closing = true;
+                return false;
+            }
+            Some(_) => {}
+            None => routing.barrier().await,
+        }
         // A deferred reply may write too, so the barrier is passed again after it.
         self.routing.needs_barrier = self.executor.session.deferred.is_some();
+        self.routing.drop_unused_mandate();
+        true
     }
 
     /// Makes one attempt to have the held requests executed by their primary.
@@ -211,7 +231,8 @@ impl Pipeline {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
-        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT;
+        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT
+            || routing.is_cut_off();
         if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
             return;
         }
@@ -247,7 +268,7 @@ impl Pipeline {
         job.extension.id = sent.as_ref().map(|sent| sent.id);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
-        let JobResult { executed, watched, hits, misses, replies } = match (outcome, sent) {
+        let JobResult { executed, watched, hits, misses, replies, .. } = match (outcome, sent) {
             (Ok(result), _) => result,
             (Err(_), None) => return false,
             (Err(_), Some(sent)) => Box::pin(self.recover(&sent, slot, count)).await,

@@ -57,7 +57,9 @@ impl Receipts {
 
     /// Records that a node claims `slots`, or that this one is about to lead them.
     pub(super) fn handle_takeover(&self, incarnation: u64, time: Hlc, slots: SlotSet) {
-        self.table.lock().handle_takeover(Takeover { incarnation, time, slots }, Instant::now());
+        if !slots.is_empty() {
+            self.table.lock().handle_takeover(Takeover { incarnation, time, slots }, Instant::now());
+        }
     }
 
     /// Drops old receipts. Must be called regularly.
@@ -70,7 +72,7 @@ impl RoutingService {
     /// Returns the ID for a job that may write. Keep the guard until the job's outcome is known.
     pub(crate) fn take_lane(&self) -> LaneGuard<'_> {
         let replica = &self.peers.replica;
-        self.receipts.lanes.take(replica.incarnation, replica.clock.latest())
+        self.receipts.lanes.take(replica.incarnation, replica.clock.send_time())
     }
 
     /// Keeps the receipt of a job that this node has executed. Its sender may only have lost the connection.
@@ -108,16 +110,22 @@ impl RoutingService {
     /// Executes a query if this node is the primary of `slot`. The result has the encoded receipt, or no bytes.
     pub(crate) async fn answer_query(self: &Arc<Self>, query: ReceiptQuery, slot: u16) -> JobResult {
         let deadline = Instant::now() + CLAIM_PATIENCE;
-        while !matches!(self.primary(slot), Primary::Here(_)) {
+        let mandate = loop {
+            if let Primary::Here(term) = self.primary(slot) {
+                break term.mandate;
+            }
             if !self.await_claim(slot, deadline).await {
                 return JobResult::default();
             }
-        }
+        };
         let replies = self.receipts.table.lock().find(query, slot).and_then(|it| codec::encode(it).ok());
         // If this node has executed the job, the members may still lack its changes.
-        self.peers.replica.await_logged().await;
-        self.barrier().await;
-        JobResult { executed: 1, replies: replies.unwrap_or_default(), ..JobResult::default() }
+        let is_answered = replies.is_none() || self.confirm(mandate).await;
+        JobResult {
+            executed: is_answered.into(),
+            replies: replies.unwrap_or_default(),
+            ..JobResult::default()
+        }
     }
 
     /// Copies a member's writes with their receipts. Returns whether that succeeded.
