@@ -17,7 +17,6 @@ use crate::base::route::Route;
 use crate::cluster::slot_set::SlotSet;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_3, VERSION_4, unavailable};
 use crate::replica::outbox::AckTracker;
-use crate::services::sync::Thoroughness;
 
 /// The interval at which the surroundings are read, and a failed round is repeated.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -182,10 +181,16 @@ impl RoutingService {
         loop {
             self.refresh();
             self.start_sessions();
+            self.receipts.expire();
             if let Some(is_claim) = self.update(Primaries::poll_round) {
                 let kept = self.announce(is_claim).await;
                 let is_complete = kept.is_some();
-                self.update(|primaries| primaries.finish_round(kept));
+                let replica = &self.peers.replica;
+                // The takeover is recorded under the lock, so that no command precedes it.
+                self.update(|primaries| {
+                    let taken = primaries.finish_round(kept);
+                    self.receipts.handle_takeover(replica.incarnation, replica.clock.send_time(), taken);
+                });
                 self.changed.notify_waiters();
                 // The answers may have made this node the first candidate.
                 if is_complete && !is_claim {
@@ -202,7 +207,7 @@ impl RoutingService {
         for session in due {
             let service = self.clone();
             self.sessions.spawn(&self.peers, session.incarnation, async move {
-                if service.sync.sync_with(&session.node, Thoroughness::Everything).await {
+                if service.catch_up_with(&session.node).await {
                     service.update(|primaries| primaries.handle_synced(&session));
                     service.wake.notify_one();
                 }
@@ -313,6 +318,9 @@ impl Serve<Announcement> for RoutingService {
         let has_resigned = theirs.candidacy.offers.is_empty();
         self.activate();
         self.refresh();
+        if is_claim {
+            self.receipts.handle_takeover(from.incarnation, theirs.clock, theirs.candidacy.keeps.clone());
+        }
         self.receive(&peer, theirs);
         self.wake.notify_one();
         // The answer lets a stopping primary close its connections, so its replies must have arrived.

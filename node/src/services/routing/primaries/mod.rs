@@ -299,17 +299,20 @@ impl Primaries {
     }
 
     /// Ends a round. `kept` has the slots that the members keep, or is `None` if one of them did not answer.
-    pub(super) fn finish_round(&mut self, kept: Option<SlotSet>) {
+    /// Returns the slots that this node begins to lead.
+    pub(super) fn finish_round(&mut self, kept: Option<SlotSet>) -> SlotSet {
         let claimed = std::mem::replace(&mut self.claiming, SlotSet::none());
         let Some(kept) = kept else {
             self.has_news = true;
-            return;
+            return SlotSet::none();
         };
         let held = self.distant.values().map(|(_, candidate)| &candidate.holds);
         let won = held.fold(without(claimed, &kept), without);
-        self.leads = &self.leads | &without(won.clone(), &self.behind);
+        let taken = without(won.clone(), &self.behind);
+        self.leads = &self.leads | &taken;
         self.begin_catch_up(&won & &self.behind);
         self.decide(false);
+        taken
     }
 
     /// Returns the slots that this node has ceased to lead. Once their commands have ended and their writes were
