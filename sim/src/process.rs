@@ -90,7 +90,7 @@ impl SimProcess {
     }
 
     /// Ends the work that the process [serves](Self::serve). Its other tasks run again, so that they notice the end of
-    /// their node. The caller must have killed the socket.
+    /// their node. Its socket must be dead if it is paused.
     pub(crate) fn kill(&self) {
         self.0.is_killed.send_replace(true);
         self.resume();

@@ -229,7 +229,9 @@ impl Cluster {
         let Running { node, watch } = running;
         // A node that never met its cluster has nobody to hand its data to.
         let is_alone = node.configuration().is_none();
+        process.resume();
         let left = process.run(part(node)).await;
+        process.kill();
         watch.end();
         if left.is_err() || is_alone {
             self.lose_memory(&watch);

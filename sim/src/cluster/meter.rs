@@ -10,6 +10,23 @@ use super::Cluster;
 use crate::check::{Checked, require_in};
 use crate::net::Traffic;
 
+pub(crate) const QUIET: &str = "an idle cluster goes quiet";
+
+/// The requests that an idle node may send to each peer in a minute, by their kind in the wire protocol. It
+/// sends no other kind, apart from those of sync sessions.
+const REQUESTS_PER_MINUTE: [(u8, u64); 5] = [
+    (5, 40),  // clock readings
+    (23, 12), // maintenance windows
+    (29, 18), // settlements of evictions
+    (32, 12), // configuration progress
+    (33, 7),  // leases
+];
+/// The bytes that an idle node may send to each peer in a second.
+const BYTES_PER_SECOND: u64 = 2_600;
+/// The request with which members watch their primary once a command has been routed, and its bytes with the reply.
+const HEARTBEAT: u8 = 80;
+const HEARTBEAT_BYTES: u64 = 300;
+
 /// A counter of the network, or the sum of one counter over the running nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Count {
@@ -137,9 +154,29 @@ impl Work<'_> {
         }
     }
 
-    /// Returns the kinds of request that nodes have ever received.
-    pub(crate) fn request_kinds(&self) -> impl Iterator<Item = u8> {
-        self.end.requests.keys().copied()
+    /// Fails if the nodes have sent more than an idle cluster does in `seconds`. That includes `invalidations` requests
+    /// that a fault has left behind, and heartbeats if the cluster `has_routed` a command.
+    pub(crate) fn require_idle(&self, seconds: u64, invalidations: u64, has_routed: bool) -> Checked {
+        let (nodes, sessions) = (self.end.nodes.len() as u64, self.get(Count::Sessions));
+        let (links, heartbeats) =
+            (nodes * (nodes - 1), u64::from(has_routed) * (nodes - 1) * 2 * (seconds + 1));
+        for &kind in self.end.requests.keys() {
+            let rate =
+                REQUESTS_PER_MINUTE.iter().find(|(known, _)| *known == kind).map_or(0, |(_, rate)| *rate);
+            let allowed = match Count::Requests(kind) {
+                Count::SYNC_REQUESTS => 2 * sessions + links,
+                Count::MERGED_REQUESTS => sessions + links,
+                Count::INVALIDATION_REQUESTS => invalidations,
+                Count::Requests(HEARTBEAT) => heartbeats,
+                _ => links * (rate * seconds).div_ceil(60),
+            };
+            self.require(QUIET, Count::Requests(kind), 0..=allowed)?;
+        }
+        self.require(
+            QUIET,
+            Count::Bytes,
+            0..=links * seconds * BYTES_PER_SECOND + heartbeats * HEARTBEAT_BYTES,
+        )
     }
 
     /// Fails with `rule` unless `count` has grown by a number in `allowed`.

@@ -33,7 +33,7 @@ use rumour::{Cache, ClusterKey, MemoryLimit, Node, NodeBuilder, Tuning};
 use tokio::time::{Instant, sleep, timeout};
 
 pub(crate) use self::fault_points::Injector;
-pub(crate) use self::meter::{Count, Meter};
+pub(crate) use self::meter::{Count, Meter, QUIET};
 use crate::check::{Ledger, Watch};
 use crate::clock::SimClock;
 use crate::net::node_address;
@@ -296,6 +296,11 @@ impl Cluster {
     pub fn running(&self) -> Vec<usize> {
         let members = self.shared.members.lock();
         (0..members.len()).filter(|node| members[*node].running.is_some()).collect()
+    }
+
+    /// Returns the running nodes that are not paused, which are those that a client can call.
+    pub(crate) fn responsive(&self) -> Vec<usize> {
+        self.running().into_iter().filter(|node| !self.is_paused(*node)).collect()
     }
 
     /// Returns whether a node has ever been started.

@@ -225,7 +225,7 @@ impl Client {
             if self.cluster.clients_rest() {
                 continue;
             }
-            let Some(&node) = self.cluster.running().choose(&mut self.rng) else { continue };
+            let Some(&node) = self.cluster.responsive().choose(&mut self.rng) else { continue };
             if let Some(engine) = self.cluster.engine(node)
                 && engine.is_serving()
             {

@@ -43,7 +43,7 @@ async fn write_fillers(cluster: Cluster) {
     cluster.world().parameter("pressure", (pause_ms_max, value_bytes, deletes));
     for count in 0_u64.. {
         sleep(Duration::from_millis(rng.random_range(1..=pause_ms_max))).await;
-        let engine = cluster.running().choose(&mut rng).and_then(|node| cluster.engine(*node));
+        let engine = cluster.responsive().choose(&mut rng).and_then(|node| cluster.engine(*node));
         let Some(engine) = engine.filter(|_| !cluster.clients_rest()) else { continue };
         let key = format!("filler-{}", rng.random_range(0..KEYS));
         let value = Bytes::from(format!("{count:.<value_bytes$}"));
@@ -64,7 +64,7 @@ async fn write_tombstones(cluster: Cluster, key_bytes: usize) {
     let mut rng = cluster.world().rng("pressure");
     for count in 0_u64.. {
         sleep(Duration::from_millis(rng.random_range(1..=100))).await;
-        let cache = cluster.running().choose(&mut rng).and_then(|node| cluster.cache(*node));
+        let cache = cluster.responsive().choose(&mut rng).and_then(|node| cluster.cache(*node));
         let Some(cache) = cache.filter(|_| !cluster.clients_rest()) else { continue };
         let (key, value) = (format!("{count:.<key_bytes$}"), Bytes::from(format!("deleted {count}")));
         cluster.ledger().lock().issue(key.as_bytes(), &value);

@@ -21,6 +21,14 @@ pub(crate) struct RoutedClient {
 }
 
 impl RoutedClient {
+    /// Opens a connection without selecting a route. Returns `None` if the node is down.
+    pub(crate) fn open(cluster: &Cluster, node: usize, level: Consistency) -> Option<Self> {
+        Some(Self {
+            client: RedisClient::connect(&cluster.engine(node)?, level),
+            process: cluster.process(node)?,
+        })
+    }
+
     pub(crate) async fn connect(cluster: &Cluster, node: usize, route: &str) -> Result<Self, Failed> {
         Self::connect_at(cluster, node, route, Consistency::One).await
     }
@@ -32,8 +40,7 @@ impl RoutedClient {
         level: Consistency,
     ) -> Result<Self, Failed> {
         let down = || Failed::Other(format!("{} is down", node_name(node)));
-        let (engine, process) = cluster.engine(node).zip(cluster.process(node)).ok_or_else(down)?;
-        let mut client = Self { client: RedisClient::connect(&engine, level), process };
+        let mut client = Self::open(cluster, node, level).ok_or_else(down)?;
         client.call(&["RUMOUR.ROUTE", route]).await?;
         Ok(client)
     }

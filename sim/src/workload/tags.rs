@@ -92,7 +92,7 @@ impl TagClients {
     async fn work(self, mut rng: SmallRng, reads_per_write: u32) {
         loop {
             sleep(Duration::from_millis(rng.random_range(1..120))).await;
-            let running = self.cluster.running();
+            let running = self.cluster.responsive();
             let Some(&node) = running.choose(&mut rng).filter(|_| !self.cluster.clients_rest()) else {
                 continue;
             };

@@ -30,7 +30,6 @@ pub(super) enum Fault {
     Rejoin,
     Crash,
     Partition,
-    /// Its traffic is held up, as if its process were suspended.
     Pause,
     /// Its clock jumps, so that it resigns.
     WrongClock,
@@ -61,7 +60,12 @@ impl Fault {
 
     /// Returns whether two primaries may execute commands at once.
     pub(super) fn splits(self) -> bool {
-        matches!(self, Self::Partition | Self::Pause | Self::BadNetwork)
+        matches!(self, Self::Partition | Self::BadNetwork)
+    }
+
+    /// Returns whether the primary may be replaced while it runs, so that its unanswered writes merge late.
+    pub(super) fn deposes(self) -> bool {
+        self.splits() || self == Self::Pause
     }
 
     fn stops_primary(self) -> bool {
@@ -134,10 +138,11 @@ impl Clients<'_> {
                     None => RoutedClient::connect(cluster, node, route).await?,
                 };
                 let outcome = step(&mut client).await;
-                (connection, gap_max) = (Some(client), gap_max.max(succeeded.elapsed()));
+                connection = (outcome != Err(Failed::Closed)).then_some(client);
+                gap_max = gap_max.max(succeeded.elapsed());
                 match outcome {
                     Ok(()) => succeeded = Instant::now(),
-                    Err(Failed::Other(error)) => {
+                    Err(Failed::Other(error) | Failed::Unconfirmed(error)) => {
                         return Err(Failed::Other(format!("{fault:?}, {}: {error}", node_name(node))));
                     }
                     Err(failure) => self.failures.borrow_mut().push(failure),
@@ -146,7 +151,7 @@ impl Clients<'_> {
             let pause_ms = if self.is_busy.get() { 0..20 } else { 100..700 };
             sleep(Duration::from_millis(rng.random_range(pause_ms))).await;
         }
-        let (bound, rule) = match fault.splits() {
+        let (bound, rule) = match fault.deposes() {
             true => (REPLY_BOUND, "both sides of a partition continue"),
             false => (FAILOVER_BOUND, "commands succeed soon after the primary has gone"),
         };
@@ -220,7 +225,7 @@ impl Clients<'_> {
                 return REPLY_BOUND + SECOND;
             }
             Fault::Pause => {
-                cluster.stall(primary);
+                cluster.pause(primary);
                 return FAILOVER_BOUND;
             }
             Fault::WrongClock => {

@@ -46,7 +46,7 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
     for fault in Fault::draw(cluster) {
         let (channel, primary) =
             (Channel::new(cluster, &format!("{fault:?}")), primary_of(cluster, &key_named(""))?);
-        let nodes = Vec::from_iter((0..cluster.len()).filter(|node| *node != primary || fault.splits()));
+        let nodes = Vec::from_iter((0..cluster.len()).filter(|node| *node != primary || fault.deposes()));
         let publish =
             repeat_during(cluster, fault, "decisions", async |client| channel.publish(client).await);
         let received = receive_during(cluster, &nodes, &channel.name, publish).await?;

@@ -4,6 +4,7 @@
 //! All keys start with [`SEQUENTIAL_MARK`], so the ledger ignores them and the scripts check their values.
 
 mod counters;
+pub(super) mod failover;
 mod faults;
 mod hyperloglogs;
 mod interleavings;
@@ -16,6 +17,7 @@ use std::num::NonZeroU16;
 use std::time::Duration;
 
 use rand::Rng;
+use rand::rngs::SmallRng;
 use rumour::Tuning;
 
 use self::faults::Fault;
@@ -109,6 +111,15 @@ async fn run(world: World, nodes: usize, check: impl AsyncFnOnce(&Cluster) -> Re
     let nodes = if nodes == 3 && rng.random_ratio(1, 3) { rng.random_range(4..=5) } else { nodes };
     world.parameter("cluster_nodes", nodes);
     let cluster = Cluster::new(world.clone(), nodes, Tuning::default(), Writers::Anyone);
+    draw_conditions(&cluster, &mut rng);
+    cluster.start_all().await;
+    let checked =
+        if all_settled(&cluster, &cluster.running()).await { check(&cluster).await } else { Ok(()) };
+    finish(&cluster, checked).await
+}
+
+/// Draws the links and the clocks of a healthy cluster. Returns the links' faults.
+fn draw_conditions(cluster: &Cluster, rng: &mut SmallRng) -> LinkFaults {
     let links = LinkFaults {
         latency_ms: rng.random_range(1..=10),
         jitter_ms: rng.random_range(0..=3),
@@ -116,16 +127,17 @@ async fn run(world: World, nodes: usize, check: impl AsyncFnOnce(&Cluster) -> Re
         hold_back_ms_max: 30,
         ..LinkFaults::NONE
     };
-    world.parameter("links", links);
-    world.network().set_faults(links);
+    cluster.world().parameter("links", links);
+    cluster.world().network().set_faults(links);
     if rng.random() {
-        skew_clocks(&cluster, &mut rng);
+        skew_clocks(cluster, rng);
     }
-    cluster.start_all().await;
-    if all_settled(&cluster, &cluster.running()).await
-        && let Err(error) = check(&cluster).await
-    {
-        world.violation("commands succeed in a healthy cluster", error.to_string());
+    links
+}
+
+async fn finish(cluster: &Cluster, checked: Result<(), Failed>) -> Figures {
+    if let Err(error) = checked {
+        cluster.violation("commands succeed in a healthy cluster", error.to_string());
     }
     let converged = cluster.converge(CONVERGENCE_BOUND).await;
     cluster.end().await;

@@ -102,7 +102,8 @@ impl Queue<'_> {
         };
         let outcome = client.call(pop).await;
         let mut history = self.history.borrow_mut();
-        history.unanswered_pops += usize::from(matches!(outcome, Err(Failed::Unconfirmed(_))));
+        // After a crash, a pop that the successor has gets its reply.
+        history.unanswered_pops += usize::from(self.fault.deposes() && outcome == Err(Failed::Closed));
         if let Some(element) = popped(outcome?)? {
             history
                 .deliveries

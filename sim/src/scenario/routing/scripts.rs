@@ -26,8 +26,8 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
             moved.set(moved.get() + amount);
             let balances = client.call(&["MGET", &from, &to]).await?.items()?;
             let balances = balances.into_iter().map(Reply::number).collect::<Result<Vec<_>, _>>()?;
-            // After a split, sync merges the two keys separately.
-            let is_balanced = balances.iter().sum::<i64>() == 0 || fault.splits();
+            // Sync merges the two keys of a deposed primary separately.
+            let is_balanced = balances.iter().sum::<i64>() == 0 || fault.deposes();
             require(cluster, is_balanced, "a script is atomic", || format!("{fault:?}: {balances:?}"));
             Ok(())
         };

@@ -292,8 +292,10 @@ impl<'a> Faults<'a> {
                 let (left, right) = shuffled.split_at(rng.random_range(1..shuffled.len()));
                 let bridge = usize::from(right.len() > 1 && rng.random_ratio(1, 6));
                 let cut = if fault == Fault::Cut { Cut::BothWays } else { Cut::OneWay };
-                self.cluster.cut(cut, left, &right[bridge..]);
-                self.is_cut_clean = fault == Fault::Cut && bridge == 0;
+                let (left, right) =
+                    if self.plan.breaks_links { (&left[..1], &right[..1]) } else { (left, &right[bridge..]) };
+                self.cluster.cut(cut, left, right);
+                self.is_cut_clean = fault == Fault::Cut && left.len() + right.len() == shuffled.len();
                 Undo::Join
             }
             Fault::SlowLink => {
@@ -310,7 +312,11 @@ impl<'a> Faults<'a> {
                 Undo::Link(node, to)
             }
             Fault::Stall => {
-                self.cluster.stall(node);
+                if self.plan.pauses {
+                    self.cluster.pause(node)
+                } else {
+                    self.cluster.stall(node)
+                }
                 Undo::Resume(node)
             }
             Fault::Crash => {

@@ -12,7 +12,7 @@ use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rumour::values::Kind;
-use rumour::{EvictionPolicy, MemoryLimit, Tuning};
+use rumour::{EvictionPolicy, MemoryLimit, Partition, Tuning};
 use tokio::time::sleep;
 
 use super::common::{
@@ -167,6 +167,9 @@ fn draw_cluster(world: &World, plan: &Plan, rng: &mut SmallRng) -> (Cluster, usi
     }
     if plan.uses_locks {
         cluster.use_locks();
+    }
+    if plan.needs_majority {
+        cluster.configure(|_, builder| builder.partition(Partition::Majority));
     }
     let zones: Vec<Option<u8>> = match rng.random_ratio(1, 3) {
         true => (0..plan.nodes).map(|_| Some(rng.random_range(0..3))).collect(),

@@ -50,6 +50,12 @@ pub(super) struct Plan {
     pub(super) is_reckless: bool,
     pub(super) accepts_loss: bool,
     pub(super) uses_locks: bool,
+    /// Whether routed commands need a majority. Only a cluster in which all nodes own every key can require that.
+    pub(super) needs_majority: bool,
+    /// Whether a stall stops the node's tasks and timers too.
+    pub(super) pauses: bool,
+    /// Whether a cut breaks a single link.
+    pub(super) breaks_links: bool,
     /// The number of clients that tag and invalidate values.
     pub(super) tag_clients: usize,
     /// Whether the nodes' code is delayed and fails at its marked points while the other faults last.
@@ -137,6 +143,9 @@ impl Plan {
             is_reckless: world.rng("reckless").random_ratio(1, 3),
             accepts_loss: world.rng("accepts loss").random_ratio(3, 4),
             uses_locks: world.rng("uses locks").random_ratio(1, 3),
+            needs_majority: owners.is_none() && world.rng("needs majority").random(),
+            pauses: world.rng("pauses").random(),
+            breaks_links: world.rng("breaks links").random_ratio(1, 4),
             tag_clients: if world.rng("uses tags").random() { 2 } else { 0 },
             has_point_faults: world.rng("has point faults").random(),
             has_low_limits: world.rng("has low limits").random(),

@@ -81,7 +81,8 @@ impl Context {
     /// Waits a little, and returns the cache of some running node.
     async fn next_cache(&self, rng: &mut SmallRng, pause_ms_max: u64) -> Cache {
         loop {
-            if let Some(cache) = self.cluster.running().choose(rng).and_then(|node| self.cluster.cache(*node))
+            if let Some(cache) =
+                self.cluster.responsive().choose(rng).and_then(|node| self.cluster.cache(*node))
             {
                 sleep(Duration::from_millis(rng.random_range(1..=pause_ms_max))).await;
                 return cache;

@@ -6,21 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::stage::Stage;
 use crate::check::Checked;
-use crate::cluster::{Cluster, Count, REMOVAL_BOUND};
-
-const QUIET: &str = "an idle cluster goes quiet";
-
-/// The requests that an idle node may send to each peer in a minute, by their kind in the wire protocol. It
-/// sends no other kind, apart from those of sync sessions.
-const REQUESTS_PER_MINUTE: [(u8, u64); 5] = [
-    (5, 40),  // clock readings
-    (23, 12), // maintenance windows
-    (29, 18), // settlements of evictions
-    (32, 12), // configuration progress
-    (33, 7),  // leases
-];
-/// The bytes that an idle node may send to each peer in a second.
-const BYTES_PER_SECOND: u64 = 2_600;
+use crate::cluster::{Cluster, Count, QUIET, REMOVAL_BOUND};
 
 /// Checks that a converged cluster without clients transfers and repairs nothing, and reports no problem.
 pub(in super::super) async fn check_quiet(cluster: &Cluster, has_had_faults: bool) -> Checked {
@@ -74,17 +60,7 @@ pub(super) async fn probe(stage: &mut Stage) -> Checked {
         Count::Sessions,
         per_round * (rounds - 1)..=links * (rounds + 2),
     )?;
-    let of_sessions = [Count::SYNC_REQUESTS, Count::MERGED_REQUESTS];
-    for kind in work.request_kinds().filter(|kind| !of_sessions.contains(&Count::Requests(*kind))) {
-        let rate = REQUESTS_PER_MINUTE.iter().find(|(known, _)| *known == kind).map_or(0, |(_, rate)| *rate);
-        let allowed = match Count::Requests(kind) == Count::INVALIDATION_REQUESTS && stage.has_had_faults {
-            true => late_invalidation_requests(cluster),
-            false => links * (rate * seconds).div_ceil(60),
-        };
-        work.require(QUIET, Count::Requests(kind), 0..=allowed)?;
-    }
-    work.require(QUIET, Count::SYNC_REQUESTS, 0..=2 * work.get(Count::Sessions) + links)?;
-    work.require(QUIET, Count::MERGED_REQUESTS, 0..=work.get(Count::Sessions) + links)?;
-    work.require(QUIET, Count::Bytes, 0..=links * seconds * BYTES_PER_SECOND)?;
+    let late = if stage.has_had_faults { late_invalidation_requests(cluster) } else { 0 };
+    work.require_idle(seconds, late, stage.has_routed)?;
     stage.check_undisturbed(&meter)
 }

@@ -145,6 +145,7 @@ async fn run_on(stage: &mut Stage) -> Checked {
         stage.cluster.world().trace().note(format_args!("probe {probe:?}"));
         let named = |broken: Broken| Broken { detail: format!("{probe:?}: {}", broken.detail), ..broken };
         stage.has_had_faults |= probe.injects_fault();
+        stage.has_routed |= matches!(probe, Probe::Reuse | Probe::Bandwidth);
         probe.run(stage).await.map_err(named)?;
     }
     stage.settle().await?;

@@ -37,6 +37,8 @@ pub(super) struct Stage {
     pub(super) setup: Setup,
     /// Whether an earlier probe has injected a fault or changed the members.
     pub(super) has_had_faults: bool,
+    /// Whether an earlier probe has sent routed commands.
+    pub(super) has_routed: bool,
     names: u64,
 }
 
@@ -104,7 +106,7 @@ impl Stage {
         for node in 0..cluster.len() {
             cluster.limit_memory(node, MemoryLimit { bytes: setup.memory_bytes, policy: setup.policy });
         }
-        Self { cluster, rng, setup, has_had_faults: false, names: 0 }
+        Self { cluster, rng, setup, has_had_faults: false, has_routed: false, names: 0 }
     }
 
     pub(super) async fn found(&self) -> Checked {

@@ -1,0 +1,318 @@
+//! One fault from beginning to end: clients work at all nodes, a script injects the fault, and the cluster recovers.
+
+use std::cell::{Cell, RefCell};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use futures_util::future::{join_all, join3};
+use futures_util::stream::{self, StreamExt};
+use rand::Rng;
+use rand::rngs::SmallRng;
+use rumour::Consistency;
+use rumour::internals::Engine;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::history::{Call, History, Op};
+use super::rules::{Events, Review};
+use super::{NOTICE_BOUND, PRIMARY, Stage};
+use crate::cluster::{Cluster, node_name};
+use crate::scenario::common::{all_settled, pass, require, start};
+use crate::scenario::routing::faults::await_one_primary;
+use crate::scenario::routing::{CONVERGENCE_BOUND, SECOND};
+use crate::workload::Failed;
+use crate::workload::routed::{REPLY_BOUND, RoutedClient, call_once};
+
+const CLIENTS_PER_NODE: usize = 2;
+/// The elements that the queue starts with, so that pops and moves change it.
+const FIRST_ELEMENTS: usize = 60;
+/// How long clients send commands in quick succession. They are sparse otherwise, to save real time.
+const HURRY: Duration = Duration::from_millis(400);
+const POLL: Duration = Duration::from_millis(50);
+
+/// The moment in the life of a routed write at which its primary is paused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Moment {
+    /// The command waits in a socket.
+    Sent,
+    /// It has been executed, and no member has it.
+    Executed,
+    /// All members have it, and the client has no reply.
+    Replicated,
+}
+
+pub(super) struct Episode<'a> {
+    pub(super) cluster: &'a Cluster,
+    stage: &'a Stage,
+    name: &'a str,
+    history: History,
+    events: Cell<Events>,
+    rng: RefCell<SmallRng>,
+    /// The operations that get a connection of their own, with their node. `None` ends the episode.
+    extra: RefCell<Option<mpsc::UnboundedSender<(usize, Vec<Op>)>>>,
+    hurried: Notify,
+    hurries_until: Cell<Instant>,
+    rests: Cell<bool>,
+}
+
+impl Stage {
+    /// Runs `script` while clients work, heals what it has broken, and checks the history.
+    pub(super) async fn episode(
+        &self,
+        name: &str,
+        script: impl AsyncFnOnce(&Episode<'_>),
+    ) -> Result<(), Failed> {
+        let (cluster, (extra, mut requested)) = (&self.cluster, mpsc::unbounded_channel());
+        cluster.world().trace().note(format_args!("episode {name}"));
+        let episode = Episode {
+            cluster,
+            stage: self,
+            name,
+            history: History::new(name),
+            events: Cell::default(),
+            rng: RefCell::new(cluster.world().rng(name)),
+            extra: RefCell::new(Some(extra)),
+            hurried: Notify::new(),
+            hurries_until: Cell::new(Instant::now()),
+            rests: Cell::new(false),
+        };
+        let (episode, history) = (&episode, &episode.history);
+        // Nodes choose a primary only once a command is routed.
+        call_once(cluster, PRIMARY, "all", &["INCR", &history.key("probe")]).await?;
+        await_one_primary(cluster).await;
+        let clients = join_all((0..cluster.len() * CLIENTS_PER_NODE).map(|client| episode.work(client)));
+        let extra = stream::poll_fn(|context| requested.poll_recv(context)).for_each_concurrent(
+            None,
+            |(node, ops): (usize, Vec<Op>)| async move {
+                if let Some(mut client) = episode.connect(node).await {
+                    history.perform(&mut client, node, &ops).await;
+                }
+            },
+        );
+        let direct = async {
+            episode.warm_up().await;
+            script(episode).await;
+            episode.recover().await;
+            episode.extra.take();
+        };
+        join3(direct, extra, clients).await;
+        cluster.converge(CONVERGENCE_BOUND).await;
+        Review { cluster, name, events: episode.events.get(), history, calls: history.calls.take() }
+            .check()
+            .await
+    }
+}
+
+impl Episode<'_> {
+    async fn connect(&self, node: usize) -> Option<RoutedClient> {
+        let mut client = RoutedClient::open(self.cluster, node, Consistency::One)?;
+        client.send(&[&["RUMOUR.ROUTE", "all"]]).await.iter().all(Result::is_ok).then_some(client)
+    }
+
+    async fn work(&self, client: usize) {
+        let (node, mut connection) = (client % self.cluster.len(), None);
+        let mut rng = self.cluster.world().rng(&format!("client {client} in {}", self.name));
+        while self.extra.borrow().is_some() {
+            if connection.is_none() {
+                connection = self.connect(node).await;
+            }
+            if let Some(client) = connection.as_mut().filter(|_| !self.rests.get())
+                && !self.history.perform(client, node, &self.history.draw(&mut rng)).await
+            {
+                connection = None;
+            }
+            let pause_ms = if Instant::now() < self.hurries_until.get() { 1..30 } else { 200..1_500 };
+            let _ = timeout(Duration::from_millis(rng.random_range(pause_ms)), self.hurried.notified()).await;
+        }
+    }
+
+    async fn warm_up(&self) {
+        self.send(PRIMARY, vec![Op::Push; FIRST_ELEMENTS]);
+        self.hurry();
+        sleep(HURRY).await;
+        self.hurry();
+        self.sleep_ms(50..=200).await;
+        let calls = self.history.calls.borrow();
+        let failed = calls.iter().find(|call| call.outcome.is_err());
+        self.require(failed.is_none(), "commands succeed in a healthy cluster", || format!("{failed:?}"));
+    }
+
+    async fn recover(&self) {
+        let (cluster, running) = (self.cluster, self.cluster.running());
+        self.rests.set(false);
+        self.mend_links();
+        running.iter().for_each(|node| cluster.resume(*node));
+        self.hurry();
+        let members = Vec::from_iter((0..cluster.len()).filter(|node| cluster.has_started(*node)));
+        for node in members.iter().filter(|node| !running.contains(node)) {
+            start(cluster, *node).await;
+        }
+        let is_serving = |node: &usize| cluster.engine(*node).is_some_and(|engine| engine.is_serving());
+        self.require_service(&Vec::from_iter(running.into_iter().filter(is_serving)), REPLY_BOUND).await;
+        all_settled(cluster, &members).await;
+        await_one_primary(cluster).await;
+        members.iter().for_each(|node| self.burst(*node));
+        pass(cluster, SECOND).await;
+    }
+
+    fn require(&self, holds: bool, rule: &str, detail: impl FnOnce() -> String) {
+        require(self.cluster, holds, rule, || format!("{}: {}", self.name, detail()));
+    }
+
+    pub(super) fn draw(&self, range: RangeInclusive<u64>) -> u64 {
+        self.rng.borrow_mut().random_range(range)
+    }
+
+    pub(super) async fn sleep_ms(&self, range: RangeInclusive<u64>) {
+        sleep(Duration::from_millis(self.draw(range))).await;
+    }
+
+    /// Returns the running nodes other than these.
+    pub(super) fn all_but(&self, nodes: &[usize]) -> Vec<usize> {
+        self.cluster.running().into_iter().filter(|node| !nodes.contains(node)).collect()
+    }
+
+    pub(super) fn mend_links(&self) {
+        self.cluster.join_sides();
+        self.cluster.world().network().heal();
+        self.cluster.world().network().set_faults(self.stage.links);
+    }
+
+    /// Makes the clients busy for a moment.
+    pub(super) fn hurry(&self) {
+        self.hurries_until.set(Instant::now() + HURRY);
+        self.hurried.notify_waiters();
+    }
+
+    /// Stops the clients until the cluster recovers.
+    pub(super) fn rest(&self) {
+        self.rests.set(true);
+    }
+
+    /// Sends a pipeline through a new connection, as soon as the script waits.
+    pub(super) fn send(&self, node: usize, ops: Vec<Op>) {
+        if let Some(extra) = &*self.extra.borrow() {
+            // The receiver lives until the episode ends.
+            let _ = extra.send((node, ops));
+        }
+    }
+
+    /// Sends an operation of each kind to a node.
+    pub(super) fn burst(&self, node: usize) {
+        self.history.every_op().into_iter().for_each(|op| self.send(node, vec![op]));
+    }
+
+    /// Sends a burst to `receiver`, and pauses the primary at that moment of the burst.
+    pub(super) async fn pause_primary(&self, moment: Moment, receiver: usize) {
+        let (cluster, key) = (self.cluster, self.history.key("total"));
+        let nodes = if moment == Moment::Replicated { cluster.running() } else { vec![PRIMARY] };
+        let engines = Vec::from_iter(nodes.into_iter().filter_map(|node| cluster.engine(node)));
+        let total_at = move |engine: &Engine| {
+            engine.get(key.as_bytes()).and_then(|total| String::from_utf8_lossy(&total).parse::<u64>().ok())
+        };
+        let before = engines.first().and_then(&total_at);
+        // Some tasks may handle the acknowledgement first.
+        let mut turns = if moment == Moment::Replicated { self.draw(0..=6) } else { 0 };
+        let has_come = move || {
+            let is_due = moment == Moment::Sent || engines.iter().all(|engine| total_at(engine) > before);
+            let has_come = is_due && turns == 0;
+            turns = turns.saturating_sub(is_due.into());
+            has_come
+        };
+        cluster.pause_when(PRIMARY, has_come);
+        self.burst(receiver);
+        self.await_within(SECOND, "a healthy primary executes commands", || cluster.is_paused(PRIMARY)).await;
+    }
+
+    /// Checks a condition every millisecond until it holds.
+    pub(super) async fn await_within(&self, bound: Duration, rule: &str, holds: impl Fn() -> bool) {
+        let deadline = Instant::now() + bound;
+        while !holds() && Instant::now() < deadline {
+            sleep(Duration::from_millis(1)).await;
+        }
+        self.require(holds(), rule, || format!("not within {bound:?}"));
+    }
+
+    /// Crashes the primary. The other nodes must be running, and able to reach the successor.
+    pub(super) fn crash_primary(&self) {
+        self.cluster.crash(PRIMARY);
+        self.events.set(Events { died: Some(Instant::now()), ..self.events.get() });
+    }
+
+    /// Allows for a primary that is replaced while it runs.
+    pub(super) fn allow_deposition(&self) {
+        self.events.set(Events { deposed: true, ..self.events.get() });
+    }
+
+    /// Allows for a partition.
+    pub(super) fn allow_split(&self) {
+        self.events.set(Events { deposed: true, split: !self.stage.needs_majority, ..self.events.get() });
+    }
+
+    /// Allows for a primary that dies while all members lag.
+    pub(super) fn allow_lag(&self) {
+        self.events.set(Events { lagged: !self.stage.needs_majority, ..self.events.get() });
+    }
+
+    /// Returns the running nodes, other than paused ones, whose status names `primary`.
+    pub(super) fn followers_of(&self, primary: usize) -> Vec<usize> {
+        let named = |node: usize| self.cluster.engine(node)?.status().routing?.primary;
+        let follows = |node: &usize| named(*node).is_some_and(|it| it.as_str() == node_name(primary));
+        self.cluster.responsive().into_iter().filter(follows).collect()
+    }
+
+    /// Checks for some time that at most one node takes itself for the primary.
+    pub(super) async fn require_one_primary(&self, time: Duration) {
+        let until = Instant::now() + time;
+        while Instant::now() < until {
+            let leads = |node: &usize| self.followers_of(*node).contains(node);
+            let primaries = Vec::from_iter(self.cluster.running().into_iter().filter(leads));
+            if primaries.len() > 1 {
+                return self
+                    .require(false, "one broken link leaves one primary", || format!("{primaries:?}"));
+            }
+            sleep(4 * POLL).await;
+        }
+    }
+
+    /// Waits until each of these nodes has answered a new write. Taking longer than `bound` is a violation.
+    pub(super) async fn require_service(&self, nodes: &[usize], bound: Duration) {
+        let key = self.history.key("probe");
+        let probe = async |node: usize| {
+            let mut failure = None;
+            let served = async {
+                while let Err(error) = call_once(self.cluster, node, "all", &["INCR", &key]).await {
+                    failure = Some(error);
+                    sleep(POLL).await;
+                }
+            };
+            let is_served = timeout(bound, served).await.is_ok();
+            self.require(is_served, "service resumes", || {
+                format!("none at {} for {bound:?}, last failure {failure:?}", node_name(node))
+            });
+        };
+        join_all(nodes.iter().map(|node| probe(*node))).await;
+    }
+
+    /// Checks the nodes that a partition has just left without a majority. By default they must continue. Otherwise they
+    /// must answer no write from now on, and nothing once they have had time to notice.
+    pub(super) async fn require_minority(&self, nodes: &[usize], bound: Duration) {
+        let began = Instant::now();
+        nodes.iter().for_each(|node| self.burst(*node));
+        if !self.stage.needs_majority {
+            return self.require_service(nodes, bound).await;
+        }
+        for _ in 0..3 {
+            sleep(NOTICE_BOUND).await;
+            nodes.iter().for_each(|node| self.burst(*node));
+        }
+        sleep(SECOND).await;
+        let calls = self.history.calls.borrow();
+        let is_forbidden = |call: &&Call| {
+            call.sent >= began && call.has_written()
+                || call.sent >= began + NOTICE_BOUND && call.outcome.is_ok()
+        };
+        let answered = calls.iter().filter(|call| nodes.contains(&call.node)).find(is_forbidden);
+        self.require(answered.is_none(), "a minority answers no routed command", || format!("{answered:?}"));
+    }
+}

@@ -1,0 +1,209 @@
+//! The operations of the clients, and the record of their outcomes.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use bytes::Bytes;
+use rand::Rng;
+use rand::rngs::SmallRng;
+use tokio::time::{Instant, timeout};
+
+use crate::check::SEQUENTIAL_MARK;
+use crate::check::linearizable::{Histories, Step};
+use crate::workload::routed::RoutedClient;
+use crate::workload::{Failed, Reply};
+
+/// Maximum time for an outcome, including the longest pause of a node.
+const OUTCOME_BOUND: Duration = Duration::from_secs(45);
+
+const SCRIPT: &str = "redis.call('HINCRBY', KEYS[1], ARGV[1], ARGV[1]) redis.call('HINCRBY', KEYS[2], ARGV[1], ARGV[1]) \
+    return ARGV[1] .. string.rep('x', tonumber(ARGV[2]))";
+
+/// Each call has a number from 1. It uses that number as its value, element or field, so its effect can be traced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Op {
+    /// Takes the lock with this number, which is never released.
+    Lock(usize),
+    /// Takes the mutex.
+    Acquire,
+    /// Releases the mutex if this call has taken it.
+    Release(usize),
+    ReadMutex,
+    Push,
+    Pop,
+    /// Moves an element from the queue to a second list.
+    Move,
+    /// Adds the call's number to its field of one hash.
+    Add,
+    /// Does so in two hashes, and writes a string in between.
+    Transaction {
+        padding_bytes: usize,
+    },
+    /// Does so in two hashes, and returns the call's number with padding.
+    Script {
+        padding_bytes: usize,
+    },
+    /// Reads the sizes of those two hashes in a transaction.
+    Compare,
+    Increment,
+}
+
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) number: usize,
+    pub(super) op: Op,
+    pub(super) node: usize,
+    pub(super) sent: Instant,
+    pub(super) ended: Instant,
+    pub(super) outcome: Result<Reply, Failed>,
+}
+
+impl Call {
+    /// Returns whether the reply says that the call has changed a key.
+    pub(super) fn has_written(&self) -> bool {
+        let is_read = matches!(self.op, Op::ReadMutex | Op::Compare);
+        !is_read && !matches!(self.outcome, Err(_) | Ok(Reply::Bulk(None) | Reply::Integer(0)))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    /// Distinguishes the keys from those of other histories.
+    name: String,
+    /// The calls that have ended.
+    pub(super) calls: RefCell<Vec<Call>>,
+    pub(super) mutex: RefCell<Histories>,
+    sent: Cell<usize>,
+    /// The highest lock that was granted.
+    granted: Cell<usize>,
+    /// The call that was last seen to hold the mutex.
+    holder: Cell<usize>,
+}
+
+impl History {
+    pub(super) fn new(name: &str) -> Self {
+        Self { name: name.replace(' ', "-"), ..Self::default() }
+    }
+
+    pub(super) fn key(&self, name: impl std::fmt::Display) -> String {
+        format!("{SEQUENTIAL_MARK}{}:{name}", self.name)
+    }
+
+    /// Returns one operation of each kind. `Increment` is the last.
+    pub(super) fn every_op(&self) -> [Op; 14] {
+        let (granted, padding_bytes) = (self.granted.get(), 0);
+        [
+            Op::ReadMutex,
+            Op::Compare,
+            Op::Lock(granted),
+            Op::Lock(granted + 1),
+            Op::Release(self.holder.get()),
+            Op::Acquire,
+            Op::Pop,
+            Op::Move,
+            Op::Push,
+            Op::Push,
+            Op::Add,
+            Op::Transaction { padding_bytes },
+            Op::Script { padding_bytes },
+            Op::Increment,
+        ]
+    }
+
+    /// Returns a random operation, or a pipeline of them.
+    pub(super) fn draw(&self, rng: &mut SmallRng) -> Vec<Op> {
+        let (ops, count) = (self.every_op(), if rng.random_ratio(1, 5) { 3 } else { 1 });
+        (0..count).map(|_| ops[rng.random_range(0..ops.len())]).collect()
+    }
+
+    /// Sends the operations at once, and records them. Returns whether the connection can be used again.
+    pub(super) async fn perform(&self, client: &mut RoutedClient, node: usize, ops: &[Op]) -> bool {
+        let first = self.sent.replace(self.sent.get() + ops.len()) + 1;
+        let commands = Vec::from_iter((first..).zip(ops).map(|(number, op)| self.commands(*op, number)));
+        let words: Vec<Vec<&str>> =
+            commands.iter().flatten().map(|words| words.iter().map(String::as_str).collect()).collect();
+        let pipeline = Vec::from_iter(words.iter().map(Vec::as_slice));
+        let (sent, called) = (Instant::now(), self.mutex.borrow_mut().now());
+        let outcomes = timeout(OUTCOME_BOUND, client.send(&pipeline)).await;
+        let (mut outcomes, mut is_open) = (outcomes.unwrap_or_default().into_iter(), true);
+        for ((number, op), commands) in (first..).zip(ops).zip(&commands) {
+            // The outcome of a transaction is its first error, or else the reply to `EXEC`.
+            let outcome = outcomes.by_ref().take(commands.len()).reduce(Result::and);
+            let outcome =
+                outcome.unwrap_or_else(|| Err(Failed::Other(format!("nothing for {OUTCOME_BOUND:?}"))));
+            is_open &= matches!(outcome, Ok(_) | Err(Failed::Unavailable(_)));
+            self.record(Call { number, op: *op, node, sent, ended: Instant::now(), outcome }, called);
+        }
+        is_open
+    }
+
+    fn commands(&self, op: Op, number: usize) -> Vec<Vec<String>> {
+        let [mutex, queue, left, right] = ["mutex", "queue", "left", "right"].map(|name| self.key(name));
+        let (number, words) =
+            (number.to_string(), |words: &[&str]| Vec::from_iter(words.iter().map(|&it| it.to_owned())));
+        let add = |key: &str| words(&["HINCRBY", key, &number, &number]);
+        let command = match op {
+            Op::Lock(lock) => words(&["SET", &self.key(lock), &number, "NX"]),
+            Op::Acquire => words(&["SET", &mutex, &number, "NX"]),
+            Op::Release(holder) => words(&["DELEX", &mutex, "IFEQ", &holder.to_string()]),
+            Op::ReadMutex => words(&["GET", &mutex]),
+            Op::Push => words(&["LPUSH", &queue, &number]),
+            Op::Pop => words(&["RPOP", &queue]),
+            Op::Move => words(&["LMOVE", &queue, &self.key("moved"), "RIGHT", "LEFT"]),
+            Op::Add => add(&self.key("added")),
+            Op::Transaction { padding_bytes } => {
+                let pad = words(&["SET", &self.key("padding"), &incompressible(padding_bytes)]);
+                return vec![words(&["MULTI"]), add(&left), pad, add(&right), words(&["EXEC"])];
+            }
+            Op::Script { padding_bytes } => {
+                words(&["EVAL", SCRIPT, "2", &left, &right, &number, &padding_bytes.to_string()])
+            }
+            Op::Compare => {
+                return vec![
+                    words(&["MULTI"]),
+                    words(&["HLEN", &left]),
+                    words(&["HLEN", &right]),
+                    words(&["EXEC"]),
+                ];
+            }
+            Op::Increment => words(&["INCR", &self.key("total")]),
+        };
+        vec![command]
+    }
+
+    fn record(&self, call: Call, called: i64) {
+        let (value, is_done) =
+            (|number: usize| Some(Bytes::from(number.to_string())), Some(call.has_written()));
+        let step = match (call.op, &call.outcome) {
+            (_, Err(Failed::Unavailable(_))) => None,
+            (Op::Acquire, _) => Some(Step::Swap { from: None, to: value(call.number), is_done }),
+            (Op::Release(holder), _) => Some(Step::Swap { from: value(holder), to: None, is_done }),
+            (Op::ReadMutex, Ok(Reply::Bulk(holder))) => Some(Step::Read(holder.clone())),
+            _ => None,
+        };
+        if let Some(step) = step {
+            self.mutex.borrow_mut().record("mutex", called, step, call.outcome.is_ok());
+        }
+        match call.op {
+            Op::Lock(lock) if call.outcome.is_ok() => self.granted.set(self.granted.get().max(lock)),
+            Op::Acquire if call.has_written() => self.holder.set(call.number),
+            Op::ReadMutex => self.holder.set(number_in(&call.outcome).unwrap_or(self.holder.get())),
+            _ => {}
+        }
+        self.calls.borrow_mut().push(call);
+    }
+}
+
+/// Returns the number that a reply holds, as an integer or as a string.
+pub(super) fn number_in(outcome: &Result<Reply, Failed>) -> Option<usize> {
+    match outcome {
+        Ok(Reply::Integer(number)) => usize::try_from(*number).ok(),
+        Ok(Reply::Bulk(Some(text))) => std::str::from_utf8(text).ok()?.parse().ok(),
+        _ => None,
+    }
+}
+
+fn incompressible(bytes: usize) -> String {
+    let mut rng = crate::seed::stream(0, "padding");
+    (0..bytes).map(|_| char::from(rng.random_range(b'!'..=b'~'))).collect()
+}

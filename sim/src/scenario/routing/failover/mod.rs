@@ -1,0 +1,142 @@
+//! Scenarios in which one node is the primary of all keys, and faults strike at chosen moments.
+//!
+//! Each scenario is a series of [`episode`]s, whose histories are checked against the promises of routing. Odd seeds
+//! run with `--partition majority`.
+
+mod crashes;
+mod episode;
+mod history;
+mod links;
+mod partitions;
+mod pauses;
+mod rules;
+
+use std::time::Duration;
+
+use rand::Rng;
+use rumour::{Partition, Tuning};
+use tokio::time::sleep;
+
+use super::{ROUTING, SECOND, draw_conditions, finish};
+use crate::check::{Broken, SEQUENTIAL_MARK};
+use crate::cluster::{CLOCK_RATE_ERROR, Cluster, Writers};
+use crate::net::LinkFaults;
+use crate::runner::World;
+use crate::scenario::common::{all_settled, start_each};
+use crate::scenario::{Figures, Scenario};
+use crate::workload::Failed;
+use crate::workload::routed::call_once;
+
+/// The primary of a healthy cluster, and the node that follows it in the order of candidates.
+const PRIMARY: usize = 0;
+const SUCCESSOR: usize = 1;
+/// A member that is neither.
+const THIRD: usize = 2;
+
+/// Maximum time until a dead primary is noticed, and until its successor answers if nothing else has failed.
+const NOTICE_BOUND: Duration = Duration::from_secs(4);
+/// Maximum time without service after any other fault. The nodes may have to notice two failures in turn.
+const SERVICE_BOUND: Duration = Duration::from_secs(10);
+
+pub(in crate::scenario) const CRASHES: Scenario = Scenario {
+    name: "failover",
+    summary: "the successor of a dead primary serves within 4 s, and has its writes and their replies",
+    script: |world, nodes| Box::pin(run(Stage::draw(world, nodes, Tuning::default()), crashes::check)),
+    ..ROUTING
+};
+
+pub(in crate::scenario) const UNFINISHED_UNITS: Scenario = Scenario {
+    name: "unfinished-units",
+    summary: "a transaction is whole or absent if its primary dies while sending it, beside frequent syncs",
+    script: |world, nodes| {
+        let tuning = Tuning { sync_interval: SECOND / 4, ..Tuning::default() };
+        Box::pin(run(Stage::draw(world, nodes, tuning), crashes::check_units))
+    },
+    ..ROUTING
+};
+
+pub(in crate::scenario) const PAUSES: Scenario = Scenario {
+    name: "pauses",
+    summary: "a node that was paused, also in the middle of a command, answers nothing from old data",
+    script: |world, nodes| Box::pin(run(Stage::draw(world, nodes, Tuning::default()), pauses::check)),
+    ..ROUTING
+};
+
+pub(in crate::scenario) const BROKEN_LINKS: Scenario = Scenario {
+    name: "broken-links",
+    summary: "one broken link leaves one primary, also if the primary or the relay dies next",
+    script: |world, nodes| Box::pin(run(Stage::draw(world, nodes, Tuning::default()), links::check)),
+    ..ROUTING
+};
+
+pub(in crate::scenario) const SIDES: Scenario = Scenario {
+    name: "sides",
+    summary: "both sides of a partition continue, or only a majority does, also while members join and leave",
+    script: |world, nodes| {
+        let stage = Stage::new(world, (nodes, nodes + partitions::NEWCOMERS), Tuning::default());
+        Box::pin(run(stage, partitions::check))
+    },
+    ..ROUTING
+};
+
+/// A cluster in which every member owns every key.
+struct Stage {
+    cluster: Cluster,
+    /// The number of nodes that start at once.
+    founders: usize,
+    needs_majority: bool,
+    /// The faults that all links have between the episodes.
+    links: LinkFaults,
+}
+
+impl Stage {
+    fn draw(world: World, nodes: usize, tuning: Tuning) -> Self {
+        let nodes = if nodes == 3 && world.rng("size").random_ratio(1, 4) { 5 } else { nodes };
+        Self::new(world, (nodes, nodes), tuning)
+    }
+
+    fn new(world: World, (founders, nodes): (usize, usize), tuning: Tuning) -> Self {
+        let mut rng = world.rng("failover");
+        let needs_majority = world.seed() % 2 == 1;
+        world.parameter("cluster_nodes", nodes);
+        world.parameter("needs_majority", needs_majority);
+        let cluster = Cluster::new(world, nodes, tuning, Writers::Anyone);
+        if needs_majority {
+            cluster.configure(|_, builder| builder.partition(Partition::Majority));
+        }
+        for node in 0..nodes {
+            let error = if rng.random() { CLOCK_RATE_ERROR } else { -CLOCK_RATE_ERROR };
+            cluster.clock(node).set_steady_rate(1.0 + error);
+        }
+        let links = draw_conditions(&cluster, &mut rng);
+        Self { cluster, founders, needs_majority, links }
+    }
+
+    /// Checks that the nodes send no more than an idle cluster does, as long as no command is routed.
+    async fn check_unrouted(&self) -> Result<(), Failed> {
+        const SECONDS: u32 = 20;
+        let cluster = &self.cluster;
+        for node in cluster.running() {
+            call_once(cluster, node, "local", &["INCR", &format!("{SEQUENTIAL_MARK}unrouted")]).await?;
+        }
+        // The nodes have just met, and the first sync sessions do more than later ones.
+        sleep(3 * cluster.tuning().sync_interval).await;
+        let meter = cluster.meter();
+        sleep(SECONDS * SECOND).await;
+        if let Err(Broken { detail, .. }) = meter.read().require_idle(SECONDS.into(), 0, false) {
+            cluster.violation("a cluster that routes nothing sends nothing more", detail);
+        }
+        Ok(())
+    }
+}
+
+async fn run(stage: Stage, check: impl AsyncFnOnce(&Stage) -> Result<(), Failed>) -> Figures {
+    let (cluster, founders) = (&stage.cluster, Vec::from_iter(0..stage.founders));
+    if cluster.world().ownership().replicas.is_some() {
+        cluster.violation("every member owns every key", "run this scenario without --replicas");
+        return Figures::default();
+    }
+    start_each(cluster, &founders).await;
+    let checked = if all_settled(cluster, &founders).await { check(&stage).await } else { Ok(()) };
+    finish(cluster, checked).await
+}

@@ -1,0 +1,90 @@
+//! Partitions the cluster, also while a member restarts or the configuration changes.
+
+use futures_util::future::join;
+
+use super::episode::Episode;
+use super::{PRIMARY, SERVICE_BOUND, Stage};
+use crate::cluster::Cut;
+use crate::scenario::common::{start, start_each};
+use crate::scenario::routing::CONVERGENCE_BOUND;
+use crate::workload::Failed;
+
+/// Enough nodes that a majority of the new members need not overlap a majority of the old ones.
+pub(super) const NEWCOMERS: usize = 2;
+
+pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
+    stage.episode("primary in the minority", async |episode| split(episode, true).await).await?;
+    stage.episode("primary in the majority", async |episode| split(episode, false).await).await?;
+    stage.episode("member changes sides", restart_on_other_side).await?;
+    stage.episode("newcomers", async |episode| grow(episode, stage.founders).await).await?;
+    stage.episode("primary in a larger minority", async |episode| split(episode, true).await).await?;
+    stage.episode("departure", shrink).await
+}
+
+async fn split(episode: &Episode<'_>, has_lost_majority: bool) {
+    let mut nodes = episode.cluster.running();
+    if !has_lost_majority {
+        nodes.reverse();
+    }
+    let (minority, majority) = nodes.split_at((nodes.len() - 1) / 2);
+    episode.allow_split();
+    episode.cluster.cut(Cut::BothWays, minority, majority);
+    let continues = async {
+        episode.require_service(majority, SERVICE_BOUND).await;
+        probe_both_sides(episode, majority[0], minority[0]).await;
+    };
+    join(continues, episode.require_minority(minority, SERVICE_BOUND)).await;
+}
+
+/// The member that gave the primary its majority forgets that, and meets the other side at once.
+async fn restart_on_other_side(episode: &Episode<'_>) {
+    let (cluster, nodes) = (episode.cluster, episode.cluster.running());
+    let (left, rest) = nodes.split_at(nodes.len() / 2);
+    let Some((&member, right)) = rest.split_last() else { return };
+    episode.allow_split();
+    cluster.cut(Cut::BothWays, left, right);
+    episode.sleep_ms(4_000..=8_000).await;
+    cluster.crash(member);
+    cluster.cut(Cut::BothWays, left, &[member]);
+    start(cluster, member).await;
+    for _ in 0..4 {
+        probe_both_sides(episode, right[0], PRIMARY).await;
+    }
+}
+
+/// The primary keeps a majority of the old members, and the other side has a majority of the new ones.
+async fn grow(episode: &Episode<'_>, founders: usize) {
+    start_each(episode.cluster, &Vec::from_iter(founders..founders + NEWCOMERS)).await;
+    split_at_change(episode, founders / 2 + 1, |members| members == founders + NEWCOMERS).await;
+}
+
+async fn shrink(episode: &Episode<'_>) {
+    let (cluster, before) = (episode.cluster, episode.cluster.len());
+    // The partition may keep the node from handing everything over.
+    let (_, ()) =
+        join(cluster.leave(before - 1), split_at_change(episode, before / 2, |members| members < before))
+            .await;
+}
+
+/// Cuts off the first `count` nodes, soon after some node has a configuration with the new number of members.
+async fn split_at_change(episode: &Episode<'_>, count: usize, is_new: impl Fn(usize) -> bool) {
+    let (cluster, nodes) = (episode.cluster, Vec::from_iter(0..episode.cluster.len()));
+    let configuration = |node: &usize| cluster.engine(*node)?.configuration();
+    let has_changed = || nodes.iter().filter_map(configuration).any(|known| is_new(known.members().len()));
+    episode.await_within(CONVERGENCE_BOUND, "the configuration follows the members", has_changed).await;
+    episode.sleep_ms(0..=[0, 30, 1_000][episode.draw(0..=2) as usize]).await;
+    episode.allow_split();
+    cluster.cut(Cut::BothWays, &nodes[..count], &nodes[count..]);
+    for _ in 0..6 {
+        probe_both_sides(episode, count, PRIMARY).await;
+    }
+    episode.mend_links();
+}
+
+/// Writes at one node and then reads at another, for about two seconds. If both answer, the history shows it.
+async fn probe_both_sides(episode: &Episode<'_>, one: usize, other: usize) {
+    for node in [one, other].repeat(2) {
+        episode.burst(node);
+        episode.sleep_ms(200..=800).await;
+    }
+}
