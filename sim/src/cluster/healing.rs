@@ -153,7 +153,8 @@ impl Cluster {
                 self.side(other) == self.side(node)
                     && self.engine(other).is_some_and(|engine| engine.check_ready().is_ok())
             });
-        let is_well = (ready.is_ok() || is_covered)
+        let needs_majority = status.routing.as_ref().is_some_and(|routing| routing.needs_majority);
+        let is_well = (ready.is_ok() || is_covered || needs_majority && ready.is_err())
             && status.slots.served == status.slots.held
             && status.membership.blocked.is_some();
         (!is_well).then(|| {

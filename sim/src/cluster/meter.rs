@@ -23,9 +23,10 @@ const REQUESTS_PER_MINUTE: [(u8, u64); 5] = [
 ];
 /// The bytes that an idle node may send to each peer in a second.
 const BYTES_PER_SECOND: u64 = 2_600;
-/// The request with which members watch their primary once a command has been routed, and its bytes with the reply.
-const HEARTBEAT: u8 = 80;
+/// The request with which members watch their primaries once a command has been routed, and its bytes with the reply.
+const HEARTBEAT: u8 = 2;
 const HEARTBEAT_BYTES: u64 = 300;
+const HEARTBEATS_PER_MINUTE: u64 = 150;
 
 /// A counter of the network, or the sum of one counter over the running nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -158,8 +159,8 @@ impl Work<'_> {
     /// that a fault has left behind, and heartbeats if the cluster `has_routed` a command.
     pub(crate) fn require_idle(&self, seconds: u64, invalidations: u64, has_routed: bool) -> Checked {
         let (nodes, sessions) = (self.end.nodes.len() as u64, self.get(Count::Sessions));
-        let (links, heartbeats) =
-            (nodes * (nodes - 1), u64::from(has_routed) * (nodes - 1) * 2 * (seconds + 1));
+        let links = nodes * (nodes - 1);
+        let heartbeats = u64::from(has_routed) * links * (HEARTBEATS_PER_MINUTE * (seconds + 1)).div_ceil(60);
         for &kind in self.end.requests.keys() {
             let rate =
                 REQUESTS_PER_MINUTE.iter().find(|(known, _)| *known == kind).map_or(0, |(_, rate)| *rate);
