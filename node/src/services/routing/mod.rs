@@ -10,6 +10,7 @@ mod holders;
 mod jobs;
 mod payload;
 mod primaries;
+mod receipts;
 mod report;
 
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -35,6 +36,7 @@ pub(crate) use jobs::{
 pub(crate) use payload::PayloadPart;
 use primaries::Primaries;
 pub(crate) use primaries::{Heartbeat, Mandate};
+pub(crate) use receipts::{JobId, LaneGuard, PassReceipts, RECEIPT_BYTES_LIMIT, Receipt};
 
 /// How long a member may be silent before it is disconnected, so that the next candidate takes over.
 const SILENCE_LIMIT: Duration = Duration::from_secs(3);
@@ -75,6 +77,7 @@ pub(crate) struct RoutingService {
     barrier: barrier::BarrierState,
     links: jobs::Links,
     payloads: payload::Payloads,
+    receipts: receipts::Receipts,
 }
 
 struct State {
@@ -122,6 +125,7 @@ impl RoutingService {
             barrier: barrier::BarrierState::default(),
             links: jobs::Links::default(),
             payloads: payload::Payloads::default(),
+            receipts: receipts::Receipts::new(&peers.replica),
         }
     }
 }
