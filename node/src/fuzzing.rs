@@ -59,6 +59,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::pubsub::EventSetting>(),
     rpc::<crate::services::pubsub::Received>(),
     rpc::<crate::services::routing::Holders>(),
+    rpc::<crate::services::waiting::WaiterReport>(),
     rpc::<crate::services::routing::DetailedAnnouncement>(),
     rpc::<crate::services::routing::Heartbeat>(),
     rpc::<sync::SyncRequest>(),

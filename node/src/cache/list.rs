@@ -8,8 +8,7 @@ use rumour_crdt::ValueType;
 use tokio::time::Instant;
 
 use super::read;
-use crate::caching::waiters::Interest;
-use crate::engine::{Engine, ListChange, ListOperation};
+use crate::engine::{End, Engine, ListChange, ListOperation};
 use crate::error::CacheError;
 
 /// A sequence of elements under one key, which can serve as a queue. Redis clients see the same list, with its
@@ -212,23 +211,34 @@ impl<'a> List<'a> {
     }
 
     async fn count(&self, change: ListChange) -> Result<usize, CacheError> {
-        let operation = ListOperation { key: self.key.clone(), change, is_blocking: false };
+        let operation = ListOperation { key: self.key.clone(), change, is_blocking: false, waiter: None };
         Ok(self.engine.change_list(&operation).await?.count)
     }
 
     /// Repeats a change until it returns an element. The timeout ends only the waits between the attempts.
     async fn take(&self, change: ListChange, timeout: Duration) -> Result<Option<Bytes>, CacheError> {
         let (engine, deadline) = (self.engine, Instant::now().checked_add(timeout));
-        let waiter = (!timeout.is_zero()).then(|| engine.add_waiter(vec![self.key.clone()], Interest::Take));
-        let operation = ListOperation { key: self.key.clone(), change, is_blocking: waiter.is_some() };
+        let (end, destination) = match &change {
+            ListChange::MoveTo(destination) => (End::Head, Some(destination.clone())),
+            ListChange::PopBack => (End::Tail, None),
+            _ => (End::Head, None),
+        };
+        let mut operation = ListOperation { key: self.key.clone(), change, is_blocking: false, waiter: None };
+        if timeout.is_zero() {
+            return Ok(engine.change_list(&operation).await?.element);
+        }
+        let mut waiter = engine.waiting().add(vec![self.key.clone()], destination, end.interest());
+        (operation.is_blocking, operation.waiter) = (true, Some(waiter.ticket()));
+        let mut attempts = !engine.list_looks_empty(&operation);
         loop {
-            let element = engine.change_list(&operation).await?.element;
-            let (None, Some(waiter)) = (&element, &waiter) else { return Ok(element) };
-            if !engine
-                .until_stopped(engine.await_element(waiter, deadline))
-                .await
-                .ok_or(CacheError::Closed)?
-            {
+            if attempts && let Some(element) = engine.change_list(&operation).await?.element {
+                waiter.note_served();
+                return Ok(Some(element));
+            }
+            waiter.join();
+            let awaited = engine.until_stopped(engine.await_element(&mut waiter, deadline));
+            attempts = awaited.await.ok_or(CacheError::Closed)?;
+            if !attempts {
                 return Ok(None);
             }
         }

@@ -1,18 +1,17 @@
-//! Changes of keys that must be broadcast. They are noticed under a shard's lock, so they are only queued here.
+//! Expiries that may have to be broadcast. They are noticed under a shard's lock, so they are only queued here.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rumour_crdt::Expiry;
 use tokio::sync::Notify;
 
 /// What has happened to a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Signal {
-    Expired,
+    Expired(Expiry),
     FieldsExpired,
-    /// The key has changed, and a node that does not own it waits for it.
-    Awaited,
 }
 
 /// The queue of one node. Its lock may be taken under any other.
@@ -36,7 +35,7 @@ impl KeySignals {
     }
 
     pub(crate) fn push(&self, key: &[u8], signal: Signal) {
-        if signal == Signal::Awaited || self.is_notifying() {
+        if self.is_notifying() {
             self.queue.lock().push((Bytes::copy_from_slice(key), signal));
             self.arrived.notify_one();
         }

@@ -8,6 +8,7 @@ use rumour_crdt::{Element, Fields, List, Position, Selection, Stamp};
 use super::elements::Projection;
 use super::value_types::positioned_bytes;
 use super::{Writer, check_name, check_value};
+use crate::caching::waiters::Interest;
 use crate::error::CacheError;
 
 /// An end of a list.
@@ -17,6 +18,16 @@ pub enum End {
     Head,
     /// The end with the highest rank, which Redis calls right.
     Tail,
+}
+
+impl End {
+    /// Returns the interest of a waiter that pops from this end.
+    pub(crate) fn interest(self) -> Interest {
+        match self {
+            Self::Head => Interest::TakeHead,
+            Self::Tail => Interest::TakeTail,
+        }
+    }
 }
 
 /// A key that holds a list or nothing, while it is being changed. A list disappears with its last element.

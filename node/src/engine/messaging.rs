@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::{Access, Engine};
-use crate::caching::waiters::{Interest, Waiter};
+use crate::caching::waiters::Waiters;
 use crate::services::pubsub::PubSubService;
+use crate::services::waiting::{Waiter, WaitingService};
 
 impl Engine {
     pub(crate) fn pubsub(&self) -> &Arc<PubSubService> {
@@ -30,16 +30,27 @@ impl Engine {
         self.services().peers.stop.run_until_cancelled(future).await
     }
 
-    /// Queues a caller that waits for an element in one of the keys.
-    pub(crate) fn add_waiter(&self, keys: Vec<Bytes>, interest: Interest) -> Waiter {
-        self.inner.waiters.register(keys, interest)
+    /// Returns the service of this node's blocked callers.
+    pub(crate) fn waiting(&self) -> &Arc<WaitingService> {
+        &self.services().waiting
+    }
+
+    /// Returns the queues of the keys whose primary this node is.
+    #[inline]
+    pub(crate) fn waiters(&self) -> &Arc<Waiters> {
+        &self.inner.waiters
+    }
+
+    /// Returns whether a waiter may join without an attempt if this node's copy of a key has nothing for it. The copy
+    /// has every answered routed write, and the primary calls the waiter at once if it has more. Without that
+    /// attempt, the timeout does not depend on a primary that may have crashed.
+    pub(crate) fn may_trust_copy(&self, key: &[u8]) -> bool {
+        let is_plain = !self.asks_others() && !self.has_sources() && !self.is_strong(key);
+        is_plain && !self.lacks(key, Access::Write) && self.waiting().can_queue_for(key)
     }
 
     /// Waits until a waiter's next attempt may succeed. Returns `false` at the deadline.
-    ///
-    /// A key that this node knows to be absent is not tried. An idle waiter therefore has no request in flight
-    /// whose outcome a crash of the primary could leave in doubt.
-    pub(crate) async fn await_element(&self, waiter: &Waiter, deadline: Option<Instant>) -> bool {
-        waiter.wait(deadline, |key| self.shows(key) || self.lacks(key, Access::Write)).await
+    pub(crate) async fn await_element(&self, waiter: &mut Waiter, deadline: Option<Instant>) -> bool {
+        waiter.wait(deadline, |key| self.lacks(key, Access::Write)).await
     }
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::{Access, End, Engine, Levels, PinGuard, check_value};
 use crate::base::consistency::{Consistency, Tally};
 use crate::base::worker;
+use crate::caching::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::services::routing::{
@@ -23,8 +24,11 @@ use crate::services::routing::{
 pub(crate) struct ListOperation {
     pub(crate) key: Bytes,
     pub(crate) change: ListChange,
-    /// Whether the caller waits for the key's next change if the list is empty.
+    /// Whether the caller waits if the list is empty. Only wire version 3 needs this.
     pub(crate) is_blocking: bool,
+    /// The caller, if it waits. It travels in the job.
+    #[serde(skip)]
+    pub(crate) waiter: Option<Ticket>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -68,7 +72,8 @@ impl Engine {
         let (routing, deadline) = (self.routing(), Instant::now() + HOLD_LIMIT);
         while Instant::now() < deadline {
             self.check_list_operation(operation)?;
-            if let Some(result) = self.execute_as_primary(operation, None).await {
+            let Some(visit) = self.visit_keys(operation).await else { continue };
+            if let Some(result) = self.execute_as_primary(operation, None, visit).await {
                 return result;
             }
             routing.barrier().await;
@@ -88,17 +93,16 @@ impl Engine {
 
     /// Executes an operation that another node has routed to this one.
     pub(crate) async fn execute_list_job(self, job: Job) -> JobResult {
-        let Ok(operation) = codec::decode::<ListOperation>(&job.commands) else {
+        let Ok(mut operation) = codec::decode::<ListOperation>(&job.commands) else {
             return JobResult::default();
         };
         let engine = self.at(Levels { read: job.read, write: job.write });
         let deadline = Instant::now() + CLAIM_PATIENCE;
-        if operation.is_blocking {
-            self.pubsub().watch_for_peers(&operation.key);
-        }
+        operation.waiter = job.extension.waiter;
         // A node that refuses all writes resigns, so the sender should wait for the next primary.
         while self.check_accepts_writes().is_ok() {
-            if let Some(result) = engine.execute_as_primary(&operation, job.extension.id).await {
+            let Some(visit) = self.visit_keys(&operation).await else { break };
+            if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
                 let replies = codec::encode(&result.map_err(Failure::from)).unwrap_or_default();
                 return JobResult { executed: 1, replies, ..JobResult::default() };
             }
@@ -142,6 +146,13 @@ impl Engine {
         Ok(Some(value))
     }
 
+    /// Returns whether this node can tell that a waiter's first attempt would find nothing.
+    pub(crate) fn list_looks_empty(&self, operation: &ListOperation) -> bool {
+        self.check_list_operation(operation).and(self.check_accepts_writes()).is_ok()
+            && !self.shows(&operation.key)
+            && self.may_trust_copy(&operation.key)
+    }
+
     fn check_list_operation(&self, operation: &ListOperation) -> Result<(), CacheError> {
         operation.keys().try_for_each(|key| self.check_key(key))?;
         match &operation.change {
@@ -162,7 +173,7 @@ impl Engine {
         let (routing, mut job) =
             (self.routing(), Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() });
         let sent = routing.take_lane();
-        job.extension.id = Some(sent.id);
+        (job.extension.id, job.extension.waiter) = (Some(sent.id), operation.waiter);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
         let replies = match outcome {
@@ -175,6 +186,24 @@ impl Engine {
         Some(reply.unwrap_or(Err(Failure::Unknown)).map_err(CacheError::from))
     }
 
+    /// Lets the waiters of an operation's keys go first. Returns `None` if they need more than a moment.
+    async fn visit_keys(&self, operation: &ListOperation) -> Option<Option<Visit>> {
+        let spares = match operation.change {
+            ListChange::PushFront(_) => Some(End::Tail.interest()),
+            ListChange::PushBack(_) => Some(End::Head.interest()),
+            _ => None,
+        };
+        let (visitor, began) = (Visitor { ticket: operation.waiter, spares }, Instant::now());
+        while began.elapsed() < HOLD_STEP {
+            let visited = self.waiters().visit(operation.keys(), visitor);
+            match visited {
+                Ok(visit) => return Some(visit),
+                Err(held) => held.wait().await,
+            }
+        }
+        None
+    }
+
     /// Returns the reply to an operation whose primary has not answered, if the next primaries have its receipt.
     async fn recover(&self, job: &LaneGuard<'_>, operation: &ListOperation) -> Option<Bytes> {
         let mut replies = None;
@@ -185,7 +214,12 @@ impl Engine {
     }
 
     /// Returns `None`, and changes nothing, if this node is not the primary. A forwarded operation has an `id`.
-    async fn execute_as_primary(&self, operation: &ListOperation, id: Option<JobId>) -> Option<ListResult> {
+    async fn execute_as_primary(
+        &self,
+        operation: &ListOperation,
+        id: Option<JobId>,
+        mut visit: Option<Visit>,
+    ) -> Option<ListResult> {
         let (routing, needs_primary) = (self.routing(), self.needs_primary());
         let lead = || match needs_primary.then(|| routing.primary(slot_of(&operation.key))) {
             None => Some(None),
@@ -218,6 +252,9 @@ impl Engine {
             // The reply may show another caller's write, and the barrier waits only for writes that are queued.
             if operation.keys().any(|key| self.has_unqueued_change(key)) {
                 guard.exclusive(|| ());
+            }
+            if let Some(visit) = visit.take_if(|_| !matches!(result, Err(CacheError::Evicted))) {
+                visit.finish(operation.waiter, result.as_ref().is_ok_and(|reply| reply.element.is_some()));
             }
             match result {
                 Err(CacheError::Evicted) => Err(CacheError::Evicted),

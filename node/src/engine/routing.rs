@@ -8,7 +8,6 @@ use bytes::Bytes;
 
 use super::Engine;
 use crate::base::execution_lock::ExecutionLock;
-use crate::base::partition::Partition;
 #[cfg(feature = "redis")]
 use crate::base::route::Route;
 use crate::caching::tracked_keys::{Notices, Reason};
@@ -29,9 +28,9 @@ impl Engine {
         self.inner.fanout.has_peers()
     }
 
-    /// Returns whether routed commands need a primary. A node without peers may be the rest of a minority.
+    /// Returns whether routed commands need a primary.
     pub(crate) fn needs_primary(&self) -> bool {
-        self.has_peers() || self.inner.partition == Partition::Majority
+        self.inner.needs_primary()
     }
 
     /// Returns whether a key may show a write that its writer has not queued for the other owners yet.

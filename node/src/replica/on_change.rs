@@ -1,12 +1,16 @@
 //! The one place that every change of a key passes through. A feature that reacts to changes is added here.
 
-use rumour_crdt::{Entry, Stamp};
+use rumour_crdt::{Entry, Stamp, ValueType};
 
 use super::{LATEST, Replica};
 use crate::caching::key_signals::Signal;
 use crate::caching::namespace::Counted;
 use crate::caching::tracked_keys::{Cause, Reason};
+use crate::caching::waiters::KeyState;
 use crate::source::journal;
+
+/// The age up to which an expiry that arrives from a peer may still need a report.
+const EXPIRY_NEWS_MS: u64 = 30_000;
 
 /// Why a key has changed.
 #[derive(Clone, Copy)]
@@ -36,6 +40,9 @@ impl Replica {
                 if let Some(newest) = newest.filter(|_| self.namespaces.now().loads_key(key)) {
                     self.invalidate_loads(key, newest);
                 }
+                if self.signals.is_notifying() {
+                    self.signal_arrived_expiry(key);
+                }
                 if !is_fetched {
                     // This node cascades too: the writer may fail before it sends the invalidation, and old
                     // invalidations are not resent to nodes that were away. A joining node holds no
@@ -53,7 +60,9 @@ impl Replica {
                 match before {
                     _ if cause != Cause::Expired => {}
                     None => self.signals.push(key, Signal::FieldsExpired),
-                    Some((entry, _)) if entry.is_visible() => self.signals.push(key, Signal::Expired),
+                    Some((entry, _)) if entry.is_visible() => {
+                        self.signals.push(key, Signal::Expired(entry.expiry()))
+                    }
                     Some(_) => {}
                 }
                 if let Some((entry, newest)) = before {
@@ -108,8 +117,41 @@ impl Replica {
 
     #[inline]
     fn wake_waiters(&self, key: &[u8]) {
-        if self.waiters.wake(key) {
-            self.signals.push(key, Signal::Awaited);
+        if self.waiters.may_list(key) {
+            self.give_turns(key);
+        }
+    }
+
+    #[inline(never)]
+    fn give_turns(&self, key: &[u8]) {
+        self.waiters.update(|queues| queues.handle_change(key, || self.key_state(key)));
+    }
+
+    /// Returns what a key offers to waiters. Its shard must not be locked.
+    pub(crate) fn key_state(&self, key: &[u8]) -> KeyState {
+        let now_ms = self.clock.due_ms();
+        let read = |entry: &Entry| {
+            let is_awaitable = matches!(
+                entry.value_type(now_ms),
+                Some(ValueType::List | ValueType::SortedSet | ValueType::Stream)
+            );
+            let elements =
+                entry.contents().filter(|_| is_awaitable).map_or(0, |contents| contents.data().len());
+            KeyState { version: entry.version(), elements }
+        };
+        self.store.peek(key, now_ms, read).unwrap_or_default()
+    }
+
+    /// Signals the expiry of a value that had expired when it arrived, so that this node never saw it end.
+    #[inline(never)]
+    fn signal_arrived_expiry(&self, key: &[u8]) {
+        let now_ms = self.clock.due_ms();
+        let expiry =
+            self.store.peek(key, now_ms, |entry| entry.is_due(now_ms).then(|| entry.expiry())).flatten();
+        // Sync also brings expiries that were reported before this node started, or that no node remembers.
+        let is_news = |at_ms: u64| self.phase.is_serving() && now_ms.saturating_sub(at_ms) < EXPIRY_NEWS_MS;
+        if let Some(expiry) = expiry.filter(|expiry| expiry.at_ms.is_some_and(is_news)) {
+            self.signals.push(key, Signal::Expired(expiry));
         }
     }
 

@@ -108,6 +108,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Returns whether routed commands need a primary. A node without peers may be the rest of a minority.
+    pub(crate) fn needs_primary(&self) -> bool {
+        self.fanout.has_peers() || self.partition == Partition::Majority
+    }
+
     /// Merges an entry from a peer and updates the counters. Returns `None` if the entry is refused because
     /// its stamp is too far in the future.
     pub(crate) fn apply(&self, key: &[u8], entry: Entry, brought: Delivery) -> Option<Applied> {

@@ -36,6 +36,7 @@ use crate::services::routing::{
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
+use crate::services::waiting::WaiterReport;
 use crate::snapshot::protocol;
 
 /// Maximum number of commands in one request.
@@ -123,6 +124,7 @@ impl Runtime {
             Census::KIND => request.serve::<Census>(pubsub).await,
             EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,
             Received::KIND => request.serve::<Received>(pubsub).await,
+            WaiterReport::KIND => request.serve::<WaiterReport>(&self.services.waiting).await,
             PausePops::KIND => request.serve::<PausePops>(self).await,
             Holders::KIND => request.serve::<Holders>(self).await,
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,

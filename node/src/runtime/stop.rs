@@ -95,7 +95,7 @@ impl Runtime {
             let replies = join_all(peers.iter().map(|peer| PausePops.send(peer, PAUSE_TIMEOUT))).await;
             replies.into_iter().any(|has_workers| has_workers.unwrap_or(false))
         };
-        self.replica.waiters.close(pause_peers).await;
+        self.services.waiting.close(pause_peers).await;
         self.services.routing.resign().await;
     }
 
@@ -309,7 +309,7 @@ impl Rpc for PausePops {
 
 impl Serve<PausePops> for Runtime {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: PausePops) -> Result<bool, RequestRefused> {
-        Ok(self.replica.waiters.pause(Instant::now()))
+        Ok(self.services.waiting.pause(Instant::now()))
     }
 }
 

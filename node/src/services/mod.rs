@@ -17,6 +17,7 @@ pub(crate) mod routing;
 pub(crate) mod scripts;
 pub(crate) mod sync;
 pub(crate) mod tracking;
+pub(crate) mod waiting;
 
 use std::sync::Arc;
 #[cfg(feature = "redis")]
@@ -41,6 +42,7 @@ use crate::services::removal::RemovalService;
 use crate::services::routing::RoutingService;
 use crate::services::scripts::ScriptService;
 use crate::services::sync::SyncService;
+use crate::services::waiting::WaitingService;
 
 /// The services of one node. Cloning shares them.
 #[derive(Clone)]
@@ -57,6 +59,7 @@ pub(crate) struct Services {
     pub(crate) rate_limits: Arc<RateLimitService>,
     pub(crate) routing: Arc<RoutingService>,
     pub(crate) pubsub: Arc<PubSubService>,
+    pub(crate) waiting: Arc<WaitingService>,
     pub(crate) scripts: Arc<ScriptService>,
     pub(crate) clients: Arc<ClientService>,
     pub(crate) execution_lock: Arc<ExecutionLock>,
@@ -81,6 +84,7 @@ impl Services {
             Arc::new(RoutingService::new(&peers, sync.clone(), reads.clone(), invalidation.clone()));
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
+            waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
             scripts: Arc::new(ScriptService::new(&peers)),
             clients: Arc::new(ClientService::new(&peers)),
             routing,

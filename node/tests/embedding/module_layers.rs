@@ -26,7 +26,7 @@ const LAYERS: &[&str] = &[
     "services::loading services::reads",
     "services::sync",
     "services::routing services::tracking",
-    "services::pubsub services::scripts",
+    "services::pubsub services::scripts services::waiting",
     "services",
     "engine",
     "rdb redis::config redis::protocol",

@@ -6,6 +6,7 @@ use super::{
     Action, BlockTimeout, Channels, Command, Control, Handler, Introspection, KeyUse, Keys, Repeatable,
     Routing, SourceUse, StrongUse, TargetDatabase,
 };
+use crate::caching::waiters::Interest;
 use crate::redis::protocol::{Args, OwnedArgs};
 use crate::redis::session::Session;
 
@@ -40,6 +41,7 @@ impl Command {
             routing: Routing::WithAll,
             block_timeout: None,
             before_blocking: None,
+            interest: |_| Some(Interest::Take),
             repeatable: None,
             strong_use: StrongUse::ByGroup,
             source_use: None,
@@ -204,6 +206,11 @@ impl Command {
     ) -> Self {
         self.block_timeout = Some(timeout);
         self.before_blocking = Some(rewrite);
+        self
+    }
+
+    pub(crate) const fn waits_to(mut self, interest: fn(Args<'_>) -> Option<Interest>) -> Self {
+        self.interest = interest;
         self
     }
 

@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use crate::base::operations::OperationGroup;
+use crate::caching::waiters::Interest;
 use crate::engine::{Access, Intent};
 use crate::redis::protocol::{Args, CommandResult, OwnedArgs, Reply};
 use crate::redis::session::Session;
@@ -118,6 +119,8 @@ pub(crate) struct Command {
     pub(crate) block_timeout: Option<BlockTimeout>,
     /// Rewrites a blocking request once, after its keys have been fetched and before its first attempt.
     pub(crate) before_blocking: Option<fn(&Session, Args<'_>) -> OwnedArgs>,
+    /// Returns what a blocking request does with its element, or `None` if its handler will refuse it.
+    pub(crate) interest: fn(Args<'_>) -> Option<Interest>,
     pub(crate) repeatable: Option<Repeatable>,
     pub(crate) strong_use: StrongUse,
     /// `None` means that a read uses only the cache, and that a write to a key with a source is refused.

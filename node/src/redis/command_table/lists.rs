@@ -4,6 +4,7 @@
 
 use super::common::pops_from;
 use super::cost;
+use crate::caching::waiters::Interest;
 use crate::engine::End;
 use crate::redis::command::category::LIST;
 use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, MOVES_ELEMENT, READONLY, WRITE};
@@ -41,6 +42,7 @@ pub(super) static COMMANDS: &[Command] = &[
     moving("blmove", 6, BLOCKING)
         .doc(GROUP, "6.2.0", cost::CONSTANT, "Waits until a list has an element, then acts like LMOVE.")
         .event(move_event)
+        .waits_to(moves::blmove_interest)
         .run(moves::blmove),
     Command::new("blmpop", -5, WRITE | BLOCKING | MOVABLE_KEYS, LIST)
         .doc(GROUP, "7.0.0", POP_FIRST, "Waits until one of the lists has an element, then acts like LMPOP.")
@@ -49,6 +51,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .always_routed()
         .event(|args, _| if pops_from(args, "left") { "lpop" } else { "rpop" })
+        .waits_to(pop::blmpop_interest)
         .run(pop::blmpop),
     Command::new("blpop", -3, WRITE | BLOCKING, LIST)
         .doc(
@@ -62,6 +65,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .always_routed()
         .event(|_, _| "lpop")
+        .waits_to(|_| Some(Interest::TakeHead))
         .run(pop::blpop),
     Command::new("brpop", -3, WRITE | BLOCKING, LIST)
         .doc(
@@ -75,10 +79,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .always_routed()
         .event(|_, _| "rpop")
+        .waits_to(|_| Some(Interest::TakeTail))
         .run(pop::brpop),
     moving("brpoplpush", 4, BLOCKING)
         .doc(GROUP, "2.2.0", cost::CONSTANT, "Waits until a list has an element, then acts like RPOPLPUSH.")
         .event(|_, at| ["rpop", "lpush"][at.min(1)])
+        .waits_to(|_| Some(Interest::TakeTail))
         .run(moves::brpoplpush),
     Command::new("lindex", 3, READONLY, LIST)
         .doc(GROUP, "1.0.0", SEEK, "Reads the list element at an index.")

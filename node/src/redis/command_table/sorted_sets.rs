@@ -24,6 +24,7 @@ pub(super) static COMMANDS: &[Command] = &[
         .returns_content()
         .always_routed()
         .event(|args, _| if pops_from(args, "min") { "zpopmin" } else { "zpopmax" })
+        .waits_to(pop::bzmpop_interest)
         .run(pop::bzmpop),
     Command::new("bzpopmax", -3, WRITE | BLOCKING | FAST, SORTED_SET)
         .doc(

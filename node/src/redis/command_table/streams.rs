@@ -2,6 +2,7 @@
 
 use super::common::{UNSTABLE, help};
 use super::cost;
+use crate::caching::waiters::Interest;
 use crate::redis::command::category::STREAM;
 use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
@@ -44,6 +45,7 @@ pub(super) static COMMANDS: &[Command] = &[
         )
         .extra_key_positions(read::key_positions)
         .blocks(read::block_timeout, read::resolve_last_ids)
+        .waits_to(|_| Some(Interest::Read))
         .run(read::xread),
     Command::new("xrevrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, newest first.")

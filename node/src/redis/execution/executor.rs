@@ -195,7 +195,8 @@ impl Executor {
         let result = self.run_silently(command, args, reply);
         if let Some(before) = before {
             // The expiry of a value that the command has replaced is reported first.
-            self.session.engine.pubsub().submit_signals();
+            let written = command.key_args(args).filter(|_| command.has(flag::WRITE));
+            self.session.engine.pubsub().submit_signals_before(written);
             before.notify(&mut self.session, command, args);
             self.session.send_messages();
         }

@@ -13,14 +13,16 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::log::{Batch, Published};
 use super::senders::Progress;
 use super::{Audience, Message, PubSubService};
-use crate::peers::{Rpc, Serve, VERSION_3};
+use crate::peers::{Rpc, Serve, VERSION_3, VERSION_4};
 
 /// How long a peer may take to acknowledge, besides three round trips, before it counts as lagging.
 const LAG_LIMIT: Duration = Duration::from_millis(250);
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The interval at which idle tasks look for closed connections and ended interests.
+/// The interval at which idle tasks look for closed connections.
 const TICK: Duration = Duration::from_secs(1);
+/// The interval at which the expiries that are left to other nodes are checked.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 /// The size of the incomplete messages above which even notifications make their writers wait.
 #[cfg(feature = "redis")]
 const OPEN_BYTES_LIMIT: usize = 4 * 1024 * 1024;
@@ -103,18 +105,18 @@ impl PubSubService {
     }
 
     async fn run(self: Arc<Self>) {
-        let (replica, mut next_tick) = (&self.peers.replica, Instant::now());
+        let (replica, mut next_review) = (&self.peers.replica, Instant::now());
         loop {
-            self.retry_undecided();
             self.submit_signals();
+            if Instant::now() >= next_review {
+                self.review_kept(Instant::now());
+                next_review = Instant::now() + REVIEW_INTERVAL;
+            }
             let end = Some(self.log.lock()).filter(|log| !log.is_idle()).map(|log| log.end());
+            let pause = if self.kept.lock().is_empty() { TICK } else { REVIEW_INTERVAL };
             match end {
                 Some(end) => self.broadcast_until(end).await,
-                None => drop(timeout(TICK, replica.signals.arrived.notified()).await),
-            }
-            if Instant::now() >= next_tick {
-                replica.waiters.forget_peers(Instant::now());
-                next_tick = Instant::now() + TICK;
+                None => drop(timeout(pause, replica.signals.arrived.notified()).await),
             }
         }
     }
@@ -159,10 +161,16 @@ impl PubSubService {
     }
 
     async fn send(&self, peer: &Peer, Batch { first, previous_at, messages }: Batch) {
+        let understood = |message: &Message| match message.audience {
+            Audience::Expiry(_) if peer.protocol_version() < VERSION_4 => {
+                Message { audience: Audience::Channel, ..message.clone() }
+            }
+            _ => message.clone(),
+        };
         let request = Broadcast {
             first,
             previous_age_ms: previous_at.map_or(0, |at| at.elapsed().as_millis() as u64),
-            messages: messages.iter().map(|published| Message::clone(&published.message)).collect(),
+            messages: messages.iter().map(|published| understood(&published.message)).collect(),
         };
         match request.send(peer, SEND_TIMEOUT).await {
             Ok(counts) => {
@@ -205,14 +213,11 @@ impl PubSubService {
 
     /// Passes a message to its audience at this node, and returns the number of subscribers among it.
     fn deliver(&self, message: &Arc<Message>) -> usize {
-        let replica = &self.peers.replica;
         match message.audience {
-            Audience::Channel | Audience::ShardChannel => self.subscribers.deliver(message),
-            // An owner wakes its waiters when the change arrives.
-            Audience::Waiters if replica.store.serves(&message.channel) => 0,
-            Audience::Waiters => {
-                replica.waiters.wake(&message.channel);
-                0
+            Audience::Waiters => 0,
+            Audience::Expiry(id) if !self.delivered.lock().insert(id, Instant::now()) => 0,
+            Audience::Channel | Audience::ShardChannel | Audience::Expiry(_) => {
+                self.subscribers.deliver(message)
             }
         }
     }

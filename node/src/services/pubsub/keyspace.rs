@@ -1,4 +1,4 @@
-//! Keyspace notifications: the setting that all nodes share, and the events that no command causes.
+//! Keyspace notifications: the setting that all nodes share, and the messages for an event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::{Audience, Message, PubSubService};
 use crate::base::database::{DATABASES, database_of, name_of};
 use crate::base::keyspace_events::KeyspaceEvents;
-use crate::caching::key_signals::Signal;
-use crate::cluster::slot::slot_of;
 use crate::peers::{Rpc, Serve, VERSION_3};
-use crate::services::routing::Primary;
 
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
-/// The number of expiries that may wait for a primary. Further ones are not reported.
-const UNDECIDED_LIMIT: usize = 100_000;
 
 /// Returns the messages for an event of a class, as far as the setting asks for them.
 pub(crate) fn notifications<'a>(
@@ -99,48 +94,6 @@ impl PubSubService {
                 // The election must be over before the first key expires.
                 self.routing.primary(0);
                 self.start();
-            }
-        }
-    }
-
-    /// Publishes what the store has signalled.
-    pub(crate) fn submit_signals(self: &Arc<Self>) {
-        let mut undecided = self.undecided.lock();
-        self.submit_or_hold(self.peers.replica.signals.take(), &mut undecided);
-    }
-
-    pub(super) fn retry_undecided(self: &Arc<Self>) {
-        let mut undecided = self.undecided.lock();
-        self.submit_or_hold(std::mem::take(&mut undecided), &mut undecided);
-    }
-
-    /// Every owner sees a key expire, so only its primary reports that.
-    fn submit_or_hold(self: &Arc<Self>, signals: Vec<(Bytes, Signal)>, undecided: &mut Vec<(Bytes, Signal)>) {
-        for (key, signal) in signals {
-            let (replica, events) = (&self.peers.replica, self.events());
-            if signal != Signal::Awaited {
-                match replica.store.serves(&key).then(|| self.routing.primary(slot_of(&key))) {
-                    Some(Primary::Here(_)) => {}
-                    Some(Primary::Undecided) if undecided.len() < UNDECIDED_LIMIT => {
-                        undecided.push((key, signal));
-                        continue;
-                    }
-                    _ => continue,
-                }
-            }
-            let submit =
-                |class, event| notifications(events, class, event, &key).for_each(|it| drop(self.submit(it)));
-            match signal {
-                Signal::Awaited => {
-                    self.submit(Message { audience: Audience::Waiters, channel: key, payload: Bytes::new() });
-                }
-                Signal::Expired => submit('x', "expired"),
-                Signal::FieldsExpired => {
-                    submit('h', "hexpired");
-                    if replica.store.key_use(&key, replica.clock.now_ms()).is_none() {
-                        submit('g', "del");
-                    }
-                }
             }
         }
     }

@@ -3,24 +3,23 @@
 mod backlog_limits;
 mod broadcast;
 mod census;
+mod expiries;
 mod keyspace;
 mod log;
+mod reporting;
 mod senders;
 mod subscribers;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use rumour_crdt::Stamp;
 use rumour_transport::Peer;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use super::routing::RoutingService;
 use crate::base::keyspace_events::KeyspaceEvents;
-use crate::caching::key_signals::Signal;
 use crate::peers::Peers;
 pub(crate) use backlog_limits::BacklogLimits;
 #[cfg(feature = "redis")]
@@ -45,8 +44,9 @@ pub(crate) struct PubSubService {
     /// The number of the first message that is not complete.
     complete: watch::Sender<u64>,
     senders: Mutex<senders::Senders>,
-    /// The expiries that wait until their keys have a primary. The lock also keeps signals in order.
-    undecided: Mutex<Vec<(Bytes, Signal)>>,
+    /// The lock also keeps signals in order.
+    kept: Mutex<expiries::Kept>,
+    delivered: Mutex<expiries::Delivered>,
     setting: Mutex<EventSetting>,
 }
 
@@ -61,7 +61,8 @@ impl PubSubService {
             progress: watch::Sender::new(()),
             complete: watch::Sender::new(0),
             senders: Mutex::default(),
-            undecided: Mutex::default(),
+            kept: Mutex::default(),
+            delivered: Mutex::default(),
             setting: Mutex::new(EventSetting { stamp: Stamp::ZERO, events: KeyspaceEvents::default() }),
         }
     }
@@ -81,15 +82,7 @@ impl PubSubService {
     /// Compares with the other members which messages of a disconnected one have arrived.
     pub(crate) fn handle_disconnected(&self, incarnation: u64) {
         self.give_up_on(incarnation);
+        self.check_reporters();
         self.report_progress(self.peers.met(), |sender| sender == incarnation);
-    }
-
-    /// Broadcasts the next change of a key, for the waiters at nodes that do not own it.
-    pub(crate) fn watch_for_peers(self: &Arc<Self>, key: &[u8]) {
-        // One node may hold every slot while others do not.
-        if !self.peers.replica.store.holds_all() || !self.routing.has_one_primary() {
-            self.peers.replica.waiters.watch_for_peer(key, Instant::now());
-            self.start();
-        }
     }
 }

@@ -40,8 +40,10 @@ pub(crate) enum Audience {
     /// The subscribers of the channel, and of the patterns that match it.
     Channel,
     ShardChannel,
-    /// The blocked callers of the key that stands in place of the channel.
+    /// Nobody. Only wire version 3 sends this, to wake the blocked callers of a key.
     Waiters,
+    /// Like `Channel`, unless a message with this [ID](super::expiries) was delivered. It needs wire version 4.
+    Expiry(u64),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,6 +237,21 @@ impl Subscribers {
         let table = self.table.read();
         let mailboxes = table.names.iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
         mailboxes.filter(|mailbox| mailbox.since <= missed_at).for_each(|it| self.disconnect(it, Loss::Gap));
+    }
+
+    /// Disconnects the subscribers that may receive `expired` events.
+    pub(super) fn disconnect_notified(&self) {
+        let table = self.table.read();
+        let is_notified = |name: &[u8], topic| {
+            name.starts_with(b"__key")
+                || topic == Topic::Pattern && glob::matches(name, b"__keyevent@0__:expired", false)
+        };
+        for topic in [Topic::Channel, Topic::Pattern] {
+            let notified = table.names[topic as usize].iter().filter(|(name, _)| is_notified(name, topic));
+            notified
+                .flat_map(|(_, mailboxes)| mailboxes.values())
+                .for_each(|it| self.disconnect(it, Loss::Gap));
+        }
     }
 
     fn disconnect(&self, mailbox: &Mailbox, loss: Loss) {

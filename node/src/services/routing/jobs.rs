@@ -20,6 +20,7 @@ use super::primaries::Choice;
 use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
+use crate::caching::waiters::Ticket;
 use crate::peers::{Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
 use crate::replica::Version;
 
@@ -91,7 +92,7 @@ pub(crate) struct JobExtension {
     /// If the job may write, the name of its receipt.
     pub(crate) id: Option<JobId>,
     /// If the job is an attempt of a blocked request, that request's place among the waiters.
-    pub(crate) waiter: Option<[u64; 2]>,
+    pub(crate) waiter: Option<Ticket>,
 }
 
 /// The result of a job. A primary that hands over executes only some of the commands, or none.

@@ -3,6 +3,7 @@
 //! The handler of a blocking command makes one attempt, and replies with null if it finds nothing.
 
 use super::elements::end;
+use crate::caching::waiters::Interest;
 use crate::engine::{End, Engine};
 use crate::redis::commands::arguments::blocking_timeout;
 use crate::redis::protocol::{Args, CommandResult, Reply};
@@ -20,6 +21,10 @@ pub(crate) fn blmove(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let ends = (end(args.at(3))?, end(args.at(4))?);
     blocking_timeout(args.at(5))?;
     move_element(&session.engine, args, reply, ends)
+}
+
+pub(crate) fn blmove_interest(args: Args<'_>) -> Option<Interest> {
+    end(args.at(4)).and(end(args.at(3))).ok().map(End::interest)
 }
 
 pub(crate) fn brpoplpush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {

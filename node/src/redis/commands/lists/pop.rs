@@ -4,6 +4,7 @@
 
 use super::elements::{end, from_end};
 use crate::base::database::name_of;
+use crate::caching::waiters::Interest;
 use crate::engine::{End, Engine};
 use crate::redis::commands::arguments::{blocking_timeout, positive_count};
 use crate::redis::commands::multi_pop::MultiPop;
@@ -34,6 +35,10 @@ pub(crate) fn blmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let request = MultiPop::parse(args, 2, end)?;
     blocking_timeout(args.at(1))?;
     pop_many(&session.engine, request, reply)
+}
+
+pub(crate) fn blmpop_interest(args: Args<'_>) -> Option<Interest> {
+    MultiPop::parse(args, 2, end).ok().map(|request| request.end.interest())
 }
 
 fn pop(

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::base::database::name_of;
+use crate::caching::waiters::Interest;
 use crate::engine::{Engine, Writer};
 use crate::redis::commands::arguments::{blocking_timeout, owned, positive_count};
 use crate::redis::commands::multi_pop::MultiPop;
@@ -39,6 +40,10 @@ pub(crate) fn bzmpop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     let request = MultiPop::parse(args, 2, End::parse)?;
     blocking_timeout(args.at(1))?;
     session.run_long_change(Popping::new(request, Format::KeyAndMembers), reply)
+}
+
+pub(crate) fn bzmpop_interest(args: Args<'_>) -> Option<Interest> {
+    MultiPop::parse(args, 2, End::parse).ok().map(|_| Interest::Take)
 }
 
 fn pop(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>, end: End) -> CommandResult {

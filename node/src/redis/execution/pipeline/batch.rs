@@ -93,6 +93,10 @@ impl Pipeline {
                 Stepped::Unplanned | Stepped::Ready => Plan::Run,
             };
             match plan {
+                Plan::Run if refused.is_none() && !self.enter_keys(args) => {
+                    self.hold(args.to_owned());
+                    commands += 1;
+                }
                 Plan::Run => {
                     self.fetched.followers = self.fetched.followers.saturating_sub(1);
                     let start = output.len();
@@ -256,6 +260,7 @@ impl Pipeline {
             guard.exclusive(|| ());
         }
         self.routing.led = None;
+        self.turns.end_batch();
         self.routing.drop_unused_mandate();
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();

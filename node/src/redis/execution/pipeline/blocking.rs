@@ -1,5 +1,5 @@
-//! Blocking commands. They wait at the client's node, which sends non-blocking attempts to the primary, so a
-//! failover has no waiters to recover.
+//! Blocking commands. They wait at the client's node, which sends a non-blocking attempt to the primary whenever
+//! that [calls](crate::services::waiting) it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,13 +10,27 @@ use tokio::time::Instant;
 
 use super::Pipeline;
 use crate::base::consistency::Consistency;
-use crate::caching::waiters::{Interest, Waiter};
+use crate::caching::waiters::Interest;
 use crate::cluster::slot::slot_of;
 use crate::engine::Intent;
 use crate::redis::command::{Command, flag};
 use crate::redis::commands::arguments::owned;
+use crate::redis::execution::authorization::is_permitted;
+use crate::redis::execution::strong::is_strong;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Reply};
 use crate::redis::server_state::Unblock;
+use crate::services::waiting::Waiter;
+
+/// The room for a reply of which it only matters whether it is null.
+const NULL_BYTES_LIMIT: usize = 16;
+
+pub(super) fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
+pub(super) fn is_wrong_type(reply: &[u8]) -> bool {
+    reply.starts_with(b"-WRONGTYPE")
+}
 
 /// A request that has found no element yet.
 #[derive(Debug)]
@@ -69,15 +83,48 @@ impl Pipeline {
     ) {
         self.executor.session.last_command = command.name;
         let session = &self.executor.session;
-        let interest = if command.has(flag::READONLY) { Interest::Read } else { Interest::Take };
-        let sources = if command.has(flag::MOVES_ELEMENT) { 1 } else { usize::MAX };
-        let waiter =
-            session.engine.add_waiter(command.key_args(args).take(sources).map(owned).collect(), interest);
+        let (mut keys, interest) =
+            (Vec::from_iter(command.key_args(args).map(owned)), (command.interest)(args));
+        let destination = keys.pop_if(|_| command.has(flag::MOVES_ELEMENT));
+        let waiter = session.engine.waiting().add(keys, destination, interest.unwrap_or(Interest::Take));
+        self.turns.ticket = Some(waiter.ticket());
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let (request, attempts) = (args.to_owned(), VecDeque::new());
         let caching = session.tracking.as_ref().is_some_and(|tracking| tracking.caching);
-        self.blocked =
-            Some(Box::new(Blocked { command, request, waiter, deadline, attempts, rounds: 0, caching }));
+        let mut blocked =
+            Box::new(Blocked { command, request, waiter, deadline, attempts, rounds: 0, caching });
+        if interest.is_some() && self.finds_nothing_here(&mut blocked) {
+            self.executor.stats.begin(&self.executor.session.engine, command, args);
+            self.executor.finish(command, args, false);
+            (self.executor.is_repeating, blocked.rounds) = (true, 1);
+            blocked.waiter.join();
+        }
+        self.blocked = Some(blocked);
+    }
+
+    /// Returns whether this node's copies show that the first attempt would find nothing.
+    fn finds_nothing_here(&mut self, blocked: &mut Blocked) -> bool {
+        let (session, command, args) = (&self.executor.session, blocked.command, blocked.request.args());
+        let (engine, only_reads) = (&session.engine, command.has(flag::READONLY));
+        let is_shown_empty = |key: &[u8]| (only_reads || !engine.shows(key)) && engine.may_trust_copy(key);
+        if is_strong(engine, command, args)
+            || only_reads && (!engine.has_peers() || session.tracking.is_some())
+            || !command.key_args(args).take(if blocked.moves() { 1 } else { usize::MAX }).all(is_shown_empty)
+            || !session.user.allows_all() && !is_permitted(session, command, args)
+            || !matches!(self.executor.admit(args), Ok(Some(_)))
+        {
+            return false;
+        }
+        if let Some(rewrite) = command.before_blocking {
+            blocked.request = rewrite(&self.executor.session, blocked.request.args());
+        }
+        if !only_reads {
+            return true;
+        }
+        let mut output = BytesMut::new();
+        let mut reply = Reply::new(&mut output, self.executor.session.protocol).within(NULL_BYTES_LIMIT);
+        self.executor.stats.lookups().count_next(0);
+        self.executor.handle(command, false, blocked.request.args(), &mut reply).is_ok() && is_null(&output)
     }
 
     #[inline]
@@ -85,7 +132,7 @@ impl Pipeline {
         self.blocked.is_some()
     }
 
-    /// Ends a blocked request whose timeout has passed while its attempt was waiting for a primary.
+    /// Ends a blocked request whose timeout has passed while its attempt was held.
     pub(super) fn time_out_held_attempt(&mut self, output: &mut BytesMut) {
         if self.blocked.as_ref().and_then(|blocked| blocked.deadline).is_some_and(|at| at <= Instant::now()) {
             self.routing.drop_held();
@@ -110,11 +157,13 @@ impl Pipeline {
             let _pins = session.engine.prepare_for(keys, Intent::ReadCollection, Consistency::One).await;
             blocked.request = rewrite(session, blocked.request.args());
         }
-        // A node that is about to stop lets the request wait. Once it has stopped, an attempt sends the client away.
+        // While a node stops, the request waits. Once this node has stopped, an attempt sends the client away.
         let is_paused = !blocked.waiter.may_attempt() && session.engine.is_serving();
-        if is_paused || blocked.rounds > 0 && blocked.attempts.is_empty() {
+        if (is_paused || blocked.rounds > 0) && blocked.attempts.is_empty() {
+            // A client counts as blocked only once it has its place.
+            blocked.waiter.await_joined(blocked.deadline).await;
             let (element, unblocked) =
-                (session.engine.await_element(&blocked.waiter, blocked.deadline), session.client.block());
+                (session.engine.await_element(&mut blocked.waiter, blocked.deadline), session.client.block());
             let ended = match select(std::pin::pin!(unblocked), std::pin::pin!(element)).await {
                 Either::Left((how, _)) => Some(how),
                 Either::Right((may_succeed, _)) => (!may_succeed).then_some(Unblock::Timeout),
@@ -129,7 +178,6 @@ impl Pipeline {
                 return self.end_blocking();
             }
         }
-        blocked.waiter.await_resumed().await;
         if blocked.attempts.is_empty() {
             blocked.begin_round(!session.engine.has_peers() || session.engine.routing().has_one_primary());
         }
@@ -139,14 +187,18 @@ impl Pipeline {
     /// Ends the blocked request if the reply at `start` is its result. Otherwise takes the reply back.
     #[cold]
     pub(super) fn judge_attempt(&mut self, output: &mut BytesMut, start: usize) {
-        let Some(blocked) = &self.blocked else { return };
-        let is_empty = match &output[start..] {
-            b"*-1\r\n" | b"$-1\r\n" | b"_\r\n" => true,
-            // As in Redis, a value of another type that appears under the key does not end the wait.
-            reply => reply.starts_with(b"-WRONGTYPE") && blocked.rounds > 1 && !blocked.moves(),
-        };
+        let Some(blocked) = &mut self.blocked else { return };
+        let reply = &output[start..];
+        // As in Redis, a value of another type that appears under the key does not end the wait.
+        let is_empty = is_null(reply) || is_wrong_type(reply) && blocked.rounds > 1 && !blocked.moves();
         if !is_empty {
+            if !reply.starts_with(b"-") {
+                blocked.waiter.note_served();
+            }
             return self.end_blocking();
+        }
+        if blocked.attempts.is_empty() {
+            blocked.waiter.join();
         }
         output.truncate(start);
         self.executor.is_repeating = true;
@@ -155,7 +207,7 @@ impl Pipeline {
 
     pub(super) fn end_blocking(&mut self) {
         if self.blocked.take().is_some() {
-            self.executor.is_repeating = false;
+            (self.executor.is_repeating, self.turns.ticket) = (false, None);
             self.executor.session.set_caching(false);
             self.executor.session.client.end_block();
         }

@@ -12,6 +12,7 @@ mod request;
 mod routed;
 mod runs;
 mod sentinel;
+mod turns;
 mod waits;
 
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub(crate) enum Batch {
     Routed,
     /// Write the replies, wait until the latest request is unblocked, and continue.
     Blocked,
+    /// Write the replies, let the waiters of the next request's keys go first, and continue.
+    Reserved,
     /// Write the replies and close the connection.
     Closing,
 }
@@ -73,6 +76,7 @@ pub(crate) struct Pipeline {
     spans: CommandSpans,
     routing: routed::Routing,
     blocked: Option<Box<blocking::Blocked>>,
+    turns: turns::Turns,
     /// Whether the peers were asked for the scripts of the next request.
     pub(super) has_fetched_scripts: bool,
 }
@@ -89,6 +93,7 @@ impl Pipeline {
             requests: 0,
             routing: routed::Routing::default(),
             blocked: None,
+            turns: turns::Turns::default(),
             has_fetched_scripts: false,
         }
     }

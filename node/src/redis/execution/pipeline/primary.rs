@@ -49,10 +49,13 @@ impl Pipeline {
                         break;
                     }
                 }
+                // The job must not delay the others of its request, nor the attempts that it waits for.
+                Batch::Reserved if self.turns.is_overdue() => break,
                 // A job has no client that could leave or be disconnected.
                 batch => _ = self.wait(batch, &mut output, pending).await,
             }
         }
+        self.let_waiters_pass().await;
         if self.needs_barrier() && !self.pass_barrier(&mut output).await {
             return JobResult { is_void: true, ..JobResult::default() };
         }
@@ -78,6 +81,7 @@ impl Pipeline {
         }
         JobOptions::apply(&job.kind, session)?;
         self.routing.routed_for = Some(job.slot);
+        self.turns.ticket = job.extension.waiter;
         if let Some(watched) = &job.transaction {
             transaction.adopt_watched(watched.clone());
             transaction.multi().ok()?;

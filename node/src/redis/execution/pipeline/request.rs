@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
+use super::blocking::{is_null, is_wrong_type};
 use super::{Pipeline, Unconfirmed};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::error::CacheError;
@@ -16,7 +17,7 @@ use crate::redis::protocol::{Args, CommandError, ProtocolError};
 use crate::redis::server_state::RedisStats;
 
 impl Pipeline {
-    /// Executes the request whose keys were fetched, unless it now needs another primary. Returns whether it did.
+    /// Executes the request whose keys were fetched, unless it must now be held. Returns whether it did.
     pub(super) fn resume_pending(
         &mut self,
         pending: PendingRequest,
@@ -29,6 +30,7 @@ impl Pipeline {
         let args = pending.args.args();
         if (self.may_route(routes_by_default) || self.executor.coordinated(args).is_some())
             && !self.runs_here(args)
+            || !self.enter_keys(args)
         {
             self.hold(pending.args);
             return false;
@@ -115,6 +117,9 @@ impl Pipeline {
             self.note_routed_read(args);
         }
         self.spans.execute(output, start);
+        if let Some(visit) = self.turns.visit.take() {
+            visit.finish(self.turns.ticket, !is_null(&output[start..]) && !is_wrong_type(&output[start..]));
+        }
         if self.blocked.is_some() {
             self.judge_attempt(output, start);
         }

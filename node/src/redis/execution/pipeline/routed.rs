@@ -179,10 +179,9 @@ impl Pipeline {
             self.hold(request);
             return matches!(plan, Plan::Route).then_some(Batch::Routed);
         }
-        if self.routing.routed_for.is_some()
-            && let Some(command) = COMMANDS.named(args).filter(|command| command.has(flag::BLOCKING))
-        {
-            command.key_args(args).for_each(|key| self.executor.session.engine.pubsub().watch_for_peers(key));
+        if !self.enter_keys(args) {
+            self.hold(request);
+            return Some(Batch::Reserved);
         }
         if let Plan::Fetch(pending) = plan {
             self.pending = Some(pending);
@@ -351,7 +350,7 @@ impl Pipeline {
         }
         self.routing.held = held;
         let (session, levels) = (&self.executor.session, self.executor.session.engine.levels());
-        let job = Job {
+        let mut job = Job {
             kind: JobOptions::kind_for(session, needs_user),
             slot,
             database: session.database,
@@ -363,6 +362,7 @@ impl Pipeline {
             commands: commands.freeze(),
             ..Job::default()
         };
+        job.extension.waiter = self.turns.ticket;
         (job, count, only_reads)
     }
 }

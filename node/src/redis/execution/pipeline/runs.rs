@@ -53,7 +53,7 @@ impl Pipeline {
         }
         let requests = Vec::from_iter(parser.ahead(input).take_while(|args| run.includes(*args)));
         let (count, start) = (requests.len(), output.len());
-        if count < 2 || session.server.monitors.has_any() {
+        if count < 2 || session.server.monitors.has_any() || session.engine.waiters().may_list(&run.key) {
             return 0;
         }
         let mut reply = Reply::new(output, session.protocol);

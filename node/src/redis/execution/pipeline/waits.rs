@@ -39,9 +39,12 @@ impl Pipeline {
             Batch::LacksKeys => self.fetch().await,
             Batch::Forwarded => self.forward().await,
             Batch::Unconfirmed => self.confirm(output).await,
-            Batch::Routed => {
-                Box::pin(self.route(output)).await;
-                // The client may have left while its pop was waiting for a primary.
+            Batch::Routed | Batch::Reserved => {
+                match batch {
+                    Batch::Routed => Box::pin(self.route(output)).await,
+                    _ => Box::pin(self.await_reserved_keys(output)).await,
+                }
+                // The client may have left while its pop was held.
                 if self.is_blocked() && has_left().now_or_never().is_some() {
                     return Waited::ClientLeft;
                 }
@@ -74,6 +77,13 @@ impl Pipeline {
             // An element that is popped for a client that has left would be lost.
             Waited::Ready if self.has_waited() && has_left().now_or_never().is_some() => Waited::ClientLeft,
             waited => waited,
+        }
+    }
+
+    async fn await_reserved_keys(&mut self, output: &mut BytesMut) {
+        self.turns.await_release().await;
+        if self.turns.is_overdue() {
+            self.time_out_held_attempt(output);
         }
     }
 

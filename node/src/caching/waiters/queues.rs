@@ -1,0 +1,289 @@
+//! Decides which waiters have a turn, and which commands must wait for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::{Interest, KeyFilter, KeyState, Ticket, Visitor, Wait};
+
+/// The number of takers of one key that have a turn at the same time. They share round trips, but attempt in order.
+const TURNS_LIMIT: usize = 64;
+
+/// The position of a waiter in the order of arrival. One order for all keys keeps turns from waiting in a circle.
+type Place = u64;
+
+#[derive(Debug, Default)]
+pub(crate) struct Queues {
+    pub(super) filter: Arc<KeyFilter>,
+    keys: BTreeMap<Bytes, Queue>,
+    waiters: BTreeMap<Place, Queued>,
+    places: BTreeMap<Ticket, Place>,
+    /// The open turns by their numbers.
+    turns: BTreeMap<u64, Turn>,
+    /// The latest number of a place or a turn.
+    latest: u64,
+    calls: Vec<Ticket>,
+    is_paused: bool,
+    /// Whether a command is held, and whether one that was held should try again.
+    is_holding: bool,
+    has_released: bool,
+}
+
+#[derive(Debug)]
+struct Queued {
+    ticket: Ticket,
+    interest: Interest,
+    is_remote: bool,
+    /// All keys of its request, which its turn reserves.
+    keys: Vec<Bytes>,
+    turn: Option<u64>,
+    renewed: Instant,
+}
+
+#[derive(Debug)]
+struct Turn {
+    place: Place,
+    /// Since when the waiter has not been heard of, as far as [`Queues::expire_turns`] has observed.
+    since: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// The number of waiters that name the key, also as a destination.
+    users: usize,
+    takers: BTreeSet<Place>,
+    readers: BTreeSet<Place>,
+    /// The waiters that have found nothing since the key's latest change.
+    unsuccessful: BTreeSet<Place>,
+    /// The waiters whose turns reserve the key.
+    reserving: BTreeSet<Place>,
+    elements: usize,
+    /// Whether a command is using the key. Its changes are judged when it ends, as a transaction requires.
+    is_entered: bool,
+    has_changed: bool,
+}
+
+impl Queues {
+    /// Adds a waiter. One that is queued already keeps its place.
+    pub(crate) fn join(
+        &mut self,
+        (ticket, is_remote): (Ticket, bool),
+        Wait { interest, sources, destination }: &Wait,
+        now: Instant,
+        state_of: impl Fn(&[u8]) -> KeyState,
+    ) {
+        self.latest += 1;
+        let place = self.places.get(&ticket).copied().unwrap_or(self.latest);
+        self.leave(ticket);
+        let keys = BTreeSet::from_iter(sources.iter().map(|(key, _)| key).chain(destination));
+        let keys = Vec::from_iter(keys.into_iter().cloned());
+        for key in &keys {
+            if !self.keys.contains_key(key) {
+                self.filter.counts(key).iter().for_each(|count| _ = count.fetch_add(1, SeqCst));
+            }
+            self.keys.entry(key.clone()).or_default().users += 1;
+        }
+        self.places.insert(ticket, place);
+        self.waiters
+            .insert(place, Queued { ticket, interest: *interest, is_remote, keys, turn: None, renewed: now });
+        for (key, seen) in sources {
+            let Some(queue) = self.keys.get_mut(key) else { continue };
+            // The key is listed by now, so a later change is reported.
+            let KeyState { version, elements } = state_of(key);
+            queue.elements = elements;
+            if *interest != Interest::Read {
+                queue.takers.insert(place);
+                self.review(key);
+            } else if queue.readers.insert(place) && elements > 0 && version != *seen {
+                self.call(place);
+            }
+        }
+    }
+
+    pub(crate) fn leave(&mut self, ticket: Ticket) {
+        let Some(place) = self.places.remove(&ticket) else { return };
+        let keys = self.end_turn(place);
+        self.waiters.remove(&place);
+        for key in &keys {
+            let Some(queue) = self.keys.get_mut(key) else { continue };
+            queue.users -= 1;
+            for places in [&mut queue.takers, &mut queue.readers, &mut queue.unsuccessful] {
+                places.remove(&place);
+            }
+        }
+        keys.iter().for_each(|key| self.review(key));
+    }
+
+    /// Removes the waiters of a node that cannot be reached.
+    pub(crate) fn forget_node(&mut self, node: u64) {
+        let range = Ticket { node, number: 0 }..=Ticket { node, number: u64::MAX };
+        let tickets = Vec::from_iter(self.places.range(range).map(|(ticket, _)| *ticket));
+        tickets.into_iter().for_each(|ticket| self.leave(ticket));
+    }
+
+    /// Records that a waiter still exists. Returns whether it is queued.
+    pub(crate) fn renew(&mut self, ticket: Ticket, now: Instant) -> bool {
+        let waiter = self.places.get(&ticket).and_then(|place| self.waiters.get_mut(place));
+        waiter.map(|waiter| waiter.renewed = now).is_some()
+    }
+
+    /// Removes the waiters that were not renewed for `lifetime`.
+    pub(crate) fn expire_waiters(&mut self, now: Instant, lifetime: Duration) {
+        let stale = self.waiters.values().filter(|waiter| waiter.renewed + lifetime <= now);
+        Vec::from_iter(stale.map(|waiter| waiter.ticket)).into_iter().for_each(|ticket| self.leave(ticket));
+    }
+
+    /// Removes the waiters that have not used their turns within `limit`.
+    pub(crate) fn expire_turns(&mut self, now: Instant, limit: Duration) {
+        let mut late = Vec::new();
+        for turn in self.turns.values_mut() {
+            if *turn.since.get_or_insert(now) + limit <= now {
+                late.extend(self.waiters.get(&turn.place).map(|waiter| waiter.ticket));
+            }
+        }
+        late.into_iter().for_each(|ticket| self.leave(ticket));
+    }
+
+    /// Stops or resumes giving turns to takers.
+    pub(crate) fn set_paused(&mut self, is_paused: bool) {
+        if std::mem::replace(&mut self.is_paused, is_paused) && !is_paused {
+            Vec::from_iter(self.keys.keys().cloned()).iter().for_each(|key| self.review(key));
+        }
+    }
+
+    pub(crate) fn handle_change(&mut self, key: &[u8], state: impl FnOnce() -> KeyState) {
+        if let Some(queue) = self.keys.get_mut(key) {
+            (queue.elements, queue.has_changed) = (state().elements, true);
+            self.review(key);
+        }
+    }
+
+    /// Returns the waiters that must learn of their turns.
+    pub(crate) fn poll_calls(&mut self) -> Vec<Ticket> {
+        std::mem::take(&mut self.calls)
+    }
+
+    pub(super) fn has_calls(&self) -> bool {
+        !self.calls.is_empty()
+    }
+
+    /// Returns whether the held commands should try again.
+    pub(super) fn poll_release(&mut self) -> bool {
+        std::mem::take(&mut self.has_released)
+    }
+
+    /// Lets a command use its keys until [`exit`](Self::exit), and returns those that have a queue. Returns `None`
+    /// if it must wait.
+    pub(super) fn enter(&mut self, keys: &[&[u8]], visitor: Visitor) -> Option<Vec<Bytes>> {
+        let own = visitor.ticket.and_then(|ticket| self.places.get(&ticket).copied());
+        // A local taker needs no round trip, so waiting for it is cheap and makes the reply exact.
+        let is_spared = |place: &Place| {
+            self.waiters.get(place).is_none_or(|waiter| {
+                visitor.spares == Some(waiter.interest)
+                    && (waiter.is_remote || waiter.interest == Interest::Read)
+            })
+        };
+        let is_free = |queue: &Queue| {
+            let earlier = queue.reserving.range(..own.unwrap_or(Place::MAX));
+            !queue.is_entered && earlier.take(TURNS_LIMIT).all(is_spared)
+        };
+        let listed = keys.iter().filter_map(|key| self.keys.get_key_value(*key));
+        let entered: Option<Vec<_>> =
+            listed.map(|(key, queue)| is_free(queue).then(|| key.clone())).collect();
+        let Some(entered) = entered else {
+            self.is_holding = true;
+            let turn = own.and_then(|place| self.waiters.get(&place)?.turn);
+            if let Some(turn) = turn.and_then(|turn| self.turns.get_mut(&turn)) {
+                turn.since = None;
+            }
+            return None;
+        };
+        for key in &entered {
+            self.keys.get_mut(key).into_iter().for_each(|queue| queue.is_entered = true);
+        }
+        Some(entered)
+    }
+
+    /// Ends a command's use of `keys`. If it was an `attempt`, that has the waiter and whether it was served.
+    pub(super) fn exit(&mut self, keys: &[Bytes], attempt: Option<(Ticket, bool)>) {
+        let unserved = match attempt {
+            Some((ticket, false)) => self.places.get(&ticket).copied(),
+            Some((ticket, true)) => {
+                self.leave(ticket);
+                None
+            }
+            None => None,
+        };
+        for key in keys {
+            let Some(queue) = self.keys.get_mut(key) else { continue };
+            queue.is_entered = false;
+            queue.unsuccessful.extend(unserved.filter(|place| queue.takers.contains(place)));
+        }
+        let reserved = unserved.map(|place| self.end_turn(place)).unwrap_or_default();
+        keys.iter().chain(&reserved).for_each(|key| self.review(key));
+        self.release();
+    }
+
+    /// See [`Waiters::follow_turns`](super::Waiters::follow_turns).
+    #[cfg(feature = "redis")]
+    pub(super) fn have_turns_ended(&mut self, horizon: &mut Option<u64>) -> bool {
+        let have_ended = self.turns.range(..=*horizon.get_or_insert(self.latest)).next().is_none();
+        self.is_holding |= !have_ended;
+        have_ended
+    }
+
+    /// Gives turns to the waiters for which a key may have an element, and drops a queue that is no longer needed.
+    fn review(&mut self, key: &[u8]) {
+        let Some(queue) = self.keys.get_mut(key).filter(|queue| !queue.is_entered) else { return };
+        if queue.users == 0 {
+            self.keys.remove(key);
+            return self.filter.counts(key).iter().for_each(|count| _ = count.fetch_sub(1, SeqCst));
+        }
+        let mut due = Vec::<Place>::new();
+        if std::mem::take(&mut queue.has_changed) {
+            queue.unsuccessful.clear();
+            if queue.elements > 0 {
+                due.extend(&queue.readers);
+            }
+        }
+        if !self.is_paused {
+            due.extend(queue.takers.difference(&queue.unsuccessful).take(queue.elements.min(TURNS_LIMIT)));
+        }
+        due.into_iter().for_each(|place| self.call(place));
+    }
+
+    fn call(&mut self, place: Place) {
+        let Some(waiter) = self.waiters.get_mut(&place).filter(|waiter| waiter.turn.is_none()) else {
+            return;
+        };
+        self.latest += 1;
+        waiter.turn = Some(self.latest);
+        self.turns.insert(self.latest, Turn { place, since: None });
+        self.calls.push(waiter.ticket);
+        for key in &waiter.keys {
+            self.keys.get_mut(key).into_iter().for_each(|queue| _ = queue.reserving.insert(place));
+        }
+    }
+
+    /// Ends a waiter's turn, if it has one. Returns its keys, which need a review.
+    fn end_turn(&mut self, place: Place) -> Vec<Bytes> {
+        let Some(waiter) = self.waiters.get_mut(&place) else { return Vec::new() };
+        let keys = waiter.keys.clone();
+        if let Some(turn) = waiter.turn.take() {
+            self.turns.remove(&turn);
+            for key in &keys {
+                self.keys.get_mut(key).into_iter().for_each(|queue| _ = queue.reserving.remove(&place));
+            }
+            self.release();
+        }
+        keys
+    }
+
+    fn release(&mut self) {
+        self.has_released |= std::mem::take(&mut self.is_holding);
+    }
+}

@@ -1,0 +1,114 @@
+use tokio::time::Instant;
+
+use super::*;
+
+const LIMIT: Duration = Duration::from_secs(1);
+const ANYONE: Visitor = Visitor { ticket: None, spares: None };
+
+/// Queues whose waiters all are at other nodes, and are named by their numbers.
+#[derive(Default)]
+struct Primary(Arc<Waiters>);
+
+fn ticket(number: u64) -> Ticket {
+    Ticket { node: number % 2, number }
+}
+
+impl Primary {
+    fn join(&self, number: u64, interest: Interest, source: &'static str, destination: Option<&'static str>) {
+        let wait =
+            Wait { interest, sources: vec![(source.into(), 0)], destination: destination.map(Bytes::from) };
+        self.0.update(|it| it.join((ticket(number), true), &wait, Instant::now(), |_| KeyState::default()));
+    }
+
+    fn change(&self, key: &str, elements: usize) {
+        self.0.update(|it| it.handle_change(key.as_bytes(), || KeyState { version: 1, elements }));
+    }
+
+    fn calls(&self) -> Vec<u64> {
+        self.0.update(Queues::poll_calls).iter().map(|ticket| ticket.number).collect()
+    }
+
+    fn visit(&self, keys: &[&str], visitor: Visitor) -> Result<Option<Visit>, Held> {
+        self.0.visit(keys.iter().map(|key| key.as_bytes()), visitor)
+    }
+
+    /// Makes an attempt that leaves `rest` elements in the first key, or finds nothing. Returns whether it ran.
+    fn attempt(&self, number: u64, keys: &[&str], rest: Option<usize>) -> bool {
+        let ticket = Some(ticket(number));
+        let Ok(Some(visit)) = self.visit(keys, Visitor { ticket, spares: None }) else { return false };
+        rest.into_iter().for_each(|rest| self.change(keys[0], rest));
+        visit.finish(ticket, rest.is_some());
+        true
+    }
+}
+
+#[test]
+fn each_element_is_reserved_for_the_oldest_taker() {
+    let primary = Primary::default();
+    (1..=3).for_each(|number| primary.join(number, Interest::TakeHead, "k", None));
+    primary.change("k", 2);
+    assert_eq!(primary.calls(), [1, 2]);
+    assert!(primary.visit(&["k"], ANYONE).is_err() && primary.visit(&["other"], ANYONE).is_ok());
+    let push = |spares| primary.visit(&["k"], Visitor { ticket: None, spares: Some(spares) }).is_ok();
+    assert!(push(Interest::TakeHead) && !push(Interest::TakeTail));
+    assert!(!primary.attempt(2, &["k"], Some(1)) && !primary.attempt(3, &["k"], Some(1)));
+    assert!(primary.attempt(1, &["k"], Some(1)) && primary.attempt(2, &["k"], Some(0)));
+    assert!(primary.calls().is_empty() && primary.visit(&["k"], ANYONE).is_ok());
+    primary.0.update(|it| it.leave(ticket(3)));
+    assert!(primary.0.is_empty());
+}
+
+#[test]
+fn changes_of_a_transaction_are_judged_at_its_end() {
+    let primary = Primary::default();
+    primary.join(1, Interest::Read, "k", None);
+    primary.join(2, Interest::Read, "k", None);
+    for (rest, calls) in [(0, &[][..]), (1, &[1, 2][..])] {
+        let visit = primary.visit(&["k"], ANYONE).unwrap();
+        primary.change("k", 1);
+        primary.change("k", rest);
+        assert!(primary.visit(&["k"], ANYONE).is_err());
+        drop(visit);
+        assert_eq!(primary.calls(), calls);
+    }
+}
+
+#[test]
+fn turn_passes_on_if_its_waiter_finds_nothing_is_late_or_is_unreachable() {
+    let (primary, now) = (Primary::default(), Instant::now());
+    [1, 3, 2, 4, 5].into_iter().for_each(|number| primary.join(number, Interest::Take, "k", None));
+    primary.change("k", 1);
+    assert!(primary.attempt(1, &["k"], None));
+    assert_eq!(primary.calls(), [1, 3]);
+    [now, now + LIMIT].into_iter().for_each(|now| primary.0.update(|it| it.expire_turns(now, LIMIT)));
+    assert_eq!(primary.calls(), [2]);
+    primary.0.update(|it| it.forget_node(0));
+    assert_eq!(primary.calls().last(), Some(&5));
+    assert!(primary.0.update(|it| it.renew(ticket(1), now + 9 * LIMIT) && !it.renew(ticket(3), now)));
+    primary.0.update(|it| it.expire_waiters(now + 9 * LIMIT, LIMIT));
+    assert!(primary.visit(&["k"], ANYONE).is_ok() && !primary.0.is_empty());
+}
+
+#[test]
+fn moves_reserve_their_destinations_and_do_not_wait_for_each_other() {
+    let primary = Primary::default();
+    primary.join(1, Interest::TakeHead, "a", Some("b"));
+    primary.join(2, Interest::TakeHead, "b", Some("a"));
+    primary.change("a", 1);
+    assert!(primary.visit(&["b"], ANYONE).is_err());
+    primary.change("b", 1);
+    assert!(!primary.attempt(2, &["b", "a"], Some(0)));
+    assert!(primary.attempt(1, &["a", "b"], Some(0)) && primary.attempt(2, &["b", "a"], Some(0)));
+    assert!(primary.0.is_empty());
+}
+
+#[test]
+fn pause_reserves_nothing() {
+    let primary = Primary::default();
+    primary.join(1, Interest::Take, "k", None);
+    primary.0.update(|it| it.set_paused(true));
+    primary.change("k", 1);
+    assert!(primary.calls().is_empty() && primary.visit(&["k"], ANYONE).is_ok());
+    primary.0.update(|it| it.set_paused(false));
+    assert_eq!(primary.calls(), [1]);
+}

@@ -1,0 +1,116 @@
+//! Holds a request while the [waiters](crate::caching::waiters) of its keys have their turns.
+
+use tokio::time::Instant;
+
+use super::Pipeline;
+use crate::base::route::Route;
+use crate::caching::waiters::{HOLD_STEP, Held, Interest, Ticket, Visit, Visitor};
+use crate::engine::End;
+use crate::redis::command::{Command, Control, Repeatable, category, flag};
+use crate::redis::command_table::COMMANDS;
+use crate::redis::execution::executor::Executor;
+use crate::redis::execution::transaction::Transaction;
+use crate::redis::protocol::Args;
+
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    /// Set while the requests are attempts of a waiter.
+    pub(super) ticket: Option<Ticket>,
+    /// The keys with waiters that the current request uses.
+    pub(super) visit: Option<Visit>,
+    held: Option<Held>,
+    held_since: Option<Instant>,
+    /// The latest turn that a held request must follow, if it does not name its keys.
+    horizon: Option<u64>,
+    /// Whether a job has written an awaited key on which the client's next command may not be routed.
+    may_be_overtaken: bool,
+}
+
+impl Turns {
+    #[inline]
+    pub(super) fn end_batch(&mut self) {
+        self.visit = None;
+        if self.held.is_none() {
+            (self.held_since, self.horizon) = (None, None);
+        }
+    }
+
+    /// Returns whether the request has been held for so long that it may time out, or return to its own node.
+    pub(super) fn is_overdue(&self) -> bool {
+        self.held_since.is_some_and(|since| since.elapsed() >= HOLD_STEP)
+    }
+
+    /// Waits until the held request may be admitted, or for a moment.
+    pub(super) async fn await_release(&mut self) {
+        if let Some(held) = self.held.take() {
+            held.wait().await;
+        }
+    }
+}
+
+/// Returns the waiters that get the same element whether or not the command runs before them.
+fn spared_by(command: &Command) -> Option<Interest> {
+    match command.repeatable {
+        Some(Repeatable::Push(End::Head)) => Some(Interest::TakeTail),
+        Some(Repeatable::Push(End::Tail)) => Some(Interest::TakeHead),
+        _ => command.reads_keys().then_some(Interest::Read),
+    }
+}
+
+fn may_change_any_key((command, args): (&Command, Args<'_>)) -> bool {
+    let is_script = command.categories & category::SCRIPTING != 0 && command.is_coordinated();
+    command.has(flag::FLUSHES) || is_script && command.key_args(args).next().is_none()
+}
+
+impl Pipeline {
+    /// Returns whether a request may be executed now. It must then be executed or postponed at once.
+    #[inline(always)]
+    pub(super) fn enter_keys(&mut self, args: Args<'_>) -> bool {
+        self.executor.session.engine.waiters().is_empty() || self.enter_beside_waiters(args)
+    }
+
+    #[inline(never)]
+    fn enter_beside_waiters(&mut self, args: Args<'_>) -> bool {
+        let (Executor { session, transaction, finder, .. }, turns) = (&mut self.executor, &mut self.turns);
+        let command = finder.find(args.at(0)).filter(|command| command.subcommands.is_empty());
+        let runs =
+            |it: &&Command| it.accepts(args.len()) && (it.never_queued || transaction.open().is_none());
+        let Some(command) = command.or_else(|| COMMANDS.named(args)).filter(runs) else { return true };
+        let open = transaction.open().filter(|_| command.is(Control::Exec));
+        let requests = || {
+            let queued = open.into_iter().flat_map(Transaction::queued);
+            queued.map(|queued| (queued.command, queued.args.args())).chain([(command, args)])
+        };
+        let keys = || requests().flat_map(|(command, args)| command.key_args(args));
+        let (waiters, visitor) =
+            (session.engine.waiters(), Visitor { ticket: turns.ticket, spares: spared_by(command) });
+        turns.visit = None;
+        let followed = if requests().any(may_change_any_key) {
+            waiters.follow_turns(&mut turns.horizon)
+        } else {
+            Ok(())
+        };
+        match followed.and_then(|()| waiters.visit(keys(), visitor)) {
+            Ok(visit) => {
+                turns.may_be_overtaken |= visit.is_some()
+                    && turns.ticket.is_none()
+                    && requests().any(|(command, _)| command.may_write())
+                    && keys().any(|key| session.engine.route_of(key) != Route::All);
+                (turns.visit, turns.held, turns.held_since, turns.horizon) = (visit, None, None, None);
+                true
+            }
+            Err(held) => {
+                turns.held = Some(held);
+                turns.held_since.get_or_insert_with(Instant::now);
+                false
+            }
+        }
+    }
+
+    /// Lets the waiters that a job has called go first, if no primary will hold its client's next command.
+    pub(super) async fn let_waiters_pass(&mut self) {
+        if self.turns.may_be_overtaken {
+            self.executor.session.engine.waiting().await_turns().await;
+        }
+    }
+}
