@@ -5,6 +5,8 @@
 
 mod admission;
 mod blind_write;
+#[cfg(feature = "redis")]
+mod clients;
 mod consistency_levels;
 mod control;
 #[cfg(feature = "redis")]
@@ -31,6 +33,7 @@ mod namespaces;
 mod offline;
 mod operator;
 mod read_through;
+mod receipts;
 mod remote_read;
 mod replicas;
 mod routed_lists;

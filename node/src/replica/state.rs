@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource, Units};
 use crate::base::counters::Counters;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
 use crate::caching::key_signals::KeySignals;
@@ -51,6 +52,7 @@ pub(crate) struct Replica {
     pub(crate) strong: StrongPrefixes,
     /// The route of keys whose namespace has none.
     pub(crate) route: Route,
+    pub(crate) partition: Partition,
     pub(crate) phase: Phase,
     pub(crate) tracer: Option<Tracer>,
     pub(crate) status: StatusSource,
@@ -106,6 +108,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Returns whether routed commands need a primary. A node without peers may be the rest of a minority.
+    pub(crate) fn needs_primary(&self) -> bool {
+        self.fanout.has_peers() || self.partition == Partition::Majority
+    }
+
     /// Merges an entry from a peer and updates the counters. Returns `None` if the entry is refused because
     /// its stamp is too far in the future.
     pub(crate) fn apply(&self, key: &[u8], entry: Entry, brought: Delivery) -> Option<Applied> {

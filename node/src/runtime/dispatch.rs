@@ -19,6 +19,7 @@ use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standi
 use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
 use crate::replica::removal::DeliveryRequest;
 use crate::services::Services;
+use crate::services::clients::ClientRequest;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
 use crate::services::loading::LoadRequest;
@@ -31,10 +32,12 @@ use crate::services::reads::{
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
-    Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
+    Announcement, DetailedAnnouncement, Heartbeat, Holders, Job, JobKind, JobResult, PassReceipts,
+    PayloadPart, RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
+use crate::services::waiting::WaiterReport;
 use crate::snapshot::protocol;
 
 /// Maximum number of commands in one request.
@@ -68,6 +71,7 @@ impl Runtime {
             removal,
             pubsub,
             scripts,
+            clients,
             ..
         } = &self.services;
         let request = Incoming::new(peers, from, (kind, body), !self.awaits_snapshot())?;
@@ -115,14 +119,19 @@ impl Runtime {
             HasMerged::KIND => request.serve::<HasMerged>(reads).await,
             Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
+            DetailedAnnouncement::KIND => request.serve::<DetailedAnnouncement>(routing).await,
+            Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
+            ClientRequest::KIND => request.serve::<ClientRequest>(clients).await,
             Census::KIND => request.serve::<Census>(pubsub).await,
             EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,
             Received::KIND => request.serve::<Received>(pubsub).await,
+            WaiterReport::KIND => request.serve::<WaiterReport>(&self.services.waiting).await,
             PausePops::KIND => request.serve::<PausePops>(self).await,
             Holders::KIND => request.serve::<Holders>(self).await,
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
+            PassReceipts::KIND => request.serve::<PassReceipts>(routing).await,
             PayloadPart::KIND => request.serve::<PayloadPart>(routing).await,
             _ => Err(request.unknown()),
         }
@@ -130,6 +139,7 @@ impl Runtime {
 
     async fn execute_job(self: &Arc<Self>, job: Job) -> JobResult {
         match job.kind {
+            JobKind::Receipt(query) => Box::pin(self.services.routing.answer_query(query, job.slot)).await,
             JobKind::List => {
                 self.replica.await_growth().await;
                 Box::pin(self.engine().execute_list_job(job)).await

@@ -1,6 +1,8 @@
 //! The features that talk to peers. Each is one struct with its own state, messages and handlers, except
 //! replication, which has one link per peer.
 
+#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node only answers its peers"))]
+pub(crate) mod clients;
 pub(crate) mod eviction;
 pub(crate) mod invalidation;
 pub(crate) mod loading;
@@ -15,6 +17,7 @@ pub(crate) mod routing;
 pub(crate) mod scripts;
 pub(crate) mod sync;
 pub(crate) mod tracking;
+pub(crate) mod waiting;
 
 use std::sync::Arc;
 #[cfg(feature = "redis")]
@@ -28,6 +31,7 @@ use tracking::TrackingService;
 use crate::base::execution_lock::ExecutionLock;
 use crate::config::Tuning;
 use crate::peers::Peers;
+use crate::services::clients::ClientService;
 use crate::services::invalidation::InvalidationService;
 use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
@@ -38,6 +42,7 @@ use crate::services::removal::RemovalService;
 use crate::services::routing::RoutingService;
 use crate::services::scripts::ScriptService;
 use crate::services::sync::SyncService;
+use crate::services::waiting::WaitingService;
 
 /// The services of one node. Cloning shares them.
 #[derive(Clone)]
@@ -54,7 +59,9 @@ pub(crate) struct Services {
     pub(crate) rate_limits: Arc<RateLimitService>,
     pub(crate) routing: Arc<RoutingService>,
     pub(crate) pubsub: Arc<PubSubService>,
+    pub(crate) waiting: Arc<WaitingService>,
     pub(crate) scripts: Arc<ScriptService>,
+    pub(crate) clients: Arc<ClientService>,
     pub(crate) execution_lock: Arc<ExecutionLock>,
     /// Whether the log has named the setting `route`.
     #[cfg(feature = "redis")]
@@ -77,7 +84,9 @@ impl Services {
             Arc::new(RoutingService::new(&peers, sync.clone(), reads.clone(), invalidation.clone()));
         Self {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
+            waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
             scripts: Arc::new(ScriptService::new(&peers)),
+            clients: Arc::new(ClientService::new(&peers)),
             routing,
             execution_lock: Arc::new(ExecutionLock::new(peers.replica.clone())),
             #[cfg(feature = "redis")]

@@ -35,6 +35,7 @@ mod pubsub;
 mod routed_tracking;
 mod routing;
 mod scripts;
+mod sentinel;
 mod serialization;
 mod sets;
 #[path = "../support/mod.rs"]
@@ -48,3 +49,4 @@ mod throttle;
 mod tracking;
 mod transactions;
 mod unsupported;
+mod writes_in_doubt;

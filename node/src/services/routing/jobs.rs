@@ -17,9 +17,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::payload::Payload;
 use super::primaries::Choice;
+use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
-use crate::peers::{PeerError, Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
+use crate::caching::waiters::Ticket;
+use crate::peers::{Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
 use crate::replica::Version;
 
 /// How long a request waits for a primary.
@@ -42,6 +44,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Where the commands of a slot are executed.
 pub(crate) enum Primary {
     Here(TermGuard),
+    /// The primary, or a member that relays to it.
     Other(Peer),
     /// A handover is in progress.
     Undecided,
@@ -57,6 +60,8 @@ pub(crate) enum JobKind {
     List,
     /// Like `Redis`, with options that the Redis port has encoded. Wire version 3 sends it as `Redis`.
     RedisWith(Bytes),
+    /// No commands: asks for the receipt of an earlier job. Wire version 3 lacks it.
+    Receipt(ReceiptQuery),
 }
 
 /// Commands for a primary, with the state of their connection.
@@ -84,8 +89,10 @@ pub(crate) struct Job {
 /// The fields of a job that wire version 3 lacks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobExtension {
+    /// If the job may write, the name of its receipt.
+    pub(crate) id: Option<JobId>,
     /// If the job is an attempt of a blocked request, that request's place among the waiters.
-    pub(crate) waiter: Option<[u64; 2]>,
+    pub(crate) waiter: Option<Ticket>,
 }
 
 /// The result of a job. A primary that hands over executes only some of the commands, or none.
@@ -98,6 +105,9 @@ pub(crate) struct JobResult {
     pub(crate) misses: u64,
     #[serde(skip)]
     pub(crate) replies: Bytes,
+    /// Whether the primary may have been replaced before the commands were confirmed, so that they are in doubt.
+    #[serde(skip)]
+    pub(crate) is_void: bool,
 }
 
 /// The primary did not reply, and may have executed the job.
@@ -165,10 +175,16 @@ impl RoutingService {
     /// Like [`primary`](Self::primary), for a command that this node executes itself if the primary lacks the
     /// `needed` capability.
     pub(crate) fn primary_for(self: &Arc<Self>, slot: u16, needed: Capability) -> Primary {
-        self.activate();
+        self.need_primary();
         let state = self.state.read();
         match state.primaries.choose_for(slot, needed) {
-            Choice::Here => Primary::Here(state.term.clone()),
+            Choice::Here => {
+                let (tenure, mandate) = (&state.primaries.tenure, state.primaries.tenure.mandate());
+                match tenure.honours(mandate, self.peers.replica.clock.steady_ms()) {
+                    true => Primary::Here(TermGuard { _term: state.term.clone(), mandate }),
+                    false => Primary::Undecided,
+                }
+            }
             Choice::Other(node) => {
                 let peer = state.connected.iter().find(|peer| peer.node() == node && peer.is_open());
                 peer.cloned().map_or(Primary::Undecided, Primary::Other)
@@ -211,6 +227,10 @@ impl RoutingService {
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
     pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
+        if matches!(job.kind, JobKind::Receipt(_)) && primary.protocol_version() < VERSION_4 {
+            // Such a primary has no receipts.
+            return Ok(JobResult { executed: 1, ..JobResult::default() });
+        }
         let (link, (done, outcome)) = (self.link(primary), oneshot::channel());
         if link.queue.send((job, done)).is_err() {
             return Ok(JobResult::default());
@@ -282,8 +302,9 @@ impl RoutingService {
         };
         let reply = match request.send(peer, REPLY_TIMEOUT).await {
             Ok(reply) => reply,
-            Err(PeerError::Request(error)) if error.may_have_run() => return Vec::new(),
-            Err(PeerError::Request(_)) => return (0..count).map(|_| Ok(JobResult::default())).collect(),
+            Err(error) if error.has_not_run() => {
+                return (0..count).map(|_| Ok(JobResult::default())).collect();
+            }
             Err(_) => return Vec::new(),
         };
         replica.follow(reply.clock, Stamp::ZERO);
@@ -321,7 +342,7 @@ impl RoutingService {
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
                     self.route(&earlier, Job { commands, is_relayed: true, ..job }).await
                 }
-                _ => Ok(execute(Job { commands, ..job }).await),
+                _ => Some(execute(Job { commands, ..job }).await).filter(|it| !it.is_void).ok_or(RouteError),
             }
         }))
         .await;

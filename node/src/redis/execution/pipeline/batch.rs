@@ -19,7 +19,7 @@ use crate::redis::protocol::{Args, OwnedArgs, Parser};
 use crate::redis::server_state::{InputDetails, RedisStats};
 
 /// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
-const BATCH_BYTES_LIMIT: usize = 64 * 1024;
+pub(super) const BATCH_BYTES_LIMIT: usize = 64 * 1024;
 
 /// Returns the word that is most likely a key, without looking up the command. Prefetching any other word is harmless.
 #[inline(always)]
@@ -38,10 +38,14 @@ impl Pipeline {
         input: &mut BytesMut,
         output: &mut BytesMut,
     ) -> Batch {
+        if self.executor.session.is_sentinel {
+            return self.answer_as_sentinel(parser, input, output);
+        }
         let server = Arc::clone(&self.executor.session.server);
         self.executor.session.refresh_namespaces();
         self.executor.session.refresh_user();
-        let mut guard = server.execution_lock.shared();
+        let (lock, has_receipt) = (&server.execution_lock, self.routing.receipt.is_some());
+        let mut guard = if has_receipt { lock.exclusive() } else { lock.shared() };
         let (began, mut ended) = (Instant::now(), None);
         let (mut commands, routes_by_default) = (0, self.executor.session.engine.routes_any());
         self.executor.session.is_routed = false;
@@ -91,6 +95,10 @@ impl Pipeline {
                 Stepped::Unplanned | Stepped::Ready => Plan::Run,
             };
             match plan {
+                Plan::Run if refused.is_none() && !self.enter_keys(args) => {
+                    self.hold(args.to_owned());
+                    commands += 1;
+                }
                 Plan::Run => {
                     self.fetched.followers = self.fetched.followers.saturating_sub(1);
                     let start = output.len();
@@ -124,6 +132,9 @@ impl Pipeline {
         // A fetch sends the replies so far, which must be confirmed first.
         let is_early = batch == Batch::LacksKeys && self.executor.session.engine.is_unconfirmed();
         let batch = if is_early { Batch::Unconfirmed } else { batch };
+        if has_receipt {
+            self.log_receipt(output);
+        }
         self.release(&mut guard);
         parser.discard(input);
         self.executor.session.input =
@@ -254,6 +265,8 @@ impl Pipeline {
             guard.exclusive(|| ());
         }
         self.routing.led = None;
+        self.turns.end_batch();
+        self.routing.drop_unused_mandate();
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();
     }
