@@ -186,7 +186,7 @@ impl Node {
     #[doc(hidden)]
     #[must_use]
     pub fn foreign_copies(&self) -> usize {
-        self.runtime.replica.store.foreign_len()
+        self.runtime.replica.count_foreign_copies()
     }
 
     /// The former name of [`foreign_copies`](Self::foreign_copies).

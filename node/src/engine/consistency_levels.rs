@@ -181,6 +181,7 @@ impl Engine {
     ) -> Result<PinGuard, CacheError> {
         let keys = Vec::from_iter(located.iter().map(|key| key.name.clone()));
         let mut kept = PinGuard::new(&self.inner, keys.clone());
+        self.inner.store_unstored_of(&keys);
         self.inner.read_keys_from_disk(&keys).await;
         let (differing, mut fetched) = self.read_quorum(located, level, intent).await?;
         if !self.serves_all() {

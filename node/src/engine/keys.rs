@@ -183,7 +183,12 @@ impl Engine {
         // before the write counts as done.
         let is_doubted = || tracker.is_some_and(|tracker| tracker.take_diverged(key));
         if let Some(change) = change.or_else(|| is_doubted().then_some(Change::Whole)) {
-            self.inner.log_change(key, &change, self.priority_of(key, tracker), tracker);
+            self.inner.log_change(
+                key,
+                &change,
+                priority_of(tracker, self.inner.store.is_foreign(key)),
+                tracker,
+            );
             self.remember(|| slot_of(key));
         }
     }
@@ -192,23 +197,14 @@ impl Engine {
     pub(super) fn replicate_record(&self, key: &[u8], slot: u16, record: WriteRecord<'_>) {
         let tracker = self.tracker_for(key);
         self.note_cascade(key, tracker);
-        self.inner.log_record(key, slot, record, self.priority_of(key, tracker), tracker);
+        let priority = priority_of(tracker, self.inner.store.is_foreign_slot(slot));
+        self.inner.log_record(key, slot, record, priority, tracker);
         self.remember(|| slot);
     }
 
     fn note_cascade(&self, key: &[u8], tracker: Option<&Arc<AckTracker>>) {
         if let Some(tracker) = tracker.filter(|_| self.inner.namespaces.now().cascades_key(key)) {
             tracker.cascade();
-        }
-    }
-
-    fn priority_of(&self, key: &[u8], tracker: Option<&Arc<AckTracker>>) -> Priority {
-        match tracker {
-            Some(_) => Priority::Awaited,
-            // An owner that receives the change may evict it before a temporarily unreachable owner can
-            // request it.
-            None if self.inner.store.is_foreign(key) => Priority::Foreign,
-            None => Priority::Normal,
         }
     }
 
@@ -310,6 +306,9 @@ impl Engine {
         let rules = self.inner.namespaces.now().key_rules(key);
         let expires_at_ms = expires_at_ms.or_else(|| rules.fixed_end_ms(now_ms));
         let is_plain = !(rules.slides || rules.compresses && value.len() > UNCOMPRESSED_BYTES);
+        if is_plain && !self.inner.store.holds_all() && self.set_unstored(key, value, expires_at_ms, now_ms) {
+            return Ok(());
+        }
         if !(is_plain && self.replace_in_place(key, Some((value, expires_at_ms)), now_ms)) {
             let expiry = expires_at_ms.map_or(SetExpiry::Clear, SetExpiry::At);
             self.overwrite(key, |key| key.set(owned(), expiry))?;
@@ -361,5 +360,14 @@ impl Engine {
             return Err(CacheError::KeyTooLarge { bytes: key.len(), limit: KEY_BYTES_LIMIT });
         }
         Ok(())
+    }
+}
+
+fn priority_of(tracker: Option<&Arc<AckTracker>>, is_foreign: bool) -> Priority {
+    match tracker {
+        Some(_) => Priority::Awaited,
+        // An owner that receives the change may evict it before a temporarily unreachable owner can request it.
+        None if is_foreign => Priority::Foreign,
+        None => Priority::Normal,
     }
 }

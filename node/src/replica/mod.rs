@@ -20,6 +20,7 @@ mod snapshots;
 mod state;
 mod status;
 mod units;
+mod unstored;
 mod view;
 pub(crate) mod watermarks;
 mod write_scope;

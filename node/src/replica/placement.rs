@@ -78,6 +78,7 @@ impl Replica {
         self.watermarks.lock().set_pairwise(routes.is_some());
         if self.fanout.route(&self.node, routes) {
             self.note_undelivered();
+            self.store_unstored();
             // These keys were not queued for their new owners, whose queues would look as if they had delivered them.
             let (mut waiting, _) = self.store.foreign_copies(0, usize::MAX);
             waiting.retain(|key| self.fanout.holds(key));
@@ -159,6 +160,7 @@ impl Replica {
         let is_foreign = |key: &[u8]| self.store.is_foreign(key);
         // Buffered records are not in the queues yet.
         let clock = clock.min(self.store.open_writes().open_after());
+        self.store_unstored();
         let Some(mut waiting) = self.fanout.waiting_for_owners(WAITING_LIMIT, is_foreign) else {
             return Hlc::ZERO;
         };
@@ -176,6 +178,7 @@ impl Replica {
     /// Handles a peer that has left. It may be an owner that returns without the changes that were queued for
     /// it, so all foreign copies are offered to their owners again.
     pub(crate) fn forget_peer(&self, peer: &NodeId) {
+        self.store_unstored();
         let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
         self.departing.lock().unsent.extend(foreign_copies);
         self.fanout.forget(peer);
@@ -204,6 +207,7 @@ impl Replica {
 
     /// Handles a peer that has restarted with no data. Sync fills it, so only foreign keys stay queued.
     pub(crate) fn restart_queue(&self, peer: &NodeId) {
+        self.store_unstored();
         let queue = self.fanout.queue(peer);
         queue.outbox.lock().clear(|key| self.store.is_foreign(key));
         queue.wake.notify_one();
@@ -288,6 +292,7 @@ impl Replica {
     /// Runs one pass over the foreign copies: drops the slots that their owners have completely, and sends
     /// the other keys to their owners. Returns whether another pass should run immediately.
     pub(crate) fn clear_foreign(&self) -> bool {
+        self.store_unstored();
         let (shown, from, unsent) = {
             let mut departing = self.departing.lock();
             let unsent = departing.next_unsent(FOREIGN_COPIES_PER_PASS);
@@ -352,7 +357,7 @@ impl Replica {
             held: slot_state.holds.len() as u64,
             served: slot_state.serves.len() as u64,
             moving: is_partial && !is_settled,
-            strays: self.store.foreign_len() as u64,
+            strays: self.count_foreign_copies() as u64,
             near_copies: self.near.as_ref().map_or(0, |near| near.copies().len() as u64),
             near_hits: self.counters.near_hits.get(),
             fetched: self.counters.fetched.get(),

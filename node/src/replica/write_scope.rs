@@ -95,6 +95,21 @@ impl Replica {
         self.log(key, slot, Payload::Record(record), priority, tracker);
     }
 
+    /// Returns the [routing](super::outbox::Fanout::routing_for_unstored) under which a write to a foreign slot may
+    /// stay [unstored](super::unstored). A unit may read its own writes, and where keys are evicted, the release of a
+    /// copy records what an owner may lack.
+    pub(crate) fn routing_for_unstored(&self, slot: u16, now_ms: u64) -> Option<u64> {
+        let is_excluded =
+            self.store.has_evicted_keys() || self.with_scope(|scope| scope.buffering == Buffering::Unit);
+        if is_excluded { None } else { self.fanout.routing_for_unstored(slot, now_ms) }
+    }
+
+    /// Like [`log_record`](Self::log_record), for a whole foreign key that was not stored.
+    pub(crate) fn log_unstored(&self, key: &[u8], slot: u16, record: WriteRecord<'_>, routing: u64) {
+        self.store.observe_unstored(key, record);
+        self.log(key, slot, Payload::Unstored(record, routing), Priority::Foreign, None);
+    }
+
     /// Like [`log_record`](Self::log_record), for a change that is not encoded yet.
     pub(crate) fn log_change(
         &self,
@@ -117,14 +132,14 @@ impl Replica {
         if let Some(tracker) = tracker {
             tracker.add(slot);
         }
-        if self.fanout.is_alone() {
+        if self.fanout.is_alone() && !matches!(payload, Payload::Unstored(..)) {
             return;
         }
         let payload = match payload {
             Payload::Record(record) if self.is_better_by_key(key, record) => Payload::Change(&Change::Whole),
             payload => payload,
         };
-        let write = KeyWrite { key, slot, is_foreign: self.store.is_foreign(key), priority, tracker };
+        let write = KeyWrite { key, slot, is_foreign: self.store.is_foreign_slot(slot), priority, tracker };
         self.with_scope(|scope| {
             if scope.buffering != Buffering::Off {
                 if scope.buffer.len() == 0 {
@@ -254,6 +269,9 @@ impl Replica {
         let is_unit = *buffering == Buffering::Unit && (buffer.len() > 1 || *has_flushed);
         buffer.resolve_keys(is_unit, ActorId::new(self.incarnation), &|key| self.capture(key, is_unit));
         self.fanout.append(buffer, is_unit);
+        if buffer.has_unstored() {
+            self.store_if_needed(buffer);
+        }
         buffer.unlogged().for_each(|key| self.keep_unsent(key));
         marks.drain(..).for_each(|mark| self.fanout.unmark_buffered(mark));
         guards.clear();

@@ -25,6 +25,8 @@ pub(crate) enum Delivery {
     /// As the answer to a read. For a key that may have been evicted here, it waits for [`Store::conclude`].
     AsHeld,
     FromSnapshot,
+    /// From this node's own logs, which had the only record of its write.
+    FromLog,
     /// From this node's disk. It counts only while the disk index lists its version, and becomes a tombstone if it was
     /// invalidated meanwhile.
     FromDisk(Option<Hidden>),
@@ -114,7 +116,12 @@ impl Store {
     ) -> Applied {
         incoming.expire(now_ms);
         let (slot, hash) = self.locate(key);
-        let (index, mut shard) = (slot % SLOTS_PER_SHARD, self.lock_for_merge((slot, hash, key), &incoming));
+        let index = slot % SLOTS_PER_SHARD;
+        let mut shard = match brought {
+            // The caller holds locks that a running script may need, so it must not wait for one.
+            Delivery::FromLog => self.lock(slot / SLOTS_PER_SHARD),
+            _ => self.lock_for_merge((slot, hash, key), &incoming),
+        };
         if let Delivery::FromDisk(hidden) = brought {
             if shard.slot(index).on_disk(hash).is_none_or(|listed| listed.version != incoming.version()) {
                 return Applied::Discarded;
@@ -155,7 +162,7 @@ impl Store {
             let checks = Checks {
                 may_ask: is_held && matches!(brought, Delivery::ByReplication(_)),
                 fences: (is_held || self.is_former(slot))
-                    && !matches!(brought, Delivery::FromSnapshot | Delivery::FromDisk(_))
+                    && !matches!(brought, Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_))
                     && self.would_hold(at, &incoming),
             };
             let is_writers_delta = incoming.is_delta() && matches!(brought, Delivery::ByReplication(_));
@@ -251,7 +258,7 @@ impl Store {
         let may_evict = self.may_evict(key, || entry.expiry().at_ms.is_some());
         let doubts = || self.doubts(shard, slot, hash);
         let sender = match brought {
-            Delivery::FromSnapshot | Delivery::FromDisk(_) => return true,
+            Delivery::FromSnapshot | Delivery::FromLog | Delivery::FromDisk(_) => return true,
             _ if entry.is_delta() => return false,
             _ if !may_evict && !doubts().iter().any(|doubt| doubt.is_delta) => return true,
             Delivery::AsHeld => return false,

@@ -6,11 +6,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 
 use bytes::Bytes;
-use rumour_crdt::Entry;
+use rumour_crdt::{Entry, WriteRecord};
 
 use super::coherence::horizon::Cause;
 use super::coherence::key_filter::EvictedWrite;
-use super::layout::record::Record;
+use super::layout::record::{Record, Rewrite};
 use super::layout::shard::Shard;
 use super::layout::slots::Slot;
 use super::{SHARDS, SLOTS_PER_SHARD, Store};
@@ -113,6 +113,35 @@ impl Store {
     /// Whether a key is in a slot that this node does not hold.
     pub(crate) fn is_foreign(&self, key: &[u8]) -> bool {
         !self.held.is_all() && !self.held.contains(usize::from(slot_of(key)))
+    }
+
+    pub(crate) fn is_foreign_slot(&self, slot: u16) -> bool {
+        !self.held.contains(usize::from(slot))
+    }
+
+    /// Calls `write` with a draft of a key in `slot`, under the shard's lock, and does not store the result. Does nothing
+    /// unless the key is foreign, has no copy, and no request needs one.
+    pub(crate) fn draft_foreign(
+        &self,
+        (key, value): (&[u8], &[u8]),
+        slot: u16,
+        write: &mut Rewrite<'_, [u8]>,
+    ) {
+        let (slot, hash) = (usize::from(slot), self.digest_key.key_hash(key));
+        let shard = self.shard(slot);
+        let is_needed = self.held.contains(slot) || self.is_former(slot) || self.pins.contains(hash);
+        if !is_needed && shard.slot(slot % SLOTS_PER_SHARD).find(hash, key).is_none() {
+            Record::draft_only(value, write);
+        }
+    }
+
+    /// Reports a write that was not stored to the observer, as a copy that is released at once.
+    pub(crate) fn observe_unstored(&self, key: &[u8], record: WriteRecord<'_>) {
+        if let Some(observer) = &self.observer {
+            let entry = record.to_entry();
+            observer.minted(&self.node, key, None, &entry);
+            observer.removed(&self.node, key, &entry, Removal::Released);
+        }
     }
 
     /// Returns keys in slots that this node does not hold, starting at the slot `from` and stopping after the

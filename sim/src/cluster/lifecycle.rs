@@ -188,6 +188,8 @@ impl Cluster {
     /// peer is notified.
     pub fn crash(&self, node: usize) {
         let Some(running) = self.take(node) else { return };
+        // Counting them stores the writes that only the logs have, so that the model knows what is lost.
+        let _ = running.node.foreign_copies();
         self.world().trace().note(format_args!("crash {}", running.watch.label()));
         self.world().network().kill(self.address(node));
         self.process(node).iter().for_each(SimProcess::kill);

@@ -8,13 +8,16 @@ use rumour_crdt::{ExpiryPolicy, Kind, PayloadRef, SoleWriter, Stamp, ValueType};
 
 use super::editor::Editor;
 use super::{Engine, Ttl, element_bytes};
+use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::replica::ChangeCause;
-use crate::replica::outbox::Change;
+use crate::replica::outbox::{Change, INLINE_BYTES_LIMIT};
 use crate::store::{Rewrite, Shortcut};
 
 /// Maximum size of the elements of an edit in place, in bytes. Its record takes about as much.
 const EDIT_BYTES_LIMIT: usize = 4096;
+/// Maximum size of a value that is only logged. A larger one is logged by key, so that its writes coalesce.
+const UNSTORED_BYTES_LIMIT: usize = INLINE_BYTES_LIMIT - 128;
 
 thread_local! {
     /// The buffer for the record of this thread's write.
@@ -225,6 +228,51 @@ impl Engine {
                     &mut mint,
                 )
         })
+    }
+
+    /// Sets a foreign key by a record in the owners' logs alone. Returns `false` and changes nothing if the write
+    /// needs a foreign copy.
+    pub(super) fn set_unstored(
+        &self,
+        key: &[u8],
+        value: &[u8],
+        expires_at_ms: Option<u64>,
+        now_ms: u64,
+    ) -> bool {
+        let (replica, slot) = (&self.inner, slot_of(key));
+        if !replica.store.is_foreign_slot(slot) || value.len() > UNSTORED_BYTES_LIMIT || self.reads_back(key)
+        {
+            return false;
+        }
+        let Some(routing) = replica.routing_for_unstored(slot, now_ms) else { return false };
+        let (_open, mut buffer) = (replica.store.open_writes().begin(), RECORD.take());
+        let (out, record) = (Cell::new(Some(&mut buffer)), Cell::new(None));
+        let mut mint = |above: Stamp| replica.clock.mint_at(now_ms, Some(above));
+        replica.store.draft_foreign((key, value), slot, &mut |draft, value| {
+            draft.start_recording();
+            let is_covered = draft.replace((Some(value), expires_at_ms), replica.store.actor(), &mut mint);
+            record.set(out.take().filter(|_| is_covered).and_then(|out| draft.record(out)));
+            is_covered
+        });
+        let is_set = record.get().is_some();
+        if let Some(record) = record.get() {
+            self.looked(key, || false);
+            replica.log_unstored(key, slot, record, routing);
+            replica.on_change(key, ChangeCause::Write { listener: self.listener });
+            self.remember(|| slot);
+        }
+        RECORD.set(buffer);
+        is_set
+    }
+
+    /// Returns whether a key's state is read from the store after it was written.
+    fn reads_back(&self, key: &[u8]) -> bool {
+        #[cfg(feature = "redis")]
+        if self.notifies() {
+            return true;
+        }
+        let namespaces = self.inner.namespaces.now();
+        self.tracker_for(key).is_some() || namespaces.loads_key(key) || namespaces.cascades_key(key)
     }
 
     /// Changes a key as [`Store::rewrite`](crate::store::Store::rewrite) does, and queues the change for the other

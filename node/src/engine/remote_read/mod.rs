@@ -119,6 +119,7 @@ impl Engine {
         let keys: Vec<Bytes> = keys.into_iter().map(|key| buffer.split_to(key.len())).collect();
         // Create the guard before the first await, so that the keys are unpinned if this future is dropped.
         let mut kept = PinGuard::new(&self.inner, keys.clone());
+        self.inner.store_unstored_of(&keys);
         self.inner.read_keys_from_disk(&keys).await;
         if !is_read {
             self.note_absent_keys(&keys);

@@ -10,7 +10,7 @@ use rumour_crdt::{ActorId, Entry, Hlc, WriteRecord};
 use super::ack_tracker::AckTracker;
 use super::log::{Pending, Shared};
 use super::peer::Priority;
-use super::record::{DELTA, FOREIGN, Form, Record};
+use super::record::{DELTA, FOREIGN, Form, Record, UNSTORED};
 
 /// The maximum size of an entry that is copied into the logs.
 pub(crate) const INLINE_BYTES_LIMIT: usize = 4096;
@@ -37,6 +37,9 @@ impl Change {
 #[derive(Clone, Copy)]
 pub(crate) enum Payload<'a> {
     Record(WriteRecord<'a>),
+    /// A whole foreign key that is not in the store, with the [routing](super::Fanout::routing_for_unstored) that
+    /// allowed that.
+    Unstored(WriteRecord<'a>, u64),
     Change(&'a Change),
 }
 
@@ -61,6 +64,8 @@ pub(crate) struct Buffer {
     scratch: Vec<u8>,
     shared_bytes: usize,
     has_keys: bool,
+    /// If there are unstored records: the routing for the first, and the time of the last.
+    pub(super) unstored: Option<(u64, Hlc)>,
 }
 
 /// One record of a [`Buffer`].
@@ -102,6 +107,11 @@ impl Buffer {
             Payload::Record(record) => {
                 let tag = Form::Write as u8 | flags | if record.is_delta() { DELTA } else { 0 };
                 self.encode(Record { tag, key, payload: record.as_bytes() }, record.newest().time)
+            }
+            Payload::Unstored(record, routing) => {
+                let (tag, time) = (Form::Write as u8 | FOREIGN | UNSTORED, record.newest().time);
+                self.unstored = Some((self.unstored.map_or(routing, |(first, _)| first), time));
+                self.encode(Record { tag, key, payload: record.as_bytes() }, time)
             }
             Payload::Change(Change::Delta(delta)) => self.encode_entry(key, flags | DELTA, delta, writer),
             Payload::Change(Change::Whole) => {
@@ -200,6 +210,14 @@ impl Buffer {
         unlogged.map(|item| self.pending(item).record().key)
     }
 
+    pub(crate) fn has_unstored(&self) -> bool {
+        self.unstored.is_some()
+    }
+
+    pub(crate) fn unstored_records(&self) -> impl Iterator<Item = Record<'_>> {
+        self.items.iter().map(|item| self.pending(item).record()).filter(|record| record.is_unstored())
+    }
+
     pub(crate) fn clear(&mut self) {
         if self.bytes.capacity() + self.items.capacity() * size_of::<Item>() > IDLE_BYTES {
             *self = Self::default();
@@ -207,6 +225,6 @@ impl Buffer {
         self.bytes.clear();
         self.items.clear();
         self.trackers.clear();
-        (self.shared_bytes, self.has_keys) = (0, false);
+        (self.shared_bytes, self.has_keys, self.unstored) = (0, false, None);
     }
 }

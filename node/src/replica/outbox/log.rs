@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc};
 use smallvec::SmallVec;
 
-use super::record::{ATTACHMENT, FOLLOWS, FOREIGN, Form, Record, Records};
+use super::record::{ATTACHMENT, FOLLOWS, FOREIGN, Form, Record, Records, UNSTORED};
 
 /// A segment ends with the unit that reaches this size or this number of records.
 const SEGMENT_BYTES: usize = 192 * 1024;
@@ -68,6 +68,9 @@ pub(super) struct Log {
     records: usize,
     unsent_records: usize,
     shared_bytes: usize,
+    /// The end of the last [unstored](Record::is_unstored) record, and the offset before which all have been stored.
+    unstored_end: u64,
+    stored_until: u64,
 }
 
 impl<'a> Pending<'a> {
@@ -79,6 +82,11 @@ impl<'a> Pending<'a> {
     #[inline]
     pub(super) fn is_attachment(&self) -> bool {
         self.bytes[0] & ATTACHMENT != 0
+    }
+
+    #[inline]
+    pub(super) fn is_unstored(&self) -> bool {
+        self.bytes[0] & UNSTORED != 0
     }
 
     pub(super) fn record(&self) -> Record<'a> {
@@ -185,12 +193,16 @@ impl Log {
         summary.records += counted;
         summary.oldest = summary.oldest.min(pending.time);
         summary.has_references |= !pending.form().is_inline();
-        summary.may_release |= pending.bytes[0] & FOREIGN != 0 || pending.form() == Form::Key;
+        summary.may_release |=
+            pending.bytes[0] & (FOREIGN | UNSTORED) == FOREIGN || pending.form() == Form::Key;
         if let Some(shared) = pending.shared {
             self.shared_bytes += shared.heap_bytes;
             summary.shared.push((offset, shared.clone()));
         }
         self.end += pending.bytes.len() as u64;
+        if pending.is_unstored() {
+            self.unstored_end = self.end;
+        }
         self.records += counted;
         self.unsent_records += counted;
         offset
@@ -250,13 +262,24 @@ impl Log {
     /// Removes and returns the segments before `offset`, which must have been sent.
     pub(super) fn acknowledge(&mut self, offset: u64) -> SmallVec<[Segment; 1]> {
         let mut segments = SmallVec::new();
-        while let Some(segment) = self.segments.pop_front_if(|segment| segment.end() <= offset) {
+        while let Some(mut segment) = self.segments.pop_front_if(|segment| segment.end() <= offset) {
+            segment.summary.may_release |= segment.start < self.stored_until;
             self.records -= segment.summary.records;
             self.shared_bytes -= segment.summary.shared.iter().map(|(_, it)| it.heap_bytes).sum::<usize>();
             segments.push(segment);
         }
         self.acknowledged = offset;
         segments
+    }
+
+    /// Appends the unstored records to `records`. They count as stored from now on.
+    pub(super) fn take_unstored(&mut self, records: &mut Vec<u8>) {
+        let from = self.stored_until.max(self.acknowledged);
+        if from < self.unstored_end {
+            let unstored = self.records_from(from).filter(|(_, record)| record.is_unstored());
+            unstored.for_each(|(_, record)| record.put(records));
+            self.stored_until = self.unstored_end;
+        }
     }
 
     /// Drops all records. Offsets are not used again.

@@ -13,6 +13,8 @@ pub(super) const DELTA: u8 = 1 << 3;
 pub(super) const FOREIGN: u8 = 1 << 4;
 /// The record changes no key. Its payload is the attachment of its unit.
 pub(super) const ATTACHMENT: u8 = 1 << 5;
+/// The record is a whole foreign key, which the writer did not store.
+pub(super) const UNSTORED: u8 = 1 << 6;
 
 /// The content of a record's payload. The two forms without a payload are never sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,6 +113,10 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn is_attachment(self) -> bool {
         self.tag & ATTACHMENT != 0
+    }
+
+    pub(crate) fn is_unstored(self) -> bool {
+        self.tag & UNSTORED != 0
     }
 
     pub(crate) fn is_delta(self) -> bool {

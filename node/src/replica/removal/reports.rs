@@ -91,7 +91,7 @@ impl Replica {
         let [by_connected, by_all] =
             [false, true].map(|counts_absent| self.fanout.released_until(counts_absent));
         let keeps_copies =
-            by_all < by_connected && !self.is_removing_without_absent() && self.store.foreign_len() > 0;
+            by_all < by_connected && !self.is_removing_without_absent() && self.count_foreign_copies() > 0;
         let released = if keeps_copies { by_all } else { by_connected };
         let (delivered, runs) = self.fanout.delivered(node, asker.get(), request.runs_version);
         let overflows = if self.store.holds_all() { Vec::new() } else { self.fanout.overflows() };

@@ -74,6 +74,7 @@ impl PortionWriter {
             part_slots: None,
             keys: 0,
         };
+        runtime.replica.store_unstored();
         let mut next = Some(0);
         while let Some(from) = next {
             let keys;

@@ -108,6 +108,10 @@ fn give(
             replica.store.prefetch_at(&located);
         }
         let at = located[index % PREFETCH_LIMIT];
+        // This node may stand in for unreachable owners.
+        if replica.store.is_foreign_slot(at.slot) {
+            replica.store_unstored_of(std::slice::from_ref(key));
+        }
         if let Some(version) = add_positions(index, at) {
             reply.held.push(KeyState { version: Some(version), whole: true });
             continue;

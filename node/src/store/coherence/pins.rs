@@ -154,6 +154,10 @@ impl Store {
         is_held
     }
 
+    pub(crate) fn has_pins(&self) -> bool {
+        self.pins.len.load(Relaxed) > 0
+    }
+
     pub(crate) fn is_pinned(&self, key: &[u8]) -> bool {
         self.pins.contains(self.digest_key.key_hash(key))
     }

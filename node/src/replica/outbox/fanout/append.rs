@@ -58,6 +58,7 @@ impl Fanout {
     pub(crate) fn append(&self, buffer: &Buffer, is_unit: bool) {
         let trackers = &buffer.trackers;
         let is_quorum = !trackers.is_empty() && trackers.iter().all(|it| it.level() == Consistency::Quorum);
+        self.note_unstored(buffer);
         let queues = self.queues.read();
         if let Some(routing) = &queues.routing {
             return self.append_routed(routing, buffer, is_unit, is_quorum);

@@ -4,6 +4,7 @@ mod append;
 mod backlog;
 mod marks;
 mod units;
+mod unstored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use bytes::Bytes;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -40,6 +41,10 @@ pub(crate) struct Fanout {
     buffered: Box<[AtomicU32]>,
     /// Fingerprints of keys that were recently replaced.
     replaced: Box<[AtomicU32]>,
+    /// The bits of the time of the latest write that was logged without being stored, or zero.
+    latest_unstored: AtomicU64,
+    /// Held while such writes move from the logs into the store.
+    storing: Mutex<()>,
     keys_limit: usize,
     whole_entry_bytes: usize,
     counters: Arc<Counters>,
@@ -50,6 +55,8 @@ struct PeerQueues {
     by_node: BTreeMap<NodeId, Arc<PeerQueue>>,
     /// The slot routing, or `None` if every node holds every key.
     routing: Option<Routing>,
+    /// A number that rises whenever the routing or the set of queues changes.
+    routings: u64,
     created: u32,
 }
 
@@ -133,6 +140,8 @@ impl Fanout {
             is_alone: AtomicBool::new(true),
             buffered: zeros(BUFFERED_COUNTERS),
             replaced: zeros(REPLACED_KEYS),
+            latest_unstored: AtomicU64::new(0),
+            storing: Mutex::default(),
             keys_limit,
             whole_entry_bytes,
             counters,
@@ -158,7 +167,8 @@ impl Fanout {
 
     /// Updates the routing after the set of queues has changed.
     fn connect(&self, queues: &mut PeerQueues) {
-        let PeerQueues { by_node, routing, .. } = queues;
+        let PeerQueues { by_node, routing, routings, .. } = queues;
+        *routings += 1;
         self.has_peers.store(!by_node.is_empty(), SeqCst);
         self.is_alone.store(by_node.is_empty() && routing.as_ref().is_none_or(Routing::is_alone), SeqCst);
         if let Some(routing) = routing {

@@ -56,6 +56,11 @@ impl Outbox {
         self.keys.contains(&self.log, key) || self.refused.contains_key(key)
     }
 
+    /// Appends the records that only the logs have to `records`. The caller must store them.
+    pub(in crate::replica::outbox) fn take_unstored(&mut self, records: &mut Vec<u8>) {
+        self.log.take_unstored(records);
+    }
+
     /// Returns whether `key`, whose latest write has the time `newest`, may be queued or in flight for a connected
     /// peer that keeps up, with a backlog of at most `records_limit` or the usual one. A key whose acknowledgement a client
     /// awaits counts behind any backlog, because its eviction would fail the request.

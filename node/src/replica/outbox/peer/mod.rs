@@ -139,6 +139,14 @@ impl Outbox {
             return Some(self.log.append(pending, follows));
         }
         let record = pending.record();
+        if pending.is_unstored() {
+            // A record by key would find nothing in the store.
+            let has_room = self.has_room(record.key, self.keys_limit.saturating_add(priority.extra_keys()));
+            if !has_room {
+                self.overflow();
+            }
+            return has_room.then(|| self.log.append(pending, follows));
+        }
         // The delta of a large collection is much smaller than the key, even if it waits for long.
         let is_kept = fits && (self.linked.is_some() || record.is_delta());
         self.push_checked(record.key, Some(pending).filter(|_| is_kept), priority, follows)

@@ -27,7 +27,7 @@ pub(crate) struct ForwardedCommands {
 pub(super) struct Command {
     pub(super) slot: u16,
     pub(super) is_update: bool,
-    /// Whether this node has a copy of the key, which may hold a write that the owners lack.
+    /// Whether this node may have a write of the key that the owners lack, in a copy or in its logs.
     pub(super) has_copy: bool,
     pub(super) key: Range<usize>,
     pub(super) request: Range<usize>,

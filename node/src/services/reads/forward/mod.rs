@@ -101,8 +101,9 @@ impl ReadService {
         let mut is_large = Vec::new();
         for command in commands.iter_mut() {
             let key = &bytes[command.key.clone()];
-            command.has_copy = self.replica.store.version(key).is_some();
-            is_large.extend(skips_large.then(|| self.is_large(key)));
+            command.has_copy = self.replica.fanout.may_have_unstored(key, command.slot)
+                || self.replica.store.version(key).is_some();
+            is_large.extend(skips_large.then(|| !command.has_copy && self.is_large(key)));
         }
         let mut links = self.forwarded.links.lock();
         if links.needs_ranking(now) {

@@ -70,6 +70,8 @@ fn release_copies(replica: &Replica, peer: ActorId, segments: &[Segment], wanted
 
 /// Returns the keys of the oldest frame's refused writes, each with a time at which its stamp is no longer in the future.
 fn retries_of(replica: &Replica, queue: &PeerQueue, refused: &[Dot]) -> Vec<(Bytes, Instant)> {
+    // A retry reads the key from the store.
+    replica.store_unstored();
     let segments = queue.outbox.lock().oldest_frame();
     let refused: BTreeSet<Dot> = refused.iter().copied().collect();
     let newest = |key: &[u8]| replica.store.peek(key, replica.clock.due_ms(), Entry::newest);

@@ -188,6 +188,9 @@ impl<'a> Builder<'a> {
             self.bytes += bytes;
             self.items.push(Item::Logged(segment.slice(segment.start..segment.end())));
         } else {
+            if !is_fresh {
+                self.replica.store_unstored();
+            }
             self.add_records(segment, is_fresh, *has_units);
         }
     }

@@ -79,6 +79,11 @@ impl Record {
         })
     }
 
+    /// Calls `change` with the draft of an absent key, and keeps nothing of it.
+    pub(in crate::store) fn draft_only(value: &[u8], change: &mut Rewrite<'_, [u8]>) {
+        WORKSPACE.with_borrow_mut(|(scratch, _)| change(&mut Draft::absent(scratch), value));
+    }
+
     /// Like [`rewrite`](Self::rewrite), for an absent key. Returns its record and version, if it was written.
     pub(in crate::store) fn create<I: ?Sized>(
         key: &[u8],
