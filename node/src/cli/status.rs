@@ -182,15 +182,22 @@ fn print(Report { status, verdict }: &Report, overview: Option<&Overview>) -> Re
     Ok(())
 }
 
-fn print_routing(routing: &RoutingStatus) -> Result<(), Failure> {
-    let primary = match &routing.primary {
-        Some(node) => format!("{node} is the primary of all keys"),
-        None if routing.has_one_primary => "no node is the primary at present".to_owned(),
-        None => format!("this node is the primary of {} slots", routing.slots),
+/// Names the primary, and what it does in a partition.
+pub(super) fn describe_primary(routing: &RoutingStatus) -> String {
+    let primary = match (&routing.primary, &routing.relay) {
+        (Some(node), Some(relay)) => format!("{node} is the primary of all keys, reached through {relay}"),
+        (Some(node), None) => format!("{node} is the primary of all keys"),
+        (None, _) if routing.has_one_primary => "no node is the primary at present".to_owned(),
+        (None, _) => format!("this node is the primary of {} slots", routing.slots),
     };
+    let sides = if routing.needs_majority { "only a majority continues" } else { "both sides continue" };
+    format!("routing: {}, {primary}; in a partition {sides}", routing.route)
+}
+
+fn print_routing(routing: &RoutingStatus) -> Result<(), Failure> {
     say!(
-        "routing: {}, {primary}; {} forwarded, {} unanswered, {} spanned primaries, {} peers lag",
-        routing.route,
+        "{}; {} forwarded, {} unanswered, {} spanned primaries, {} peers lag",
+        describe_primary(routing),
         routing.forwarded,
         routing.unanswered,
         routing.spanning,

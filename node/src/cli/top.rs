@@ -9,7 +9,7 @@ use rumour::admin::{MemberOverview, Overview, Sample, Verdict};
 use super::admin_client::AdminClient;
 use super::args::QueryArgs;
 use super::output::{print_json, say, time_text};
-use super::{Failure, events};
+use super::{Failure, events, status};
 
 const REFRESH: Duration = Duration::from_secs(2);
 /// The number of samples in a chart, which cover four minutes.
@@ -50,6 +50,7 @@ fn screen(overview: &Overview, members_shown: usize) -> String {
         "slots: {} complete, {} short, {} without an owner",
         slots.complete, slots.short, slots.ownerless
     ));
+    lines.extend(overview.routing.iter().map(status::describe_primary));
     lines.push(String::new());
     let recent = &samples[samples.len().saturating_sub(CHART_WIDTH)..];
     type Read = fn(&Sample) -> Option<f64>;

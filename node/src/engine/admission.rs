@@ -117,9 +117,17 @@ impl Engine {
     /// nodes while nodes that are down block membership changes. A node whose seeds all lead back to itself is
     /// ready after `join_patience`. A node that is ready without having caught up does not count towards quorums.
     ///
+    /// With [`Partition::Majority`](crate::Partition::Majority), this includes
+    /// [`check_majority`](Self::check_majority).
+    ///
     /// # Errors
     /// Returns the reason why the node is not ready.
     pub fn check_ready(&self) -> Result<(), NotReady> {
+        self.check_joined()?;
+        if self.routing().needs_majority() { self.check_majority() } else { Ok(()) }
+    }
+
+    fn check_joined(&self) -> Result<(), NotReady> {
         self.check_serving()?;
         let cluster = self.inner.cluster.lock();
         let established = check_member(&cluster, ClusterConfig::is_established);
@@ -145,7 +153,7 @@ impl Engine {
     /// # Errors
     /// [`NotReady::NoMajority`].
     pub fn check_majority(&self) -> Result<(), NotReady> {
-        self.inner.cluster.lock().connected_majority().map(drop).ok_or(NotReady::NoMajority)
+        if self.routing().has_majority() { Ok(()) } else { Err(NotReady::NoMajority) }
     }
 
     /// Checks that the node is serving, is a member, and has caught up with the latest membership change, so

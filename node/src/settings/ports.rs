@@ -101,16 +101,27 @@ impl ClientPorts {
         [redis, admin]: [&str; 2],
     ) -> Result<Self, SettingsError> {
         let redis = address("redis", args.redis.as_deref().unwrap_or(redis))?;
-        let sentinel = address("sentinel", args.sentinel.as_deref().unwrap_or("off"))?;
-        if sentinel.is_some() && redis.is_none() {
-            return Err(SettingsError::usage("--sentinel needs the Redis port: give --redis an address"));
-        }
+        let sentinel = sentinel_address(args, redis)?;
         let admin = address("admin", args.admin.as_deref().unwrap_or(admin))?;
         Ok(Self {
             metrics: address("metrics", args.metrics.as_deref().unwrap_or("off"))?,
             redis: redis.map(|addr| RedisSetup::of(addr, sentinel, args, watched)).transpose()?,
             admin: admin.map(|addr| AdminSetup::of(addr, args, watched)).transpose()?,
         })
+    }
+}
+
+/// Returns the address of the Sentinel port, given that of the Redis port.
+fn sentinel_address(args: &RunArgs, redis: Option<SocketAddr>) -> Result<Option<SocketAddr>, SettingsError> {
+    if let (None, Some(preset), Some(redis)) = (&args.sentinel, args.preset, redis) {
+        let problem = "the preset adds 20000 to the Redis port, which is too high for that: give --sentinel";
+        return preset.sentinel(redis).map(Some).ok_or_else(|| SettingsError::usage(problem));
+    }
+    match address("sentinel", args.sentinel.as_deref().unwrap_or("off"))? {
+        Some(_) if redis.is_none() => {
+            Err(SettingsError::usage("--sentinel needs the Redis port: give --redis an address"))
+        }
+        sentinel => Ok(sentinel),
     }
 }
 

@@ -89,3 +89,25 @@ fn every_host_name_gives_a_distinct_valid_node_name() {
     assert!(names.iter().all(|name| name.parse::<NodeId>().is_ok()), "{names:?}");
     assert!(names.len() == hosts.len() && names.contains("web-1.example.com"), "{names:?}");
 }
+
+#[test]
+fn sentinel_port_of_the_preset_follows_the_redis_port() {
+    let folder = Folder::new();
+    let sentinel = |redis, sentinel| {
+        let variables =
+            [("RUMOUR_PRESET", "one-redis"), ("RUMOUR_REDIS", redis), ("RUMOUR_SENTINEL", sentinel)];
+        let redis = folder.read("host", &variables).map_err(|error| error.to_string())?.ports.redis;
+        Ok::<_, String>(redis.and_then(|redis| redis.sentinel).map(|(addr, _)| addr.to_string()))
+    };
+    for (redis, given, expected) in [
+        ("0.0.0.0:6379", "", Some("0.0.0.0:26379")),
+        ("[::1]:6380", "", Some("[::1]:26380")),
+        ("127.0.0.1:0", "", Some("127.0.0.1:0")),
+        ("127.0.0.1:50000", "127.0.0.1:5000", Some("127.0.0.1:5000")),
+        ("127.0.0.1:6379", "off", None),
+        ("", "", None),
+    ] {
+        assert_eq!(sentinel(redis, given), Ok(expected.map(str::to_owned)), "{redis}");
+    }
+    assert!(sentinel("127.0.0.1:50000", "").is_err_and(|error| error.contains("RUMOUR_SENTINEL")));
+}

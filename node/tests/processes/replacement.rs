@@ -6,8 +6,7 @@ use crate::admin::{get, wait_readyz};
 use crate::operating::output;
 use crate::slots::{settled_cluster, wait_settled};
 use crate::support::{
-    Node, PATIENCE, Reply, Spec, TempDir, assert_contains, is_caught_up, local, wait_for, wait_value,
-    write_keys,
+    Node, PATIENCE, Reply, Spec, TempDir, is_caught_up, local, wait_for, wait_value, write_keys,
 };
 
 const KEYS: u32 = 30;
@@ -75,7 +74,11 @@ fn blocked_rollout_names_forget_and_only_balancers_lose_the_survivor() {
     nodes.remove(1).kill();
     let newcomer = Spec::keyed(&dir, "c").seed(nodes[0].spec.peer()).start();
     let says = |node: &Node, path: &str, part: &str| {
-        wait_value(part, || get(node, path), |answer| matches!(answer, Ok((503, why)) if why.contains(part)));
+        _ = wait_value(
+            part,
+            || get(node, path),
+            |answer| matches!(answer, Ok((503, why)) if why.contains(part)),
+        );
     };
     says(&newcomer, "/readyz", "rumour forget");
     says(&nodes[0], "/readyz?majority", "majority");
@@ -105,5 +108,6 @@ fn running_cluster_adopts_the_preset_in_a_rolling_restart() {
     wait_settled(&nodes);
     nodes.iter().for_each(check_quorum_reads);
     let top = || output(&dir, &format!("top --admin {}", local(nodes[1].spec.admin())));
-    assert_contains(&wait_value("top names the mode", top, |text| text.contains("majority")), &["primary: "]);
+    let expected = "routing: all, a is the primary of all keys; in a partition only a majority continues";
+    wait_value("top names the primary and its mode", top, |text| text.contains(expected));
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rumour::ClusterKey;
 use rumour::settings::args::RunArgs;
 use rumour::settings::node_builder::self_contained;
-use rumour::settings::written::{Merged, Written};
+use rumour::settings::written::{self, Merged, Written};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use toml::Spanned;
@@ -20,7 +20,7 @@ use super::values::{Count, Label, Names, Parsed};
 use crate::study::plan::Node;
 
 /// The settings that have an effect in a simulation, apart from the namespaces.
-const SIMULATED: [&str; 19] = [
+const SIMULATED: [&str; 21] = [
     "accept_loss_after",
     "cluster",
     "disk",
@@ -30,6 +30,8 @@ const SIMULATED: [&str; 19] = [
     "max_memory",
     "max_nodes",
     "near_memory",
+    "partition",
+    "preset",
     "rebalance_after",
     "replicas",
     "route",
@@ -80,7 +82,8 @@ pub(super) fn resolve(
         let Merged { args, written } = merge(source, layers, config)?;
         check(&args, &written, zone)
             .map_err(|problem| source.at(layers.into_iter().flatten().next().unwrap_or(group), problem))?;
-        ignored.extend(written.0.into_keys().filter(|key| !SIMULATED.contains(&key.as_str())));
+        let given = written.0.into_iter().filter(|(_, (_, origin))| *origin != written::Source::Preset);
+        ignored.extend(given.map(|(key, _)| key).filter(|key| !SIMULATED.contains(&key.as_str())));
         ignored.extend(args.sources.first().map(|_| "sources".to_owned()));
         let (stem, settings) = (name_stem(zone), Arc::new(args));
         let earlier = nodes.iter().filter(|node| name_stem(&node.zone) == stem).count();
