@@ -49,7 +49,7 @@ pub(crate) struct PendingRequest {
     pub(crate) args: OwnedArgs,
     keys: PackedKeys,
     /// For this request and each follower, the query that an owner can answer instead of sending a large key,
-    /// if any. The key of a query is not in `keys`.
+    /// if any. It ends with the last query. The key of a query is not in `keys`.
     queries: Vec<Option<Query>>,
     /// The spare room for further queries.
     buffer: BytesMut,
@@ -142,10 +142,7 @@ impl PendingRequest {
             fetches: 0,
         });
         let query = pending.query_of(args, engine).filter(|_| transaction.open().is_none());
-        if query.is_none() {
-            pending.keys.add(&keys);
-        }
-        pending.queries.push(query);
+        pending.add(query, &keys);
         Some(pending)
     }
 
@@ -172,12 +169,18 @@ impl PendingRequest {
                 self.intent = Intent::ReadCollection;
             }
             let query = self.query_of(args, engine);
-            if query.is_none() {
-                self.keys.add(&keys);
-            }
-            self.queries.push(query);
             self.fetched.followers += 1;
+            self.add(query, &keys);
         }
+    }
+
+    /// Adds the query of the last request, or else its keys.
+    fn add(&mut self, query: Option<Query>, keys: &[&[u8]]) {
+        if query.is_none() {
+            return self.keys.add(keys);
+        }
+        self.queries.resize(self.fetched.followers, None);
+        self.queries.push(query);
     }
 
     /// Returns the query that an owner may answer instead of sending the key. Above level `One` there is

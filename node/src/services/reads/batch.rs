@@ -24,6 +24,8 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(2);
 /// Timeout of a batch, in addition to three round trips. After it, the reads are sent individually, because a
 /// large value for one of them may be delaying the rest.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(100);
+/// Maximum number of times that a growing batch waits for the other tasks.
+const GATHER_YIELDS: usize = 4;
 
 /// A peer's incarnation, and what is wanted from it.
 type Target = (u64, Wanted);
@@ -58,6 +60,20 @@ impl Batch {
         };
         let count = self.waiting.iter().take_while(fits).count();
         self.waiting.drain(..count).collect()
+    }
+}
+
+/// Lets the connections that are ready add to a batch, for as long as its `size` grows. A nearby peer replies so soon
+/// that its batches would otherwise serve only a few clients.
+pub(super) async fn gather(size: impl Fn() -> usize) {
+    let mut before = 0;
+    for _ in 0..GATHER_YIELDS {
+        let present = size();
+        if present <= before {
+            return;
+        }
+        before = present;
+        tokio::task::yield_now().await;
     }
 }
 
@@ -126,7 +142,8 @@ impl ReadService {
         let mut batches = self.batches.lock();
         let batch = batches.entry(target).or_default();
         batch.waiting.push_back(question);
-        if batch.under_way < IN_FLIGHT_LIMIT {
+        // A task is already on its way to the reads that were queued before.
+        if batch.under_way == 0 || batch.under_way < IN_FLIGHT_LIMIT && batch.waiting.len() == 1 {
             batch.under_way += 1;
             drop(batches);
             self.peers.spawn(Arc::clone(self).send_queued_reads(target));
@@ -137,7 +154,9 @@ impl ReadService {
     /// spawns itself, and only once there is something to send because it is large.
     fn send_queued_reads(self: Arc<Self>, target: Target) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            while let Some(questions) = self.next_batch(target) {
+            loop {
+                gather(|| self.batches.lock().get(&target).map_or(0, |batch| batch.waiting.len())).await;
+                let Some(questions) = self.next_batch(target) else { return };
                 let mut put = Box::pin(self.send_batch(questions, target.1));
                 if timeout(BATCH_DELAY_MAX, &mut put).await.is_err() {
                     // A new task sends the queued reads while this one waits for its reply.

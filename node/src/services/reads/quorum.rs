@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout_at};
 use super::evicted::RecallState;
 use super::{Fetched, Given, Intent, Key, Keys, QuorumRead, ReadService, Wanted};
 use crate::base::consistency::{Consistency, Tally};
-use crate::cluster::configuration::{ClusterConfig, ConfigProgress};
+use crate::cluster::configuration::ClusterConfig;
 use crate::store::PREFETCH_LIMIT;
 
 /// Initial delay before retrying owners whose answers did not count because they are still catching up.
@@ -252,19 +252,16 @@ impl ReadService {
         level: Consistency,
         answers: &[Answer],
     ) -> Tally {
-        let progress = |of: &mut dyn Iterator<Item = &Answer>| -> BTreeMap<u64, ConfigProgress> {
-            of.map(|answer| (answer.incarnation, answer.given.progress)).collect()
-        };
-        let mut asked = answers.iter().filter(|answer| answer.keys.contains(key));
-        let all = progress(&mut asked.clone());
-        let whole = progress(&mut asked.by_ref().filter(|answer| answer.given.is_whole()));
+        let asked = answers.iter().filter(|answer| answer.keys.contains(key));
+        let mut by = BTreeMap::new();
+        by.extend(asked.clone().map(|answer| (answer.incarnation, answer.given.progress)));
         let steady_ms = self.replica.clock.steady_ms();
-        let everyone = cluster.tally_read(Consistency::All, slot, &all, true, steady_ms);
+        let everyone = cluster.tally_read(Consistency::All, slot, &by, true, steady_ms);
         if everyone.is_reached() {
-            everyone
-        } else {
-            cluster.tally_read(level, slot, &whole, true, steady_ms)
+            return everyone;
         }
+        asked.filter(|answer| !answer.given.is_whole()).for_each(|answer| _ = by.remove(&answer.incarnation));
+        cluster.tally_read(level, slot, &by, true, steady_ms)
     }
 
     /// Counts the owner's reply in `replies` as soon as it arrives. Its answer may take longer.

@@ -39,14 +39,48 @@ struct Eviction {
 pub(in crate::store) struct RecentEvictions {
     /// The highest evicted epoch of each slot. Zero if the slot has evicted nothing.
     horizons: [Hlc; SLOTS_PER_SHARD],
-    waiting: VecDeque<Eviction>,
+    waiting: Queue,
     /// Writes for which every owner has either sent a confirmation or is owed a purge.
-    settled: VecDeque<Eviction>,
+    settled: Queue,
     /// The latest settlement time among the writes that are no longer remembered.
     forgotten: Hlc,
-    /// The tags of all keys in both queues, and of some that have left. Most keys that are looked up are in neither
-    /// queue, and the tags show that in a small part of the memory.
-    tags: Vec<u16>,
+}
+
+/// Evictions in their order.
+#[derive(Debug, Default)]
+struct Queue {
+    items: VecDeque<Eviction>,
+    /// The tag of each item. A lookup reads these instead of the items, which take thirty times the memory.
+    tags: VecDeque<u16>,
+}
+
+impl Queue {
+    fn push(&mut self, eviction: Eviction) {
+        self.tags.push_back(tag(eviction.hash));
+        self.items.push_back(eviction);
+    }
+
+    fn pop(&mut self) {
+        self.tags.pop_front();
+        self.items.pop_front();
+    }
+
+    fn retain(&mut self, mut keeps: impl FnMut(&mut Eviction) -> bool) {
+        self.tags.clear();
+        self.items.retain_mut(|eviction| {
+            let is_kept = keeps(eviction);
+            self.tags.extend(is_kept.then(|| tag(eviction.hash)));
+            is_kept
+        });
+    }
+
+    /// Returns the evictions of one key.
+    fn of(&self, hash: u64) -> impl Iterator<Item = &Eviction> {
+        // Most keys have none, which `contains` shows with vector instructions.
+        let searched = if self.tags.contains(&tag(hash)) { self.tags.len() } else { 0 };
+        let tagged = self.tags.range(..searched).enumerate().filter(move |(_, other)| **other == tag(hash));
+        tagged.map(|(index, _)| &self.items[index]).filter(move |eviction| eviction.hash == hash)
+    }
 }
 
 /// One pass over the evictions of all shards.
@@ -63,8 +97,8 @@ pub(in crate::store) struct Review<'a> {
 
 impl Default for RecentEvictions {
     fn default() -> Self {
-        let (waiting, settled, tags) = Default::default();
-        Self { horizons: [Hlc::ZERO; SLOTS_PER_SHARD], waiting, settled, forgotten: Hlc::ZERO, tags }
+        let (waiting, settled) = Default::default();
+        Self { horizons: [Hlc::ZERO; SLOTS_PER_SHARD], waiting, settled, forgotten: Hlc::ZERO }
     }
 }
 
@@ -93,14 +127,14 @@ impl RecentEvictions {
     ) {
         // The deltas of a hot key that is absent here arrive back to back, so merge them into one record.
         let mut unreviewed =
-            self.waiting.iter_mut().rev().take(COALESCED).take_while(|one| one.at == Hlc::ZERO);
+            self.waiting.items.iter_mut().rev().take(COALESCED).take_while(|one| one.at == Hlc::ZERO);
         match unreviewed.find(|one| (one.hash, one.writer) == (hash, writer)) {
             Some(earlier) => {
                 (earlier.write, earlier.is_delta) =
                     (earlier.write.merged(write), earlier.is_delta && is_delta);
             }
             None => {
-                self.waiting.push_back(Eviction {
+                self.waiting.push(Eviction {
                     hash,
                     writer,
                     write,
@@ -108,7 +142,6 @@ impl RecentEvictions {
                     slot: slot as u16,
                     is_delta,
                 });
-                self.tags.push(tag(hash));
             }
         }
     }
@@ -119,13 +152,13 @@ impl RecentEvictions {
     }
 
     pub(in crate::store) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.settled.is_empty()
+        self.waiting.items.is_empty() && self.settled.items.is_empty()
     }
 
     /// Settles confirmed writes, and turns writes that have waited too long into debts.
     pub(in crate::store) fn review(&mut self, review: &mut Review<'_>) {
-        let (clock, mut excess) = (review.clock, self.waiting.len().saturating_sub(WAITING_LIMIT));
-        self.waiting.retain_mut(|eviction| {
+        let (clock, mut excess) = (review.clock, self.waiting.items.len().saturating_sub(WAITING_LIMIT));
+        self.waiting.retain(|eviction| {
             if eviction.at == Hlc::ZERO {
                 eviction.at = clock;
             }
@@ -135,25 +168,20 @@ impl RecentEvictions {
             if !waits {
                 // The write may have arrived after the review read the clock. Only a copy that was read after
                 // the write contains it.
-                self.settled.push_back(Eviction { at: clock.max(eviction.write.time), ..*eviction });
+                self.settled.push(Eviction { at: clock.max(eviction.write.time), ..*eviction });
             }
             waits
         });
-        while let Some(oldest) = self.settled.front()
-            && (self.settled.len() > SETTLED_LIMIT || clock.millis() >= oldest.at.millis() + RETENTION_MS)
+        while let Some(oldest) = self.settled.items.front()
+            && (self.settled.items.len() > SETTLED_LIMIT
+                || clock.millis() >= oldest.at.millis() + RETENTION_MS)
         {
             self.forget(oldest.at);
-            self.settled.pop_front();
+            self.settled.pop();
         }
         if self.is_empty() {
-            (self.waiting, self.settled, self.tags) = Default::default();
-        } else if self.tags.len() > 2 * (self.waiting.len() + self.settled.len()) {
-            self.tags = self.waiting.iter().chain(&self.settled).map(|one| tag(one.hash)).collect();
+            (self.waiting, self.settled) = Default::default();
         }
-    }
-
-    fn may_remember(&self, hash: u64) -> bool {
-        self.tags.contains(&tag(hash))
     }
 
     /// Returns the reasons, other than debts, why copies of a key may be stale.
@@ -165,10 +193,7 @@ impl RecentEvictions {
         let write = EvictedWrite { time: self.horizon(slot), version: 0 };
         let mut doubts =
             vec![Doubt::new(write, Vec::new(), self.forgotten.max(confirmations.floor_adopted()))];
-        if !self.may_remember(hash) {
-            return doubts;
-        }
-        for one in self.settled.iter().filter(|one| one.hash == hash) {
+        for one in self.settled.of(hash) {
             doubts.push(Doubt {
                 write: one.write,
                 lacking: Vec::new(),
@@ -176,7 +201,7 @@ impl RecentEvictions {
                 is_delta: one.is_delta,
             });
         }
-        for one in self.waiting.iter().filter(|one| one.hash == hash) {
+        for one in self.waiting.of(hash) {
             let lacking = confirmations.lacking(one.slot, one.writer, one.write.time).collect();
             // Even the writer's copies contain the write only if they were read after it.
             let settled = confirmations.updated().max(one.write.time);
@@ -187,10 +212,8 @@ impl RecentEvictions {
 
     /// Returns whether a write to this key later than `time` may have been evicted. Ignores debts.
     pub(in crate::store) fn may_have_evicted_after(&self, (slot, hash): (usize, u64), time: Hlc) -> bool {
-        let mut known = self.waiting.iter().chain(&self.settled);
-        self.horizon(slot) > time
-            && (self.forgotten > time
-                || self.may_remember(hash) && known.any(|one| one.hash == hash && one.write.time > time))
+        let known = || self.waiting.of(hash).chain(self.settled.of(hash));
+        self.horizon(slot) > time && (self.forgotten > time || known().any(|one| one.write.time > time))
     }
 }
 
@@ -246,8 +269,9 @@ mod tests {
                 due: None,
                 writers,
             });
-            assert!(recent.waiting.iter().chain(&recent.settled).all(|one| recent.may_remember(one.hash)));
-            assert!(recent.may_remember(hash) && !recent.may_remember(hash + 1) && recent.tags.len() < 100);
+            let finds = |hash| recent.waiting.of(hash).chain(recent.settled.of(hash)).count() == 1;
+            assert!(recent.waiting.items.iter().chain(&recent.settled.items).all(|one| finds(one.hash)));
+            assert!(finds(hash) && !finds(hash + 1) && recent.settled.tags.len() < 100);
         }
     }
 }

@@ -8,7 +8,9 @@ use tokio::time::Instant;
 use super::forwarded::Stepped;
 use super::runs::Run;
 use super::{Batch, Pipeline};
+use crate::base::consistency::Consistency;
 use crate::base::execution_lock::ExecutionGuard;
+use crate::engine::Access;
 use crate::redis::command::{Command, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::databases::{all_in_database, in_database};
@@ -51,6 +53,8 @@ impl Pipeline {
         self.executor.session.is_routed = false;
         if self.window.is_open() {
             self.prepare_together(parser, input);
+        } else if self.pending.as_ref().is_some_and(|pending| pending.fetched.followers > 0) {
+            self.executor.session.engine.freeze_time();
         }
         if let Some(pending) = self.pending.take().filter(|_| !self.executor.session.closing) {
             commands += u64::from(self.resume_pending(pending, routes_by_default, output, &mut guard, began));
@@ -201,7 +205,13 @@ impl Pipeline {
     #[inline]
     fn prepare_together(&mut self, parser: &Parser, input: &[u8]) {
         let engine = &mut self.executor.session.engine;
+        let is_read_from_quorum = |key: &[u8]| engine.level(key, Access::Read) != Consistency::One;
         match self.window.is_open() {
+            // A quorum read prefetches its keys itself, on the thread that sends the request.
+            false
+                if engine.is_tracked()
+                    && self.fetched.followers == 0
+                    && parser.ahead(input).next().and_then(likely_key).is_some_and(is_read_from_quorum) => {}
             true => engine.prefetch(self.window.unanswered(parser.ahead(input)).filter_map(likely_key)),
             false => engine.prefetch(parser.ahead(input).filter_map(likely_key)),
         }

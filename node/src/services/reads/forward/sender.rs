@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::links::Link;
 use super::queue::{Batch, BatchResult, OwnerQueue};
 use crate::peers::{PeerError, Probe, Rpc};
+use crate::services::reads::batch::gather;
 use crate::services::reads::{ANSWER_TIMEOUT, Forward, ForwardUpdates, ReadService};
 
 /// The age at which an owner refuses updates, besides the clock skew.
@@ -20,8 +21,6 @@ pub(crate) const UPDATE_AGE_LIMIT: Duration = Duration::from_secs(3);
 /// How long updates wait for their reply. It exceeds the age limit, so that an update that was reported as lost does
 /// not begin after its client's next command.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of times that a growing batch waits for the other tasks.
-const GATHER_YIELDS: usize = 4;
 /// The pause before each probe of an owner that has failed.
 const PROBE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,7 +45,7 @@ impl Sender {
     pub(super) async fn run(self) {
         let mut exchanges = FuturesUnordered::new();
         loop {
-            self.gather().await;
+            gather(|| self.with_queue(|queue| queue.due_commands(Instant::now())).unwrap_or(0)).await;
             let now = Instant::now();
             let polled = self.with_queue(|queue| {
                 let probe = queue.is_idle(now).then_some(queue.patience.silent);
@@ -64,20 +63,6 @@ impl Sender {
             }
         }
         while exchanges.next().await.is_some() {}
-    }
-
-    /// Lets the connections that are ready add their commands before a batch is sent. A nearby owner replies so soon
-    /// that its batches would otherwise hold the commands of only a few clients.
-    async fn gather(&self) {
-        let mut before = 0;
-        for _ in 0..GATHER_YIELDS {
-            let due = self.with_queue(|queue| queue.due_commands(Instant::now())).unwrap_or(0);
-            if due <= before {
-                return;
-            }
-            before = due;
-            tokio::task::yield_now().await;
-        }
     }
 
     /// Sends a batch and resolves it. After a failure, keeps the owner suspended until it answers a probe.
