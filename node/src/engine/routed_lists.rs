@@ -103,8 +103,10 @@ impl Engine {
         while self.check_accepts_writes().is_ok() {
             let Some(visit) = self.visit_keys(&operation).await else { break };
             if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
+                // The sender then asks for the receipt.
+                let is_void = matches!(result, Err(CacheError::PrimaryLost));
                 let replies = codec::encode(&result.map_err(Failure::from)).unwrap_or_default();
-                return JobResult { executed: 1, replies, ..JobResult::default() };
+                return JobResult { executed: 1, replies, is_void, ..JobResult::default() };
             }
             if !self.routing().await_claim(slot_of(&operation.key), deadline).await {
                 break;

@@ -9,11 +9,11 @@ use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use rumour_transport::{PeerInfo, RequestRefused};
+use rumour_transport::{Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::peers::{Peers, Rpc, Serve, VERSION_3};
+use crate::peers::{Peers, Rpc, Serve, VERSION_3, VERSION_4};
 
 /// The size of the cached sources at which the least recently used ones are dropped.
 const CACHE_BYTES_LIMIT: usize = 16 * 1024 * 1024;
@@ -30,6 +30,8 @@ pub(crate) enum ScriptRequest {
     Find(ScriptId),
     /// Empties the cache.
     Flush,
+    /// Like `Find`, and the recipient also asks its own peers. Wire version 3 lacks it.
+    FindFurther(ScriptId),
 }
 
 impl Rpc for ScriptRequest {
@@ -125,12 +127,24 @@ impl ScriptService {
         (sources.scripts.len(), sources.bytes)
     }
 
-    /// Returns a source, which is copied from a connected member if this node lacks it.
+    /// Returns a source, which is copied from a member if this node lacks it.
     pub(crate) async fn find(&self, id: ScriptId) -> Option<Bytes> {
+        let mut peers = self.peers.met();
+        let members = self.peers.replica.cluster.lock().configuration().map_or(0, |it| it.members().len());
+        let found = self.fetch(id, &peers, ScriptRequest::Find(id)).await;
+        if found.is_some() || peers.len() + 1 >= members {
+            return found;
+        }
+        // The client's node may be behind a broken link.
+        peers.retain(|peer| peer.protocol_version() >= VERSION_4);
+        self.fetch(id, &peers, ScriptRequest::FindFurther(id)).await
+    }
+
+    /// Returns a cached source, or caches the first that `peers` give in reply to `request`.
+    async fn fetch(&self, id: ScriptId, peers: &[Peer], request: ScriptRequest) -> Option<Bytes> {
         if let Some(source) = self.get(&id) {
             return Some(source);
         }
-        let (peers, request) = (self.peers.met(), ScriptRequest::Find(id));
         let mut replies =
             FuturesUnordered::from_iter(peers.iter().map(|peer| request.send(peer, REQUEST_TIMEOUT)));
         while let Some(reply) = replies.next().await {
@@ -162,6 +176,9 @@ impl Serve<ScriptRequest> for ScriptService {
     ) -> Result<Option<Bytes>, RequestRefused> {
         match request {
             ScriptRequest::Find(id) => Ok(self.get(&id)),
+            ScriptRequest::FindFurther(id) => {
+                Ok(self.fetch(id, &self.peers.met(), ScriptRequest::Find(id)).await)
+            }
             ScriptRequest::Flush => {
                 *self.sources.lock() = Sources::default();
                 Ok(None)
