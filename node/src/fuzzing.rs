@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
+use crate::base::env::WallClock;
 use crate::base::glob;
 use crate::caching::subscriptions::Poll;
 use crate::cluster::{agreement, configuration, membership};
@@ -19,6 +20,9 @@ use crate::peers::{Probe, Rpc, Traced};
 use crate::redis::Users;
 use crate::redis::protocol::{self, BufferShare, Parser};
 use crate::runtime::{AsksForAll, FiguresRequest, Forgotten, Goodbye, Greeting, PausePops, ReadClock};
+use crate::replica::Replica;
+pub use crate::services::replication::fuzzing::{LOG_WRITER, log_frame};
+use crate::services::replication::fuzzing::merge_frames;
 use crate::services::replication::{Ack, Reassembler};
 use crate::services::{eviction, invalidation, loading, locks, rate_limits, reads, sync};
 use crate::snapshot::{self, Manifest, Part, SnapshotInfo, envelope};
@@ -107,6 +111,26 @@ pub fn batch(parts: &[&[u8]], last: &[u8]) -> Option<Vec<(Bytes, Entry)>> {
     let mut reassembler = Reassembler::default();
     parts.iter().try_for_each(|part| reassembler.part(Bytes::copy_from_slice(part))).ok()?;
     Some(reassembler.last(Bytes::copy_from_slice(last)).ok()?.peek().ok()?.to_vec())
+}
+
+/// Merges the bodies of log frames into a new node, and returns its entries.
+pub fn merge_log(frames: Vec<Vec<u8>>) -> Vec<Entry> {
+    struct Stopped;
+
+    impl WallClock for Stopped {
+        fn now_ms(&self) -> u64 {
+            1 << 40
+        }
+
+        fn steady_ms(&self) -> Option<u64> {
+            Some(0)
+        }
+    }
+
+    let Ok(name) = "a".parse() else { return Vec::new() };
+    let replica = Replica::offline(name, Arc::new(Stopped));
+    merge_frames(&replica, frames);
+    replica.export().into_iter().map(|(_, entry)| entry).collect()
 }
 
 /// Lets a new node's gossip receive `messages`, and then reads its members.

@@ -12,12 +12,13 @@
 //! | `END` | always |
 
 use smallvec::SmallVec;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::Entry;
 use super::header::{self, HEADER_FLAGS, Header, KIND};
 use crate::fields::in_place::{Effect, ElementChange, Operation};
 use crate::packing::{Base, Packer, Unpacker};
-use crate::{ActorId, Contents, Counter, Data, Dot, DotSet, Kind, PayloadRef, Stamp};
+use crate::{ActorId, Contents, Counter, Data, Dot, DotSet, Kind, PayloadRef, Position, Stamp};
 
 /// Maximum length of a [`WriteRecord`] in bytes.
 pub const RECORD_BYTES_LIMIT: usize = 8 * 1024;
@@ -37,6 +38,10 @@ pub(super) const END: u8 = 0;
 // The parts that an element has.
 pub(super) const PUT: usize = 1;
 const SHARES: usize = 2;
+/// The name is left empty, because it is the position at one end of a list that a stamp gives. That is the stamp of the
+/// put. Without a put, the stamp follows.
+const AT_HEAD: usize = 4;
+const AT_TAIL: usize = 8;
 
 /// The validated bytes of one write: a delta, or a small whole key. It does not include the key or the writer, and
 /// does not depend on other records.
@@ -205,14 +210,14 @@ impl<'a> Opened<'a> {
         seen.clear();
         let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) else { return };
         read_ranges(&mut from, |first, last| seen.insert_range(first.actor, first.seq, last));
-        read_elements(kind, &mut from, |_, change| visit(change, seen));
+        read_elements(kind, &mut from, |change| visit(change, seen));
     }
 
     /// Calls `visit` with each element of a record of a collection.
-    pub(super) fn peek_elements(&self, mut visit: impl FnMut(&ElementChange<'_>)) {
+    pub(super) fn peek_elements(&self, visit: impl FnMut(&ElementChange<'_>)) {
         let (Some(kind), Some(mut from)) = (self.kind, self.contributions()) else { return };
         read_ranges(&mut from, |_, _| {});
-        read_elements(kind, &mut from, |_, change| visit(change));
+        read_elements(kind, &mut from, visit);
     }
 
     fn check(&self) -> Result<(), &'static str> {
@@ -239,8 +244,9 @@ fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'sta
             checked = Err("a range of dots is empty");
         }
     });
-    let mut names = SmallVec::<[&[u8]; 4]>::new();
-    read_elements(kind, from, |name, change| {
+    let mut names = SmallVec::<[u64; 4]>::new();
+    read_elements(kind, from, |change| {
+        let name = xxh3_64(change.name);
         // Merging an element twice would remove its later put if the record is repeated.
         if names.len() == ELEMENTS_LIMIT || names.contains(&name) {
             checked = Err("it has too many elements, or lists one twice");
@@ -273,21 +279,22 @@ fn read_ranges(from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(Dot, u64)) {
 
 /// Reads elements until only `END` is left.
 #[inline]
-fn read_elements<'a>(
-    kind: Kind,
-    from: &mut Unpacker<'a, '_>,
-    mut visit: impl FnMut(&'a [u8], &ElementChange<'_>),
-) {
+fn read_elements(kind: Kind, from: &mut Unpacker<'_, '_>, mut visit: impl FnMut(&ElementChange<'_>)) {
     let mut counter = Counter::default();
     while from.rest.len() > 1 {
         let (name, parts) = (from.bytes(), from.count());
         let put = (parts & PUT != 0).then(|| (from.stamp(), PayloadRef::unpack(kind, from)));
+        let position = (parts & (AT_HEAD | AT_TAIL) != 0).then(|| {
+            let stamp = put.map_or_else(|| from.stamp(), |(stamp, _)| stamp);
+            if parts & AT_HEAD != 0 { Position::head(stamp) } else { Position::tail(stamp) }
+        });
+        let name = position.as_ref().map_or(name, Position::as_ref);
         if parts & SHARES == 0 {
             counter.forget();
         } else {
             counter.refill(from);
         }
-        visit(name, &ElementChange { name, put, counter: &counter });
+        visit(&ElementChange { name, put, counter: &counter });
     }
 }
 
@@ -302,10 +309,23 @@ pub(super) fn write_ranges(to: &mut Packer<'_>, ranges: impl ExactSizeIterator<I
 }
 
 /// Returns `None` if a sum needs more than 64 bits.
-pub(super) fn write_element(to: &mut Packer<'_>, change: &ElementChange<'_>) -> Option<()> {
+pub(super) fn write_element(to: &mut Packer<'_>, kind: Option<Kind>, change: &ElementChange<'_>) -> Option<()> {
     let has_shares = !change.counter.is_empty();
-    to.bytes(change.name);
-    to.count(if change.put.is_some() { PUT } else { 0 } | if has_shares { SHARES } else { 0 });
+    let parts = if change.put.is_some() { PUT } else { 0 } | if has_shares { SHARES } else { 0 };
+    let end = (kind == Some(Kind::Values)).then(|| Position::end_of(change.name)).flatten();
+    match end.filter(|(_, time, actor)| change.put.is_none_or(|(put, _)| (put.time, put.actor) == (*time, *actor))) {
+        Some((is_head, time, actor)) => {
+            to.bytes(&[]);
+            to.count(parts | if is_head { AT_HEAD } else { AT_TAIL });
+            if change.put.is_none() {
+                to.stamp(Stamp { time, actor, ..to.base.stamp() });
+            }
+        }
+        None => {
+            to.bytes(change.name);
+            to.count(parts);
+        }
+    }
     if let Some((stamp, value)) = change.put {
         to.stamp(stamp);
         value.pack(to);
@@ -359,7 +379,7 @@ impl Entry {
                     write_ranges(to, collection.seen_dots().ranges());
                     collection.changes(&mut |change| {
                         let value_bytes = change.put.map_or(0, |(_, value)| value.heap_bytes());
-                        (to.out.len() + value_bytes < limit).then(|| write_element(to, change))?
+                        (to.out.len() + value_bytes < limit).then(|| write_element(to, Some(kind), change))?
                     })
                 }
             }

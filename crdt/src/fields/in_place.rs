@@ -155,6 +155,9 @@ impl<P: Payload + for<'a> Lendable<'a>> Collection for Fields<P> {
     }
 
     fn apply(&mut self, name: &[u8], operation: Operation<'_>, effect: &mut Effect) {
+        if self.apply_plain(name, operation, effect) {
+            return;
+        }
         let seen = std::mem::take(&mut self.seen);
         self.edit(name, |field| field.apply(name, operation, &seen, effect));
         self.seen = seen;

@@ -11,10 +11,11 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::in_place::{Effect, Operation};
 use super::{Field, Fields, Member, Payload, Put};
 use crate::sequence::{EMPTY, Place, Sequence};
 use crate::values::is_position;
-use crate::{Dot, Element, Origin};
+use crate::{Dot, Element, Origin, PayloadRef};
 
 /// Elements of a list or entries of a stream, collected for [`Fields::remove_selected`].
 #[derive(Clone, Debug, Default)]
@@ -134,6 +135,41 @@ impl<P: Payload> Fields<P> {
         true
     }
 
+    /// Applies an operation that adds a plain element or removes one, without the table. Returns `false` and changes
+    /// nothing for any other.
+    pub(super) fn apply_plain(&mut self, name: &[u8], operation: Operation<'_>, effect: &mut Effect) -> bool {
+        if !self.is_position(name) || self.is_in_table(name) {
+            return false;
+        }
+        let (place, present) = self.sequence().find(name);
+        let Some(element) = present else {
+            let Some((stamp, PayloadRef::Bytes(value))) = operation.replacement(None, &self.seen, effect) else {
+                return false;
+            };
+            self.insert_plain(place, Element { name, stamp, value });
+            return true;
+        };
+        match operation {
+            Operation::Replace(None) => effect.replaced.push(element.stamp.dot()),
+            Operation::Merge(change, their_seen)
+                if change.put.is_none() && change.counter.is_empty() && their_seen.contains(element.stamp.dot()) =>
+            {
+                effect.changed = true;
+            }
+            _ => return false,
+        }
+        effect.was_visible = true;
+        let fingerprint = fingerprint(element);
+        self.remove_plain(place, fingerprint);
+        true
+    }
+
+    fn remove_plain(&mut self, place: Place, fingerprint: u64) {
+        self.sum = self.sum.wrapping_sub(fingerprint);
+        self.visible -= 1;
+        remove(&mut self.sequence, place);
+    }
+
     fn insert_plain(&mut self, place: Place, element: Element<'_>) {
         Arc::make_mut(self.sequence.get_or_insert_default()).insert(place, element);
         self.visible += 1;
@@ -181,9 +217,8 @@ impl Fields<Bytes> {
         for (_, name) in &selected {
             match (self.sequence().find(name), delta.as_deref_mut()) {
                 ((place, Some(element)), None) if !self.is_in_table(name) => {
-                    self.sum = self.sum.wrapping_sub(fingerprint(element));
-                    self.visible -= 1;
-                    remove(&mut self.sequence, place);
+                    let fingerprint = fingerprint(element);
+                    self.remove_plain(place, fingerprint);
                 }
                 (_, delta) => self.clear(name, delta.unwrap_or(&mut Self::delta())),
             }

@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 
 use super::ValueType;
 use crate::sequence::Sequence;
-use crate::{Element, ElementRange, Fields, Stamp};
+use crate::{ActorId, Element, ElementRange, Fields, Hlc, Stamp};
 
 const PREFIX: u8 = b'l';
 /// The size of a signed time and an actor.
@@ -76,6 +76,14 @@ impl Position {
     /// Returns a position after all existing ones.
     pub fn tail(stamp: Stamp) -> Self {
         Self::extend(&[PREFIX], ZERO.saturating_add(stamp.time.bits()), stamp)
+    }
+
+    /// Returns whether a name is a position at the head or at the tail, and the time and the actor that give it. Returns
+    /// `None` if it is neither.
+    pub(crate) fn end_of(name: &[u8]) -> Option<(bool, Hlc, ActorId)> {
+        let (time, actor) = name.strip_prefix(&[PREFIX])?.split_first_chunk::<8>()?;
+        let (time, actor) = (u64::from_be_bytes(*time), u64::from_be_bytes(actor.try_into().ok()?));
+        Some((time < ZERO, Hlc::from_bits(time.abs_diff(ZERO)), ActorId::new(actor)))
     }
 
     fn between(before: &[u8], after: &[u8], stamp: Stamp) -> Self {

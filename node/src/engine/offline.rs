@@ -45,6 +45,13 @@ impl Engine {
     }
 }
 
+#[cfg(fuzzing)]
+impl Replica {
+    pub(crate) fn offline(name: NodeId, wall: Arc<dyn WallClock>) -> Arc<Self> {
+        offline_replica((name, 1), wall, OfflineSettings::default())
+    }
+}
+
 #[derive(Clone, Copy)]
 pub(super) struct OfflineSettings<'a> {
     pub(super) namespaces: &'a [NamespaceSettings],

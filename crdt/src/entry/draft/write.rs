@@ -160,13 +160,14 @@ impl<'a> Draft<'a> {
         let mut effect = Effect::default();
         self.apply(name, operation, &mut effect);
         if self.is_recording {
+            let kind = self.kind();
             let recording = &mut self.scratch.recording;
             recording.ranges.extend(effect.replaced.iter().map(|dot| (*dot, dot.seq)));
             let put = if let Operation::Replace(put) = operation { put } else { None };
             let base = recording.base.take().unwrap_or_else(|| Base::new(stamp));
             let mut to = Packer { out: &mut recording.elements, base };
             let change = ElementChange { name, put, counter: &effect.counter };
-            recording.has_failed |= write_record::write_element(&mut to, &change).is_none();
+            recording.has_failed |= write_record::write_element(&mut to, kind, &change).is_none();
             recording.base = Some(to.base);
             recording.element_count += 1;
         }

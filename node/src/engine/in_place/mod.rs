@@ -1,6 +1,9 @@
 //! The writes that usually change a key in place. Each falls back to a [`Writer`](super::Writer) where a draft does not
 //! cover it.
 
+#[cfg(feature = "redis")]
+mod lists;
+
 use std::cell::Cell;
 
 use bytes::Bytes;

@@ -6,6 +6,8 @@
 
 mod ack_timeout;
 mod fragmentation;
+#[cfg(fuzzing)]
+pub(crate) mod fuzzing;
 mod link;
 mod log_frame;
 mod merge;

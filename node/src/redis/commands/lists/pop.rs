@@ -88,17 +88,19 @@ struct Pop {
 impl Pop {
     /// Pops and replies if the key exists. Returns whether it did.
     fn attempt(self, engine: &Engine, key: &[u8], reply: &mut Reply<'_>) -> Result<bool, CommandError> {
+        let mut take = |value: &[u8]| {
+            self.begin_reply(key, 1, reply);
+            reply.bulk(value);
+            !reply.overflowed()
+        };
+        if self.count.is_none_or(|count| count == 1) && engine.pop_in_place(key, self.end, &mut take) {
+            return Ok(true);
+        }
         engine.write(key, |writer| {
             let mut writer = writer.list()?;
             let Some(list) = writer.get() else { return Ok(false) };
             let count = self.count.unwrap_or(1).min(list.len());
-            if self.names_key {
-                reply.array(2);
-                reply.bulk(name_of(key));
-            }
-            if self.count.is_some() {
-                reply.array(count);
-            }
+            self.begin_reply(key, count, reply);
             from_end(list, self.end).take(count).for_each(|element| reply.bulk(element.value));
             // A reply that is too long is replaced by an error, so its elements must stay in the list.
             if !reply.overflowed() {
@@ -106,6 +108,16 @@ impl Pop {
             }
             Ok(true)
         })?
+    }
+
+    fn begin_reply(self, key: &[u8], count: usize, reply: &mut Reply<'_>) {
+        if self.names_key {
+            reply.array(2);
+            reply.bulk(name_of(key));
+        }
+        if self.count.is_some() {
+            reply.array(count);
+        }
     }
 
     /// Pops from the first of `keys` that exists, or replies with null.

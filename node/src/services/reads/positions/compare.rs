@@ -98,6 +98,9 @@ impl ReadService {
                 if !is_late {
                     self.await_positions(positions, key.at.slot, deadline).await;
                 }
+                let entries = [(key.name.clone(), theirs)];
+                replica.units.await_writers(actor_of(peer), &entries, false).await;
+                let [(_, theirs)] = entries;
                 self.check_age(clock)?;
                 if replica.store.version_at(key.at) != Some(theirs.version()) {
                     let applied = worker::occupy(|| replica.apply(&key.name, theirs, Delivery::AsHeld));
