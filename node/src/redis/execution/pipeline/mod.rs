@@ -12,6 +12,8 @@ mod request;
 mod routed;
 mod runs;
 mod sentinel;
+#[cfg(test)]
+mod tests;
 mod turns;
 mod waits;
 
