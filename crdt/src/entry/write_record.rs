@@ -309,11 +309,17 @@ pub(super) fn write_ranges(to: &mut Packer<'_>, ranges: impl ExactSizeIterator<I
 }
 
 /// Returns `None` if a sum needs more than 64 bits.
-pub(super) fn write_element(to: &mut Packer<'_>, kind: Option<Kind>, change: &ElementChange<'_>) -> Option<()> {
+pub(super) fn write_element(
+    to: &mut Packer<'_>,
+    kind: Option<Kind>,
+    change: &ElementChange<'_>,
+) -> Option<()> {
     let has_shares = !change.counter.is_empty();
     let parts = if change.put.is_some() { PUT } else { 0 } | if has_shares { SHARES } else { 0 };
     let end = (kind == Some(Kind::Values)).then(|| Position::end_of(change.name)).flatten();
-    match end.filter(|(_, time, actor)| change.put.is_none_or(|(put, _)| (put.time, put.actor) == (*time, *actor))) {
+    match end
+        .filter(|(_, time, actor)| change.put.is_none_or(|(put, _)| (put.time, put.actor) == (*time, *actor)))
+    {
         Some((is_head, time, actor)) => {
             to.bytes(&[]);
             to.count(parts | if is_head { AT_HEAD } else { AT_TAIL });

@@ -143,7 +143,8 @@ impl<P: Payload> Fields<P> {
         }
         let (place, present) = self.sequence().find(name);
         let Some(element) = present else {
-            let Some((stamp, PayloadRef::Bytes(value))) = operation.replacement(None, &self.seen, effect) else {
+            let Some((stamp, PayloadRef::Bytes(value))) = operation.replacement(None, &self.seen, effect)
+            else {
                 return false;
             };
             self.insert_plain(place, Element { name, stamp, value });
@@ -152,7 +153,9 @@ impl<P: Payload> Fields<P> {
         match operation {
             Operation::Replace(None) => effect.replaced.push(element.stamp.dot()),
             Operation::Merge(change, their_seen)
-                if change.put.is_none() && change.counter.is_empty() && their_seen.contains(element.stamp.dot()) =>
+                if change.put.is_none()
+                    && change.counter.is_empty()
+                    && their_seen.contains(element.stamp.dot()) =>
             {
                 effect.changed = true;
             }

@@ -31,7 +31,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 /// A key of this many members takes over 100 kB to send. The cost of a change does not depend on it.
-const MEMBERS: u64 = 5_000;
+pub(super) const MEMBERS: u64 = 5_000;
 const ROUNDS: u64 = 12;
 /// The most that all links together may carry for one change, for each other node.
 const CHANGE_BYTES_BOUND: u64 = 1_000;
@@ -44,7 +44,7 @@ const TYPES: [ValueType; 5] =
     [ValueType::Set, ValueType::Map, ValueType::SortedSet, ValueType::List, ValueType::Stream];
 
 async fn script(world: World, nodes: usize) -> Figures {
-    // Sync sends a key that is being written whole, which is not what this scenario measures.
+    // Sync sends a key that one side has not changed recently whole, which is not what this scenario measures.
     let tuning = Tuning { sync_interval: 60 * SECOND, ..Tuning::default() };
     let cluster = Cluster::new(world, nodes, tuning, Writers::Anyone);
     cluster.add_stores(|_, node| node);
@@ -169,7 +169,7 @@ impl Clients<'_> {
     }
 }
 
-fn key_of(value_type: ValueType) -> String {
+pub(super) fn key_of(value_type: ValueType) -> String {
     format!("large-{value_type:?}")
 }
 
@@ -178,7 +178,7 @@ fn name_of(member: u64) -> String {
 }
 
 /// Adds members in one write. It uses the engine, because a cache has no streams and adds one member at a time.
-async fn add(cache: &Cache, value_type: ValueType, members: Range<u64>) -> Result<(), CacheError> {
+pub(super) async fn add(cache: &Cache, value_type: ValueType, members: Range<u64>) -> Result<(), CacheError> {
     let (key, mut engine) = (key_of(value_type), cache.engine().at(cache.engine().levels()));
     let key = key.as_bytes();
     let _kept = engine.prepare([key], Access::Write, engine.level(key, Access::Write)).await?;

@@ -1,6 +1,7 @@
 //! The scenarios that the binary offers. Each lists the situations that a sweep must reach to count as a real
 //! test.
 
+mod busy_keys;
 mod churn;
 mod clock_jump;
 mod common;
@@ -241,6 +242,7 @@ pub fn all() -> &'static [Scenario] {
         quorum::SKEWED,
         quorum::AMNESIA,
         large_keys::SCENARIO,
+        busy_keys::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,
         minority::SCENARIO,

@@ -1,5 +1,5 @@
 //! A transaction, a script or a command with several keys changes them as one unit. The other owners must show all
-//! of its changes or none, at every moment and also after the writer has crashed.
+//! of its changes or none, at every moment and also after the writer has crashed, while sync copies single keys.
 
 use std::cell::Cell;
 use std::convert::Infallible;
@@ -36,8 +36,11 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const WRITER: usize = 0;
 const OWNERS: NonZeroU16 = NonZeroU16::new(3).unwrap();
 const VALUE_BYTES: [usize; 6] = [10, 10, 10, 2_000, 20_000, 150_000];
+const SYNC_INTERVAL: Duration = Duration::from_millis(250);
 /// The time in which everything that the writer sent before its crash arrives.
-const AFTERMATH: Duration = Duration::from_millis(500);
+const AFTERMATH: Duration = Duration::from_millis(100);
+/// The time in which sync passes the units that only some survivors have to the others, one key at a time.
+const REPAIR_BOUND: Duration = Duration::from_secs(20);
 const SCRIPT: &str = "redis.call('SET', KEYS[1], ARGV[1]) redis.call('INCR', KEYS[2]) \
     redis.call('HSET', KEYS[3], ARGV[2], ARGV[3])";
 
@@ -59,8 +62,7 @@ struct Client {
 
 async fn script(world: World, nodes: usize) -> Figures {
     let mut rng = world.rng("units");
-    // Sync copies single keys, so it must not run.
-    let mut tuning = Tuning { sync_interval: Duration::from_secs(3_600), ..Tuning::default() };
+    let mut tuning = Tuning { sync_interval: SYNC_INTERVAL, ..Tuning::default() };
     if rng.random() {
         tuning.whole_entry_bytes = rng.random_range(2_000..=50_000);
     }
@@ -84,13 +86,13 @@ async fn script(world: World, nodes: usize) -> Figures {
     Figures { acked_writes, parts_received, ..Figures::default() }
 }
 
-/// Waits out the sync sessions that the first tombstone and the first routed command start.
+/// Creates the keys, and waits until the first routed command has chosen a primary.
 async fn warm_up(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Result<(), Failed> {
     let mut connection = RoutedClient::connect(cluster, WRITER, "local").await?;
     for client in clients.iter().chain(clients) {
         client.write_unit(&mut connection, rng).await?;
     }
-    pass(cluster, Duration::from_secs(15)).await;
+    pass(cluster, Duration::from_secs(3)).await;
     Ok(())
 }
 
@@ -106,8 +108,12 @@ async fn check(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Che
     cluster.world().network().set_faults(links);
     let is_owner =
         |node: &usize| cluster.engine(*node).is_some_and(|it| it.holds(clients[0].keys[0].as_bytes()));
-    let owners = (0..cluster.len()).filter(|node| *node != WRITER).filter(is_owner);
-    let lasting = Duration::from_millis(rng.random_range(100..1_000));
+    let owners = Vec::from_iter((0..cluster.len()).filter(|node| *node != WRITER).filter(is_owner));
+    // A slow link lets the other owners get a unit long before this one.
+    let slow = LinkFaults { latency_ms: rng.random_range(20..=60), ..links };
+    cluster.slow_down(WRITER, owners[0], rng.random::<bool>().then_some(slow));
+    // An owner waits only a second for the writer's log before it takes a key from another.
+    let lasting = Duration::from_millis(rng.random_range(100..900));
     let write_and_crash = async {
         tokio::select! {
             biased;
@@ -116,27 +122,48 @@ async fn check(cluster: &Cluster, clients: &[Client], rng: &mut SmallRng) -> Che
         }
         cluster.crash(WRITER);
         sleep(AFTERMATH).await;
-        Ok(())
+        Ok::<(), Broken>(())
     };
     tokio::select! {
         biased;
-        broken = try_join_all(owners.map(|node| observe(cluster, node, clients))) => broken.map(drop),
-        written = write_and_crash => written,
+        broken = try_join_all(owners.iter().map(|node| observe(cluster, *node, clients))) => drop(broken?),
+        written = write_and_crash => written?,
     }
+    sleep(REPAIR_BOUND).await;
+    let mut shown = Vec::new();
+    for node in owners {
+        let mut connection = RoutedClient::connect(cluster, node, "local").await?;
+        shown.push(check_whole(&mut connection, node, clients).await?);
+    }
+    require(shown.iter().all(|units| *units == shown[0]), "a unit that survives reaches all owners", || {
+        format!("the owners show the units {shown:?}")
+    })
 }
 
 /// Reads the keys of all clients at one owner every millisecond, until it finds a part of a unit.
 async fn observe(cluster: &Cluster, node: usize, clients: &[Client]) -> Result<Infallible, Broken> {
     let mut connection = RoutedClient::connect(cluster, node, "local").await?;
     loop {
-        for client in clients {
-            let shown = client.read(&mut connection).await?;
-            require(shown.iter().all(|unit| *unit == shown[0]), "a unit shows whole or not at all", || {
-                format!("the keys of {:?} at {} show the units {shown:?}", client.via, node_name(node))
-            })?;
-        }
+        check_whole(&mut connection, node, clients).await?;
         sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// Returns the latest unit of each client at an owner.
+async fn check_whole(
+    connection: &mut RoutedClient,
+    node: usize,
+    clients: &[Client],
+) -> Result<Vec<i64>, Broken> {
+    let mut units = Vec::new();
+    for client in clients {
+        let shown = client.read(connection).await?;
+        require(shown.iter().all(|unit| *unit == shown[0]), "a unit shows whole or not at all", || {
+            format!("the keys of {:?} at {} show the units {shown:?}", client.via, node_name(node))
+        })?;
+        units.push(shown[0]);
+    }
+    Ok(units)
 }
 
 impl Client {

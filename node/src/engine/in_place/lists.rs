@@ -18,7 +18,8 @@ impl Engine {
                 len = draft.list().filter(|_| draft.large_bytes().is_some_and(has_room)).map(List::len);
                 if len.is_some() {
                     let stamp = self.inner.clock.mint_at(now_ms, Some(draft.newest()));
-                    let position = if end == End::Head { Position::head(stamp) } else { Position::tail(stamp) };
+                    let position =
+                        if end == End::Head { Position::head(stamp) } else { Position::tail(stamp) };
                     draft.put(position.as_ref(), PayloadRef::Bytes(value), stamp);
                 }
                 len.is_some()
@@ -32,7 +33,8 @@ impl Engine {
         let now_ms = self.now_ms();
         self.rewrite_list(key, now_ms, &mut |draft, _| {
             let Some(mut elements) = draft.list().map(List::iter) else { return false };
-            let Some(element) = (if end == End::Head { elements.next() } else { elements.next_back() }) else {
+            let Some(element) = (if end == End::Head { elements.next() } else { elements.next_back() })
+            else {
                 return false;
             };
             if take(element.value) {

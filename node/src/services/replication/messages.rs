@@ -28,9 +28,9 @@ pub(super) mod kind {
     /// Frame on a replication channel, before an [`ACK`]: the keys of that batch whose deltas were not merged, and must be sent whole.
     pub(crate) const SEND_WHOLE: u8 = 31;
     /// Frame on a replication channel, since wire version 4: the flags of the next batch, and some of its attachments.
-    pub(crate) const UNITS: u8 = 70;
+    pub(crate) const UNITS: u8 = 72;
     /// Frame on a replication channel, instead of an [`ACK`]: nothing was merged, and later frames are ignored. Empty.
-    pub(crate) const REJECT: u8 = 71;
+    pub(crate) const REJECT: u8 = 73;
     /// Frame on a replication channel, since wire version 4: a header and the records of a part of a log.
     pub(crate) const LOG: u8 = 80;
 }

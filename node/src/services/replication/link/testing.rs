@@ -41,6 +41,7 @@ impl<'a> Wire<'a> {
         let (mut bytes, mut pieces, mut joiner) = (0, 0, Reassembler::default());
         let (units, encoded) =
             encode(from, frame.batch, self.version, TRANSFER_BYTES_LIMIT).expect("it encodes");
+        assert!(self.version >= VERSION_4 || units.is_empty() && matches!(encoded, Encoded::Batch(_)));
         for body in &units {
             joiner.units(body).expect("own bytes");
         }
