@@ -95,7 +95,7 @@ impl<'a> List<'a> {
     /// without a limit.
     ///
     /// A pop that is in flight at the timeout is completed, so the call can take longer but loses no element. The
-    /// callers that wait at one node are woken in the order of their arrival.
+    /// callers that wait at any node are served in the order of their arrival.
     ///
     /// # Errors
     /// See [`List`]. The wait ends with [`CacheError::Closed`] when this node stops.

@@ -9,6 +9,7 @@ use rumour_crdt::reconcile::Position;
 use tokio::time::Instant;
 
 use super::Replica;
+use crate::caching::key_signals::Signal;
 use crate::cluster::slot::SLOTS;
 use crate::source::journal;
 use crate::store::disk::Stored;
@@ -72,6 +73,24 @@ impl Replica {
         let (pinned, read) = self.read_from_disk(&positions, (bytes_limit, PEER_RESPONSE_LIMIT.1)).await;
         asked.truncate(read.max(1));
         Some(pinned)
+    }
+
+    /// Signals the expiries of the keys that are only on disk, which the store cannot name. `signalled_ms` is the time
+    /// up to which that is done, or `None` while there is no need. The index must keep later entries.
+    pub(crate) async fn signal_expiries_on_disk(&self, signalled_ms: &mut Option<u64>) {
+        let Some(disk) = self.store.disk().filter(|_| self.signals.is_notifying()) else {
+            *signalled_ms = None;
+            return;
+        };
+        let now_ms = self.clock.due_ms();
+        let expired = self.store.expired_on_disk(signalled_ms.replace(now_ms).unwrap_or(now_ms), now_ms);
+        for next in expired.chunks(CONCURRENT_READS) {
+            let copies = join_all(next.iter().map(|(hash, version)| disk.copy(*hash, *version))).await;
+            // A key that the disk has lost counts as evicted.
+            for (key, entry) in copies.into_iter().flatten().flatten() {
+                self.signals.push(&key, Signal::Expired(entry.expiry()));
+            }
+        }
     }
 
     /// Loads and pins as many of `positions` as the limit allows. Returns the pins and their count.

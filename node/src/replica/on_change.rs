@@ -61,7 +61,7 @@ impl Replica {
                     _ if cause != Cause::Expired => {}
                     None => self.signals.push(key, Signal::FieldsExpired),
                     Some((entry, _)) if entry.is_visible() => {
-                        self.signals.push(key, Signal::Expired(entry.expiry()))
+                        self.signals.push(key, Signal::Expired(entry.expiry()));
                     }
                     Some(_) => {}
                 }

@@ -52,6 +52,17 @@ impl Store {
         looked
     }
 
+    /// Returns the hash and the version of each entry on disk that expired after `after_ms`, and by `now_ms`.
+    pub(crate) fn expired_on_disk(&self, after_ms: u64, now_ms: u64) -> Vec<(u64, u64)> {
+        let mut expired = Vec::new();
+        for index in 0..SHARDS {
+            let shard = self.lock_shard_for_read(index);
+            let new = shard.expired_on_disk(now_ms).filter(|on_disk| on_disk.ends_at_ms() > after_ms);
+            expired.extend(new.map(|on_disk| (on_disk.hash, on_disk.version)));
+        }
+        expired
+    }
+
     /// Returns expiry statistics.
     pub(crate) fn expiry_use(&self, now_ms: u64) -> ExpiryStatus {
         let (mut keys, mut ends_ms, mut expired) = (0, 0, 0);

@@ -465,6 +465,13 @@ impl Shard {
         (None, seen)
     }
 
+    /// Returns the entries on disk whose values have expired by `now_ms`.
+    pub(in crate::store) fn expired_on_disk(&self, now_ms: u64) -> impl Iterator<Item = &OnDisk> {
+        let reached = move |from| self.due.next_reached(from, Due { local_ms: 0, agreed_ms: now_ms + 1 });
+        let slots = std::iter::successors(reached(0), move |slot| reached(slot + 1));
+        slots.flat_map(|slot| self.slots[slot].on_disk.all()).filter(move |it| it.ends_at_ms() <= now_ms)
+    }
+
     /// Starts the expiry of a slot with its entries on disk.
     fn begin_expiry(&mut self, digest_key: &DigestKey, slot: usize, agreed_ms: u64) {
         if self.slots[slot].has_due_version(agreed_ms) {
