@@ -224,14 +224,14 @@ impl Engine {
     /// time while its own clock is faulty.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.held_ms.unwrap_or_else(|| self.inner.clock.now_ms())
+        self.held_ms.unwrap_or_else(|| self.inner.clock.data_ms())
     }
 
     /// Reads the clock once and uses that time for all operations on this handle until it is
     /// [released](Self::unfreeze_time). Release it soon.
     #[cfg(feature = "redis")]
     pub(crate) fn freeze_time(&mut self) {
-        self.held_ms = Some(self.inner.clock.now_ms());
+        self.held_ms = Some(self.inner.clock.data_ms());
     }
 
     #[cfg(feature = "redis")]
@@ -248,7 +248,7 @@ impl Engine {
         run: impl FnOnce(&mut T) -> R,
     ) -> R {
         let replica = engine(owner).inner.clone();
-        let (standstill, at_ms) = replica.store.standstill().begin(|| replica.clock.now_ms());
+        let (standstill, at_ms) = replica.store.standstill().begin(|| replica.clock.data_ms());
         engine(owner).held_ms = Some(at_ms);
         let result = run(owner);
         // The time that a batch had cached before is out of date.

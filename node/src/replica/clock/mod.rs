@@ -43,7 +43,7 @@ pub(crate) struct NodeClock {
     offset_ms: AtomicI64,
     /// The greater of `offset_ms` and the offset of the peers' median clock.
     latest_offset_ms: AtomicI64,
-    /// The steady time at which stamps stop following the clock. See [`hold_at`](NodeClock::hold_at).
+    /// The steady time at which stamps and expiry stop following the clock. See [`hold_at`](NodeClock::hold_at).
     held_at_ms: AtomicI64,
     /// The time of the snapshot that the node has loaded.
     snapshot_ms: AtomicU64,
@@ -123,19 +123,25 @@ impl NodeClock {
         self.at_offset(&self.offset_ms)
     }
 
+    /// Returns the time at which data is read and written: the current time, unless it is [held](Self::hold_at).
+    #[inline]
+    pub(crate) fn data_ms(&self) -> u64 {
+        self.held(self.now_ms())
+    }
+
     /// Returns the time up to which keys expire: the current time, the start of a running script or
     /// transaction, or 0 until the peers' clocks have been read.
     pub(crate) fn due_ms(&self) -> u64 {
         if self.standing.load(Ordering::Acquire) == UNSETTLED {
             0
         } else {
-            self.standstill.limit(self.now_ms())
+            self.standstill.limit(self.data_ms())
         }
     }
 
     /// Returns a new stamp that is later than `above` and every stamp that this node has minted or observed.
     pub(crate) fn mint(&self, above: Option<Stamp>) -> Stamp {
-        let now_ms = self.held(self.now_ms());
+        let now_ms = self.data_ms();
         self.minter.lock().mint(now_ms, above)
     }
 
@@ -149,8 +155,8 @@ impl NodeClock {
         }
     }
 
-    /// Keeps stamps from following the clock past the steady time at which a primary's lease ends. A command that
-    /// resumes after a pause then writes with an earlier stamp than any command of the successor.
+    /// Stops stamps and expiry at the steady time at which a primary's lease ends. A command that resumes after a
+    /// pause then acts as if it had run before every command of the successor.
     pub(crate) fn hold_at(&self, steady_ms: Option<u64>) {
         self.held_at_ms.store(steady_ms.map_or(i64::MAX, signed), Ordering::Release);
     }
@@ -173,7 +179,7 @@ impl NodeClock {
     pub(crate) fn send_time(&self) -> Hlc {
         let mut minter = self.minter.lock();
         if self.standing.load(Ordering::Acquire) == RIGHT {
-            minter.clock_mut().tick(self.held(self.now_ms()))
+            minter.clock_mut().tick(self.data_ms())
         } else {
             minter.clock().now()
         }
