@@ -198,6 +198,13 @@ fn release_only_25_nodes_form_a_cluster_in_four_configurations() {
 }
 
 #[test]
+fn partition_majority_needs_every_key_on_every_node() {
+    let spec = Spec::keyed(&TempDir::new(), "a");
+    assert!(spec.clone().with("--partition", "majority").fails(2).contains("set replicas to all"));
+    assert!(spec.with("--partition", "most").fails(2).contains("`continue` or `majority`"));
+}
+
+#[test]
 fn accept_loss_after_must_outlast_leases() {
     let spec = Spec::keyed(&TempDir::new(), "a");
     assert!(spec.clone().with("--accept-loss-after", "90s").fails(2).contains("at least 2m"));

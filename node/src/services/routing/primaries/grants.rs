@@ -16,6 +16,8 @@ pub(crate) struct Heartbeat {
     pub(super) sequence: u64,
     /// The epoch of the members whose grants the sender counts.
     placed: Option<RingEpoch>,
+    /// Whether the sender holds the lease already.
+    pub(super) is_renewal: bool,
     /// The sender's steady time.
     #[serde(skip)]
     pub(super) sent_ms: u64,
@@ -59,6 +61,7 @@ impl Primaries {
         let heartbeat = Heartbeat {
             sequence: self.sequence,
             placed: self.voters.placed,
+            is_renewal: self.tenure.has_lease(),
             sent_ms: self.now_ms,
             stamps_end_ms: wall_ms + LEASE_MS,
         };
@@ -74,9 +77,11 @@ impl Primaries {
         let has_released = sender
             .and_then(|member| member.candidacy.as_ref())
             .is_some_and(|theirs| theirs.sequence > heartbeat.sequence && theirs.holds().is_empty());
-        let is_alone = self.grant.holder.is_none() && self.voters.members == [self.incarnation];
+        // A grant of an earlier incarnation does not matter if no other node can hold the lease.
+        let is_free = self.grant.holder.is_none()
+            && (heartbeat.is_renewal || self.voters.members == [self.incarnation]);
         let (is_holder, grant) = (self.grant.holder == Some(from), &mut self.grant);
-        let is_taken = !is_holder && !is_alone && self.now_ms < grant.until_ms;
+        let is_taken = !is_holder && !is_free && self.now_ms < grant.until_ms;
         if is_taken || has_released || heartbeat.placed < self.voters.placed {
             return false;
         }

@@ -312,10 +312,13 @@ fn successor_does_not_count_a_member_that_has_lost_its_data() {
 }
 
 #[test]
-fn restarted_member_grants_nothing_while_its_earlier_grant_may_last() {
+fn restarted_member_grants_no_new_lease_while_its_earlier_grant_may_last() {
     let mut net = Net::three(Partition::Majority);
-    let heartbeat = net.nodes[0].poll_heartbeat(0).expect("it leads");
-    let mut restarted = Primaries::new((name(2), 9), Scripts, Partition::Majority, 10_000);
+    let renewal = net.nodes[0].poll_heartbeat(0).expect("it leads");
+    let restart = || Primaries::new((name(2), 9), Scripts, Partition::Majority, 10_000);
+    assert!(restart().handle_heartbeat(0, &renewal));
+    let (mut restarted, mut heartbeat) = (restart(), renewal);
+    heartbeat.is_renewal = false;
     restarted.handle_time(10_000 + GRANT_MS - 1);
     assert!(!restarted.handle_heartbeat(0, &heartbeat));
     restarted.handle_time(10_000 + GRANT_MS);
