@@ -83,6 +83,19 @@ async fn forward_jump_affects_neither_stamps_nor_expiry() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stamps_and_expiry_stop_at_the_end_of_a_lease() {
+    let (wall, clock) = clock(0);
+    hear_peers(&wall, &clock);
+    assert_eq!(clock.settle(), []);
+    clock.hold_at(Some(clock.steady_ms() + 2_000));
+    advance(Duration::from_secs(20)).await;
+    let times = [clock.send_time(), clock.mint(None).time, clock.mint_at(clock.now_ms(), None).time];
+    assert_eq!((times.map(Hlc::millis), clock.due_ms()), ([BEGIN_MS + 2_000; 3], BEGIN_MS + 2_000));
+    clock.hold_at(None);
+    assert_eq!(clock.mint(None).time.millis(), BEGIN_MS + 20_000);
+}
+
+#[tokio::test(start_paused = true)]
 async fn node_far_behind_still_follows_its_peers() {
     let (wall, clock) = clock(-HOUR_MS);
     let theirs = Hlc::from_parts(BEGIN_MS, 7);

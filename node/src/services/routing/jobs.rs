@@ -181,7 +181,12 @@ impl RoutingService {
             Choice::Here => {
                 let (tenure, mandate) = (&state.primaries.tenure, state.primaries.tenure.mandate());
                 match tenure.honours(mandate, self.peers.replica.clock.steady_ms()) {
-                    true => Primary::Here(TermGuard { _term: state.term.clone(), mandate }),
+                    true => Primary::Here(TermGuard {
+                        _term: state.term.clone(),
+                        mandate,
+                        #[cfg(feature = "redis")]
+                        has_all_slots: state.primaries.leads().is_all(),
+                    }),
                     false => Primary::Undecided,
                 }
             }
