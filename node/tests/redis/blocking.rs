@@ -13,7 +13,7 @@ use crate::support::cluster::Nodes;
 use crate::support::{Client, Door, Reply, Server, eventually, is_error, line};
 
 /// Sends a request, and waits until the server has `count` blocked clients.
-fn block(addr: std::net::SocketAddr, request: &str, count: usize) -> Client {
+pub(crate) fn block(addr: std::net::SocketAddr, request: &str, count: usize) -> Client {
     let (mut client, mut observer) = (Client::connect(addr), Client::connect(addr));
     client.send(format!("{request}\r\n").as_bytes());
     await_blocked(&mut observer, count);
@@ -25,7 +25,7 @@ fn await_blocked(observer: &mut Client, count: usize) {
     eventually(&expected, || observer.say("INFO clients").text().contains(&expected));
 }
 
-fn last_text(reply: &Reply) -> &str {
+pub(crate) fn last_text(reply: &Reply) -> &str {
     reply.items().last().unwrap().text()
 }
 
@@ -185,7 +185,9 @@ fn a_pop_that_the_primary_leaves_unanswered_closes_its_connection() {
     eventually("the first node is the primary", || {
         nodes[0].node.status().routing.is_some_and(|it| it.slots > 0)
     });
-    // The worker polls without a break, so one of its pops is sent to the crashed primary.
+    // The worker polls without a break, so one of its pops is sent to the crashed primary. At level `One`, its
+    // node would see that the list is empty.
+    assert_eq!(worker.say("RUMOUR.CONSISTENCY READ QUORUM WRITE ONE"), line("+OK"));
     worker.send(&b"BRPOP k 0.001\r\n".repeat(5_000));
     assert_eq!(worker.reply(), line("*-1"));
     nodes.crash(0);

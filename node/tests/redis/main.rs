@@ -48,5 +48,6 @@ mod support;
 mod throttle;
 mod tracking;
 mod transactions;
+mod turns;
 mod unsupported;
 mod writes_in_doubt;

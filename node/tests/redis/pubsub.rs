@@ -237,6 +237,63 @@ fn an_expiry_is_reported_before_the_write_that_replaces_the_value() {
     }
 }
 
+/// Receives the next `count` messages, and returns their payloads as sorted numbers.
+fn numbers(listener: &mut Client, count: usize) -> Vec<usize> {
+    let mut numbers = Vec::from_iter((0..count).map(|_| message(listener).1.parse().unwrap()));
+    numbers.sort_unstable();
+    numbers
+}
+
+#[test]
+fn no_expiry_is_lost_by_a_local_write_or_a_crash_of_the_primary() {
+    let mut nodes = Nodes::start(3, |node| node);
+    let mut client = nodes[1].client();
+    client.say("CONFIG SET notify-keyspace-events Ex");
+    let mut listener = subscriber(&nodes[2], "SUBSCRIBE __keyevent@0__:expired");
+    for key in 0..10 {
+        client.say(&format!("SET {key} old PX 1"));
+        if key % 2 == 0 {
+            eventually("the key has expired", || client.say(&format!("SET {key} new NX")) == line("+OK"));
+        }
+    }
+    assert_eq!(numbers(&mut listener, 10), Vec::from_iter(0..10));
+    nodes.crash(0);
+    for key in 10..20 {
+        client.say(&format!("SET {key} old PX {}", 10 * key));
+    }
+    assert_eq!(numbers(&mut listener, 10), Vec::from_iter(10..20));
+}
+
+#[test]
+fn a_subscriber_of_expiries_is_disconnected_when_keys_lose_their_last_owner() {
+    let one = rumour::placement::Replicas::Count(std::num::NonZeroU16::MIN);
+    let mut nodes = Nodes::start(2, move |node| node.replicas(one));
+    nodes[0].client().say("CONFIG SET notify-keyspace-events Ex");
+    let mut listener = subscriber(&nodes[0], "PSUBSCRIBE __keyevent@*");
+    let mut other = subscriber(&nodes[0], "SUBSCRIBE news");
+    nodes.crash(1);
+    // A routed command finds out sooner than gossip that its primary is gone.
+    for key in 0..16 {
+        nodes[0].client().send(format!("LPOP {key}\r\n").as_bytes());
+    }
+    assert!(listener.is_closed());
+    assert_eq!(other.say("PING").items()[0].text(), "pong");
+}
+
+#[test]
+fn the_expiry_of_a_key_on_disk_is_reported() {
+    let folder = tempfile::TempDir::new().unwrap();
+    let disk = rumour::disk::DiskSettings::new(folder.path(), 64_000_000);
+    let door = Door::open_on(|node| node.max_memory(400_000).disk(disk), |_| {});
+    let (mut client, value) = (door.client(), "v".repeat(10_000));
+    client.say("CONFIG SET notify-keyspace-events Ex");
+    let mut listener = subscriber(&door, "SUBSCRIBE __keyevent@0__:expired");
+    for key in 0..80 {
+        assert_eq!(client.say(&format!("SET {key} {value} PX 1000")), line("+OK"));
+    }
+    assert_eq!(numbers(&mut listener, 80), Vec::from_iter(0..80));
+}
+
 #[test]
 fn channel_permissions_apply_and_end_subscriptions() {
     let door = Door::open();

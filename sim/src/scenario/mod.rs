@@ -279,6 +279,8 @@ pub fn all() -> &'static [Scenario] {
         routing::SCRIPTS,
         routing::MESSAGES,
         routing::HYPERLOGLOGS,
+        routing::TURNS,
+        routing::EXPIRIES,
         routing::failover::CRASHES,
         routing::failover::UNFINISHED_UNITS,
         routing::failover::PAUSES,

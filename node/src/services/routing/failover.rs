@@ -57,7 +57,6 @@ impl RoutingService {
     }
 
     /// Returns whether routed commands should be refused at once.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_cut_off(&self) -> bool {
         self.state.read().primaries.is_cut_off()
     }

@@ -155,14 +155,15 @@ struct Link {
     queue: mpsc::UnboundedSender<Submitted>,
 }
 
-/// The link to each primary. A job holds a reference to its link until it is answered.
+/// The links to each primary. A job holds a reference to its link until it is answered. The attempts of waiters have
+/// their own link, because the requests in flight on the other one may be waiting for them.
 #[derive(Default)]
-pub(super) struct Links(Mutex<BTreeMap<NodeId, Arc<Link>>>);
+pub(super) struct Links(Mutex<BTreeMap<(NodeId, bool), Arc<Link>>>);
 
 impl Links {
     /// Returns whether any job waits for a reply from `peer`.
     pub(super) fn awaits(&self, peer: &Peer) -> bool {
-        self.0.lock().get(peer.node()).is_some_and(|link| Arc::strong_count(link) > 1)
+        self.0.lock().iter().any(|((node, _), link)| node == peer.node() && Arc::strong_count(link) > 1)
     }
 }
 
@@ -236,21 +237,22 @@ impl RoutingService {
             // Such a primary has no receipts.
             return Ok(JobResult { executed: 1, ..JobResult::default() });
         }
-        let (link, (done, outcome)) = (self.link(primary), oneshot::channel());
+        let (link, (done, outcome)) =
+            (self.link(primary, job.extension.waiter.is_some()), oneshot::channel());
         if link.queue.send((job, done)).is_err() {
             return Ok(JobResult::default());
         }
         outcome.await.unwrap_or(Err(RouteError))
     }
 
-    fn link(self: &Arc<Self>, peer: &Peer) -> Arc<Link> {
-        let mut links = self.links.0.lock();
-        if let Some(link) = links.get(peer.node()).filter(|link| link.since == peer.since()) {
+    fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool) -> Arc<Link> {
+        let (mut links, name) = (self.links.0.lock(), (peer.node().clone(), is_for_waiters));
+        if let Some(link) = links.get(&name).filter(|link| link.since == peer.since()) {
             return link.clone();
         }
         let (queue, submitted) = mpsc::unbounded_channel();
         let link = Arc::new(Link { since: peer.since(), queue });
-        links.insert(peer.node().clone(), link.clone());
+        links.insert(name, link.clone());
         self.peers.spawn(self.clone().send_loop(peer.clone(), submitted));
         link
     }

@@ -95,7 +95,7 @@ impl WaitingService {
     /// Waits until the turns that are open now have ended, but not for a waiter that is late.
     #[cfg(feature = "redis")]
     pub(crate) async fn await_turns(&self) {
-        let deadline = Instant::now() + crate::caching::waiters::HOLD_STEP + self.round_trips();
+        let deadline = Instant::now() + PATIENCE / 2 + self.round_trips();
         let mut horizon = None;
         while let Err(held) = self.peers.replica.waiters.follow_turns(&mut horizon)
             && Instant::now() < deadline
@@ -108,9 +108,13 @@ impl WaitingService {
         ROUND_TRIPS * self.peers.connected().iter().map(Peer::rtt).max().unwrap_or_default()
     }
 
-    /// Returns whether the primary of a key can call its waiters.
+    /// Returns whether the primary of a key can call its waiters, or the next one is likely to.
     pub(crate) fn can_queue_for(&self, key: &[u8]) -> bool {
-        matches!(self.host_of(key), Host::Node(_))
+        match self.host_of(key) {
+            Host::Node(_) => true,
+            Host::Unsupported => false,
+            Host::Undecided => !self.routing.is_cut_off(),
+        }
     }
 
     fn host_of(&self, key: &[u8]) -> Host {
@@ -221,7 +225,12 @@ impl WaitingService {
             replica.waiters.update(|queues| queues.leave(ticket(number)));
         }
         for (number, wait) in &report.joining {
-            if wait.sources.iter().all(|(key, _)| self.host_of(key) == Host::Node(me)) {
+            // The sender may know before this node does that it is the next primary.
+            if wait
+                .sources
+                .iter()
+                .all(|(key, _)| [Host::Node(me), Host::Undecided].contains(&self.host_of(key)))
+            {
                 let waiter = (ticket(number), node != me);
                 replica.waiters.update(|queues| queues.join(waiter, wait, now, |key| replica.key_state(key)));
                 self.start();

@@ -35,7 +35,7 @@ pub(super) enum Host {
 enum Standing {
     Joining,
     Queued,
-    /// The node is not the primary yet, or only relays to it.
+    /// The node is no longer the primary, or only relays to it.
     Refused,
 }
 
@@ -71,9 +71,14 @@ impl Member {
         self.standings.values().any(|standing| *standing == Standing::Joining)
     }
 
+    #[cfg(feature = "redis")]
+    pub(super) fn awaits_election(&self) -> bool {
+        self.hosts.contains(&Host::Undecided)
+    }
+
     /// Returns whether some of its keys can get an element without a call.
     pub(super) fn must_poll(&self) -> bool {
-        self.hosts.iter().any(|host| !matches!(host, Host::Node(_)))
+        self.hosts.contains(&Host::Unsupported)
             || self.standings.values().any(|standing| *standing == Standing::Refused)
     }
 

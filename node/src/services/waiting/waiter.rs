@@ -66,16 +66,26 @@ impl Waiter {
     /// Waits until the primaries have answered [`join`](Self::join), or there is a reason for an attempt.
     #[cfg(feature = "redis")]
     pub(crate) async fn await_joined(&self, deadline: Option<Instant>) {
-        let is_joining = || {
-            let state = self.service.state.lock();
-            state.roster.members.get(&self.number).is_some_and(|it| it.is_joining() && !it.is_called)
+        let is = |test: fn(&super::roster::Member) -> bool| {
+            self.service
+                .state
+                .lock()
+                .roster
+                .members
+                .get(&self.number)
+                .is_some_and(|it| test(it) && !it.is_called)
         };
         let joined = async {
-            while is_joining() {
+            while is(super::roster::Member::awaits_election) {
+                self.service.routing.await_change().await;
+                self.join();
+            }
+            while is(super::roster::Member::is_joining) {
                 self.woken.notified().await;
             }
         };
-        let _ = timeout_at(deadline.unwrap_or_else(|| Instant::now() + CHECK_INTERVAL), joined).await;
+        let limit = Instant::now() + CHECK_INTERVAL;
+        let _ = timeout_at(deadline.map_or(limit, |deadline| deadline.min(limit)), joined).await;
     }
 
     /// Returns whether the node hands out elements to this waiter now.

@@ -23,12 +23,12 @@ const EXPIRING_KEYS: usize = 24;
 
 /// What the subscriber at one node has received.
 #[derive(Debug, Default)]
-struct Received {
-    node: usize,
-    messages: Vec<String>,
+pub(super) struct Received {
+    pub(super) node: usize,
+    pub(super) messages: Vec<String>,
     /// The messages that arrived before the key that they name.
     early: Vec<String>,
-    is_disconnected: bool,
+    pub(super) is_disconnected: bool,
 }
 
 /// A channel on which each message names a key that its publisher has written before.
@@ -122,7 +122,7 @@ async fn check_expiry(cluster: &Cluster) -> Result<(), Failed> {
 }
 
 /// Subscribes at each of `nodes`, and returns what they receive until shortly after `work`.
-async fn receive_during<T>(
+pub(super) async fn receive_during<T>(
     cluster: &Cluster,
     nodes: &[usize],
     channel: &str,

@@ -4,6 +4,7 @@
 //! All keys start with [`SEQUENTIAL_MARK`], so the ledger ignores them and the scripts check their values.
 
 mod counters;
+mod expiries;
 pub(super) mod failover;
 mod faults;
 mod hyperloglogs;
@@ -12,6 +13,7 @@ mod messages;
 mod queues;
 mod registers;
 mod scripts;
+mod turns;
 
 use std::num::NonZeroU16;
 use std::time::Duration;
@@ -65,6 +67,20 @@ pub(super) const MESSAGES: Scenario = Scenario {
     name: "messages",
     summary: "subscribers receive each message once and in order, or are disconnected",
     script: |world, nodes| Box::pin(run(world, nodes, messages::check)),
+    ..ROUTING
+};
+
+pub(super) const TURNS: Scenario = Scenario {
+    name: "turns",
+    summary: "blocked clients go before later commands, take turns across nodes, and time out on time",
+    script: |world, nodes| Box::pin(run(world, nodes, turns::check)),
+    ..ROUTING
+};
+
+pub(super) const EXPIRIES: Scenario = Scenario {
+    name: "expiries",
+    summary: "subscribers learn of each expiry once, also if the node that should report it crashes",
+    script: |world, nodes| Box::pin(run(world, nodes, expiries::check)),
     ..ROUTING
 };
 

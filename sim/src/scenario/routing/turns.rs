@@ -1,0 +1,187 @@
+//! Blocks clients at every node, and checks who is served, and when.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures_util::future::{join, join3, try_join_all};
+use tokio::time::{Instant, sleep};
+
+use super::faults::{await_one_primary, primary_of};
+use super::{SECOND, key_named};
+use crate::cluster::{Cluster, node_name};
+use crate::scenario::common::{all_settled, require, start};
+use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::{Failed, Reply};
+
+/// The time in which a blocked client gets its place.
+const HEAD_START: Duration = Duration::from_millis(400);
+/// How much later than its timeout a client may be answered.
+const TIMEOUT_SLACK: Duration = Duration::from_millis(100);
+/// How long the waiter of a crashed node may delay the next one.
+const ABSENCE_BOUND: Duration = Duration::from_millis(2_500);
+/// The time in which every node learns of a crash.
+const DETECTION: Duration = Duration::from_secs(20);
+const ROUNDS: usize = 4;
+
+/// A blocking command, the route of a second client, and the commands that it sends at once. `K` and `L` are keys.
+const RACES: [(&str, &str, &str); 7] = [
+    ("BLPOP K 3", "local", "RPUSH K job|LPOP K"),
+    ("BRPOP L K 3", "all", "MULTI|RPUSH K job|EXEC|DEL K"),
+    ("BLMOVE K L LEFT LEFT 3", "all", "RPUSH K job|RPOP K"),
+    ("BLMPOP 3 1 K LEFT", "all", "RPUSH L job|RENAME L K|LTRIM K 1 0"),
+    ("BZPOPMIN K 3", "all", "ZADD K 1 job|ZREM K job"),
+    ("XREAD BLOCK 3000 STREAMS K $", "all", "XADD K * field job|DEL K"),
+    ("XREAD BLOCK 3000 STREAMS K $", "local", "XADD K * field job|DEL K"),
+];
+
+pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
+    call_once(cluster, 0, "all", &["LPOP", &key_named("")]).await?;
+    await_one_primary(cluster).await;
+    for (index, race) in RACES.into_iter().enumerate() {
+        for node in 0..cluster.len() {
+            check_race(cluster, race, (node, (node + index) % cluster.len()), sleep(HEAD_START)).await?;
+        }
+    }
+    check_shares(cluster).await?;
+    if cluster.owners() > 2 {
+        check_absent_waiter(cluster).await?;
+        check_failover(cluster).await?;
+    }
+    Ok(())
+}
+
+fn has_job(reply: &Reply) -> bool {
+    match reply {
+        Reply::Array(items) => items.iter().any(has_job),
+        Reply::Bulk(Some(text)) => text == "job",
+        _ => false,
+    }
+}
+
+/// Blocks a client, and sends the other commands once `meanwhile` has ended.
+async fn check_race(
+    cluster: &Cluster,
+    (blocking, route, following): (&str, &str, &str),
+    (waiting, pushing): (usize, usize),
+    meanwhile: impl Future<Output = ()>,
+) -> Result<(), Failed> {
+    let keys = ["K", "L"].map(key_named);
+    call_once(cluster, pushing, "all", &["DEL", &keys[0], &keys[1]]).await?;
+    let commands = Vec::from_iter([blocking].into_iter().chain(following.split('|')).map(|command| {
+        Vec::from_iter(command.split(' ').map(|word| match word {
+            "K" => keys[0].as_str(),
+            "L" => keys[1].as_str(),
+            word => word,
+        }))
+    }));
+    let commands = Vec::from_iter(commands.iter().map(Vec::as_slice));
+    let mut waiter = RoutedClient::connect(cluster, waiting, "local").await?;
+    let push = async {
+        meanwhile.await;
+        RoutedClient::connect(cluster, pushing, route).await?.pipeline(&commands[1..]).await
+    };
+    let (served, later) = join(waiter.send(&commands[..1]), push).await;
+    let (served, later) = (served.into_iter().collect::<Result<Vec<_>, _>>()?, later?);
+    let is_first = served.iter().any(has_job) && !later.iter().any(has_job);
+    require(cluster, is_first, "a blocked client is served before later commands", || {
+        let [waiting, pushing] = [waiting, pushing].map(node_name);
+        format!("{blocking} at {waiting} got {served:?}, and {following} at {pushing} got {later:?}")
+    });
+    Ok(())
+}
+
+/// Runs one worker at each node, and pushes each job when all are idle.
+async fn check_shares(cluster: &Cluster) -> Result<(), Failed> {
+    let key = key_named("shared");
+    let work = try_join_all((0..cluster.len()).map(async |node| {
+        let (mut worker, mut jobs) = (RoutedClient::connect(cluster, node, "local").await?, 0);
+        while has_job(&worker.call(&["BRPOP", &key, "5"]).await?) {
+            jobs += 1;
+        }
+        Ok::<usize, Failed>(jobs)
+    }));
+    let produce = async {
+        for _ in 0..ROUNDS * cluster.len() {
+            sleep(HEAD_START).await;
+            call_once(cluster, 0, "local", &["LPUSH", &key, "job"]).await?;
+        }
+        Ok::<_, Failed>(())
+    };
+    let (shares, produced) = join(work, produce).await;
+    let shares = produced.and(shares)?;
+    require(cluster, shares.iter().all(|jobs| *jobs == ROUNDS), "workers take turns across nodes", || {
+        format!("{shares:?}")
+    });
+    Ok(())
+}
+
+/// Crashes the node of the oldest waiter just before a push.
+async fn check_absent_waiter(cluster: &Cluster) -> Result<(), Failed> {
+    let key = key_named("absent");
+    let (primary, pop) = (primary_of(cluster, &key)?, ["BLPOP", &key, "10"]);
+    let [absent, present] = [1, 2].map(|offset| (primary + offset) % cluster.len());
+    let second = async {
+        sleep(HEAD_START).await;
+        (call_once(cluster, present, "local", &pop).await, Instant::now())
+    };
+    let push = async {
+        sleep(2 * HEAD_START).await;
+        cluster.crash(absent);
+        (Instant::now(), call_once(cluster, primary, "local", &["RPUSH", &key, "job"]).await)
+    };
+    let (_, (served, served_at), (pushed_at, pushed)) =
+        join3(call_once(cluster, absent, "local", &pop), second, push).await;
+    let (served, took) = (pushed.and(served)?, served_at - pushed_at);
+    require(cluster, has_job(&served) && took <= ABSENCE_BOUND, "an absent waiter loses its turn", || {
+        format!("{served:?} after {took:?}")
+    });
+    restart(cluster, absent).await;
+    Ok(())
+}
+
+/// Stops and then crashes the primary, while clients of the other owners poll, and one waits for long.
+async fn check_failover(cluster: &Cluster) -> Result<(), Failed> {
+    let (key, is_done) = (key_named("idle"), Cell::new(false));
+    let primary = primary_of(cluster, &key)?;
+    let owns =
+        |node: &usize| *node != primary && cluster.engine(*node).is_some_and(|it| it.holds(key.as_bytes()));
+    let owners = Vec::from_iter((0..cluster.len()).filter(owns));
+    let poll = try_join_all(owners.iter().copied().map(async |node| {
+        let mut client = RoutedClient::connect(cluster, node, "local").await?;
+        while !is_done.get() {
+            let began = Instant::now();
+            client.call(&["BRPOP", &key, "0.2"]).await?;
+            let took = began.elapsed();
+            require(cluster, took <= SECOND / 5 + TIMEOUT_SLACK, "a waiter times out on time", || {
+                format!("after {took:?} at {}", node_name(node))
+            });
+        }
+        Ok::<_, Failed>(())
+    }));
+    let strike = async {
+        sleep(HEAD_START).await;
+        if let Err(error) = cluster.stop(primary).await {
+            cluster.violation("a node stops", error.to_string());
+        }
+        restart(cluster, primary).await;
+        let crash = async {
+            sleep(3 * SECOND).await;
+            cluster.crash(primary);
+            sleep(DETECTION).await;
+        };
+        let [waiting, pushing] = [1, 2].map(|offset| (primary + offset) % cluster.len());
+        let race = ("BLPOP K 30", "local", "RPUSH K job|LPOP K");
+        let outcome = check_race(cluster, race, (waiting, pushing), crash).await;
+        is_done.set(true);
+        outcome
+    };
+    let (polled, raced) = join(poll, strike).await;
+    restart(cluster, primary).await;
+    polled.and(raced)
+}
+
+pub(super) async fn restart(cluster: &Cluster, node: usize) {
+    start(cluster, node).await;
+    all_settled(cluster, &cluster.running()).await;
+    await_one_primary(cluster).await;
+}
