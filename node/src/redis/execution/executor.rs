@@ -75,8 +75,7 @@ impl Executor {
                 // These commands may change one key before they use another, and cannot be repeated after that.
                 let has_steps = command.exclusive || command.has(flag::BLOCKING | flag::MOVABLE_KEYS);
                 let pinned = has_steps.then(|| self.pin_keys(command, args));
-                if matches!(pinned, Some((_, true))) && may_postpone && !self.session.engine.is_unconfirmed()
-                {
+                if matches!(pinned, Some((_, true))) && may_postpone {
                     needs_recall = true;
                     return Err(CacheError::Evicted.into());
                 }
@@ -88,8 +87,7 @@ impl Executor {
             Ok(None) => Ok(()),
             Err(error) => Err(self.refuse(args, error)),
         });
-        // A recall would send the replies so far, which must wait while they are unconfirmed.
-        if needs_recall && may_postpone && !self.session.engine.is_unconfirmed() {
+        if needs_recall && may_postpone {
             output.truncate(start);
             return false;
         }
@@ -195,7 +193,8 @@ impl Executor {
         let result = self.run_silently(command, args, reply);
         if let Some(before) = before {
             // The expiry of a value that the command has replaced is reported first.
-            self.session.engine.pubsub().submit_signals();
+            let written = command.key_args(args).filter(|_| command.has(flag::WRITE));
+            self.session.engine.pubsub().submit_signals_before(written);
             before.notify(&mut self.session, command, args);
             self.session.send_messages();
         }

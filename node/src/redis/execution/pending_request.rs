@@ -49,7 +49,7 @@ pub(crate) struct PendingRequest {
     pub(crate) args: OwnedArgs,
     keys: PackedKeys,
     /// For this request and each follower, the query that an owner can answer instead of sending a large key,
-    /// if any. The key of a query is not in `keys`.
+    /// if any. It ends with the last query. The key of a query is not in `keys`.
     queries: Vec<Option<Query>>,
     /// The spare room for further queries.
     buffer: BytesMut,
@@ -60,6 +60,8 @@ pub(crate) struct PendingRequest {
     pub(crate) depends: Vec<Bytes>,
     /// The result of the fetch, for this request and its followers.
     pub(crate) fetched: FetchedKeys,
+    /// The number of times that the keys were fetched.
+    pub(crate) fetches: u8,
 }
 
 impl PendingRequest {
@@ -137,12 +139,10 @@ impl PendingRequest {
             level,
             depends,
             fetched: FetchedKeys::default(),
+            fetches: 0,
         });
         let query = pending.query_of(args, engine).filter(|_| transaction.open().is_none());
-        if query.is_none() {
-            pending.keys.add(&keys);
-        }
-        pending.queries.push(query);
+        pending.add(query, &keys);
         Some(pending)
     }
 
@@ -169,12 +169,18 @@ impl PendingRequest {
                 self.intent = Intent::ReadCollection;
             }
             let query = self.query_of(args, engine);
-            if query.is_none() {
-                self.keys.add(&keys);
-            }
-            self.queries.push(query);
             self.fetched.followers += 1;
+            self.add(query, &keys);
         }
+    }
+
+    /// Adds the query of the last request, or else its keys.
+    fn add(&mut self, query: Option<Query>, keys: &[&[u8]]) {
+        if query.is_none() {
+            return self.keys.add(keys);
+        }
+        self.queries.resize(self.fetched.followers, None);
+        self.queries.push(query);
     }
 
     /// Returns the query that an owner may answer instead of sending the key. Above level `One` there is
@@ -186,6 +192,7 @@ impl PendingRequest {
 
     /// Fetches the keys.
     pub(crate) async fn fetch(&mut self, engine: &Engine, protocol: Protocol) {
+        self.fetches += 1;
         let keys = Vec::from_iter((0..self.keys.ends.len()).map(|index| self.keys.get(index)));
         let queries: Vec<&Query> = self.queries.iter().flatten().collect();
         if queries.is_empty() {

@@ -8,7 +8,9 @@ use tokio::time::Instant;
 use super::forwarded::Stepped;
 use super::runs::Run;
 use super::{Batch, Pipeline};
+use crate::base::consistency::Consistency;
 use crate::base::execution_lock::ExecutionGuard;
+use crate::engine::Access;
 use crate::redis::command::{Command, flag};
 use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::databases::{all_in_database, in_database};
@@ -19,7 +21,7 @@ use crate::redis::protocol::{Args, OwnedArgs, Parser};
 use crate::redis::server_state::{InputDetails, RedisStats};
 
 /// The size of the replies, in bytes, at which a batch ends. The last reply may exceed it.
-const BATCH_BYTES_LIMIT: usize = 64 * 1024;
+pub(super) const BATCH_BYTES_LIMIT: usize = 64 * 1024;
 
 /// Returns the word that is most likely a key, without looking up the command. Prefetching any other word is harmless.
 #[inline(always)]
@@ -38,6 +40,9 @@ impl Pipeline {
         input: &mut BytesMut,
         output: &mut BytesMut,
     ) -> Batch {
+        if self.executor.session.is_sentinel {
+            return self.answer_as_sentinel(parser, input, output);
+        }
         let server = Arc::clone(&self.executor.session.server);
         self.executor.session.refresh_namespaces();
         self.executor.session.refresh_user();
@@ -48,12 +53,16 @@ impl Pipeline {
         self.executor.session.is_routed = false;
         if self.window.is_open() {
             self.prepare_together(parser, input);
+        } else if self.pending.as_ref().is_some_and(|pending| pending.fetched.followers > 0) {
+            self.executor.session.engine.freeze_time();
         }
         if let Some(pending) = self.pending.take().filter(|_| !self.executor.session.closing) {
-            commands +=
-                u64::from(self.resume_pending(*pending, routes_by_default, output, &mut guard, began));
+            commands += u64::from(self.resume_pending(pending, routes_by_default, output, &mut guard, began));
         }
         let batch = loop {
+            if self.pending.is_some() {
+                break Batch::LacksKeys;
+            }
             if let Some(batch) = self.finish_earlier(output, &mut guard) {
                 break batch;
             }
@@ -90,6 +99,10 @@ impl Pipeline {
                 Stepped::Unplanned | Stepped::Ready => Plan::Run,
             };
             match plan {
+                Plan::Run if refused.is_none() && !self.enter_keys(args) => {
+                    self.hold(args.to_owned());
+                    commands += 1;
+                }
                 Plan::Run => {
                     self.fetched.followers = self.fetched.followers.saturating_sub(1);
                     let start = output.len();
@@ -120,6 +133,9 @@ impl Pipeline {
                 }
             }
         };
+        // A fetch sends the replies so far, which must be confirmed first.
+        let is_early = batch == Batch::LacksKeys && self.executor.session.engine.is_unconfirmed();
+        let batch = if is_early { Batch::Unconfirmed } else { batch };
         if has_receipt {
             self.log_receipt(output);
         }
@@ -189,7 +205,13 @@ impl Pipeline {
     #[inline]
     fn prepare_together(&mut self, parser: &Parser, input: &[u8]) {
         let engine = &mut self.executor.session.engine;
+        let is_read_from_quorum = |key: &[u8]| engine.level(key, Access::Read) != Consistency::One;
         match self.window.is_open() {
+            // A quorum read prefetches its keys itself, on the thread that sends the request.
+            false
+                if engine.is_tracked()
+                    && self.fetched.followers == 0
+                    && parser.ahead(input).next().and_then(likely_key).is_some_and(is_read_from_quorum) => {}
             true => engine.prefetch(self.window.unanswered(parser.ahead(input)).filter_map(likely_key)),
             false => engine.prefetch(parser.ahead(input).filter_map(likely_key)),
         }
@@ -253,6 +275,7 @@ impl Pipeline {
             guard.exclusive(|| ());
         }
         self.routing.led = None;
+        self.turns.end_batch();
         self.routing.drop_unused_mandate();
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();

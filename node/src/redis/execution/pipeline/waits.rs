@@ -39,9 +39,12 @@ impl Pipeline {
             Batch::LacksKeys => self.fetch().await,
             Batch::Forwarded => self.forward().await,
             Batch::Unconfirmed => self.confirm(output).await,
-            Batch::Routed => {
-                Box::pin(self.route(output)).await;
-                // The client may have left while its pop was waiting for a primary.
+            Batch::Routed | Batch::Reserved => {
+                match batch {
+                    Batch::Routed => Box::pin(self.route(output)).await,
+                    _ => Box::pin(self.await_reserved_keys(output)).await,
+                }
+                // The client may have left while its pop was held.
                 if self.is_blocked() && has_left().now_or_never().is_some() {
                     return Waited::ClientLeft;
                 }
@@ -77,12 +80,21 @@ impl Pipeline {
         }
     }
 
+    async fn await_reserved_keys(&mut self, output: &mut BytesMut) {
+        self.turns.await_release().await;
+        if self.turns.is_overdue() {
+            self.time_out_held_attempt(output);
+        }
+    }
+
     /// Fetches the keys that the next request needs from their owners.
     async fn fetch(&mut self) {
         if let Some(pending) = &mut self.pending {
             let session = &mut self.executor.session;
             session.begin_fetch();
+            session.engine.set_holds_turn(self.window.is_open());
             pending.fetch(&session.engine, session.protocol).await;
+            session.engine.set_holds_turn(false);
         }
     }
 

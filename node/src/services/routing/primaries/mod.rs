@@ -353,8 +353,8 @@ impl Primaries {
         self.continuing.keys().filter(|_| self.partition == Partition::Majority).cloned().collect()
     }
 
-    pub(super) fn led_slots(&self) -> usize {
-        self.leads.len()
+    pub(super) fn leads(&self) -> &SlotSet {
+        &self.leads
     }
 
     /// Returns how long ago the cluster ceased to have one primary for all keys.
