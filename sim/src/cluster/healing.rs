@@ -154,9 +154,10 @@ impl Cluster {
                     && self.engine(other).is_some_and(|engine| engine.check_ready().is_ok())
             });
         let needs_majority = status.routing.as_ref().is_some_and(|routing| routing.needs_majority);
-        let is_well = (ready.is_ok() || is_covered || needs_majority && matches!(ready, Err(NotReady::NoMajority)))
-            && status.slots.served == status.slots.held
-            && status.membership.blocked.is_some();
+        let is_well =
+            (ready.is_ok() || is_covered || needs_majority && matches!(ready, Err(NotReady::NoMajority)))
+                && status.slots.served == status.slots.held
+                && status.membership.blocked.is_some();
         (!is_well).then(|| {
             format!(
                 "{}: {ready:?}, {:?}, {:?}, {:?}",

@@ -313,9 +313,9 @@ impl<'a> Faults<'a> {
             }
             Fault::Stall => {
                 if self.plan.pauses {
-                    self.cluster.pause(node)
+                    self.cluster.pause(node);
                 } else {
-                    self.cluster.stall(node)
+                    self.cluster.stall(node);
                 }
                 Undo::Resume(node)
             }

@@ -12,6 +12,7 @@ use crate::cluster::Cut;
 use crate::net::LinkFaults;
 use crate::scenario::common::{require, start};
 use crate::workload::Failed;
+use crate::workload::routed::RoutedClient;
 
 pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     if !stage.needs_majority {
@@ -21,7 +22,10 @@ pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     for moment in [Moment::Executed, Moment::Replicated] {
         stage.episode(&format!("crash, {moment:?}"), async |episode| crash_at(episode, moment).await).await?;
     }
+    let (mut client, digest) = run_script(stage).await?;
     stage.episode("quick restart", restart_at_once).await?;
+    let replies = client.pipeline(&[&["MULTI"], &["EVALSHA", &digest, "0"], &["EXEC"]]).await;
+    require(&stage.cluster, replies.is_ok(), "a script survives its primary", || format!("{replies:?}"));
     stage.episode("long replies", crash_after_long_replies).await?;
     stage.episode("lagging successor", crash_before_lagging_successor).await?;
     stage.episode("late unit", crash_with_units_in_flight).await
@@ -32,6 +36,14 @@ pub(super) async fn check_units(stage: &Stage) -> Result<(), Failed> {
         stage.episode(&format!("unfinished unit {round}"), crash_inside_unit).await?;
     }
     Ok(())
+}
+
+/// Sends a script through a member without loading it. Returns the connection and the script's digest.
+async fn run_script(stage: &Stage) -> Result<(RoutedClient, String), Failed> {
+    const SOURCE: &str = "return redis.sha1hex(ARGV[1] or '')";
+    let mut client = RoutedClient::connect(&stage.cluster, THIRD, "all").await?;
+    let digest = client.call(&["EVAL", SOURCE, "0", SOURCE]).await?.value()?.unwrap_or_default();
+    Ok((client, String::from_utf8_lossy(&digest).into_owned()))
 }
 
 async fn crash_idle(episode: &Episode<'_>) {

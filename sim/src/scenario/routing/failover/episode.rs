@@ -30,6 +30,9 @@ const FIRST_ELEMENTS: usize = 60;
 const HURRY: Duration = Duration::from_millis(400);
 const POLL: Duration = Duration::from_millis(50);
 
+/// A node, and a pipeline for it.
+type Request = (usize, Vec<Op>);
+
 /// The moment in the life of a routed write at which its primary is paused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Moment {
@@ -48,8 +51,8 @@ pub(super) struct Episode<'a> {
     history: History,
     events: Cell<Events>,
     rng: RefCell<SmallRng>,
-    /// The operations that get a connection of their own, with their node. `None` ends the episode.
-    extra: RefCell<Option<mpsc::UnboundedSender<(usize, Vec<Op>)>>>,
+    /// The requests that get a connection of their own. `None` ends the episode.
+    extra: RefCell<Option<mpsc::UnboundedSender<Request>>>,
     hurried: Notify,
     hurries_until: Cell<Instant>,
     rests: Cell<bool>,
@@ -83,7 +86,7 @@ impl Stage {
         let clients = join_all((0..cluster.len() * CLIENTS_PER_NODE).map(|client| episode.work(client)));
         let extra = stream::poll_fn(|context| requested.poll_recv(context)).for_each_concurrent(
             None,
-            |(node, ops): (usize, Vec<Op>)| async move {
+            |(node, ops): Request| async move {
                 if let Some(mut client) = episode.connect(node).await {
                     history.perform(&mut client, node, &ops).await;
                 }

@@ -22,6 +22,7 @@ pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
     // Two nodes of three cannot be spared if a majority is needed.
     if !stage.needs_majority || stage.founders > 4 {
         stage.episode("paused successor", outlast_primary).await?;
+        stage.episode("paused primary and forwarder", pause_with_forwarder).await?;
     }
     Ok(())
 }
@@ -66,6 +67,19 @@ async fn outlast_primary(episode: &Episode<'_>) {
     episode.burst(THIRD);
     episode.sleep_ms(100..=5_000).await;
     resume(episode, SUCCESSOR).await;
+}
+
+/// The forwarder asks for its receipts only after the successor has repeated the pops, and has received them late.
+async fn pause_with_forwarder(episode: &Episode<'_>) {
+    episode.allow_deposition();
+    episode.pause_primary(Moment::Executed, THIRD).await;
+    episode.cluster.pause(THIRD);
+    episode.require_service(&episode.cluster.responsive(), SERVICE_BOUND).await;
+    episode.burst(SUCCESSOR);
+    episode.sleep_ms(100..=500).await;
+    episode.cluster.resume(PRIMARY);
+    episode.sleep_ms(100..=4_000).await;
+    resume(episode, THIRD).await;
 }
 
 /// Resumes a node whose sockets are full of commands, and sends more while it finds out what has happened.

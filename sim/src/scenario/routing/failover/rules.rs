@@ -7,7 +7,6 @@ use tokio::time::Instant;
 use super::PRIMARY;
 use super::history::{Call, History, Op, number_in};
 use crate::cluster::Cluster;
-use crate::scenario::common::require;
 use crate::workload::routed::RoutedClient;
 use crate::workload::{Failed, Reply};
 
@@ -51,7 +50,9 @@ impl Review<'_> {
     }
 
     fn forbid(&self, rule: &str, found: Option<impl std::fmt::Debug>) {
-        require(self.cluster, found.is_none(), rule, || format!("{}: {found:?}", self.name));
+        if let Some(found) = found {
+            self.cluster.violation(rule, format!("{}: {found:?}", self.name));
+        }
     }
 
     fn calls_of(&self, op: Op) -> impl Iterator<Item = &Call> + Clone {
