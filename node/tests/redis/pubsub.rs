@@ -284,7 +284,10 @@ fn a_subscriber_of_expiries_is_disconnected_when_keys_lose_their_last_owner() {
 fn the_expiry_of_a_key_on_disk_is_reported() {
     let folder = tempfile::TempDir::new().unwrap();
     let disk = rumour::disk::DiskSettings::new(folder.path(), 64_000_000);
-    let door = Door::open_on(|node| node.max_memory(400_000).disk(disk), |_| {});
+    let door = Door::open_on(
+        |node| node.max_memory(400_000).eviction(rumour::EvictionPolicy::AllKeysLru).disk(disk),
+        |_| {},
+    );
     let (mut client, value) = (door.client(), "v".repeat(10_000));
     client.say("CONFIG SET notify-keyspace-events Ex");
     let mut listener = subscriber(&door, "SUBSCRIBE __keyevent@0__:expired");

@@ -53,7 +53,7 @@ fn no_later_command_overtakes_a_waiter_at_any_node() {
 fn a_restored_list_goes_to_its_waiter_first() {
     let (door, mut writer) = Door::with_client();
     writer.say("RPUSH j a");
-    let Reply::Bulk(dump) = writer.say("DUMP j") else { panic!("no payload") };
+    let dump = writer.value(&["DUMP", "j"]).bytes();
     let mut waiter = block(door.addr, "BLPOP k 0", 1);
     writer.send(&[encode(&[&b"RESTORE"[..], b"k", b"0", &dump[..]]), b"LPOP k\r\n".to_vec()].concat());
     assert_eq!([writer.reply(), writer.reply()], [line("+OK"), line("$-1")]);

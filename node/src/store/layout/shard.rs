@@ -14,6 +14,7 @@ use super::record::{Held, Record};
 use super::slots::{Counts, Slot, SlotMut};
 use super::table_place::TablePlace;
 use crate::store::coherence::recent_evictions::RecentEvictions;
+use crate::store::disk_index::OnDisk;
 use crate::store::eviction::access::{Usage, settled};
 use crate::store::eviction::hints::Hint;
 use crate::store::eviction::newcomers::Newcomer;
