@@ -141,7 +141,7 @@ impl ReadService {
                         fetched.unsure.insert(key);
                     }
                     Verdict::Stale | Verdict::Overdue | Verdict::StaleElsewhere => {
-                        _ = fetched.stale.insert(key)
+                        fetched.stale.insert(key);
                     }
                     Verdict::Absent | Verdict::Held => _ = fetched.absent.insert(key),
                 }
