@@ -106,8 +106,8 @@ impl RoutingService {
             return;
         };
         let (peers, next) = (self.state.read().connected.clone(), Instant::now() + BEAT_PAUSE);
-        for peer in peers.iter().cloned() {
-            let (service, incarnation) = (self.clone(), peer.info().incarnation);
+        for peer in peers.iter() {
+            let (service, peer, incarnation) = (self.clone(), peer.clone(), peer.info().incarnation);
             self.heartbeats.spawn(&self.peers, incarnation, async move {
                 if ask_or_close(&peer, heartbeat).await == Some(true) {
                     service.update(|primaries| primaries.handle_grant(incarnation, &heartbeat));

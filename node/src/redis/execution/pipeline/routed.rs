@@ -41,8 +41,8 @@ pub(super) struct Routing {
     pub(super) routed_for: Option<u16>,
     /// If those requests may write, their next receipt. Each batch is then one unit.
     pub(super) receipt: Option<Box<ReceiptDraft>>,
-    /// The slot that this node was last found to lead in this batch, and for which commands.
-    pub(super) led: Option<(u16, Capability)>,
+    /// The slot that this node was last found to lead in this batch, or `None` for all, and for which commands.
+    pub(super) led: Option<(Option<u16>, Capability)>,
     /// Delays a handover until the end of the batch, and until its messages are delivered.
     pub(super) term: Option<TermGuard>,
     /// The mandate of the oldest routed request whose reply is not confirmed yet.
@@ -100,13 +100,13 @@ impl Pipeline {
             self.routing.needs_barrier |= COMMANDS.named(args).is_some_and(|it| it.has(flag::FLUSHES));
             return true;
         };
-        let led = Some((slot, self.capability_for(command)));
+        let needed = self.capability_for(command);
         // The guard of the term keeps the slot here until the batch ends.
-        if self.routing.led != led {
+        if self.routing.led != Some((None, needed)) && self.routing.led != Some((Some(slot), needed)) {
             let Primary::Here(term) = self.primary(command, slot) else { return false };
+            self.routing.led = Some(((!term.has_all_slots).then_some(slot), needed));
             self.routing.mandate.get_or_insert(term.mandate);
             self.routing.term.get_or_insert(term);
-            self.routing.led = led;
         }
         let writes = command.may_write() || command.is(Control::Exec);
         self.routing.has_written |= writes;
