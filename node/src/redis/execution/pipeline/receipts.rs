@@ -10,7 +10,7 @@ use crate::cluster::slot::slot_of;
 use crate::redis::command::Command;
 use crate::redis::command_table::COMMANDS;
 use crate::redis::execution::transaction::Transaction;
-use crate::redis::protocol::{Args, try_split_reply};
+use crate::redis::protocol::{Args, OwnedArgs, try_split_reply};
 use crate::services::routing::{JobId, JobResult, LaneGuard, RECEIPT_BYTES_LIMIT, Receipt, RoutingService};
 
 /// The replies of a job that are in no logged receipt yet. A batch without changes logs none.
@@ -40,7 +40,7 @@ impl ReceiptDraft {
     fn joined(&self, output: &[u8]) -> Vec<u8> {
         let later = output.get(self.start..).unwrap_or_default();
         let room = (RECEIPT_BYTES_LIMIT + 1).saturating_sub(self.earlier.len());
-        [&self.earlier, &later[..later.len().min(room)]].concat()
+        [&self.earlier[..], &later[..later.len().min(room)]].concat()
     }
 
     /// Returns the leading replies that fit into a receipt, and whether they are all.
@@ -101,7 +101,7 @@ impl Pipeline {
         let queued = self.executor.transaction.open().into_iter().flat_map(Transaction::queued);
         let requests = queued.map(|queued| &queued.args).chain(self.routing.held.get(index));
         let mut slots = Vec::new();
-        for args in requests.map(|request| request.args()) {
+        for args in requests.map(OwnedArgs::args) {
             slots.extend(COMMANDS.named(args).into_iter().flat_map(|it| it.key_args(args)).map(slot_of));
         }
         if slots.is_empty() {

@@ -90,13 +90,10 @@ impl RoutingService {
         let query = ReceiptQuery { id: job.id, index, sent: job.sent };
         let ask = async {
             loop {
-                let outcome = match self.primary(slot) {
-                    Primary::Here(_) => Ok(self.answer_query(query, slot).await),
-                    Primary::Other(primary) => {
-                        self.route(&primary, Job { kind: JobKind::Receipt(query), slot, ..Job::default() })
-                            .await
-                    }
-                    Primary::Undecided => Ok(JobResult::default()),
+                let outcome = if let Primary::Other(primary) = self.primary(slot) {
+                    self.route(&primary, Job { kind: JobKind::Receipt(query), slot, ..Job::default() }).await
+                } else {
+                    Ok(self.answer_query(query, slot).await)
                 };
                 if let Ok(JobResult { executed: 1.., replies, .. }) = outcome {
                     return codec::decode::<Receipt>(&replies).ok();
