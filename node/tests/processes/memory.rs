@@ -175,7 +175,8 @@ fn transaction_succeeds_while_its_slot_first_evicts() {
 
 /// The values that survive are spread over all pages, so none is free until they are moved.
 #[test]
-fn memory_between_surviving_values_is_returned() {
+#[ignore = "too slow for the gate"]
+fn release_only_memory_between_surviving_values_is_returned() {
     let node = Spec::keyed(&TempDir::new(), "a").serve();
     let (mut client, empty_kib) = (node.client(), node.resident_kib());
     let mut send_all = |request: &dyn Fn(usize) -> String| {

@@ -2,20 +2,22 @@
 
 use std::time::{Duration, Instant};
 
+use crate::shared::effort;
 use crate::support::{
     Contents, Node, PATIENCE, Reply, TempDir, cluster, wait_all_hold, wait_for, write_keys, written,
 };
 
 #[test]
-fn fifty_thousand_pipelined_keys_reach_all_nodes() {
+fn pipelined_keys_reach_all_nodes() {
+    let (own, shared) = (3_200 * effort(), 400 * effort());
     let nodes = cluster(&TempDir::new(), 3);
     std::thread::scope(|threads| {
         for (turn, node) in (0_u32..).zip(&nodes) {
-            let numbers = turn * 16_000..turn * 16_000 + 18_000;
+            let numbers = turn * own..(turn + 1) * own + shared;
             threads.spawn(move || write_keys(node.addr(), numbers, "same"));
         }
     });
-    wait_all_hold(&nodes, &written(0..50_000, "same"));
+    wait_all_hold(&nodes, &written(0..3 * own + shared, "same"));
 }
 
 #[test]

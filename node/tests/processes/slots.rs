@@ -75,7 +75,7 @@ fn owned(node: &Node, replicas: usize) -> (BTreeMap<String, u64>, u64) {
 
 #[test]
 #[ignore = "needs redis-cli, redis-benchmark and redis-py"]
-fn cluster_clients_find_owners_and_plain_clients_use_any_node() {
+fn release_only_long_cluster_clients_find_owners_and_plain_clients_use_any_node() {
     let nodes = settled_cluster(&TempDir::new(), 5, |spec| spec.with("--replicas", "3"));
     let told: Vec<_> = nodes.iter().map(|node| owned(node, 3)).collect();
     assert!(told.iter().all(|(owned, slots)| *slots == 16_384 && *owned == told[0].0), "{told:?}");
@@ -161,7 +161,8 @@ fn walk(node: &Node) -> (BTreeSet<Vec<u8>>, u64) {
 }
 
 #[test]
-fn scan_returns_all_keys_unless_limited_to_the_node() {
+#[ignore = "too slow for the gate"]
+fn release_only_long_scan_returns_all_keys_unless_limited_to_the_node() {
     let mut nodes = settled_cluster(&TempDir::new(), 5, |spec| match spec.name.as_str() {
         "e" => spec.with("--replicas", "2").with("--redis-keys", "node"),
         _ => spec.with("--replicas", "2"),

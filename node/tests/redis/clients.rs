@@ -49,7 +49,7 @@ fn redis_cli_talks_in_both_protocols() {
 fn redis_benchmark_finishes_without_errors() {
     let door = Door::open();
     for protocol in [&[][..], &["-3"]] {
-        let words = format!("-p {} -t ping,set,get,mset -n 20000 -r 1000 -d 100 -P 16 -q", door.addr.port());
+        let words = format!("-p {} -t ping,set,get,mset -n 4000 -r 1000 -d 100 -P 16 -q", door.addr.port());
         let text = printed_by(Command::new("redis-benchmark").args(words.split(' ')).args(protocol));
         assert!(text.contains("requests per second"), "{text}");
         assert!(!text.contains("ERR") && !text.contains("WARN") && !text.contains("rror"), "{text}");

@@ -354,7 +354,7 @@ fn random_arguments_get_the_replies_of_redis() {
     let (door, redis) = (Door::open(), Server::redis(&[]));
     let (mut ours, mut real) = (door.client(), redis.client());
     let (mut runner, strategy) = (runner(), anything());
-    for _ in 0..20_000 {
+    for _ in 0..4_000 * effort() {
         let request = strategy.new_tree(&mut runner).unwrap().current();
         let (our, their) = (ours.call(&request), real.call(&request));
         let same = match request[0].as_str() {

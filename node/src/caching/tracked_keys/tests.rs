@@ -48,7 +48,8 @@ fn overflowing_inbox_invalidates_everything() {
 }
 
 #[test]
-fn tracking_too_many_keys_invalidates_some_immediately() {
+#[ignore = "too slow for the gate"]
+fn release_only_long_tracking_too_many_keys_invalidates_some_immediately() {
     let all = Arc::new(TrackedKeys::default());
     let (tracker, inbox) = listen(&all, false, &[]);
     (0..1_100_000u64).for_each(|n| tracker.track(&n.to_le_bytes()));

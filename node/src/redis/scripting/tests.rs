@@ -12,6 +12,7 @@ use crate::redis::protocol::{Args, Protocol, Reply};
 struct MockHost {
     commands: Vec<String>,
     long_runs: usize,
+    limits: ScriptLimits,
 }
 
 impl Host for MockHost {
@@ -30,7 +31,7 @@ impl Host for MockHost {
     }
 
     fn limits(&mut self) -> ScriptLimits {
-        ScriptLimits::default()
+        self.limits
     }
 }
 
@@ -183,6 +184,7 @@ fn host_is_notified_once_of_a_long_script() {
 #[test]
 fn endless_loop_cannot_catch_its_end() {
     let mut lua = Fixture::new(0);
+    lua.host.limits.time /= 10;
     let source = r"
         local function spin() while true do end end
         pcall(xpcall, function() coroutine.resume(coroutine.create(spin)) redis.call(':1\r\n') end, spin)
@@ -201,8 +203,9 @@ fn work_is_limited_without_the_clock() {
 #[test]
 fn catastrophic_searches_are_ended() {
     let mut lua = Fixture::new(0);
-    lua.assert_fails("pcall(string.find, ('a'):rep(99), ('a*'):rep(30) .. 'b')", "Script exceeded");
     lua.assert_fails("pcall(string.find, ('a'):rep(2^22), ('a'):rep(2^21) .. 'b', 1, true)", "long pattern");
+    lua.host.limits.time /= 10;
+    lua.assert_fails("pcall(string.find, ('a'):rep(99), ('a*'):rep(30) .. 'b')", "Script exceeded");
 }
 
 #[test]

@@ -167,12 +167,14 @@ fn release_only_reused_keys_lose_no_quorum_write() {
 }
 
 #[test]
-fn reused_keys_lose_no_routed_write() {
+#[ignore = "too slow for the gate"]
+fn release_only_reused_keys_lose_no_routed_write() {
     reuse_while_tombstones_go("RUMOUR.ROUTE ALL");
 }
 
 #[test]
-fn pushes_to_reused_lists_survive_a_graceful_stop_of_their_primary() {
+#[ignore = "too slow for the gate"]
+fn release_only_pushes_to_reused_lists_survive_a_graceful_stop_of_their_primary() {
     // With more nodes than copies, every node is the primary of some lists.
     let mut nodes = settled_cluster(&TempDir::new(), 4, |spec| spec);
     let (lists, mut model) = (Vec::from_iter((0..100).map(|list| format!("queue:{list}"))), Model::default());

@@ -90,7 +90,8 @@ fn release_only_two_of_seven_die_together() {
 }
 
 #[test]
-fn two_of_three_restart_together() {
+#[ignore = "too slow for the gate"]
+fn release_only_two_of_three_restart_together() {
     let mut nodes = filled_cluster(&specs(3));
     for signal in ["KILL", "TERM"] {
         nodes[1..].iter().for_each(|node| node.signal(signal));
@@ -117,7 +118,8 @@ fn two_of_three_restart_together() {
 }
 
 #[test]
-fn one_of_three_is_down_and_another_restarts() {
+#[ignore = "too slow for the gate"]
+fn release_only_one_of_three_is_down_and_another_restarts() {
     let mut nodes = filled_cluster(&specs(3));
     nodes.pop();
     restart(&mut nodes[1]);

@@ -125,7 +125,8 @@ fn copies_are_missing_while_a_dead_member_has_no_replacement() {
 }
 
 #[test]
-fn no_copy_is_missing_after_a_dead_member_is_replaced() {
+#[ignore = "too slow for the gate"]
+fn release_only_long_no_copy_is_missing_after_a_dead_member_is_replaced() {
     let mut nodes = settled_cluster(&TempDir::new(), 4, |spec| spec.with("--rebalance-after", "1s"));
     nodes[3].kill();
     wait_overview(&nodes[0], "three are enough", |seen| {
