@@ -118,6 +118,11 @@ impl Queues {
         keys.iter().for_each(|key| self.review(key));
     }
 
+    /// Ends the turn of a waiter that stays queued.
+    pub(crate) fn pass_turn(&mut self, ticket: Ticket) {
+        self.exit(&[], Some((ticket, false)));
+    }
+
     /// Removes the waiters of a node that cannot be reached.
     pub(crate) fn forget_node(&mut self, node: u64) {
         let range = Ticket { node, number: 0 }..=Ticket { node, number: u64::MAX };

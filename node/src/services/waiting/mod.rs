@@ -104,6 +104,12 @@ impl WaitingService {
         }
     }
 
+    /// Returns whether a waiter that joins now is called within `timeout`, if there is an element.
+    #[cfg(feature = "redis")]
+    pub(crate) fn calls_within(&self, timeout: Duration) -> bool {
+        timeout >= crate::caching::waiters::HOLD_STEP + self.round_trips()
+    }
+
     fn round_trips(&self) -> Duration {
         ROUND_TRIPS * self.peers.connected().iter().map(Peer::rtt).max().unwrap_or_default()
     }
@@ -223,6 +229,9 @@ impl WaitingService {
         let (ticket, mut refused) = (|number: &u64| Ticket { node, number: *number }, BTreeSet::new());
         for number in &report.left {
             replica.waiters.update(|queues| queues.leave(ticket(number)));
+        }
+        for number in &report.passing {
+            replica.waiters.update(|queues| queues.pass_turn(ticket(number)));
         }
         for (number, wait) in &report.joining {
             // The sender may know before this node does that it is the next primary.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::caching::waiters::Wait;
+use crate::caching::waiters::{Interest, Wait};
 
 /// News for one node. It names waiters by their numbers. The reply has the joining and renewed ones that are not
 /// queued.
@@ -17,6 +17,8 @@ pub(crate) struct WaiterReport {
     pub(super) left: BTreeSet<u64>,
     pub(super) joining: BTreeMap<u64, Wait>,
     pub(super) renewed: BTreeSet<u64>,
+    /// The sender's waiters that have found nothing in their turns, with an attempt at another node.
+    pub(super) passing: Vec<u64>,
     /// The receiver's waiters that have a turn.
     pub(super) called: Vec<u64>,
 }
@@ -47,6 +49,8 @@ pub(super) struct Member {
     standings: BTreeMap<u64, Standing>,
     /// Whether the waiter should make an attempt.
     pub(super) is_called: bool,
+    /// The hosts at which it has had a turn since it last found nothing.
+    callers: BTreeSet<u64>,
     woken: Arc<Notify>,
 }
 
@@ -92,7 +96,8 @@ impl Roster {
     /// Adds a waiter that is not queued anywhere, and returns its number.
     pub(super) fn add(&mut self, wait: Wait, woken: Arc<Notify>) -> u64 {
         self.latest += 1;
-        let member = Member { wait, hosts: Vec::new(), standings: BTreeMap::new(), is_called: false, woken };
+        let (hosts, standings, callers) = Default::default();
+        let member = Member { wait, hosts, standings, is_called: false, callers, woken };
         self.members.insert(self.latest, member);
         self.latest
     }
@@ -133,7 +138,8 @@ impl Roster {
             member.woken.notify_one();
         }
         for (node, standing) in &member.standings {
-            if has_moved || *standing == Standing::Refused {
+            // A waiter that has ignored its call would reserve its keys in vain again.
+            if has_moved || *standing == Standing::Refused && !member.is_called {
                 let hosted = member.wait.sources.iter().zip(&member.hosts);
                 let sources = hosted.filter(|(_, host)| **host == Host::Node(*node));
                 let wait = Wait {
@@ -157,8 +163,21 @@ impl Roster {
     /// Wakes a waiter that has a turn at `node`, or gives the turn back.
     pub(super) fn handle_call(&mut self, node: u64, number: u64) {
         match self.members.get_mut(&number).filter(|member| member.standings.contains_key(&node)) {
-            Some(member) => member.call(),
+            Some(member) => {
+                member.callers.insert(node);
+                member.call();
+            }
             None => self.leave(number, node),
+        }
+    }
+
+    /// Ends the turns of a waiter that has found nothing, where its attempt has not. A reader sends all its keys to
+    /// one primary.
+    pub(super) fn pass_turns(&mut self, number: u64) {
+        let Some(member) = self.members.get_mut(&number).filter(|member| !member.is_called) else { return };
+        let callers = std::mem::take(&mut member.callers);
+        if member.wait.interest == Interest::Read && member.standings.len() > 1 {
+            callers.into_iter().for_each(|node| self.reports.entry(node).or_default().passing.push(number));
         }
     }
 
@@ -193,7 +212,6 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::caching::waiters::Interest;
 
     /// Returns the recipient of each report, with the numbers of waiters that leave, join and are renewed.
     fn exchange(roster: &mut Roster, refused: &[u64]) -> Vec<(u64, [usize; 3])> {
@@ -218,6 +236,9 @@ mod tests {
         roster.place(number, |_| Host::Node(2), false);
         assert_eq!(exchange(&mut roster, &[number]), [(1, [1, 0, 0]), (2, [0, 1, 0])]);
         assert!(roster.members[&number].must_poll() && roster.members[&number].is_called);
+        roster.place(number, |_| Host::Node(2), false);
+        assert_eq!(exchange(&mut roster, &[]), [], "it has not reacted yet");
+        roster.members.values_mut().for_each(|member| member.is_called = false);
         roster.place(number, |_| Host::Node(2), false);
         assert_eq!(exchange(&mut roster, &[]), [(2, [0, 1, 0])]);
         assert!(!roster.members[&number].must_poll());

@@ -54,9 +54,18 @@ impl Waiter {
         Ticket { node: self.service.peers.me.incarnation, number: self.number }
     }
 
-    /// Queues the waiter at the primaries of its keys, unless it has done so.
+    /// Records that the waiter has not looked at its keys, so that their primaries call it if they have elements.
+    #[cfg(feature = "redis")]
+    pub(crate) fn forget_versions(&self) {
+        if let Some(member) = self.service.state.lock().roster.members.get_mut(&self.number) {
+            member.wait.sources.iter_mut().for_each(|(_, seen)| *seen = 0);
+        }
+    }
+
+    /// Queues the waiter at the primaries of its keys, unless it has done so. Call this whenever it has found nothing.
     pub(crate) fn join(&self) {
         let mut state = self.service.state.lock();
+        state.roster.pass_turns(self.number);
         self.service.place(&mut state, self.number, false);
         drop(state);
         self.service.send_reports();

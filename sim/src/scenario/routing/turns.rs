@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::faults::{await_one_primary, primary_of};
 use super::{SECOND, key_named};
+use crate::check::SEQUENTIAL_MARK;
 use crate::cluster::{Cluster, node_name};
 use crate::scenario::common::{all_settled, require, start};
 use crate::workload::routed::{RoutedClient, call_once};
@@ -43,6 +44,7 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
         }
     }
     check_shares(cluster).await?;
+    check_idle_reader(cluster).await?;
     if cluster.owners() > 2 {
         check_absent_waiter(cluster).await?;
         check_failover(cluster).await?;
@@ -115,6 +117,29 @@ async fn check_shares(cluster: &Cluster) -> Result<(), Failed> {
     Ok(())
 }
 
+/// Waits for several streams, which may have different primaries, and have only old entries.
+async fn check_idle_reader(cluster: &Cluster) -> Result<(), Failed> {
+    let keys = ["a", "b", "c"].map(|name| format!("{SEQUENTIAL_MARK}stream-{name}"));
+    for key in &keys {
+        call_once(cluster, 0, "all", &["XADD", key, "1-1", "field", "old"]).await?;
+    }
+    let [a, b, c] = keys.each_ref().map(String::as_str);
+    let read = ["XREAD", "BLOCK", "2000", "STREAMS", a, b, c, "$", "$", "$"];
+    let readers = try_join_all((0..cluster.len()).map(|node| call_once(cluster, node, "local", &read)));
+    let write = async {
+        sleep(HEAD_START).await;
+        let began = Instant::now();
+        for key in &keys {
+            call_once(cluster, primary_of(cluster, key)?, "all", &["XDEL", key, "9-9"]).await?;
+        }
+        Ok::<_, Failed>(began.elapsed())
+    };
+    let (read, took) = join(readers, write).await;
+    let took = read.and(took)?;
+    require(cluster, took <= HEAD_START, "an idle reader delays no writer", || format!("{took:?}"));
+    Ok(())
+}
+
 /// Crashes the node of the oldest waiter just before a push.
 async fn check_absent_waiter(cluster: &Cluster) -> Result<(), Failed> {
     let key = key_named("absent");
@@ -139,14 +164,11 @@ async fn check_absent_waiter(cluster: &Cluster) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Stops and then crashes the primary, while clients of the other owners poll, and one waits for long.
+/// Stops and then crashes the primary, while clients of the other nodes poll, and one waits for long.
 async fn check_failover(cluster: &Cluster) -> Result<(), Failed> {
     let (key, is_done) = (key_named("idle"), Cell::new(false));
     let primary = primary_of(cluster, &key)?;
-    let owns =
-        |node: &usize| *node != primary && cluster.engine(*node).is_some_and(|it| it.holds(key.as_bytes()));
-    let owners = Vec::from_iter((0..cluster.len()).filter(owns));
-    let poll = try_join_all(owners.iter().copied().map(async |node| {
+    let poll = try_join_all((0..cluster.len()).filter(|node| *node != primary).map(async |node| {
         let mut client = RoutedClient::connect(cluster, node, "local").await?;
         while !is_done.get() {
             let began = Instant::now();

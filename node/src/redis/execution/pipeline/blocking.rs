@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use futures_util::future::{Either, select};
 use tokio::time::Instant;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Pipeline;
 use crate::base::consistency::Consistency;
@@ -45,6 +46,10 @@ pub(super) struct Blocked {
     rounds: u64,
     /// Whether `CLIENT CACHING` preceded the request. It applies to each attempt.
     caching: bool,
+    /// A hash of the request as the client sent it.
+    fingerprint: u64,
+    /// Whether the request joins the queues without an attempt, once it has been rewritten.
+    joins_first: bool,
 }
 
 impl Blocked {
@@ -91,15 +96,54 @@ impl Pipeline {
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let (request, attempts) = (args.to_owned(), VecDeque::new());
         let caching = session.tracking.as_ref().is_some_and(|tracking| tracking.caching);
-        let mut blocked =
-            Box::new(Blocked { command, request, waiter, deadline, attempts, rounds: 0, caching });
+        let fingerprint = args.from(0).fold(0, |hash, word| xxh3_64_with_seed(word, hash));
+        let mut blocked = Box::new(Blocked {
+            command,
+            request,
+            waiter,
+            deadline,
+            attempts,
+            rounds: 0,
+            caching,
+            fingerprint,
+            joins_first: false,
+        });
+        let is_repeated = self.timed_out.take() == Some(fingerprint);
         if interest.is_some() && self.finds_nothing_here(&mut blocked) {
+            blocked.rounds = 1;
+            blocked.waiter.join();
+        } else if is_repeated && self.may_await_call(command, args, timeout) {
+            blocked.joins_first = true;
+            blocked.waiter.forget_versions();
+        }
+        if blocked.rounds > 0 || blocked.joins_first {
             self.executor.stats.begin(&self.executor.session.engine, command, args);
             self.executor.finish(command, args, false);
-            (self.executor.is_repeating, blocked.rounds) = (true, 1);
-            blocked.waiter.join();
+            self.executor.is_repeating = true;
         }
         self.blocked = Some(blocked);
+    }
+
+    fn is_admitted(&mut self, command: &'static Command, args: Args<'_>) -> bool {
+        let session = &self.executor.session;
+        // A refusal by `admit` would be logged a second time by the attempt.
+        (session.user.allows_all() || is_permitted(session, command, args))
+            && matches!(self.executor.admit(args), Ok(Some(_)))
+    }
+
+    /// Returns whether an idle client that repeats its request can leave it to the primaries to look at its keys. If
+    /// this node's copies say nothing, only that keeps its timeouts independent of a primary that may have crashed.
+    fn may_await_call(
+        &mut self,
+        command: &'static Command,
+        args: Args<'_>,
+        timeout: Option<Duration>,
+    ) -> bool {
+        let engine = &self.executor.session.engine;
+        !command.key_args(args).all(|key| engine.may_trust_copy(key))
+            && command.key_args(args).all(|key| engine.waiting().can_queue_for(key))
+            && timeout.is_some_and(|timeout| engine.waiting().calls_within(timeout))
+            && self.is_admitted(command, args)
     }
 
     /// Returns whether this node's copies show that the first attempt would find nothing.
@@ -110,8 +154,7 @@ impl Pipeline {
         if is_strong(engine, command, args)
             || only_reads && (!engine.has_peers() || session.tracking.is_some())
             || !command.key_args(args).take(if blocked.moves() { 1 } else { usize::MAX }).all(is_shown_empty)
-            || !session.user.allows_all() && !is_permitted(session, command, args)
-            || !matches!(self.executor.admit(args), Ok(Some(_)))
+            || !self.is_admitted(command, args)
         {
             return false;
         }
@@ -157,6 +200,10 @@ impl Pipeline {
             let _pins = session.engine.prepare_for(keys, Intent::ReadCollection, Consistency::One).await;
             blocked.request = rewrite(session, blocked.request.args());
         }
+        if std::mem::take(&mut blocked.joins_first) {
+            blocked.rounds = 1;
+            blocked.waiter.join();
+        }
         // While a node stops, the request waits. Once this node has stopped, an attempt sends the client away.
         let is_paused = !blocked.waiter.may_attempt() && session.engine.is_serving();
         if (is_paused || blocked.rounds > 0) && blocked.attempts.is_empty() {
@@ -171,6 +218,7 @@ impl Pipeline {
             // The time spent waiting is not latency.
             self.executor.stats.received(0);
             if let Some(how) = ended {
+                self.timed_out = (blocked.rounds > 0).then_some(blocked.fingerprint);
                 match how {
                     Unblock::Timeout => Reply::new(output, session.protocol).null_array(),
                     Unblock::Error => self.executor.reply_error(&CommandError::Unblocked.to_string(), output),

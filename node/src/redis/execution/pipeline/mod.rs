@@ -78,6 +78,8 @@ pub(crate) struct Pipeline {
     spans: CommandSpans,
     routing: routed::Routing,
     blocked: Option<Box<blocking::Blocked>>,
+    /// The fingerprint of the latest blocking request, if it has found nothing.
+    timed_out: Option<u64>,
     turns: turns::Turns,
     /// Whether the peers were asked for the scripts of the next request.
     pub(super) has_fetched_scripts: bool,
@@ -95,6 +97,7 @@ impl Pipeline {
             requests: 0,
             routing: routed::Routing::default(),
             blocked: None,
+            timed_out: None,
             turns: turns::Turns::default(),
             has_fetched_scripts: false,
         }

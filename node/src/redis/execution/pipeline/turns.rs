@@ -77,6 +77,10 @@ impl Pipeline {
             |it: &&Command| it.accepts(args.len()) && (it.never_queued || transaction.open().is_none());
         let Some(command) = command.or_else(|| COMMANDS.named(args)).filter(runs) else { return true };
         let open = transaction.open().filter(|_| command.is(Control::Exec));
+        let is_awaited = |key| session.engine.waiters().may_list(key);
+        if open.is_none() && !command.key_args(args).any(is_awaited) && !may_change_any_key((command, args)) {
+            return true;
+        }
         let requests = || {
             let queued = open.into_iter().flat_map(Transaction::queued);
             queued.map(|queued| (queued.command, queued.args.args())).chain([(command, args)])
