@@ -25,8 +25,12 @@ pub enum NotReady {
          up for 30 s"
     )]
     NoMember,
-    /// The node does not yet hold all writes that were acknowledged before it became a member.
-    #[error("this node is catching up with the other members: it does not count towards quorums yet")]
+    /// The node does not yet hold all writes that were acknowledged before it became a member. A node with a new
+    /// name also reports this while another member is catching up.
+    #[error(
+        "this node is catching up with the other members and does not count towards quorums yet, or it is new \
+         and waits until they have caught up too"
+    )]
     CatchingUp,
     /// The node does not know of any cluster.
     #[error(
@@ -37,6 +41,19 @@ pub enum NotReady {
     /// The group that keeps locks is about to make this node a voter.
     #[error("this node is becoming a voter of the lock group: do not stop another node yet")]
     NoVoter,
+    /// The node has a new name, and cannot reach some members. Stopping another node could cost the majority.
+    #[error(
+        "this node is new, and waits for the unreachable members {}: a majority removes them within a minute; \
+         if this lasts, restart them, or run `rumour forget NAME` for each one that is lost",
+        Vec::from_iter(.nodes.iter().map(NodeId::as_str)).join(", ")
+    )]
+    MembersDown {
+        /// The members' names.
+        nodes: Vec<NodeId>,
+    },
+    /// The node is not connected to a majority of the members.
+    #[error("this node does not reach a majority of the members")]
+    NoMajority,
 }
 
 /// The reason why a request to forget a member failed. Nothing has changed.

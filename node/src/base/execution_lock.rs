@@ -1,13 +1,14 @@
 //! The lock under which commands are executed: shared by all connections, or held by one exclusively.
 //!
 //! A batch of requests takes the lock once, in shared mode. `EXEC` and commands that change several keys
-//! atomically take it exclusively, so that no other connection's command runs meanwhile. Replication does
-//! not take this lock, and the embedding API takes it only to change lists.
+//! atomically take it exclusively, so that no other connection's command runs meanwhile. Replication
+//! takes this lock only to merge units, and the embedding API only to change lists.
 //!
 //! A thread buffers the records of its writes while it holds the lock, and appends them to the peers' logs before it
 //! releases it. The writes made under the exclusive lock are one unit.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -37,11 +38,13 @@ pub(crate) struct ExecutionLock {
     buffers: Arc<dyn WriteBuffers>,
 }
 
-/// A guard that holds the lock in shared mode for one connection.
+/// A guard that holds the lock for one connection.
 pub(crate) struct ExecutionGuard<'a> {
     lock: &'a ExecutionLock,
     /// The read guard. It is `None` only while the lock is held exclusively.
     shared: Option<RwLockReadGuard<'a, ()>>,
+    /// The write guard, if the lock is held exclusively until this guard is dropped.
+    exclusive: Option<RwLockWriteGuard<'a, ()>>,
     /// The thread's buffering before it took the lock.
     before: Buffering,
 }
@@ -53,13 +56,31 @@ impl ExecutionLock {
 
     pub(crate) fn shared(&self) -> ExecutionGuard<'_> {
         let shared = Some(worker::read(&self.lock));
-        ExecutionGuard { lock: self, shared, before: self.buffers.set_buffering(Buffering::Batch) }
+        let before = self.buffers.set_buffering(Buffering::Batch);
+        ExecutionGuard { lock: self, shared, exclusive: None, before }
+    }
+
+    /// Takes the lock exclusively, for a batch whose writes must be one unit.
+    pub(crate) fn exclusive(&self) -> ExecutionGuard<'_> {
+        let exclusive = Some(worker::write(&self.lock));
+        let before = self.buffers.set_buffering(Buffering::Unit);
+        ExecutionGuard { lock: self, shared: None, exclusive, before }
+    }
+
+    /// Keeps commands from running while a peer's unit is merged. Returns `None` if a long command or script has the
+    /// lock, which may itself wait for replication.
+    pub(crate) fn pause_commands(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        const PATIENCE: Duration = Duration::from_millis(20);
+        worker::try_write(&self.lock, PATIENCE)
     }
 }
 
 impl ExecutionGuard<'_> {
     /// Calls `run` with the lock held exclusively, after other connections have stopped executing commands.
     pub(crate) fn exclusive<R>(&mut self, run: impl FnOnce() -> R) -> R {
+        if self.exclusive.is_some() {
+            return run();
+        }
         let ExecutionLock { lock, buffers } = self.lock;
         buffers.set_buffering(Buffering::Unit);
         self.shared = None;

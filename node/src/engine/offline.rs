@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use super::Engine;
 use crate::base::env::WallClock;
 use crate::base::lock_order::RankedMutex;
+use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::caching::key_signals::KeySignals;
 use crate::caching::loads::{Loads, Sources};
@@ -41,6 +42,13 @@ impl Engine {
         let (tuning, rng) = (Tuning::default(), SmallRng::seed_from_u64(incarnation));
         let peers = Peers::new((me, Weak::new()), replica, tuning.suspicion, rng, None);
         Self::new(Services::new(Arc::new(peers), mpsc::channel(1).0, &tuning), None)
+    }
+}
+
+#[cfg(fuzzing)]
+impl Replica {
+    pub(crate) fn offline(name: NodeId, wall: Arc<dyn WallClock>) -> Arc<Self> {
+        offline_replica((name, 1), wall, OfflineSettings::default())
     }
 }
 
@@ -99,6 +107,7 @@ pub(super) fn offline_replica(
         fanout: Fanout::new(10, whole_entry_bytes, Arc::clone(&counters)),
         counters,
         route: Route::Local,
+        partition: Partition::Continue,
         phase: Phase::default(),
         tracer: None,
         status: StatusSource::new("offline".into()),
@@ -120,6 +129,7 @@ pub(super) fn offline_replica(
         cluster: RankedMutex::new(cluster),
         slot_state: RankedMutex::new(SlotState::everything()),
         removals: Removals::default(),
+        units: crate::replica::Units::default(),
         departing: RankedMutex::default(),
         filling: RankedMutex::default(),
         progress_changed: tokio::sync::Notify::new(),

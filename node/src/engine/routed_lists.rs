@@ -13,16 +13,22 @@ use tokio::time::Instant;
 use super::{Access, End, Engine, Levels, PinGuard, check_value};
 use crate::base::consistency::{Consistency, Tally};
 use crate::base::worker;
+use crate::caching::waiters::{HOLD_STEP, Ticket, Visit, Visitor};
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
-use crate::services::routing::{CLAIM_PATIENCE, HOLD_LIMIT, Job, JobKind, JobResult, Primary};
+use crate::services::routing::{
+    CLAIM_PATIENCE, HOLD_LIMIT, Job, JobId, JobKind, JobResult, LaneGuard, Primary, Receipt,
+};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ListOperation {
     pub(crate) key: Bytes,
     pub(crate) change: ListChange,
-    /// Whether the caller waits for the key's next change if the list is empty.
+    /// Whether the caller waits if the list is empty. Only wire version 3 needs this.
     pub(crate) is_blocking: bool,
+    /// The caller, if it waits. It travels in the job.
+    #[serde(skip)]
+    pub(crate) waiter: Option<Ticket>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -66,7 +72,8 @@ impl Engine {
         let (routing, deadline) = (self.routing(), Instant::now() + HOLD_LIMIT);
         while Instant::now() < deadline {
             self.check_list_operation(operation)?;
-            if let Some(result) = self.execute_as_primary(operation).await {
+            let Some(visit) = self.visit_keys(operation).await else { continue };
+            if let Some(result) = self.execute_as_primary(operation, None, visit).await {
                 return result;
             }
             routing.barrier().await;
@@ -86,19 +93,20 @@ impl Engine {
 
     /// Executes an operation that another node has routed to this one.
     pub(crate) async fn execute_list_job(self, job: Job) -> JobResult {
-        let Ok(operation) = codec::decode::<ListOperation>(&job.commands) else {
+        let Ok(mut operation) = codec::decode::<ListOperation>(&job.commands) else {
             return JobResult::default();
         };
         let engine = self.at(Levels { read: job.read, write: job.write });
         let deadline = Instant::now() + CLAIM_PATIENCE;
-        if operation.is_blocking {
-            self.pubsub().watch_for_peers(&operation.key);
-        }
+        operation.waiter = job.extension.waiter;
         // A node that refuses all writes resigns, so the sender should wait for the next primary.
         while self.check_accepts_writes().is_ok() {
-            if let Some(result) = engine.execute_as_primary(&operation).await {
+            let Some(visit) = self.visit_keys(&operation).await else { break };
+            if let Some(result) = engine.execute_as_primary(&operation, job.extension.id, visit).await {
+                // The sender then asks for the receipt.
+                let is_void = matches!(result, Err(CacheError::PrimaryLost));
                 let replies = codec::encode(&result.map_err(Failure::from)).unwrap_or_default();
-                return JobResult { executed: 1, replies, ..JobResult::default() };
+                return JobResult { executed: 1, replies, is_void, ..JobResult::default() };
             }
             if !self.routing().await_claim(slot_of(&operation.key), deadline).await {
                 break;
@@ -140,6 +148,13 @@ impl Engine {
         Ok(Some(value))
     }
 
+    /// Returns whether this node can tell that a waiter's first attempt would find nothing.
+    pub(crate) fn list_looks_empty(&self, operation: &ListOperation) -> bool {
+        self.check_list_operation(operation).and(self.check_accepts_writes()).is_ok()
+            && !self.shows(&operation.key)
+            && self.may_trust_copy(&operation.key)
+    }
+
     fn check_list_operation(&self, operation: &ListOperation) -> Result<(), CacheError> {
         operation.keys().try_for_each(|key| self.check_key(key))?;
         match &operation.change {
@@ -157,22 +172,58 @@ impl Engine {
     async fn route_to(&self, primary: &Peer, operation: &ListOperation) -> Option<ListResult> {
         let (Levels { read, write }, slot) = (self.levels, slot_of(&operation.key));
         let commands = codec::encode(operation).ok()?;
-        let job = Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() };
-        let outcome = self.routing().route(primary, job).await;
-        self.routing().count_routed(&outcome);
-        self.forget_copies(operation.keys());
-        let reply = match outcome {
+        let (routing, mut job) =
+            (self.routing(), Job { kind: JobKind::List, slot, read, write, commands, ..Job::default() });
+        let sent = routing.take_lane();
+        (job.extension.id, job.extension.waiter) = (Some(sent.id), operation.waiter);
+        let outcome = routing.route(primary, job).await;
+        routing.count_routed(&outcome);
+        let replies = match outcome {
             Ok(JobResult { executed: 0, .. }) => return None,
-            Ok(JobResult { replies, .. }) => codec::decode::<Result<ListReply, Failure>>(&replies).ok(),
-            Err(_) => None,
+            Ok(JobResult { replies, .. }) => Some(replies),
+            Err(_) => self.recover(&sent, operation).await,
         };
+        self.forget_copies(operation.keys());
+        let reply = replies.and_then(|replies| codec::decode::<Result<ListReply, Failure>>(&replies).ok());
         Some(reply.unwrap_or(Err(Failure::Unknown)).map_err(CacheError::from))
     }
 
-    /// Returns `None`, and changes nothing, if this node is not the primary.
-    async fn execute_as_primary(&self, operation: &ListOperation) -> Option<ListResult> {
-        let (routing, has_peers) = (self.routing(), self.has_peers());
-        let lead = || match has_peers.then(|| routing.primary(slot_of(&operation.key))) {
+    /// Lets the waiters of an operation's keys go first. Returns `None` if they need more than a moment.
+    async fn visit_keys(&self, operation: &ListOperation) -> Option<Option<Visit>> {
+        let spares = match operation.change {
+            ListChange::PushFront(_) => Some(End::Tail.interest()),
+            ListChange::PushBack(_) => Some(End::Head.interest()),
+            _ => None,
+        };
+        let (visitor, began) = (Visitor { ticket: operation.waiter, spares }, Instant::now());
+        while began.elapsed() < HOLD_STEP {
+            let visited = self.waiters().visit(operation.keys(), visitor);
+            match visited {
+                Ok(visit) => return Some(visit),
+                Err(held) => held.wait().await,
+            }
+        }
+        None
+    }
+
+    /// Returns the reply to an operation whose primary has not answered, if the next primaries have its receipt.
+    async fn recover(&self, job: &LaneGuard<'_>, operation: &ListOperation) -> Option<Bytes> {
+        let mut replies = None;
+        for slot in Vec::from_iter(operation.keys().map(slot_of)) {
+            replies = Some(self.routing().find_receipt(job, 0, slot).await?.replies);
+        }
+        replies
+    }
+
+    /// Returns `None`, and changes nothing, if this node is not the primary. A forwarded operation has an `id`.
+    async fn execute_as_primary(
+        &self,
+        operation: &ListOperation,
+        id: Option<JobId>,
+        mut visit: Option<Visit>,
+    ) -> Option<ListResult> {
+        let (routing, needs_primary) = (self.routing(), self.needs_primary());
+        let lead = || match needs_primary.then(|| routing.primary(slot_of(&operation.key))) {
             None => Some(None),
             Some(Primary::Here(term)) => Some(Some(term)),
             Some(Primary::Other(_) | Primary::Undecided) => None,
@@ -187,31 +238,43 @@ impl Engine {
             .then(|| PinGuard::new(&self.inner, keys.iter().copied().map(Bytes::copy_from_slice).collect()));
         let execute = || {
             let lock = self.execution_lock();
-            let mut guard = lock.shared();
+            let mut guard = if id.is_some() { lock.exclusive() } else { lock.shared() };
             // The primary may have changed during the fetch.
-            let Some(_term) = lead() else { return Ok(None) };
+            let Some(term) = lead() else { return Ok(None) };
             let result = match operation.change {
                 ListChange::MoveTo(_) => guard.exclusive(|| own.apply_list_operation(operation)),
                 _ => own.apply_list_operation(operation),
             };
+            if let (Some(id), Ok(reply)) = (id, &result)
+                && let Ok(replies) = codec::encode(&Ok::<_, Failure>(reply))
+            {
+                let slots = operation.keys().map(slot_of).collect();
+                own.log_receipt(Receipt { id, first: 0, slots, replies }, slot_of(&operation.key));
+            }
             // The reply may show another caller's write, and the barrier waits only for writes that are queued.
             if operation.keys().any(|key| self.has_unqueued_change(key)) {
                 guard.exclusive(|| ());
             }
+            if let Some(visit) = visit.take_if(|_| !matches!(result, Err(CacheError::Evicted))) {
+                visit.finish(operation.waiter, result.as_ref().is_ok_and(|reply| reply.element.is_some()));
+            }
             match result {
                 Err(CacheError::Evicted) => Err(CacheError::Evicted),
-                result => Ok(Some(result)),
+                result => Ok(Some((result, term.map(|term| term.mandate)))),
             }
         };
-        let (result, _pins) = match own.prepare_and_change(&keys, Access::Write, level, execute).await {
-            Ok((result, pins)) => (result?, pins),
-            Err(error) => return Some(Err(error)),
-        };
+        let ((result, mandate), _pins) =
+            match own.prepare_and_change(&keys, Access::Write, level, execute).await {
+                Ok((result, pins)) => (result?, pins),
+                Err(error) => return Some(Err(error)),
+            };
         let confirmed = own.confirm().await;
-        if self.has_peers() {
+        if let Some(mandate) = mandate {
             routing.count_if_spanning(operation.keys().map(slot_of));
             routing.count_writes();
-            routing.barrier().await;
+            if !routing.confirm(mandate).await {
+                return Some(Err(Failure::Unknown.into()));
+            }
         }
         Some(confirmed.and(result))
     }

@@ -28,6 +28,11 @@ impl Engine {
         self.inner.fanout.has_peers()
     }
 
+    /// Returns whether routed commands need a primary.
+    pub(crate) fn needs_primary(&self) -> bool {
+        self.inner.needs_primary()
+    }
+
     /// Returns whether a key may show a write that its writer has not queued for the other owners yet.
     pub(crate) fn has_unqueued_change(&self, key: &[u8]) -> bool {
         let is_buffered = || self.inner.fanout.is_buffered(key);

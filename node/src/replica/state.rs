@@ -12,9 +12,10 @@ use rumour_crdt::{ActorId, Entry, Hlc, Merged, Stamp, WriteRecord};
 use rumour_transport::NodeId;
 use tokio::sync::Notify;
 
-use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource};
+use super::{ChangeCause, Departing, Filling, Near, Phase, StatusSource, Units};
 use crate::base::counters::Counters;
 use crate::base::lock_order::{Rank, Ranked, RankedMutex};
+use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::base::traces::Tracer;
 use crate::caching::key_signals::KeySignals;
@@ -44,12 +45,14 @@ pub(crate) struct Replica {
     pub(crate) store: Store,
     pub(crate) clock: NodeClock,
     pub(crate) fanout: Fanout,
+    pub(crate) units: Units,
     pub(crate) counters: Arc<Counters>,
     pub(crate) conflicts: ConflictLog,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) strong: StrongPrefixes,
     /// The route of keys whose namespace has none.
     pub(crate) route: Route,
+    pub(crate) partition: Partition,
     pub(crate) phase: Phase,
     pub(crate) tracer: Option<Tracer>,
     pub(crate) status: StatusSource,
@@ -105,6 +108,11 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    /// Returns whether routed commands need a primary. A node without peers may be the rest of a minority.
+    pub(crate) fn needs_primary(&self) -> bool {
+        self.fanout.has_peers() || self.partition == Partition::Majority
+    }
+
     /// Merges an entry from a peer and updates the counters. Returns `None` if the entry is refused because
     /// its stamp is too far in the future.
     pub(crate) fn apply(&self, key: &[u8], entry: Entry, brought: Delivery) -> Option<Applied> {
@@ -230,6 +238,10 @@ impl Replica {
         if self.clock.observe(clock).is_err() {
             self.counters.refused_future.add(1);
         }
+        self.follow_flush(flushed);
+    }
+
+    pub(crate) fn follow_flush(&self, flushed: Stamp) {
         if flushed > self.store.flushed() {
             if self.clock.observe(flushed.time).is_err() {
                 self.counters.refused_future.add(1);

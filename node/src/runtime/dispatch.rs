@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rumour_crdt::Hlc;
 use rumour_transport::{PeerInfo, RequestRefused};
 
 use super::Runtime;
 use super::clocks::ReadClock;
+use super::configuration::AsksForAll;
 use super::connections::Greeting;
 use super::control::FiguresRequest;
 use super::forget::Forgotten;
@@ -17,6 +19,7 @@ use crate::cluster::configuration::{Candidacy, LeaseRequest, Maintenance, Standi
 use crate::peers::{Incoming, Probe, Rpc, Serve, unavailable};
 use crate::replica::removal::DeliveryRequest;
 use crate::services::Services;
+use crate::services::clients::ClientRequest;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
 use crate::services::loading::LoadRequest;
@@ -24,15 +27,17 @@ use crate::services::locks::{GroupRequest, RaftRequest};
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
-    CompareRequest, Forward, ForwardReply, ForwardUpdates, KeysRequest, PositionsRequest, Prompt,
+    CompareRequest, Forward, ForwardReply, ForwardUpdates, HasMerged, KeysRequest, PositionsRequest, Prompt,
     PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
-    Announcement, Holders, Job, JobKind, JobResult, PayloadPart, RoutedReply, RoutedRequest,
+    Announcement, DetailedAnnouncement, Heartbeat, Holders, Job, JobKind, JobResult, PassReceipts,
+    PayloadPart, RoutedReply, RoutedRequest,
 };
 use crate::services::scripts::ScriptRequest;
 use crate::services::sync::{Purge, Settlement, SyncRequest};
+use crate::services::waiting::WaiterReport;
 use crate::snapshot::protocol;
 
 /// Maximum number of commands in one request.
@@ -66,6 +71,7 @@ impl Runtime {
             removal,
             pubsub,
             scripts,
+            clients,
             ..
         } = &self.services;
         let request = Incoming::new(peers, from, (kind, body), !self.awaits_snapshot())?;
@@ -78,6 +84,7 @@ impl Runtime {
             agreement::Request::KIND => request.serve::<agreement::Request>(self).await,
             Candidacy::KIND => request.serve::<Candidacy>(self).await,
             LeaseRequest::KIND => request.serve::<LeaseRequest>(self).await,
+            AsksForAll::KIND => request.serve::<AsksForAll>(self).await,
             Forgotten::KIND => request.serve::<Forgotten>(self).await,
             Maintenance::KIND => request.serve::<Maintenance>(self).await,
             FiguresRequest::KIND => request.serve::<FiguresRequest>(self).await,
@@ -109,16 +116,22 @@ impl Runtime {
                 let reply = request.serve::<ForwardUpdates>(self).await?;
                 self.count_reply(reply.clone()).or(Ok(reply))
             }
+            HasMerged::KIND => request.serve::<HasMerged>(reads).await,
             Spread::KIND => request.serve::<Spread>(self).await,
             Announcement::KIND => request.serve::<Announcement>(routing).await,
+            DetailedAnnouncement::KIND => request.serve::<DetailedAnnouncement>(routing).await,
+            Heartbeat::KIND => request.serve::<Heartbeat>(routing).await,
             Broadcast::KIND => request.serve::<Broadcast>(pubsub).await,
+            ClientRequest::KIND => request.serve::<ClientRequest>(clients).await,
             Census::KIND => request.serve::<Census>(pubsub).await,
             EventSetting::KIND => request.serve::<EventSetting>(pubsub).await,
             Received::KIND => request.serve::<Received>(pubsub).await,
+            WaiterReport::KIND => request.serve::<WaiterReport>(&self.services.waiting).await,
             PausePops::KIND => request.serve::<PausePops>(self).await,
             Holders::KIND => request.serve::<Holders>(self).await,
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
+            PassReceipts::KIND => request.serve::<PassReceipts>(routing).await,
             PayloadPart::KIND => request.serve::<PayloadPart>(routing).await,
             _ => Err(request.unknown()),
         }
@@ -126,7 +139,11 @@ impl Runtime {
 
     async fn execute_job(self: &Arc<Self>, job: Job) -> JobResult {
         match job.kind {
-            JobKind::List => Box::pin(self.engine().execute_list_job(job)).await,
+            JobKind::Receipt(query) => Box::pin(self.services.routing.answer_query(query, job.slot)).await,
+            JobKind::List => {
+                self.replica.await_growth().await;
+                Box::pin(self.engine().execute_list_job(job)).await
+            }
             #[cfg(feature = "redis")]
             JobKind::Redis | JobKind::RedisWith(_) => self.answerer().execute_job(job).await,
             // Only a relay can bring such a job here. Its sender chooses a primary again.
@@ -193,13 +210,13 @@ impl Serve<ForwardUpdates> for Runtime {
     #[cfg(feature = "redis")]
     async fn serve(
         self: &Arc<Self>,
-        _: &PeerInfo,
-        ForwardUpdates(Forward { clock, flushed, resp3, commands }): ForwardUpdates,
-    ) -> Result<ForwardReply, RequestRefused> {
-        self.replica.follow(clock, flushed);
-        let executed = self.answerer().execute_updates(commands, resp3, QUERIES_LIMIT, clock);
-        let (outcomes, replies) = executed.map_err(unavailable)?;
-        Ok(ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies })
+        from: &PeerInfo,
+        ForwardUpdates(request): ForwardUpdates,
+    ) -> Result<(ForwardReply, Hlc), RequestRefused> {
+        self.replica.follow(request.clock, request.flushed);
+        let executed = self.answerer().execute_updates(from.incarnation, request, QUERIES_LIMIT).await;
+        let ((outcomes, replies), written) = executed.map_err(unavailable)?;
+        Ok((ForwardReply { clock: self.replica.clock.send_time(), outcomes, replies }, written))
     }
 
     #[cfg(not(feature = "redis"))]
@@ -207,7 +224,7 @@ impl Serve<ForwardUpdates> for Runtime {
         self: &Arc<Self>,
         _: &PeerInfo,
         _: ForwardUpdates,
-    ) -> Result<ForwardReply, RequestRefused> {
+    ) -> Result<(ForwardReply, Hlc), RequestRefused> {
         Err(unavailable("this node was built without Redis commands"))
     }
 }

@@ -95,7 +95,7 @@ impl Runtime {
             let replies = join_all(peers.iter().map(|peer| PausePops.send(peer, PAUSE_TIMEOUT))).await;
             replies.into_iter().any(|has_workers| has_workers.unwrap_or(false))
         };
-        self.replica.waiters.close(pause_peers).await;
+        self.services.waiting.close(pause_peers).await;
         self.services.routing.resign().await;
     }
 
@@ -120,11 +120,13 @@ impl Runtime {
         let counters = &self.replica.counters;
         let (mut before, mut stalls) = (None, Instant::now());
         loop {
-            let (epoch, left) = {
+            let (epoch, left, is_handing_over) = {
                 let cluster = self.replica.cluster.lock();
-                (cluster.progress().known, cluster.slot_state().holds.len())
+                (cluster.progress().known, cluster.slot_state().holds.len(), cluster.is_handing_over())
             };
-            let moved = (epoch, left, counters.sync_entries_sent.get(), counters.replication_sent.get());
+            // Slots move by sync. Replication is no progress, because clients can keep it busy forever.
+            let synced = counters.sync_entries_sent.get() + counters.sync_entries_handed.get();
+            let moved = (epoch, left, is_handing_over.then_some(synced));
             if before != Some(moved) {
                 (before, stalls) = (Some(moved), Instant::now() + HAND_OVER_STALL);
             }
@@ -307,7 +309,7 @@ impl Rpc for PausePops {
 
 impl Serve<PausePops> for Runtime {
     async fn serve(self: &Arc<Self>, _: &PeerInfo, _: PausePops) -> Result<bool, RequestRefused> {
-        Ok(self.replica.waiters.pause(Instant::now()))
+        Ok(self.services.waiting.pause(Instant::now()))
     }
 }
 

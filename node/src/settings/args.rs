@@ -8,21 +8,27 @@ use bytesize::ByteSize;
 use clap::builder::BoolishValueParser;
 use clap::{Args, ValueEnum};
 
+use super::preset::Preset;
 use super::sources::SourceTable;
 use crate::base::keyspace_events::KeyspaceEvents;
+use crate::base::partition::Partition;
 use crate::base::process::memory_limit_bytes;
 use crate::base::route::Route;
 use crate::cluster::membership::RedisAddr;
 use crate::cluster::placement::Replicas;
 use crate::config::{EvictionPolicy, NamespaceSettings};
-use crate::redis::OutputBufferLimit;
+use crate::redis::{MasterName, OutputBufferLimit};
 
-/// Flags override the environment, which overrides the configuration file, which overrides the defaults.
+/// Flags override the environment, which overrides the configuration file, which overrides a preset and the defaults.
 #[derive(Debug, Default, Args)]
 pub struct RunArgs {
     /// Configuration file; its keys are named like these flags, with underscores [default: ./rumour.toml if there is one]
     #[arg(long, env = "RUMOUR_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
+    /// Defaults for applications that were written for one Redis: --route all, --replicas all, --partition majority,
+    /// --eviction noeviction, --redis-clients cluster, and --sentinel on the Redis port plus 20000 [default: none]
+    #[arg(long, env = "RUMOUR_PRESET", value_name = "NAME")]
+    pub preset: Option<Preset>,
     /// This node's stable name: lower-case letters, digits, '-' and '.'
     #[arg(long, env = "RUMOUR_NAME")]
     pub name: Option<String>,
@@ -103,6 +109,16 @@ pub struct RunArgs {
     /// node separately [default: cluster]
     #[arg(long, env = "RUMOUR_REDIS_KEYS", value_name = "cluster|node")]
     pub redis_keys: Option<RedisKeys>,
+    /// Scope of CLIENT LIST, CLIENT KILL and CLIENT UNBLOCK [default: node]
+    #[arg(long, env = "RUMOUR_REDIS_CLIENTS", value_name = "cluster|node")]
+    pub redis_clients: Option<RedisKeys>,
+    /// TCP address at which Sentinel clients find the primary, or "off"; it has the users, TLS and limits of
+    /// the Redis port [default: off]
+    #[arg(long, env = "RUMOUR_SENTINEL", value_name = "ADDR")]
+    pub sentinel: Option<String>,
+    /// The master's name that Sentinel clients ask for [default: mymaster]
+    #[arg(long, env = "RUMOUR_SENTINEL_MASTER", value_name = "NAME")]
+    pub sentinel_master: Option<MasterName>,
     /// TCP address of the admin port, or "off" [default: 127.0.0.1:7480]
     #[arg(long, env = "RUMOUR_ADMIN", value_name = "ADDR")]
     pub admin: Option<String>,
@@ -171,6 +187,10 @@ pub struct RunArgs {
     /// writes and transactions, or all to behave like one Redis [default: local]
     #[arg(long, env = "RUMOUR_ROUTE", value_name = "ROUTE")]
     pub route: Option<Route>,
+    /// Which sides of a network partition execute routed commands: continue for all sides, or majority, which
+    /// needs --replicas all [default: continue]
+    #[arg(long, env = "RUMOUR_PARTITION", value_name = "MODE")]
+    pub partition: Option<Partition>,
     /// The keyspace notifications to publish, in Redis's letters, such as Ex for expired keys; CONFIG SET at any
     /// node overrides it [default: none]
     #[arg(long, env = "RUMOUR_NOTIFY_KEYSPACE_EVENTS", value_name = "LETTERS")]
@@ -234,7 +254,7 @@ pub struct RunArgs {
     pub sources: Vec<SourceTable>,
 }
 
-/// The scope of `SCAN`, `KEYS` and `RANDOMKEY`.
+/// The scope of the commands that list keys or clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RedisKeys {
     Cluster,
@@ -245,7 +265,7 @@ fn replicas_help() -> String {
     let default = Replicas::default();
     format!(
         "How many nodes own each key, or \"all\"; use the same value on every node, because the node that \
-         founds the cluster decides [default: {default}]"
+         founds the cluster decides, until all members ask for \"all\" [default: {default}]"
     )
 }
 

@@ -35,6 +35,7 @@ mod pubsub;
 mod routed_tracking;
 mod routing;
 mod scripts;
+mod sentinel;
 mod serialization;
 mod sets;
 #[path = "../support/mod.rs"]
@@ -47,4 +48,6 @@ mod support;
 mod throttle;
 mod tracking;
 mod transactions;
+mod turns;
 mod unsupported;
+mod writes_in_doubt;

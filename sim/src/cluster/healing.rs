@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rumour::Consistency;
+use rumour::error::NotReady;
 use rumour::placement::{Configuration, SLOTS};
 use tokio::time::Instant;
 
@@ -146,8 +147,17 @@ impl Cluster {
     fn unready(&self, node: usize) -> Option<String> {
         let engine = self.engine(node)?;
         let (ready, status) = (engine.check_ready(), engine.status());
+        // A new name waits for the missing members, as long as clients have another node on its side.
+        let is_covered = matches!(ready, Err(NotReady::MembersDown { .. }))
+            && self.running().into_iter().any(|other| {
+                self.side(other) == self.side(node)
+                    && self.engine(other).is_some_and(|engine| engine.check_ready().is_ok())
+            });
+        let needs_majority = status.routing.as_ref().is_some_and(|routing| routing.needs_majority);
         let is_well =
-            ready.is_ok() && status.slots.served == status.slots.held && status.membership.blocked.is_some();
+            (ready.is_ok() || is_covered || needs_majority && matches!(ready, Err(NotReady::NoMajority)))
+                && status.slots.served == status.slots.held
+                && status.membership.blocked.is_some();
         (!is_well).then(|| {
             format!(
                 "{}: {ready:?}, {:?}, {:?}, {:?}",

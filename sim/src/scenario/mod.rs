@@ -1,6 +1,7 @@
 //! The scenarios that the binary offers. Each lists the situations that a sweep must reach to count as a real
 //! test.
 
+mod busy_keys;
 mod churn;
 mod clock_jump;
 mod common;
@@ -16,6 +17,7 @@ mod former_owners;
 mod forwarding;
 mod founder;
 mod full_cache;
+mod graceful;
 mod history;
 mod idle_expiry;
 mod invalidation;
@@ -44,6 +46,7 @@ mod rate_limits;
 mod removal;
 mod restless;
 mod rewind;
+mod rollout;
 mod routing;
 mod silent;
 mod skew;
@@ -209,6 +212,11 @@ pub fn all() -> &'static [Scenario] {
         units::SCENARIO,
         join::SCENARIO,
         leave::SCENARIO,
+        graceful::STALLED_LEAVE,
+        graceful::RESTARTS,
+        rollout::CALM,
+        rollout::PARTITIONED,
+        rollout::ORPHANED,
         maintenance::SCENARIO,
         traces::SCENARIO,
         rewind::SCENARIO,
@@ -234,6 +242,7 @@ pub fn all() -> &'static [Scenario] {
         quorum::SKEWED,
         quorum::AMNESIA,
         large_keys::SCENARIO,
+        busy_keys::SCENARIO,
         costs::SCENARIO,
         forwarding::SCENARIO,
         minority::SCENARIO,
@@ -270,6 +279,13 @@ pub fn all() -> &'static [Scenario] {
         routing::SCRIPTS,
         routing::MESSAGES,
         routing::HYPERLOGLOGS,
+        routing::TURNS,
+        routing::EXPIRIES,
+        routing::failover::CRASHES,
+        routing::failover::UNFINISHED_UNITS,
+        routing::failover::PAUSES,
+        routing::failover::BROKEN_LINKS,
+        routing::failover::SIDES,
         clock_jump::SCENARIO,
         network::SCENARIO,
         locks::FAULTS,

@@ -51,9 +51,11 @@ impl Admitted {
         stream: &TcpStream,
         peer: SocketAddr,
         seat: ConnectionPermit,
+        is_sentinel: bool,
     ) -> Self {
         let local = stream.local_addr().unwrap_or(server.local_addr);
         let client = server.clients.add(peer, local, Instant::now());
+        client.update(|details| details.is_sentinel = is_sentinel);
         #[cfg(unix)]
         client.update(|details| details.descriptor = std::os::fd::AsRawFd::as_raw_fd(stream));
         RedisStats::add(&server.stats.connections, 1);
@@ -209,9 +211,10 @@ impl Connection<'_> {
             // The replies to unconfirmed writes may still be replaced by errors.
             if batch != Batch::Unconfirmed {
                 if self.pipeline.needs_barrier() {
-                    self.unsent
-                        .write_during(&self.stream, Box::pin(self.pipeline.pass_barrier(&mut self.output)))
-                        .await?;
+                    let barrier = Box::pin(self.pipeline.pass_barrier(&mut self.output));
+                    if !self.unsent.write_during(&self.stream, barrier).await? {
+                        return Ok(false);
+                    }
                 }
                 self.pipeline.write_pushes(&mut self.output);
                 if batch == Batch::Closing {

@@ -43,6 +43,8 @@ pub(crate) struct NodeClock {
     offset_ms: AtomicI64,
     /// The greater of `offset_ms` and the offset of the peers' median clock.
     latest_offset_ms: AtomicI64,
+    /// The steady time at which stamps and expiry stop following the clock. See [`hold_at`](NodeClock::hold_at).
+    held_at_ms: AtomicI64,
     /// The time of the snapshot that the node has loaded.
     snapshot_ms: AtomicU64,
     standing: AtomicU8,
@@ -97,6 +99,7 @@ impl NodeClock {
             skew: Mutex::new(Skew::new(max_skew_ms, offset_ms)),
             offset_ms: AtomicI64::new(offset_ms),
             latest_offset_ms: AtomicI64::new(offset_ms),
+            held_at_ms: AtomicI64::new(i64::MAX),
             snapshot_ms: AtomicU64::new(0),
             standing: AtomicU8::new(UNSETTLED),
             fault: Mutex::new(None),
@@ -120,33 +123,55 @@ impl NodeClock {
         self.at_offset(&self.offset_ms)
     }
 
+    /// Returns the time at which data is read and written: the current time, unless it is [held](Self::hold_at).
+    #[inline]
+    pub(crate) fn data_ms(&self) -> u64 {
+        self.held(self.now_ms())
+    }
+
     /// Returns the time up to which keys expire: the current time, the start of a running script or
     /// transaction, or 0 until the peers' clocks have been read.
     pub(crate) fn due_ms(&self) -> u64 {
         if self.standing.load(Ordering::Acquire) == UNSETTLED {
             0
         } else {
-            self.standstill.limit(self.now_ms())
+            self.standstill.limit(self.data_ms())
         }
     }
 
     /// Returns a new stamp that is later than `above` and every stamp that this node has minted or observed.
     pub(crate) fn mint(&self, above: Option<Stamp>) -> Stamp {
-        let now_ms = self.now_ms();
+        let now_ms = self.data_ms();
         self.minter.lock().mint(now_ms, above)
     }
 
     /// Like `mint`, for a caller that has just read the current time.
     pub(crate) fn mint_at(&self, now_ms: u64, above: Option<Stamp>) -> Stamp {
         // A script passes the time of its start, which may be seconds ago.
-        if self.standstill.is_active() { self.mint(above) } else { self.minter.lock().mint(now_ms, above) }
+        if self.standstill.is_active() {
+            self.mint(above)
+        } else {
+            self.minter.lock().mint(self.held(now_ms), above)
+        }
+    }
+
+    /// Stops stamps and expiry at the steady time at which a primary's lease ends. A command that resumes after a
+    /// pause then acts as if it had run before every command of the successor.
+    pub(crate) fn hold_at(&self, steady_ms: Option<u64>) {
+        self.held_at_ms.store(steady_ms.map_or(i64::MAX, signed), Ordering::Release);
+    }
+
+    #[inline]
+    fn held(&self, now_ms: u64) -> u64 {
+        let offset_ms = self.offset_ms.load(Ordering::Acquire);
+        now_ms.min(self.held_at_ms.load(Ordering::Acquire).saturating_add(offset_ms).max(0) as u64)
     }
 
     /// Returns a stamp that is earlier than any write that any node makes from now on, as far as the clock
     /// offsets are known.
     pub(crate) fn mint_lower_bound(&self) -> Stamp {
         let behind_ms = self.skew.lock().behind_ms(self.steady_ms());
-        self.minter.lock().mint_back(self.now_ms().saturating_sub(behind_ms))
+        self.minter.lock().mint_back(self.held(self.now_ms().saturating_sub(behind_ms)))
     }
 
     /// Returns the time for an outgoing message, which is no earlier than any stamp that this node has
@@ -154,7 +179,7 @@ impl NodeClock {
     pub(crate) fn send_time(&self) -> Hlc {
         let mut minter = self.minter.lock();
         if self.standing.load(Ordering::Acquire) == RIGHT {
-            minter.clock_mut().tick(self.now_ms())
+            minter.clock_mut().tick(self.data_ms())
         } else {
             minter.clock().now()
         }

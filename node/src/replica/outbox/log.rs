@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rumour_crdt::{Entry, Hlc};
 use smallvec::SmallVec;
 
-use super::record::{FOLLOWS, FOREIGN, Form, Record, Records};
+use super::record::{ATTACHMENT, FOLLOWS, FOREIGN, Form, Record, Records, UNSTORED};
 
 /// A segment ends with the unit that reaches this size or this number of records.
 const SEGMENT_BYTES: usize = 192 * 1024;
@@ -43,6 +43,7 @@ pub(crate) struct Segment {
 /// The facts that let a link handle a segment without reading its records.
 #[derive(Debug, Clone)]
 pub(crate) struct Summary {
+    /// Attachments are not counted, here or in the log.
     pub(crate) records: usize,
     /// No write in the segment is earlier. Records by key have no time.
     pub(crate) oldest: Hlc,
@@ -67,12 +68,25 @@ pub(super) struct Log {
     records: usize,
     unsent_records: usize,
     shared_bytes: usize,
+    /// The end of the last [unstored](Record::is_unstored) record, and the offset before which all have been stored.
+    unstored_end: u64,
+    stored_until: u64,
 }
 
 impl<'a> Pending<'a> {
     #[inline]
     pub(super) fn form(&self) -> Form {
         Form::of(self.bytes[0])
+    }
+
+    #[inline]
+    pub(super) fn is_attachment(&self) -> bool {
+        self.bytes[0] & ATTACHMENT != 0
+    }
+
+    #[inline]
+    pub(super) fn is_unstored(&self) -> bool {
+        self.bytes[0] & UNSTORED != 0
     }
 
     pub(super) fn record(&self) -> Record<'a> {
@@ -119,7 +133,7 @@ impl Segment {
     /// Removes and returns the records from `offset` on.
     fn split_off(&mut self, offset: u64) -> Self {
         let bytes = self.bytes.split_off((offset - self.start) as usize);
-        let kept = self.records().count();
+        let kept = self.records().changes().count();
         let summary = &mut self.summary;
         let shared = summary.shared.split_off(summary.shared.partition_point(|(at, _)| *at < offset));
         let records = std::mem::replace(&mut summary.records, kept) - kept;
@@ -175,17 +189,22 @@ impl Log {
         if follows {
             self.tail[at] |= FOLLOWS;
         }
-        summary.records += 1;
+        let counted = usize::from(!pending.is_attachment());
+        summary.records += counted;
         summary.oldest = summary.oldest.min(pending.time);
         summary.has_references |= !pending.form().is_inline();
-        summary.may_release |= pending.bytes[0] & FOREIGN != 0 || pending.form() == Form::Key;
+        summary.may_release |=
+            pending.bytes[0] & (FOREIGN | UNSTORED) == FOREIGN || pending.form() == Form::Key;
         if let Some(shared) = pending.shared {
             self.shared_bytes += shared.heap_bytes;
             summary.shared.push((offset, shared.clone()));
         }
         self.end += pending.bytes.len() as u64;
-        self.records += 1;
-        self.unsent_records += 1;
+        if pending.is_unstored() {
+            self.unstored_end = self.end;
+        }
+        self.records += counted;
+        self.unsent_records += counted;
         offset
     }
 
@@ -243,13 +262,24 @@ impl Log {
     /// Removes and returns the segments before `offset`, which must have been sent.
     pub(super) fn acknowledge(&mut self, offset: u64) -> SmallVec<[Segment; 1]> {
         let mut segments = SmallVec::new();
-        while let Some(segment) = self.segments.pop_front_if(|segment| segment.end() <= offset) {
+        while let Some(mut segment) = self.segments.pop_front_if(|segment| segment.end() <= offset) {
+            segment.summary.may_release |= segment.start < self.stored_until;
             self.records -= segment.summary.records;
             self.shared_bytes -= segment.summary.shared.iter().map(|(_, it)| it.heap_bytes).sum::<usize>();
             segments.push(segment);
         }
         self.acknowledged = offset;
         segments
+    }
+
+    /// Appends the unstored records to `records`. They count as stored from now on.
+    pub(super) fn take_unstored(&mut self, records: &mut Vec<u8>) {
+        let from = self.stored_until.max(self.acknowledged);
+        if from < self.unstored_end {
+            let unstored = self.records_from(from).filter(|(_, record)| record.is_unstored());
+            unstored.for_each(|(_, record)| record.put(records));
+            self.stored_until = self.unstored_end;
+        }
     }
 
     /// Drops all records. Offsets are not used again.
@@ -261,12 +291,12 @@ impl Log {
         self.segments.range(..self.segment_at(offset))
     }
 
-    /// Returns the records from `offset` on.
+    /// Returns the changes from `offset` on.
     pub(super) fn records_from(&self, offset: u64) -> impl Iterator<Item = (u64, Record<'_>)> {
         let segments = self.segments.range(self.segment_at(offset)..);
         let parts = segments.map(|segment| (segment.start, &segment.bytes[..]));
         parts.chain([(self.tail_start(), &self.tail[..])]).flat_map(move |(start, bytes)| {
-            Records::new(start.max(offset), &bytes[offset.saturating_sub(start) as usize..])
+            Records::new(start.max(offset), &bytes[offset.saturating_sub(start) as usize..]).changes()
         })
     }
 }

@@ -17,9 +17,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::payload::Payload;
 use super::primaries::Choice;
+use super::receipts::{JobId, ReceiptQuery};
 use super::{Capability, RoutingService, SILENCE_LIMIT, TermGuard};
 use crate::base::consistency::Consistency;
-use crate::peers::{PeerError, Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
+use crate::caching::waiters::Ticket;
+use crate::peers::{Probe, Rpc, VERSION_3, VERSION_4, malformed, unavailable};
 use crate::replica::Version;
 
 /// How long a request waits for a primary.
@@ -42,6 +44,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// Where the commands of a slot are executed.
 pub(crate) enum Primary {
     Here(TermGuard),
+    /// The primary, or a member that relays to it.
     Other(Peer),
     /// A handover is in progress.
     Undecided,
@@ -57,6 +60,8 @@ pub(crate) enum JobKind {
     List,
     /// Like `Redis`, with options that the Redis port has encoded. Wire version 3 sends it as `Redis`.
     RedisWith(Bytes),
+    /// No commands: asks for the receipt of an earlier job. Wire version 3 lacks it.
+    Receipt(ReceiptQuery),
 }
 
 /// Commands for a primary, with the state of their connection.
@@ -84,8 +89,10 @@ pub(crate) struct Job {
 /// The fields of a job that wire version 3 lacks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobExtension {
+    /// If the job may write, the name of its receipt.
+    pub(crate) id: Option<JobId>,
     /// If the job is an attempt of a blocked request, that request's place among the waiters.
-    pub(crate) waiter: Option<[u64; 2]>,
+    pub(crate) waiter: Option<Ticket>,
 }
 
 /// The result of a job. A primary that hands over executes only some of the commands, or none.
@@ -98,6 +105,9 @@ pub(crate) struct JobResult {
     pub(crate) misses: u64,
     #[serde(skip)]
     pub(crate) replies: Bytes,
+    /// Whether the primary may have been replaced before the commands were confirmed, so that they are in doubt.
+    #[serde(skip)]
+    pub(crate) is_void: bool,
 }
 
 /// The primary did not reply, and may have executed the job.
@@ -145,14 +155,15 @@ struct Link {
     queue: mpsc::UnboundedSender<Submitted>,
 }
 
-/// The link to each primary. A job holds a reference to its link until it is answered.
+/// The links to each primary. A job holds a reference to its link until it is answered. The attempts of waiters have
+/// their own link, because the requests in flight on the other one may be waiting for them.
 #[derive(Default)]
-pub(super) struct Links(Mutex<BTreeMap<NodeId, Arc<Link>>>);
+pub(super) struct Links(Mutex<BTreeMap<(NodeId, bool), Arc<Link>>>);
 
 impl Links {
     /// Returns whether any job waits for a reply from `peer`.
     pub(super) fn awaits(&self, peer: &Peer) -> bool {
-        self.0.lock().get(peer.node()).is_some_and(|link| Arc::strong_count(link) > 1)
+        self.0.lock().iter().any(|((node, _), link)| node == peer.node() && Arc::strong_count(link) > 1)
     }
 }
 
@@ -165,10 +176,21 @@ impl RoutingService {
     /// Like [`primary`](Self::primary), for a command that this node executes itself if the primary lacks the
     /// `needed` capability.
     pub(crate) fn primary_for(self: &Arc<Self>, slot: u16, needed: Capability) -> Primary {
-        self.activate();
+        self.need_primary();
         let state = self.state.read();
         match state.primaries.choose_for(slot, needed) {
-            Choice::Here => Primary::Here(state.term.clone()),
+            Choice::Here => {
+                let (tenure, mandate) = (&state.primaries.tenure, state.primaries.tenure.mandate());
+                match tenure.honours(mandate, self.peers.replica.clock.steady_ms()) {
+                    true => Primary::Here(TermGuard {
+                        _term: state.term.clone(),
+                        mandate,
+                        #[cfg(feature = "redis")]
+                        has_all_slots: state.primaries.leads().is_all(),
+                    }),
+                    false => Primary::Undecided,
+                }
+            }
             Choice::Other(node) => {
                 let peer = state.connected.iter().find(|peer| peer.node() == node && peer.is_open());
                 peer.cloned().map_or(Primary::Undecided, Primary::Other)
@@ -211,21 +233,26 @@ impl RoutingService {
 
     /// Sends a job to a primary. If it was certainly not executed, the result has no executed command.
     pub(crate) async fn route(self: &Arc<Self>, primary: &Peer, job: Job) -> Outcome {
-        let (link, (done, outcome)) = (self.link(primary), oneshot::channel());
+        if matches!(job.kind, JobKind::Receipt(_)) && primary.protocol_version() < VERSION_4 {
+            // Such a primary has no receipts.
+            return Ok(JobResult { executed: 1, ..JobResult::default() });
+        }
+        let (link, (done, outcome)) =
+            (self.link(primary, job.extension.waiter.is_some()), oneshot::channel());
         if link.queue.send((job, done)).is_err() {
             return Ok(JobResult::default());
         }
         outcome.await.unwrap_or(Err(RouteError))
     }
 
-    fn link(self: &Arc<Self>, peer: &Peer) -> Arc<Link> {
-        let mut links = self.links.0.lock();
-        if let Some(link) = links.get(peer.node()).filter(|link| link.since == peer.since()) {
+    fn link(self: &Arc<Self>, peer: &Peer, is_for_waiters: bool) -> Arc<Link> {
+        let (mut links, name) = (self.links.0.lock(), (peer.node().clone(), is_for_waiters));
+        if let Some(link) = links.get(&name).filter(|link| link.since == peer.since()) {
             return link.clone();
         }
         let (queue, submitted) = mpsc::unbounded_channel();
         let link = Arc::new(Link { since: peer.since(), queue });
-        links.insert(peer.node().clone(), link.clone());
+        links.insert(name, link.clone());
         self.peers.spawn(self.clone().send_loop(peer.clone(), submitted));
         link
     }
@@ -282,8 +309,9 @@ impl RoutingService {
         };
         let reply = match request.send(peer, REPLY_TIMEOUT).await {
             Ok(reply) => reply,
-            Err(PeerError::Request(error)) if error.may_have_run() => return Vec::new(),
-            Err(PeerError::Request(_)) => return (0..count).map(|_| Ok(JobResult::default())).collect(),
+            Err(error) if error.has_not_run() => {
+                return (0..count).map(|_| Ok(JobResult::default())).collect();
+            }
             Err(_) => return Vec::new(),
         };
         replica.follow(reply.clock, Stamp::ZERO);
@@ -321,7 +349,7 @@ impl RoutingService {
                 Primary::Other(earlier) if !job.is_relayed && earlier.node() != peer.node() => {
                     self.route(&earlier, Job { commands, is_relayed: true, ..job }).await
                 }
-                _ => Ok(execute(Job { commands, ..job }).await),
+                _ => Some(execute(Job { commands, ..job }).await).filter(|it| !it.is_void).ok_or(RouteError),
             }
         }))
         .await;

@@ -28,7 +28,11 @@ impl Pipeline {
             (self.executor.session.engine.routing().clone(), Instant::now() + CLAIM_PATIENCE);
         let (mut parser, mut input) = (Parser::default(), BytesMut::new());
         let (mut output, mut replies) = (BytesMut::new(), BytesMut::new());
+        if let Some(id) = job.extension.id {
+            self.begin_receipts(id, job.slot);
+        }
         loop {
+            self.open_receipt(&output);
             match self.answer(&mut parser, &mut input, &mut output) {
                 Batch::Drained | Batch::Closing => break,
                 // A job never waits for an element.
@@ -36,6 +40,7 @@ impl Pipeline {
                 Batch::Full if replies.len() + output.len() >= REPLIES_BYTES_LIMIT => break,
                 Batch::Full => {
                     self.executor.session.settle_messages(&mut output).await;
+                    self.routing.receipt.iter_mut().for_each(|draft| draft.carry(&output));
                     replies.unsplit(output.split());
                 }
                 // A job is never routed on: it waits for this node to become the primary, or returns to its sender.
@@ -44,12 +49,15 @@ impl Pipeline {
                         break;
                     }
                 }
+                // The job must not delay the others of its request, nor the attempts that it waits for.
+                Batch::Reserved if self.turns.is_overdue() => break,
                 // A job has no client that could leave or be disconnected.
                 batch => _ = self.wait(batch, &mut output, pending).await,
             }
         }
-        if self.needs_barrier() {
-            self.pass_barrier(&mut output).await;
+        self.let_waiters_pass().await;
+        if self.needs_barrier() && !self.pass_barrier(&mut output).await {
+            return JobResult { is_void: true, ..JobResult::default() };
         }
         replies.unsplit(output);
         if let Some(log) = self.executor.session.key_log.take() {
@@ -59,7 +67,7 @@ impl Pipeline {
         let (hits, misses) = self.executor.stats.lookups().take();
         let watched =
             if job.transaction.is_some() { Vec::new() } else { self.executor.transaction.watched_versions() };
-        JobResult { executed, watched, hits, misses, replies: replies.freeze() }
+        JobResult { executed, watched, hits, misses, replies: replies.freeze(), is_void: false }
     }
 
     /// Takes on the state of the job's connection. Returns the number of requests, or `None` for a malformed job.
@@ -73,6 +81,7 @@ impl Pipeline {
         }
         JobOptions::apply(&job.kind, session)?;
         self.routing.routed_for = Some(job.slot);
+        self.turns.ticket = job.extension.waiter;
         if let Some(watched) = &job.transaction {
             transaction.adopt_watched(watched.clone());
             transaction.multi().ok()?;

@@ -6,12 +6,15 @@ use bytes::BytesMut;
 use rumour_transport::Peer;
 use tokio::time::Instant;
 
+use super::receipts::ReceiptDraft;
 use super::{Batch, Pipeline};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::cluster::slot::slot_of;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, category, flag};
 use crate::redis::command_table::COMMANDS;
+#[cfg(feature = "scripts")]
+use crate::redis::commands::scripts::keep_source;
 use crate::redis::execution::databases::in_database;
 use crate::redis::execution::executor::Executor;
 use crate::redis::execution::fetched_keys::FetchedKeys;
@@ -22,9 +25,7 @@ use crate::redis::execution::transaction::Transaction;
 use crate::redis::protocol::{Args, CommandError, OwnedArgs, Parser, Protocol, Reply, split_reply};
 use crate::redis::server_state::RedisStats;
 use crate::redis::session::ForwardedTracking;
-use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Primary, TermGuard};
-#[cfg(feature = "scripts")]
-use crate::{redis::commands::scripts::compiled, services::scripts::Origin};
+use crate::services::routing::{Capability, HOLD_LIMIT, Job, JobResult, Mandate, Primary, TermGuard};
 
 /// The maximum number of requests that are routed together.
 const HELD_LIMIT: usize = 1024;
@@ -38,10 +39,14 @@ pub(super) struct Routing {
     held_since: Option<Instant>,
     /// If another node routed the requests, the slot that this node must lead to execute them.
     pub(super) routed_for: Option<u16>,
-    /// The slot that this node was last found to lead in this batch, and for which commands.
-    pub(super) led: Option<(u16, Capability)>,
+    /// If those requests may write, their next receipt. Each batch is then one unit.
+    pub(super) receipt: Option<Box<ReceiptDraft>>,
+    /// The slot that this node was last found to lead in this batch, or `None` for all, and for which commands.
+    pub(super) led: Option<(Option<u16>, Capability)>,
     /// Delays a handover until the end of the batch, and until its messages are delivered.
     pub(super) term: Option<TermGuard>,
+    /// The mandate of the oldest routed request whose reply is not confirmed yet.
+    mandate: Option<Mandate>,
     /// Whether the replies must wait until the other nodes have what they show.
     needs_barrier: bool,
     has_written: bool,
@@ -53,6 +58,12 @@ impl Routing {
     pub(super) fn drop_held(&mut self) {
         self.held.clear();
         self.held_since = None;
+    }
+
+    /// Forgets a mandate that no reply needs.
+    #[inline]
+    pub(super) fn drop_unused_mandate(&mut self) {
+        self.mandate.take_if(|_| !self.needs_barrier);
     }
 }
 
@@ -81,7 +92,7 @@ impl Pipeline {
     /// Returns whether this node may execute a request now. It must then do so within the current batch.
     pub(in crate::redis::execution) fn runs_here(&mut self, args: Args<'_>) -> bool {
         self.executor.session.is_routed = false;
-        if !self.executor.session.engine.has_peers() && self.routing.routed_for.is_none() {
+        if !self.executor.session.engine.needs_primary() && self.routing.routed_for.is_none() {
             return true;
         }
         let Some((command, slot)) = self.slot_of(args) else {
@@ -89,12 +100,13 @@ impl Pipeline {
             self.routing.needs_barrier |= COMMANDS.named(args).is_some_and(|it| it.has(flag::FLUSHES));
             return true;
         };
-        let led = Some((slot, self.capability_for(command)));
+        let needed = self.capability_for(command);
         // The guard of the term keeps the slot here until the batch ends.
-        if self.routing.led != led {
+        if self.routing.led != Some((None, needed)) && self.routing.led != Some((Some(slot), needed)) {
             let Primary::Here(term) = self.primary(command, slot) else { return false };
+            self.routing.led = Some(((!term.has_all_slots).then_some(slot), needed));
+            self.routing.mandate.get_or_insert(term.mandate);
             self.routing.term.get_or_insert(term);
-            self.routing.led = led;
         }
         let writes = command.may_write() || command.is(Control::Exec);
         self.routing.has_written |= writes;
@@ -167,10 +179,9 @@ impl Pipeline {
             self.hold(request);
             return matches!(plan, Plan::Route).then_some(Batch::Routed);
         }
-        if self.routing.routed_for.is_some()
-            && let Some(command) = COMMANDS.named(args).filter(|command| command.has(flag::BLOCKING))
-        {
-            command.key_args(args).for_each(|key| self.executor.session.engine.pubsub().watch_for_peers(key));
+        if !self.enter_keys(args) {
+            self.hold(request);
+            return Some(Batch::Reserved);
         }
         if let Plan::Fetch(pending) = plan {
             self.pending = Some(pending);
@@ -185,22 +196,33 @@ impl Pipeline {
         self.routing.needs_barrier || self.executor.session.outgoing.is_awaited()
     }
 
-    /// Waits until the other nodes have the writes and the messages that the replies in `output` show.
-    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) {
+    /// Waits until the other nodes have the writes and the messages that the replies in `output` show. Returns
+    /// `false` if another primary may have taken over. The replies are then dropped, and the connection must close.
+    pub(crate) async fn pass_barrier(&mut self, output: &mut BytesMut) -> bool {
         if self.executor.session.outgoing.is_awaited() {
             self.executor.session.settle_messages(output).await;
             self.routing.term = None;
         }
         if !self.routing.needs_barrier {
-            return;
+            return true;
         }
         let routing = self.executor.session.engine.routing();
         if std::mem::take(&mut self.routing.has_written) {
             routing.count_writes();
         }
-        routing.barrier().await;
+        match self.routing.mandate {
+            Some(mandate) if !routing.confirm(mandate).await => {
+                output.clear();
+                self.executor.session.closing = true;
+                return false;
+            }
+            Some(_) => {}
+            None => routing.barrier().await,
+        }
         // A deferred reply may write too, so the barrier is passed again after it.
         self.routing.needs_barrier = self.executor.session.deferred.is_some();
+        self.routing.drop_unused_mandate();
+        true
     }
 
     /// Makes one attempt to have the held requests executed by their primary.
@@ -208,7 +230,8 @@ impl Pipeline {
         let routing = self.executor.session.engine.routing().clone();
         self.has_fetched_scripts = false;
         let Some(first) = self.routing.held.pop_front() else { return };
-        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT;
+        let is_overdue = self.routing.held_since.get_or_insert_with(Instant::now).elapsed() >= HOLD_LIMIT
+            || routing.is_cut_off();
         if COMMANDS.named(first.args()).is_some_and(|command| self.executor.sends_away(command)) {
             return;
         }
@@ -237,25 +260,17 @@ impl Pipeline {
 
     /// Routes the leading requests that share a primary. Returns whether any was answered.
     async fn route_to(&mut self, primary: &Peer, slot: u16, output: &mut BytesMut) -> bool {
-        let (job, count, only_reads) = self.job(primary, slot);
+        let (mut job, count, only_reads) = self.job(primary, slot);
         let routing = self.executor.session.engine.routing().clone();
         let mut tracking = self.begin_tracking(count);
-        let began = Instant::now();
+        let (began, sent) = (Instant::now(), (!only_reads).then(|| routing.take_lane()));
+        job.extension.id = sent.as_ref().map(|sent| sent.id);
         let outcome = routing.route(primary, job).await;
         routing.count_routed(&outcome);
-        let JobResult { executed, watched, hits, misses, replies } = match outcome {
-            Ok(result) => result,
-            Err(_) if only_reads => return false,
-            // Workers reconnect after a closed connection, as after a crash of Redis, but some exit on an error.
-            Err(_) if self.is_blocked() && self.executor.session.server.has_sockets => {
-                self.end_blocking();
-                self.executor.session.closing = true;
-                return true;
-            }
-            Err(_) => {
-                let replies = format!("-{}\r\n", CommandError::PrimaryLost).repeat(count).into();
-                JobResult { executed: count as u32, replies, ..JobResult::default() }
-            }
+        let JobResult { executed, watched, hits, misses, replies, .. } = match (outcome, sent) {
+            (Ok(result), _) => result,
+            (Err(_), None) => return false,
+            (Err(_), Some(sent)) => Box::pin(self.recover(&sent, slot, count)).await,
         };
         let stats = &self.executor.session.server.stats;
         RedisStats::add(&stats.keyspace_hits, hits);
@@ -284,6 +299,11 @@ impl Pipeline {
             self.routing.held_since = None;
         }
         self.executor.session.finish_forwarded(tracking, rest).await;
+        if self.executor.session.closing {
+            self.routing.drop_held();
+            self.end_blocking();
+            return true;
+        }
         executed > 0
     }
 
@@ -310,10 +330,7 @@ impl Pipeline {
                 only_reads &= !queued.command.may_write();
             }
             #[cfg(feature = "scripts")]
-            for load in open.queued().filter(|it| it.command.has(flag::LOADS_SCRIPT)) {
-                // A later `EVALSHA` of the transaction needs the source. `SCRIPT LOAD` reports errors when it runs.
-                let _ = compiled(&self.executor.session, load.args.args().at(2), Origin::Loaded);
-            }
+            open.queued().for_each(|it| keep_source(&self.executor.session, it.command, it.args.args()));
             (transaction, count) = (Some(self.executor.transaction.watched_versions()), 1);
         }
         for args in held.iter().skip(count).map(OwnedArgs::args) {
@@ -325,13 +342,15 @@ impl Pipeline {
                 break;
             }
             args.encode(&mut commands);
+            #[cfg(feature = "scripts")]
+            keep_source(&self.executor.session, command, args);
             only_reads &= !command.may_write();
             needs_user |= command.categories & category::SCRIPTING != 0;
             count += 1;
         }
         self.routing.held = held;
         let (session, levels) = (&self.executor.session, self.executor.session.engine.levels());
-        let job = Job {
+        let mut job = Job {
             kind: JobOptions::kind_for(session, needs_user),
             slot,
             database: session.database,
@@ -343,6 +362,7 @@ impl Pipeline {
             commands: commands.freeze(),
             ..Job::default()
         };
+        job.extension.waiter = self.turns.ticket;
         (job, count, only_reads)
     }
 }

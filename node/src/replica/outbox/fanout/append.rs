@@ -58,6 +58,7 @@ impl Fanout {
     pub(crate) fn append(&self, buffer: &Buffer, is_unit: bool) {
         let trackers = &buffer.trackers;
         let is_quorum = !trackers.is_empty() && trackers.iter().all(|it| it.level() == Consistency::Quorum);
+        self.note_unstored(buffer);
         let queues = self.queues.read();
         if let Some(routing) = &queues.routing {
             return self.append_routed(routing, buffer, is_unit, is_quorum);
@@ -108,6 +109,13 @@ impl Fanout {
             for Target { item, is_owner, is_needed } in targets {
                 let item = &buffer.items[item];
                 let pending = buffer.pending(item);
+                if pending.is_attachment() {
+                    if overflowed == 0 {
+                        outbox.push_attachment(pending, logged > 0);
+                    }
+                    // The remaining items are its copies for other slots.
+                    break;
+                }
                 let offset = match item.is_repeat {
                     _ if is_dropped => None,
                     true => Some(outbox.sent()),
@@ -125,7 +133,7 @@ impl Fanout {
                     is_urgent |= is_needed;
                 }
             }
-            if is_unit && logged > 1 {
+            if is_unit && logged > 0 {
                 outbox.end_unit();
             }
             if is_urgent {

@@ -31,7 +31,12 @@ impl Outbox {
 
     /// Returns whether every write that the peer lacks is queued or in flight.
     pub(crate) fn is_all_queued(&self) -> bool {
-        self.acquainted && !self.overflowed() && self.refused.is_empty()
+        self.acquainted && !self.lacks_unlogged()
+    }
+
+    /// Returns whether writes have left the log without reaching the peer.
+    pub(crate) fn lacks_unlogged(&self) -> bool {
+        self.overflowed() || !self.refused.is_empty()
     }
 
     /// Returns the timestamp after which the peer may lack writes that are not queued, or `None` if it lacks
@@ -49,6 +54,11 @@ impl Outbox {
     /// Returns whether `key` is queued, in flight or refused.
     pub(crate) fn holds(&mut self, key: &[u8]) -> bool {
         self.keys.contains(&self.log, key) || self.refused.contains_key(key)
+    }
+
+    /// Appends the records that only the logs have to `records`. The caller must store them.
+    pub(in crate::replica::outbox) fn take_unstored(&mut self, records: &mut Vec<u8>) {
+        self.log.take_unstored(records);
     }
 
     /// Returns whether `key`, whose latest write has the time `newest`, may be queued or in flight for a connected

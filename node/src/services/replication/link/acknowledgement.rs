@@ -70,12 +70,14 @@ fn release_copies(replica: &Replica, peer: ActorId, segments: &[Segment], wanted
 
 /// Returns the keys of the oldest frame's refused writes, each with a time at which its stamp is no longer in the future.
 fn retries_of(replica: &Replica, queue: &PeerQueue, refused: &[Dot]) -> Vec<(Bytes, Instant)> {
+    // A retry reads the key from the store.
+    replica.store_unstored();
     let segments = queue.outbox.lock().oldest_frame();
     let refused: BTreeSet<Dot> = refused.iter().copied().collect();
     let newest = |key: &[u8]| replica.store.peek(key, replica.clock.due_ms(), Entry::newest);
     let (mut all_keys, mut keys, mut found) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for segment in &segments {
-        for (offset, record) in segment.records() {
+        for (offset, record) in segment.records().changes() {
             let decoded = || Some(record.to_entry(ActorId::new(replica.incarnation)).ok()?.newest());
             let logged = segment.shared(offset).map(|entry| entry.newest()).or_else(decoded);
             let dots = logged.into_iter().chain(newest(record.key)).map(Stamp::dot);
