@@ -247,7 +247,9 @@ mod tests {
             let config = gossip_config(me, "test", Duration::from_millis(20));
             let facts = facts(Reported::Ready, me.started_ms);
             let handle = transport.spawn(config, facts).await.expect("gossip starts");
-            handle.with_chitchat(|chitchat| publish_redis_addr(chitchat, &redis_of(me))).await;
+            handle
+                .with_chitchat(|chitchat| publish_client_addrs(chitchat, [Some(&redis_of(me)), None]))
+                .await;
             handle.gossip(peer.addr).expect("gossip runs");
             handles.push(handle);
         }
