@@ -196,8 +196,8 @@ fn raw_bytes_are_answered_as_redis_does() {
 }
 
 /// Commands that were added after Redis 7.0, or that come from a module.
-const NEWER: &str = "cl.throttle delex hexpire hexpireat hexpiretime hpersist hpexpire hpexpireat \
-    hpexpiretime hpttl httl waitaof";
+const NEWER: &str = "cl.throttle delex delifeq hexpire hexpireat hexpiretime hgetdel hgetex hpersist hpexpire \
+    hpexpireat hpexpiretime hpttl hsetex httl msetex waitaof";
 
 /// Commands that gained an optional argument after Redis 7.0, which turns their arity into a minimum.
 const LONGER: [&str; 2] = ["zrank", "zrevrank"];

@@ -34,9 +34,8 @@ fn reason_follows_the_error_of_redis() {
          store documents as strings or hashes)"
     );
     assert_eq!(
-        client.say("client REPLY off").line(),
-        "-ERR unknown subcommand 'REPLY'. Try CLIENT HELP. (not supported: every request gets a reply; use \
-         pipelining instead)"
+        client.say("client PAUSE 1").line(),
+        "-ERR unknown subcommand 'PAUSE'. Try CLIENT HELP. (not supported: failover is automatic and needs no pause)"
     );
     assert_eq!(client.say("JSON").line(), "-ERR unknown command 'JSON', with args beginning with: ");
 }

@@ -81,6 +81,8 @@ impl Command {
             None if self.has(flag::MOVABLE_KEYS) => counted_keys(args, place(last) + 1),
             None => 0..0,
         };
+        let skips_values = self.has(flag::KEYS_HAVE_VALUES);
+        let further = further.filter(move |at| !skips_values || at.is_multiple_of(2));
         named.into_iter().flatten().chain(further).filter(move |at| *at < len)
     }
 }

@@ -32,11 +32,14 @@ impl CommandTable {
         &self.sorted
     }
 
+    /// Returns all commands, each followed by its subcommands.
+    pub(crate) fn with_subcommands(&self) -> impl Iterator<Item = &'static Command> {
+        self.sorted.iter().flat_map(|&command| std::iter::once(command).chain(command.subcommands))
+    }
+
     /// Returns the names of all commands and subcommands.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
-        let with_subcommands =
-            |&command: &&'static Command| std::iter::once(command).chain(command.subcommands);
-        self.sorted.iter().flat_map(with_subcommands).map(|command| command.name)
+        self.with_subcommands().map(|command| command.name)
     }
 
     /// Returns the command called `name`, ignoring case.

@@ -1,8 +1,8 @@
 //! Commands for user management and server diagnostics.
 
-use super::common::{ALL_NODES, ANYWHERE, UNSTABLE, help};
+use super::common::{ALL_NODES, ANYWHERE, UNORDERED, UNSTABLE, help};
 use super::cost;
-use crate::redis::command::flag::{ADMIN, CONFIDENTIAL, READONLY};
+use crate::redis::command::flag::{ADMIN, CONFIDENTIAL, NOSCRIPT, READONLY};
 use crate::redis::command::{Command, Keys};
 use crate::redis::commands::server::{acl, diagnostics};
 
@@ -16,6 +16,9 @@ pub(super) static COMMANDS: &[Command] = &[
     Command::new("memory", -2, 0, 0)
         .doc("server", "4.0.0", cost::BY_SUBCOMMAND, "Reports memory use.")
         .containing(MEMORY),
+    Command::new("module", -2, 0, 0)
+        .doc("server", "4.0.0", cost::BY_SUBCOMMAND, "Lets clients find out that there are no modules.")
+        .containing(MODULE),
     Command::new("monitor", 1, ADMIN | ANYWHERE, 0)
         .doc(
             "server",
@@ -87,4 +90,12 @@ const MEMORY: &[Command] = &[
         .keys(Keys::SECOND)
         .reads_metadata()
         .run(diagnostics::memory_usage),
+];
+
+const MODULE: &[Command] = &[
+    help("module|help", 0),
+    Command::new("module|list", 2, ADMIN | NOSCRIPT, 0)
+        .doc("server", "4.0.0", cost::CONSTANT, "Always replies with an empty array.")
+        .tips(&[UNORDERED])
+        .run(diagnostics::modules),
 ];

@@ -8,7 +8,7 @@ use crate::redis::command::flag::{
 };
 use crate::redis::command::{Command, Control, StrongUse};
 use crate::redis::commands::connection::{
-    auth, client, consistency, other_clients, ping, quit, route, select, tracking, wait,
+    auth, client, consistency, other_clients, ping, quit, reply, route, select, tracking, wait,
 };
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -123,6 +123,9 @@ const CLIENT: &[Command] = &[
     Command::new("client|no-touch", 3, ANYWHERE, CONNECTION)
         .doc("connection", "7.2.0", cost::CONSTANT, "Only sets a flag: reads still count as use of a key.")
         .run(client::no_touch),
+    Command::new("client|reply", 3, ANYWHERE, CONNECTION)
+        .doc("connection", "3.2.0", cost::CONSTANT, "Turns replies off or on, or drops the next one.")
+        .run(reply::set_mode),
     Command::new("client|setinfo", 4, ANYWHERE | SENTINEL, CONNECTION)
         .doc("connection", "7.2.0", cost::CONSTANT, "Records the name or version of the client library.")
         .tips(&[ALL_NODES, ALL_SUCCEED])

@@ -5,7 +5,8 @@ use super::cost;
 use crate::redis::command::category::HASH;
 use crate::redis::command::flag::{DENYOOM, FAST, READONLY, WRITE};
 use crate::redis::command::{Command, Keys};
-use crate::redis::commands::hashes::{expire, get, incr, random, scan, set};
+use crate::redis::commands::hashes::{expire, extended, get, incr, random, scan, set};
+use crate::redis::commands::strings::set_options::{Options, Verb};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("hdel", -3, WRITE | FAST, HASH)
@@ -41,6 +42,25 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .tips(&[UNORDERED])
         .run(get::hgetall),
+    Command::new("hgetdel", -5, WRITE | FAST, HASH)
+        .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and deletes them.")
+        .keys(Keys::ONE)
+        .reads_before(|_, _| 1)
+        .returns_content()
+        .decides()
+        .event(|_, _| "hdel")
+        .run(extended::hgetdel),
+    Command::new("hgetex", -5, WRITE | FAST, HASH)
+        .doc("hash", "8.0.0", cost::ELEMENTS, "Reads hash fields and can change their expiry.")
+        .keys(Keys::ONE)
+        .reads_before(|_, _| 1)
+        .returns_content()
+        .event(
+            |args, _| {
+                if extended::has_options(args, Verb::Get, |it| it.persist) { "hpersist" } else { "hexpire" }
+            },
+        )
+        .run(extended::hgetex),
     Command::new("hincrby", 4, WRITE | DENYOOM | FAST, HASH)
         .doc(
             "hash",
@@ -116,6 +136,13 @@ pub(super) static COMMANDS: &[Command] = &[
         .doc("hash", "2.0.0", cost::ELEMENTS, "Writes hash fields and returns how many are new.")
         .keys(Keys::ONE)
         .run(set::hset),
+    Command::new("hsetex", -6, WRITE | DENYOOM | FAST, HASH)
+        .doc("hash", "8.0.0", cost::ELEMENTS, "Writes hash fields with an expiry, or under a condition.")
+        .keys(Keys::ONE)
+        .decides_if(|args| extended::has_options(args, Verb::SetFields, Options::depends))
+        .sets_expiry(|args| extended::has_options(args, Verb::SetFields, Options::sets_expiry))
+        .event(|_, _| "hset")
+        .run(extended::hsetex),
     Command::new("hsetnx", 4, WRITE | DENYOOM | FAST, HASH)
         .doc("hash", "2.0.0", cost::ELEMENT, "Writes a hash field unless it exists.")
         .keys(Keys::ONE)

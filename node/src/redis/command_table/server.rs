@@ -95,6 +95,10 @@ const COMMAND: &[Command] = &[
         .doc("server", "2.8.13", cost::COMMANDS, "Returns the arity, flags and key positions of commands.")
         .tips(&[UNORDERED])
         .introspects(command::info),
+    Command::new("command|list", -2, LOADING | STALE, CONNECTION)
+        .doc("server", "7.0.0", cost::COMMANDS, "Names the supported commands that pass a filter.")
+        .tips(&[UNORDERED])
+        .introspects(command::list),
 ];
 
 const CONFIG: &[Command] = &[

@@ -2,10 +2,12 @@
 
 use super::common::{ALL_SUCCEED, MULTI_SHARD, has_expiry_option, has_option};
 use super::cost;
+use crate::engine::Condition;
 use crate::redis::command::category::STRING;
-use crate::redis::command::flag::{DENYOOM, FAST, NO_MULTI, READONLY, WRITE};
+use crate::redis::command::flag::{DENYOOM, FAST, KEYS_HAVE_VALUES, MOVABLE_KEYS, NO_MULTI, READONLY, WRITE};
 use crate::redis::command::{Command, KeyUse, Keys, SourceUse, StrongUse};
 use crate::redis::commands::generic::del;
+use crate::redis::commands::strings::set_options::Options;
 use crate::redis::commands::strings::{fence, get, incr, lcs, range, set, throttle};
 
 pub(super) static COMMANDS: &[Command] = &[
@@ -60,6 +62,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .key_use(|args, _| KeyUse::written(args.len() > 2))
         .decides_if(|args| args.len() > 2)
         .run(del::delex),
+    Command::new("delifeq", 3, WRITE | FAST, STRING)
+        .doc("string", "9.0.0", cost::VALUE, "Deletes a key only if it has a given value.")
+        .keys(Keys::ONE)
+        .returns_content()
+        .decides()
+        .run(del::delifeq),
     Command::new("get", 2, READONLY | FAST, STRING)
         .doc("string", "1.0.0", cost::VALUE, "Returns the value of a key.")
         .keys(Keys::ONE)
@@ -142,6 +150,20 @@ pub(super) static COMMANDS: &[Command] = &[
         .source_use(SourceUse::SetMany)
         .event(|_, _| "set")
         .run(set::mset),
+    Command::new("msetex", -4, WRITE | DENYOOM | MOVABLE_KEYS | KEYS_HAVE_VALUES, STRING)
+        .doc("string", "8.4.0", cost::VALUES, "Writes several strings with one expiry, or under a condition.")
+        .extra_key_positions(|args| {
+            set::counted_pairs(args).filter(|it| it.end <= args.len()).unwrap_or_default()
+        })
+        .tips(&[MULTI_SHARD, ALL_SUCCEED])
+        .exclusive()
+        .blind_write(|args| set::msetex_has(args, |it| !it.depends()))
+        .if_absent(|args| set::msetex_has(args, |it| it.condition == Condition::IfAbsent))
+        .decides_if(|args| set::msetex_has(args, Options::depends))
+        .keeps_expiry(|args| set::msetex_has(args, |it| it.keep_ttl))
+        .sets_expiry(|args| set::msetex_has(args, Options::sets_expiry))
+        .event(|_, _| "set")
+        .run(set::msetex),
     Command::new("msetnx", -3, WRITE | DENYOOM, STRING)
         .doc("string", "1.0.1", cost::VALUES, "Writes several strings unless one of the keys exists.")
         .keys(Keys::PAIRS)

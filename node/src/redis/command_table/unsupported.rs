@@ -24,14 +24,7 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     row("script|show", "sources are not returned to clients; use SCRIPT EXISTS"),
     #[cfg(not(feature = "scripts"))]
     row("eval eval_ro evalsha evalsha_ro script", "this node was built without the scripts feature"),
-    row("delifeq", "only its Redis form is implemented; use DELEX with IFEQ"),
     row("digest", "conditions compare values and not digests; use IFEQ or IFNE"),
-    row("hgetdel", "it is newer than the supported hash commands; use HMGET and HDEL in a transaction"),
-    row(
-        "hgetex hsetex",
-        "it is newer than the supported hash commands; use HMGET or HSET with HEXPIRE in a transaction",
-    ),
-    row("msetex", "it is newer than the supported string commands; use SET with EX in a transaction"),
     row("clusterscan", "SCAN already covers the whole cluster"),
     row("sflush cluster|flushslot", "slots cannot be flushed separately; use FLUSHDB or RUMOUR.INVALIDATE"),
     row("pfdebug pfselftest", "it tests the internals of the HyperLogLog in Redis"),
@@ -87,9 +80,7 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     row("config|rewrite", "a node never writes its configuration file; edit the file instead"),
     row("acl|dryrun", "permissions are checked only for real requests; see ACL GETUSER and ACL LOG"),
     row("client|pause client|unpause", "failover is automatic and needs no pause"),
-    row("client|reply", "every request gets a reply; use pipelining instead"),
     row("client|capa", "clients are never redirected, so there is no capability to announce"),
-    row("command|list", "commands cannot be filtered; use COMMAND"),
     row("command|getkeysandflags", "commands have no key specifications; use COMMAND GETKEYS"),
     row("commandlog", "only slow commands are logged; use SLOWLOG"),
     row(
@@ -102,7 +93,7 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
     ),
     row("debug", "it exposes the internals of Redis; use INFO, OBJECT or rumour status"),
     row("lolwut", "there is no artwork; INFO server shows the version"),
-    row("module", "modules cannot be loaded; CL.THROTTLE is built in"),
+    row("module|load module|loadex module|unload", "modules cannot be loaded; CL.THROTTLE is built in"),
     row("json.*", "there is no JSON module; store documents as strings or hashes"),
     row("ft.*", "there is no search module; keep indexes in sets or sorted sets"),
     row("ts.*", "there is no time series module; use sorted sets or streams"),

@@ -19,6 +19,15 @@ pub(crate) fn cursor(argument: &[u8]) -> Result<u64, CommandError> {
     cursor.ok_or(CommandError::Cursor)
 }
 
+/// What a scan command lists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scanned {
+    Keys,
+    Hash,
+    Set,
+    SortedSet,
+}
+
 /// The options of the scan commands.
 #[derive(Debug)]
 pub(crate) struct ScanOptions<'a> {
@@ -26,8 +35,8 @@ pub(crate) struct ScanOptions<'a> {
     pub(crate) count: usize,
     /// The `TYPE` option.
     pub(crate) kind: Option<&'a [u8]>,
-    /// The `NOVALUES` option.
-    pub(crate) names_only: bool,
+    no_values: bool,
+    no_scores: bool,
 }
 
 /// Returns the next cursor and the next elements that match the pattern.
@@ -45,10 +54,14 @@ pub(crate) fn walk<'a, P: Payload>(
 impl<'a> ScanOptions<'a> {
     /// Parses the options, starting at argument `at`.
     pub(crate) fn parse(args: Args<'a>, mut at: usize) -> Result<Self, CommandError> {
-        let mut options = Self { pattern: None, count: SCAN_COUNT_DEFAULT, kind: None, names_only: false };
+        let mut options =
+            Self { pattern: None, count: SCAN_COUNT_DEFAULT, kind: None, no_values: false, no_scores: false };
         while let Some(option) = args.get(at) {
-            if option.eq_ignore_ascii_case(b"novalues") {
-                options.names_only = true;
+            let [no_values, no_scores] =
+                [b"novalues", b"noscores"].map(|word| option.eq_ignore_ascii_case(word));
+            if no_values || no_scores {
+                options.no_values |= no_values;
+                options.no_scores |= no_scores;
                 at += 1;
                 continue;
             }
@@ -71,12 +84,19 @@ impl<'a> ScanOptions<'a> {
         Ok(options)
     }
 
-    /// Rejects options that the command does not support. `kind` and `names_only` say whether it supports
-    /// `TYPE` and `NOVALUES`.
-    pub(crate) fn only(self, kind: bool, names_only: bool) -> Result<Self, CommandError> {
-        match (self.kind.is_some() && !kind) || (self.names_only && !names_only) {
-            true => Err(CommandError::Syntax),
-            false => Ok(self),
+    /// Rejects the options that belong to another command.
+    pub(crate) fn only(self, scanned: Scanned) -> Result<Self, CommandError> {
+        let misplaced =
+            |option, command| CommandError::Other(format!("{option} option can only be used in {command}"));
+        match () {
+            () if self.kind.is_some() && scanned != Scanned::Keys => Err(CommandError::Syntax),
+            () if self.no_values && scanned != Scanned::Hash => Err(misplaced("NOVALUES", "HSCAN")),
+            () if self.no_scores && scanned != Scanned::SortedSet => Err(misplaced("NOSCORES", "ZSCAN")),
+            () => Ok(self),
         }
+    }
+
+    pub(crate) fn wants_only_names(&self) -> bool {
+        self.no_values || self.no_scores
     }
 }

@@ -3,6 +3,9 @@
 use crate::redis::commands::arguments::text;
 use crate::redis::protocol::{Args, CommandError};
 
+/// The latest time at which a field may expire, in milliseconds since the Unix epoch, as in Redis.
+const FIELD_EXPIRY_MS_LIMIT: i64 = ((1 << 48) - 2) >> 2;
+
 /// The unit and origin of an expiry argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TimeUnit {
@@ -24,6 +27,17 @@ impl TimeUnit {
         let milliseconds = value.checked_mul(self.milliseconds)?;
         let base = if self.relative { i64::try_from(now_ms).ok()? } else { 0 };
         milliseconds.checked_add(base)
+    }
+
+    /// Like `resolve`, but fails if `value` is negative or too large for a field of a hash.
+    pub(crate) fn resolve_for_field(
+        self,
+        value: i64,
+        now_ms: u64,
+        command: &'static str,
+    ) -> Result<u64, CommandError> {
+        let at_ms = self.resolve(value, now_ms).filter(|at_ms| value >= 0 && *at_ms <= FIELD_EXPIRY_MS_LIMIT);
+        at_ms.and_then(|at_ms| u64::try_from(at_ms).ok()).ok_or(CommandError::ExpireTime { command })
     }
 
     /// Like `resolve`, but fails unless `value` is positive, as `SET` requires.

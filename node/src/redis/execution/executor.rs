@@ -19,7 +19,7 @@ use crate::redis::command::{Action, Command, Control, Keys, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
 use crate::redis::protocol::{Args, BufferShare, CommandError, CommandResult, Reply, UNCOUNTED_BYTES};
 use crate::redis::server_state::{Client, RedisStats, ServerState, TransactionDetails};
-use crate::redis::session::Session;
+use crate::redis::session::{ReplyMode, Session};
 
 /// The number of arguments above which a request may take a millisecond or more.
 const MANY_ARGUMENTS: usize = 1_000;
@@ -368,7 +368,10 @@ impl Executor {
                 self.session.strong_watches.clear();
                 self.session.reset();
                 reply.switch_to(self.session.protocol);
-                reply.simple("RESET");
+                match self.session.reply_mode {
+                    ReplyMode::Off => self.session.switch_replies(ReplyMode::On, Some("RESET")),
+                    ReplyMode::On | ReplyMode::SkipNext => reply.simple("RESET"),
+                }
                 return Ok(());
             }
         }

@@ -90,6 +90,7 @@ fn events(
     let (first, second) = match exists {
         true if name == "xadd" && has_shrunk => ((class, name), Some((class, "xtrim"))),
         true if matches!(name, "expire" | "persist") => ((EXPIRE.0, name), None),
+        true if class == 'h' => ((class, name), (command.sets_expiry)(args).then_some((class, "hexpire"))),
         true => ((class, name), (command.sets_expiry)(args).then_some(EXPIRE)),
         false if name.ends_with("_from") => ((class, name), None),
         false if removes_elements => ((class, if name == "hexpire" { "hdel" } else { name }), Some(DELETED)),

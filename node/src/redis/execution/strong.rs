@@ -81,7 +81,10 @@ pub(super) fn exec(session: &mut Session, transaction: &mut TransactionState) ->
 
 fn is_supported(command: &Command) -> bool {
     match command.strong_use {
-        StrongUse::ByGroup => matches!(command.group, "string" | "generic") && command.keys != Keys::NONE,
+        StrongUse::ByGroup => {
+            matches!(command.group, "string" | "generic")
+                && (command.keys != Keys::NONE || command.has(flag::MOVABLE_KEYS))
+        }
         StrongUse::Keyless => true,
         StrongUse::Refused | StrongUse::ByHandler => false,
     }

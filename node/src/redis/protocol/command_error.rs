@@ -168,6 +168,8 @@ pub(crate) enum CommandError {
     FieldCount,
     #[error("ERR The `numfields` parameter must match the number of arguments")]
     FieldsMismatch,
+    #[error("ERR numfields should be greater than 0 and match the provided number of fields")]
+    FieldsMiscounted,
     #[error("ERR value is out of range, value must between -2147483648 and 2147483647")]
     NotA32BitInteger,
     #[error("ERR DB index is out of range")]

@@ -216,6 +216,7 @@ impl Connection<'_> {
                         return Ok(false);
                     }
                 }
+                self.pipeline.drop_unwanted_replies(&mut self.output);
                 self.pipeline.write_pushes(&mut self.output);
                 if batch == Batch::Closing {
                     // The connection outlives its last reply, and publishers must not count it meanwhile.

@@ -68,12 +68,14 @@ impl LocalConnection {
                 if pipeline.needs_barrier() && !pipeline.pass_barrier(&mut output).await {
                     break;
                 }
+                pipeline.drop_unwanted_replies(&mut output);
+                if batch == Batch::Blocked {
+                    pipeline.write_pushes(&mut output);
+                }
                 replies.unsplit(output.split());
             }
-            match batch {
-                Batch::Drained | Batch::Closing => break,
-                Batch::Blocked => pipeline.write_pushes(&mut output),
-                _ => {}
+            if matches!(batch, Batch::Drained | Batch::Closing) {
+                break;
             }
             match pipeline.wait(batch, &mut output, &has_left).await {
                 Waited::Ready => {}

@@ -9,6 +9,7 @@ mod key_log;
 mod key_search;
 mod long_change;
 mod messages;
+mod reply_mode;
 mod tracking;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +39,7 @@ pub(crate) use key_search::{
     KeySearch, Matches, SCAN_COUNT_LIMIT, keys_from, redis_type, write_keys, write_page,
 };
 pub(crate) use long_change::{LongChange, RemovedElements};
+pub(crate) use reply_mode::ReplyMode;
 pub(crate) use tracking::{Tracking, TrackingMode};
 
 /// The value that `RENAME` has prepared for the target. It is used only if neither key has changed since the
@@ -58,6 +60,7 @@ pub(crate) struct Session {
     /// The connection's entry in the list of clients.
     pub(crate) client: Arc<Client>,
     pub(crate) protocol: Protocol,
+    pub(crate) reply_mode: ReplyMode,
     pub(crate) authenticated: bool,
     /// The client's user. Only meaningful if `authenticated` is set.
     pub(crate) user: Arc<User>,
@@ -124,6 +127,7 @@ impl Session {
             server,
             client,
             protocol: Protocol::default(),
+            reply_mode: ReplyMode::default(),
             closing: false,
             in_transaction: false,
             in_script: false,

@@ -1,4 +1,4 @@
-//! `DEL`, `UNLINK` and `DELEX`.
+//! `DEL`, `UNLINK`, `DELEX` and `DELIFEQ`.
 
 use crate::redis::commands::arguments::string;
 use crate::redis::commands::strings::set_options::Comparison;
@@ -21,7 +21,20 @@ pub(crate) fn delex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
         4 => Comparison::parse(args, 2).ok_or(CommandError::Syntax)?,
         _ => return Err(CommandError::Arity { command: "delex" }),
     };
-    let is_deleted = session.engine.write(args.at(1), |key| {
+    delete_if(comparison, session, args.at(1), reply)
+}
+
+pub(crate) fn delifeq(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    delete_if(Comparison::equal_to(args.at(2)), session, args.at(1), reply)
+}
+
+fn delete_if(
+    comparison: Comparison<'_>,
+    session: &Session,
+    key: &[u8],
+    reply: &mut Reply<'_>,
+) -> CommandResult {
+    let is_deleted = session.engine.write(key, |key| {
         let current = string(key.view())?;
         Ok::<_, CommandError>(current.is_some_and(|current| comparison.holds(Some(&current))) && key.delete())
     })??;

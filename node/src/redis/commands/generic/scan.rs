@@ -3,7 +3,7 @@
 use crate::base::database::name_of;
 use crate::base::glob;
 use crate::redis::commands::arguments::owned;
-use crate::redis::commands::collection_scan::{ScanOptions, cursor};
+use crate::redis::commands::collection_scan::{ScanOptions, Scanned, cursor};
 use crate::redis::commands::type_names::type_called;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::{
@@ -17,7 +17,7 @@ pub(crate) fn scan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     if cursor >= CURSORS_END {
         return Err(CommandError::Cursor);
     }
-    let options = ScanOptions::parse(args, 2)?.only(true, false)?;
+    let options = ScanOptions::parse(args, 2)?.only(Scanned::Keys)?;
     let kind = options.kind.map(type_called);
     let spans = session.spans_cluster()?;
     if spans || session.are_keys_scattered() {

@@ -7,8 +7,6 @@ use crate::redis::commands::hashes::fields::fields;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
 
-/// The latest time at which a field may expire, in milliseconds since the Unix epoch, as in Redis.
-const FIELD_EXPIRY_MS_LIMIT: i64 = ((1 << 48) - 2) >> 2;
 /// No such field, or no such key.
 const NO_FIELD: i64 = -2;
 /// The field does not expire.
@@ -33,7 +31,7 @@ fn fields_start(args: Args<'_>, at: usize, count: CommandError) -> Result<usize,
 }
 
 /// Returns the field's optional expiry, or `None` if the field does not exist.
-fn expiry_of(key: &Writer<'_>, field: &[u8]) -> Option<Option<u64>> {
+pub(super) fn expiry_of(key: &Writer<'_>, field: &[u8]) -> Option<Option<u64>> {
     let view = key.view()?;
     view.map()?.member(field, view.now_ms()).map(rumour_crdt::Member::expires_at_ms)
 }
@@ -75,30 +73,30 @@ fn expire(
     if value < 0 {
         return Err(CommandError::NegativeExpireTime);
     }
-    let at_ms = unit.resolve(value, engine.now_ms()).filter(|at_ms| *at_ms <= FIELD_EXPIRY_MS_LIMIT);
-    let at_ms = at_ms.and_then(|at_ms| u64::try_from(at_ms).ok());
-    let at_ms = at_ms.ok_or(CommandError::ExpireTime { command })?;
+    let at_ms = unit.resolve_for_field(value, engine.now_ms(), command)?;
     let condition = args.get(3).and_then(ExpireCondition::option);
     let from = if condition.is_some() { 4 } else { 3 };
     let first = fields_start(args, from, CommandError::FieldsNotPositive)?;
     let condition = condition.unwrap_or_default();
     change_each(session, args, first, reply, |key, field, present| {
-        if !condition.holds(present, at_ms) {
-            return Ok(NOT_SET);
-        }
-        if at_ms <= key.now_ms() {
-            key.map()?.remove(field);
-            return Ok(DELETED);
-        }
-        if !key.map()?.expire_at(field, Some(at_ms)) {
-            // The field is currently a counter. Only a plain value can expire, so replace the counter with
-            // its total.
-            let view = key.view();
-            let total = view.and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
-            key.map()?.put(field, total.unwrap_or_default(), Some(at_ms));
-        }
-        Ok(SET)
+        if condition.holds(present, at_ms) { expire_field(key, field, at_ms) } else { Ok(NOT_SET) }
     })
+}
+
+/// Sets the expiry of a field that exists, and returns the code that `HEXPIRE` reports.
+pub(super) fn expire_field(key: &mut Writer<'_>, field: &[u8], at_ms: u64) -> Result<i64, CommandError> {
+    if at_ms <= key.now_ms() {
+        key.map()?.remove(field);
+        return Ok(DELETED);
+    }
+    if !key.map()?.expire_at(field, Some(at_ms)) {
+        // The field is currently a counter. Only a plain value can expire, so replace the counter with
+        // its total.
+        let view = key.view();
+        let total = view.and_then(|view| Some(view.map()?.member(field, view.now_ms())?.text()));
+        key.map()?.put(field, total.unwrap_or_default(), Some(at_ms));
+    }
+    Ok(SET)
 }
 
 pub(crate) fn hexpire(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {

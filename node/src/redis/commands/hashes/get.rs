@@ -31,7 +31,7 @@ pub(crate) fn hmget(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 }
 
 /// Replies with the value of a field, or with null.
-fn write_text(reply: &mut Reply<'_>, map: Option<View<'_>>, field: &[u8]) {
+pub(super) fn write_text(reply: &mut Reply<'_>, map: Option<View<'_>>, field: &[u8]) {
     let write = |field: ElementRef<'_>| match field.plain_text() {
         Some(text) => reply.bulk(text),
         None => reply.bulk(field.text()),

@@ -1,6 +1,7 @@
 //! Commands about hashes.
 
 pub(crate) mod expire;
+pub(crate) mod extended;
 pub(crate) mod fields;
 pub(crate) mod get;
 pub(crate) mod incr;

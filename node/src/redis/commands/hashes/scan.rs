@@ -1,6 +1,6 @@
 //! `HSCAN`.
 
-use crate::redis::commands::collection_scan::{ScanOptions, cursor, walk};
+use crate::redis::commands::collection_scan::{ScanOptions, Scanned, cursor, walk};
 use crate::redis::commands::hashes::fields::fields;
 use crate::redis::commands::hashes::get::{Parts, write_field};
 use crate::redis::protocol::{Args, CommandResult, Reply};
@@ -15,12 +15,12 @@ pub(crate) fn hscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
             reply.array(0);
             return Ok(());
         };
-        let options = ScanOptions::parse(args, 3)?.only(false, true)?;
+        let options = ScanOptions::parse(args, 3)?.only(Scanned::Hash)?;
         let (next, found) = walk(fields, cursor, &options, now_ms);
-        let parts = if options.names_only { Parts::Names } else { Parts::Both };
+        let parts = if options.wants_only_names() { Parts::Names } else { Parts::Both };
         reply.array(2);
         reply.bulk(next.to_string());
-        reply.array(if options.names_only { found.len() } else { found.len() * 2 });
+        reply.array(if options.wants_only_names() { found.len() } else { found.len() * 2 });
         for field in found {
             write_field(reply, parts, field);
         }

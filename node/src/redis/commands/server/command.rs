@@ -1,5 +1,6 @@
 //! `COMMAND`: describes the command table.
 
+use crate::base::glob;
 use crate::redis::command::{Command, CommandTable};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 
@@ -25,6 +26,25 @@ pub(crate) fn info(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) 
             None => reply.null(),
         }
     }
+    Ok(())
+}
+
+/// Handles `COMMAND LIST [FILTERBY MODULE name | ACLCAT category | PATTERN pattern]`.
+pub(crate) fn list(table: &CommandTable, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    let passes: fn(&Command, &[u8]) -> bool = match args.get(3).map(<[u8]>::to_ascii_lowercase).as_deref() {
+        _ if args.len() == 2 => |_, _| true,
+        _ if args.len() != 5 || !args.at(2).eq_ignore_ascii_case(b"filterby") => {
+            return Err(CommandError::Syntax);
+        }
+        Some(b"module") => |_, _| false,
+        Some(b"aclcat") => |command, wanted| {
+            command.category_names().any(|name| wanted.eq_ignore_ascii_case(&name.as_bytes()[1..]))
+        },
+        Some(b"pattern") => |command, pattern| glob::matches(pattern, command.name.as_bytes(), true),
+        _ => return Err(CommandError::Syntax),
+    };
+    let chosen = table.with_subcommands().filter(|command| passes(command, args.get(4).unwrap_or_default()));
+    reply.bulk_array(Vec::from_iter(chosen.map(|command| command.name)).into_iter());
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! `LATENCY`, `MEMORY USAGE` and `MONITOR`.
+//! `LATENCY`, `MEMORY USAGE`, `MODULE LIST` and `MONITOR`.
 
 use crate::redis::commands::arguments::integer;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -67,5 +67,10 @@ pub(crate) fn monitor(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>)
     session.server.monitors.add(&session.client);
     session.is_monitor = true;
     reply.ok();
+    Ok(())
+}
+
+pub(crate) fn modules(_: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    reply.array(0);
     Ok(())
 }

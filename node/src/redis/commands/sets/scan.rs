@@ -2,7 +2,7 @@
 
 use rumour_crdt::OwnedName;
 
-use crate::redis::commands::collection_scan::{ScanOptions, cursor, walk};
+use crate::redis::commands::collection_scan::{ScanOptions, Scanned, cursor, walk};
 use crate::redis::commands::sets::members::members;
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
@@ -12,7 +12,7 @@ pub(crate) fn sscan(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
     let (next, found) = session.engine.read(args.at(1), |view| {
         let now_ms = view.map_or(0, |view| view.now_ms());
         let Some(fields) = members(view)? else { return Ok((0, Vec::new())) };
-        let options = ScanOptions::parse(args, 3)?.only(false, false)?;
+        let options = ScanOptions::parse(args, 3)?.only(Scanned::Set)?;
         let (next, found) = walk(fields, cursor, &options, now_ms);
         Ok::<_, CommandError>((
             next,

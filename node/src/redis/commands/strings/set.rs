@@ -1,12 +1,14 @@
 //! `SET` and the other commands that replace whole values.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::engine::{Condition, SetExpiry, SetOptions, Writer};
 use crate::redis::commands::arguments::{integer, owned, string};
 use crate::redis::commands::expiry_options::TimeUnit;
 use crate::redis::commands::strings::set_options::{Options, Verb};
-use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
+use crate::redis::protocol::{Args, CommandError, CommandResult, Reply, parse_i64};
 use crate::redis::session::Session;
 
 pub(crate) fn set(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
@@ -129,5 +131,48 @@ pub(crate) fn msetnx(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
         }
     }
     reply.integer(i64::from(free));
+    Ok(())
+}
+
+/// Returns the positions of the keys and values of `MSETEX`. They may exceed the request.
+pub(crate) fn counted_pairs(args: Args<'_>) -> Option<Range<usize>> {
+    let count = args.get(1).and_then(parse_i64).and_then(|count| i32::try_from(count).ok())?;
+    let count = usize::try_from(count).ok().filter(|count| *count > 0)?;
+    Some(2..count.checked_mul(2)?.checked_add(2)?)
+}
+
+fn parse_msetex(args: Args<'_>) -> Result<(Range<usize>, Options<'_>), CommandError> {
+    let pairs = counted_pairs(args)
+        .ok_or_else(|| CommandError::Other("invalid numkeys value or out of range".to_owned()))?;
+    if pairs.end > args.len() {
+        return Err(CommandError::Syntax);
+    }
+    let options = Options::parse(args, pairs.end, Verb::SetMany)?;
+    Ok((pairs, options))
+}
+
+/// Returns whether a valid `MSETEX` has options that pass `test`.
+pub(crate) fn msetex_has<'a>(args: Args<'a>, test: fn(&Options<'a>) -> bool) -> bool {
+    parse_msetex(args).is_ok_and(|(_, options)| test(&options))
+}
+
+/// Handles `MSETEX`. Runs exclusively. If one write fails, the earlier keys stay set.
+pub(crate) fn msetex(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
+    let ((pairs, options), engine) = (parse_msetex(args)?, &session.engine);
+    let (keys, expiry) = (pairs.step_by(2), options.expiry(engine.now_ms(), "msetex")?);
+    let holds = options.condition == Condition::Always || {
+        session.suggest_routing(args.at(2));
+        keys.clone().all(|at| options.condition.holds(engine.exists(args.at(at))))
+    };
+    if holds {
+        for at in keys {
+            engine.set(
+                args.at(at),
+                owned(args.at(at + 1)),
+                SetOptions { expiry, condition: Condition::Always },
+            )?;
+        }
+    }
+    reply.integer(holds.into());
     Ok(())
 }

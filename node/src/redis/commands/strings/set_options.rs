@@ -1,14 +1,19 @@
-//! The options of `SET` and `GETEX`.
+//! The options of `SET` and `GETEX`, and of their forms for several keys or fields.
 
 use crate::engine::{Condition, SetExpiry};
 use crate::redis::commands::arguments::integer;
 use crate::redis::commands::expiry_options::TimeUnit;
 use crate::redis::protocol::{Args, CommandError};
 
-/// The command whose options are parsed. `SET` and `GETEX` accept different options.
+/// The command whose options are parsed. Each accepts different options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Verb {
     Set,
+    /// `MSETEX`.
+    SetMany,
+    /// `HSETEX`.
+    SetFields,
+    /// `GETEX` and `HGETEX`.
     Get,
 }
 
@@ -27,6 +32,10 @@ impl<'a> Comparison<'a> {
         (wants_equal || option.eq_ignore_ascii_case(b"ifne")).then_some(Self { wants_equal, value })
     }
 
+    pub(crate) fn equal_to(value: &'a [u8]) -> Self {
+        Self { wants_equal: true, value }
+    }
+
     /// A missing key equals no value.
     pub(crate) fn holds(self, current: Option<&[u8]>) -> bool {
         (current == Some(self.value)) == self.wants_equal
@@ -36,9 +45,11 @@ impl<'a> Comparison<'a> {
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Options<'a> {
     pub(crate) condition: Condition,
+    /// `FNX` or `FXX`.
+    pub(crate) field_condition: Condition,
     /// `IFEQ` or `IFNE`.
     pub(crate) comparison: Option<Comparison<'a>>,
-    keep_ttl: bool,
+    pub(crate) keep_ttl: bool,
     expiry: Option<(TimeUnit, &'a [u8])>,
     /// `PERSIST`: remove the expiry.
     pub(crate) persist: bool,
@@ -51,7 +62,7 @@ impl<'a> Options<'a> {
     /// conflicting one.
     pub(crate) fn parse(args: Args<'a>, mut at: usize, verb: Verb) -> Result<Self, CommandError> {
         let mut options = Self::default();
-        let set = verb == Verb::Set;
+        let (set, has_fields) = (verb != Verb::Get, verb == Verb::SetFields);
         while let Some(option) = args.get(at) {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             at += 1;
@@ -59,13 +70,17 @@ impl<'a> Options<'a> {
                 options.condition = Condition::IfAbsent;
             } else if set && is("xx") && options.condition != Condition::IfAbsent {
                 options.condition = Condition::IfPresent;
-            } else if set
+            } else if has_fields && is("fnx") && options.field_condition != Condition::IfPresent {
+                options.field_condition = Condition::IfAbsent;
+            } else if has_fields && is("fxx") && options.field_condition != Condition::IfAbsent {
+                options.field_condition = Condition::IfPresent;
+            } else if verb == Verb::Set
                 && options.comparison.is_none()
                 && let Some(comparison) = Comparison::parse(args, at - 1)
             {
                 options.comparison = Some(comparison);
                 at += 1;
-            } else if set && is("get") {
+            } else if verb == Verb::Set && is("get") {
                 options.get = true;
             } else if set && is("keepttl") && options.expiry.is_none() {
                 options.keep_ttl = true;
@@ -92,6 +107,25 @@ impl<'a> Options<'a> {
             return Err(CommandError::Syntax);
         }
         Ok(options)
+    }
+
+    pub(crate) fn sets_expiry(&self) -> bool {
+        self.expiry.is_some()
+    }
+
+    /// Returns whether the effect of a write depends on what exists.
+    pub(crate) fn depends(&self) -> bool {
+        self.condition != Condition::Always || self.field_condition != Condition::Always || self.keep_ttl
+    }
+
+    /// Like [`expiry`](Self::expiry), for fields of a hash, which also accept zero.
+    pub(crate) fn field_expiry(&self, now_ms: u64, command: &'static str) -> Result<SetExpiry, CommandError> {
+        match self.expiry {
+            Some((unit, value)) => {
+                unit.resolve_for_field(integer(value)?, now_ms, command).map(SetExpiry::At)
+            }
+            None => self.expiry(now_ms, command),
+        }
     }
 
     pub(crate) fn expiry(&self, now_ms: u64, command: &'static str) -> Result<SetExpiry, CommandError> {

@@ -110,6 +110,12 @@ impl Pipeline {
             || self.routing.routed_for.is_some()
     }
 
+    /// Removes the replies that the client has declined. Call it after the barrier, and before any pushes are written.
+    #[inline]
+    pub(crate) fn drop_unwanted_replies(&mut self, output: &mut BytesMut) {
+        self.executor.session.drop_unwanted_replies(output);
+    }
+
     /// Writes the pending messages and invalidations. All earlier reads have their replies by then, so no reply
     /// with an older value can follow its invalidation.
     pub(crate) fn write_pushes(&mut self, output: &mut BytesMut) {
