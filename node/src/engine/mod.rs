@@ -141,6 +141,8 @@ pub struct Engine {
     written: Option<Arc<Mutex<Option<SlotSet>>>>,
     /// The cached current time, while the time is [held](Self::freeze_time).
     held_ms: Option<u64>,
+    /// Whether other clients may be waiting for this handle's pipeline, so that it must not wait for theirs.
+    holds_turn: bool,
     /// The listener ID of the client that writes through this handle, if that client tracks changes.
     listener: Option<u64>,
     /// The hit and miss counters for lookups through this handle, if counting is enabled.
@@ -180,6 +182,7 @@ impl Engine {
             written: None,
             listener: None,
             held_ms: None,
+            holds_turn: false,
             lookups: None,
             trace: None,
             #[cfg(feature = "redis")]
@@ -221,14 +224,14 @@ impl Engine {
     /// time while its own clock is faulty.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.held_ms.unwrap_or_else(|| self.inner.clock.now_ms())
+        self.held_ms.unwrap_or_else(|| self.inner.clock.data_ms())
     }
 
     /// Reads the clock once and uses that time for all operations on this handle until it is
     /// [released](Self::unfreeze_time). Release it soon.
     #[cfg(feature = "redis")]
     pub(crate) fn freeze_time(&mut self) {
-        self.held_ms = Some(self.inner.clock.now_ms());
+        self.held_ms = Some(self.inner.clock.data_ms());
     }
 
     #[cfg(feature = "redis")]
@@ -245,7 +248,7 @@ impl Engine {
         run: impl FnOnce(&mut T) -> R,
     ) -> R {
         let replica = engine(owner).inner.clone();
-        let (standstill, at_ms) = replica.store.standstill().begin(|| replica.clock.now_ms());
+        let (standstill, at_ms) = replica.store.standstill().begin(|| replica.clock.data_ms());
         engine(owner).held_ms = Some(at_ms);
         let result = run(owner);
         // The time that a batch had cached before is out of date.

@@ -119,6 +119,7 @@ impl Engine {
         let keys: Vec<Bytes> = keys.into_iter().map(|key| buffer.split_to(key.len())).collect();
         // Create the guard before the first await, so that the keys are unpinned if this future is dropped.
         let mut kept = PinGuard::new(&self.inner, keys.clone());
+        self.inner.store_unstored_of(&keys);
         self.inner.read_keys_from_disk(&keys).await;
         if !is_read {
             self.note_absent_keys(&keys);
@@ -141,7 +142,15 @@ impl Engine {
         }
         self.count_fetched(&lacking, &fetched);
         self.apply_fetched(&mut kept, fetched, intent);
+        self.await_forwarded(&lacking).await;
         kept
+    }
+
+    /// Waits until the pipelines whose forwarded updates a fetch of `keys` may have seen have taken full effect.
+    pub(super) async fn await_forwarded(&self, keys: &[Bytes]) {
+        if !self.holds_turn && !self.serves_all() {
+            self.services().reads.await_turns(keys).await;
+        }
     }
 
     /// Pins the keys of a change that has several steps, so that an eviction cannot fail a later step. Returns the
@@ -241,7 +250,7 @@ impl PinGuard {
     }
 
     /// Returns a guard that pins nothing.
-    pub(super) fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self {
             keys: None,
             unpinned: None,
@@ -269,6 +278,12 @@ impl PinGuard {
     pub fn check(&self, key: &[u8]) -> Result<(), CacheError> {
         let is_given_up = self.unpinned.as_ref().is_some_and(|replica| !replica.store.serves(key));
         if is_given_up || self.unsure.contains(key) { Err(CacheError::Unanswered) } else { Ok(()) }
+    }
+
+    /// Returns whether the guard pins any key.
+    #[cfg(feature = "redis")]
+    pub(super) fn has_pins(&self) -> bool {
+        self.keys.is_some()
     }
 
     /// Returns whether [`check`](Self::check) may fail for any key.

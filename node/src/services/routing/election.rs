@@ -327,11 +327,11 @@ impl Serve<Announcement> for RoutingService {
         poll_until(deadline, || !has_resigned || !self.links.awaits(&peer)).await;
         // Take the answer first: slots that this node gives up during the drain may have later writes.
         let mut answer = self.announcement(&peer, false);
-        if is_claim {
-            if !self.end_term(deadline).await || !self.drain_to(&peer, deadline + DRAIN_RESERVE).await {
-                // A script or a transfer is still running, so the claimant must try again.
-                answer.candidacy.keeps = SlotSet::all();
-            }
+        if is_claim
+            && !(self.end_term(deadline).await && self.drain_to(&peer, deadline + DRAIN_RESERVE).await)
+        {
+            // A script or a transfer is still running, so the claimant must try again.
+            answer.candidacy.keeps = SlotSet::all();
         }
         Ok(answer)
     }

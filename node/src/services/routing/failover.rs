@@ -57,7 +57,6 @@ impl RoutingService {
     }
 
     /// Returns whether routed commands should be refused at once.
-    #[cfg(feature = "redis")]
     pub(crate) fn is_cut_off(&self) -> bool {
         self.state.read().primaries.is_cut_off()
     }
@@ -106,8 +105,8 @@ impl RoutingService {
             return;
         };
         let (peers, next) = (self.state.read().connected.clone(), Instant::now() + BEAT_PAUSE);
-        for peer in peers.iter().cloned() {
-            let (service, incarnation) = (self.clone(), peer.info().incarnation);
+        for peer in peers.iter() {
+            let (service, peer, incarnation) = (self.clone(), peer.clone(), peer.info().incarnation);
             self.heartbeats.spawn(&self.peers, incarnation, async move {
                 if ask_or_close(&peer, heartbeat).await == Some(true) {
                     service.update(|primaries| primaries.handle_grant(incarnation, &heartbeat));

@@ -47,6 +47,9 @@ pub(crate) struct TermGuard {
     _term: Arc<()>,
     /// Must be [confirmed](RoutingService::confirm) before a reply shows a write that is still being replicated.
     pub(crate) mandate: Mandate,
+    /// Whether this node leads all slots, so that a batch need not ask for each.
+    #[cfg(feature = "redis")]
+    pub(crate) has_all_slots: bool,
 }
 
 pub(crate) struct RoutingService {

@@ -51,7 +51,7 @@ impl RoutingService {
             route: self.peers.replica.route.to_string(),
             has_one_primary: primaries.has_one_primary(),
             primary: primaries.primary_of_all().cloned(),
-            slots: primaries.led_slots() as u64,
+            slots: primaries.leads().len() as u64,
             forwarded: counts.forwarded.get(),
             unanswered: counts.unanswered.get(),
             spanning: counts.spanning.get(),

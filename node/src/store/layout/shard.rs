@@ -14,6 +14,7 @@ use super::record::{Held, Record};
 use super::slots::{Counts, Slot, SlotMut};
 use super::table_place::TablePlace;
 use crate::store::coherence::recent_evictions::RecentEvictions;
+use crate::store::disk_index::OnDisk;
 use crate::store::eviction::access::{Usage, settled};
 use crate::store::eviction::hints::Hint;
 use crate::store::eviction::newcomers::Newcomer;
@@ -463,6 +464,13 @@ impl Shard {
         }
         self.due.end_shard();
         (None, seen)
+    }
+
+    /// Returns the entries on disk whose values have expired by `now_ms`.
+    pub(in crate::store) fn expired_on_disk(&self, now_ms: u64) -> impl Iterator<Item = &OnDisk> {
+        let reached = move |from| self.due.next_reached(from, Due { local_ms: 0, agreed_ms: now_ms + 1 });
+        let slots = std::iter::successors(reached(0), move |slot| reached(slot + 1));
+        slots.flat_map(|slot| self.slots[slot].on_disk.all()).filter(move |it| it.ends_at_ms() <= now_ms)
     }
 
     /// Starts the expiry of a slot with its entries on disk.

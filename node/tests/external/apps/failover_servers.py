@@ -11,6 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 from servers import NODES, READY_SECONDS_LIMIT, Cluster, Servers, free_ports
 
 RECIPE = Path(__file__).resolve().parents[4] / "deploy/haproxy/haproxy.cfg"
@@ -18,7 +20,7 @@ MASTER = "mymaster"
 
 
 def ask(port: int, *command: str) -> Any:
-    with redis.Redis("127.0.0.1", port, socket_timeout=10, protocol=2, decode_responses=True, retry=None) as client:
+    with redis.Redis("127.0.0.1", port, socket_timeout=10, protocol=2, decode_responses=True, retry=Retry(NoBackoff(), 0)) as client:
         return client.execute_command(*command)
 
 

@@ -90,7 +90,8 @@ fn release_only_two_of_seven_die_together() {
 }
 
 #[test]
-fn two_of_three_restart_together() {
+#[ignore = "too slow for the gate"]
+fn release_only_two_of_three_restart_together() {
     let mut nodes = filled_cluster(&specs(3));
     for signal in ["KILL", "TERM"] {
         nodes[1..].iter().for_each(|node| node.signal(signal));
@@ -117,7 +118,8 @@ fn two_of_three_restart_together() {
 }
 
 #[test]
-fn one_of_three_is_down_and_another_restarts() {
+#[ignore = "too slow for the gate"]
+fn release_only_one_of_three_is_down_and_another_restarts() {
     let mut nodes = filled_cluster(&specs(3));
     nodes.pop();
     restart(&mut nodes[1]);
@@ -195,6 +197,13 @@ fn release_only_25_nodes_form_a_cluster_in_four_configurations() {
     wait_settled(&nodes);
     let number = nodes[0].status()["configuration"]["number"].as_u64();
     assert!(number <= Some(4), "{}", nodes[0].ask("config-history").unwrap());
+}
+
+#[test]
+fn partition_majority_needs_every_key_on_every_node() {
+    let spec = Spec::keyed(&TempDir::new(), "a");
+    assert!(spec.clone().with("--partition", "majority").fails(2).contains("set replicas to all"));
+    assert!(spec.with("--partition", "most").fails(2).contains("`continue` or `majority`"));
 }
 
 #[test]

@@ -12,6 +12,9 @@ mod request;
 mod routed;
 mod runs;
 mod sentinel;
+#[cfg(test)]
+mod tests;
+mod turns;
 mod waits;
 
 use std::sync::Arc;
@@ -46,6 +49,8 @@ pub(crate) enum Batch {
     Routed,
     /// Write the replies, wait until the latest request is unblocked, and continue.
     Blocked,
+    /// Write the replies, let the waiters of the next request's keys go first, and continue.
+    Reserved,
     /// Write the replies and close the connection.
     Closing,
 }
@@ -73,6 +78,9 @@ pub(crate) struct Pipeline {
     spans: CommandSpans,
     routing: routed::Routing,
     blocked: Option<Box<blocking::Blocked>>,
+    /// The fingerprint of the latest blocking request, if it has found nothing.
+    timed_out: Option<u64>,
+    turns: turns::Turns,
     /// Whether the peers were asked for the scripts of the next request.
     pub(super) has_fetched_scripts: bool,
 }
@@ -89,6 +97,8 @@ impl Pipeline {
             requests: 0,
             routing: routed::Routing::default(),
             blocked: None,
+            timed_out: None,
+            turns: turns::Turns::default(),
             has_fetched_scripts: false,
         }
     }
