@@ -178,10 +178,11 @@ impl Replica {
     /// Handles a peer that has left. It may be an owner that returns without the changes that were queued for
     /// it, so all foreign copies are offered to their owners again.
     pub(crate) fn forget_peer(&self, peer: &NodeId) {
-        self.store_unstored();
-        let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
-        self.departing.lock().unsent.extend(foreign_copies);
-        self.fanout.forget(peer);
+        self.with_all_stored(|| {
+            let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
+            self.departing.lock().unsent.extend(foreign_copies);
+            self.fanout.forget(peer);
+        });
     }
 
     /// Records that a sync session with `peer` has succeeded. It has not delivered any foreign keys.
@@ -207,9 +208,8 @@ impl Replica {
 
     /// Handles a peer that has restarted with no data. Sync fills it, so only foreign keys stay queued.
     pub(crate) fn restart_queue(&self, peer: &NodeId) {
-        self.store_unstored();
         let queue = self.fanout.queue(peer);
-        queue.outbox.lock().clear(|key| self.store.is_foreign(key));
+        self.with_all_stored(|| queue.outbox.lock().clear(|key| self.store.is_foreign(key)));
         queue.wake.notify_one();
     }
 

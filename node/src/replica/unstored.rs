@@ -30,6 +30,14 @@ impl Replica {
         }
     }
 
+    /// Calls `run`, which may drop records from a log, while every foreign write has a copy.
+    pub(super) fn with_all_stored(&self, run: impl FnOnce()) {
+        self.fanout.requiring_copies(|| {
+            self.store_unstored();
+            run();
+        });
+    }
+
     /// Returns the number of foreign copies, including those of the writes that only the logs had.
     pub(crate) fn count_foreign_copies(&self) -> usize {
         self.store_unstored();

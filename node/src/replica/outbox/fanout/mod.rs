@@ -57,6 +57,8 @@ struct PeerQueues {
     routing: Option<Routing>,
     /// A number that rises whenever the routing or the set of queues changes.
     routings: u64,
+    /// The number of callers that need every foreign write to be stored.
+    requiring_copies: usize,
     created: u32,
 }
 

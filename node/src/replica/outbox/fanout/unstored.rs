@@ -15,13 +15,24 @@ impl Fanout {
     /// are connected and keep up, and this node is not among them.
     pub(crate) fn routing_for_unstored(&self, slot: u16, now_ms: u64) -> Option<u64> {
         let queues = self.queues.read();
-        let (routing, mut ready) = (queues.routing.as_ref()?, 0);
+        let (routing, mut ready) = (queues.routing.as_ref().filter(|_| queues.requiring_copies == 0)?, 0);
         for (queue, is_owner) in routing.of(slot) {
             let oldest = Hlc::from_bits(queue.transit_from.load(SeqCst));
             (is_owner && oldest.millis() >= now_ms.saturating_sub(BACKLOG_MS_MAX)).then_some(())?;
             ready += 1;
         }
         (ready > 0 && ready == routing.copies(slot)).then_some(queues.routings)
+    }
+
+    /// Calls `run` while no write may stay unstored. Those that have begun are stored when they are appended.
+    pub(crate) fn requiring_copies(&self, run: impl FnOnce()) {
+        {
+            let mut queues = self.queues.write();
+            queues.requiring_copies += 1;
+            queues.routings += 1;
+        }
+        run();
+        self.queues.write().requiring_copies -= 1;
     }
 
     /// Prepares for the unstored records of a buffer that is about to be appended.
