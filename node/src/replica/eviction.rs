@@ -17,7 +17,7 @@ use crate::store::{Capacity, Confirmed, Hooks, OwnerSlots, OwnerView};
 const QUEUEING_MS: u64 = 20;
 
 /// For this long after a copy, a writer may not know yet that this node holds its slot.
-const NEW_OWNER_GRACE: Duration = Duration::from_secs(2);
+pub(crate) const NEW_OWNER_GRACE: Duration = Duration::from_secs(2);
 
 /// A peer's write waits for compaction only until it is this old, so that quorums do not time out.
 const GROWTH_WAIT_MS: u64 = 500;
@@ -113,7 +113,11 @@ impl Replica {
             actors.iter().map(|&actor| OwnerView { actor, is_connected: is_connected(actor) }),
         );
         let before = Hlc::from_parts(self.clock.send_time().millis().saturating_sub(QUEUEING_MS), 0);
-        let confirmed = self.fanout.confirmed(before.min(self.logged_until()));
+        let mut confirmed = self.fanout.confirmed(before.min(self.logged_until()));
+        if self.clock.minted() == 0 {
+            // Otherwise no merged state would be confirmed for any owner until a joining node has synced with it.
+            confirmed = actors.iter().map(|owner| (*owner, before)).collect();
+        }
         let (mut filling, clock) = (self.filling.lock(), self.clock.send_time());
         if filling.started == Hlc::ZERO {
             filling.started = clock;

@@ -25,7 +25,7 @@ mod view;
 pub(crate) mod watermarks;
 mod write_scope;
 
-pub(crate) use eviction::Filling;
+pub(crate) use eviction::{Filling, NEW_OWNER_GRACE};
 pub(crate) use loading::LATEST;
 pub(crate) use near_reads::Near;
 pub(crate) use on_change::ChangeCause;

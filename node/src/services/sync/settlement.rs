@@ -13,6 +13,7 @@ use super::messages::Stage;
 use super::{Purge, Settlement, SyncService};
 use crate::base::worker;
 use crate::peers::{PeerError, Rpc, Serve, actor_of, malformed, unavailable};
+use crate::replica::NEW_OWNER_GRACE;
 use crate::replica::outbox::HandoffStatus;
 use crate::replica::watermarks::later;
 use crate::store::{Handover, Purged, SlotContents};
@@ -140,6 +141,7 @@ impl SyncService {
         store.note_evictions();
         let doubted = store.peers().debts.take_over(&handover, clock);
         self.peers.trace_progress(format_args!("is handed a debt to {}", handover.creditor));
+        let doubted = doubted.filter(|(_, until)| !self.has_started_after_fill(handover.creditor, *until));
         if let Some((slots, until)) = doubted {
             let mut purged = Purged::default();
             let slots: Vec<u16> = slots.iter().collect();
@@ -157,7 +159,8 @@ impl SyncService {
             if purged.kept > 0 || purged.dropped > 0 && !capacity.is_full || is_creditor && !capacity.may_lack
             {
                 self.replica.request_repairs();
-            } else if is_creditor || purged.dropped > 0 {
+            }
+            if purged.kept > 0 || is_creditor || purged.dropped > 0 {
                 // New owners may have copied stale values that this node has evicted since.
                 store.peers().confirmations.request_repairs_if_gained(handover.debt.oldest(), clock);
             }
@@ -168,6 +171,17 @@ impl SyncService {
             );
         }
         Ok(self.replica.clock.send_time())
+    }
+
+    /// Returns whether a creditor has started only after this node's fill, which counts until `filled`. This node
+    /// cannot have copied its stale values then.
+    fn has_started_after_fill(&self, creditor: ActorId, filled: Hlc) -> bool {
+        let Some(peer) = self.peers.by_incarnation(creditor.get()) else { return false };
+        let skew_ms = self.replica.clock.max_skew().as_millis() as u64;
+        // Its own clock may be wrong, and this node may have met it late.
+        let met_ms = self.replica.store.peers().confirmations.met_at(creditor).millis();
+        let started_ms = peer.info().started_ms.saturating_sub(skew_ms).min(met_ms);
+        later(Hlc::from_parts(started_ms, 0), NEW_OWNER_GRACE) > filled
     }
 
     /// Adopts a peer's horizon for the unfilled slots that this node is about to copy from that peer.

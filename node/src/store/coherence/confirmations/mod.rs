@@ -90,7 +90,9 @@ impl Confirmations {
                 && !(&(&now.owned | &now.former) & &!&before.owned).is_empty()
                 && before != now
             {
-                (owner.gained, owner.repair_wanted) = (clock, clock);
+                owner.gained = clock;
+                owner.note_missed(clock);
+                owner.note_suspected(clock);
                 owner.copied_until = owner.copied_until.min(self.floor);
             }
             owner.slots = slots;
@@ -208,10 +210,11 @@ impl Confirmations {
     }
 
     /// Returns the time through which an owner has the writes of every writer. For disconnected writers, a
-    /// completed repair counts as confirmation.
+    /// completed repair counts as confirmation. A repair that is due for another reason does not take that back, or
+    /// each would cause debts, and their purges the next repair.
     fn merged_until(&self, owner: ActorId) -> Hlc {
         let relayed = self.owners.get(&owner).map_or(Hlc::MAX, |owner| owner.before_relayed);
-        let repaired = self.has_all_until(owner).min(relayed);
+        let repaired = self.has_all_unless(owner, |known| known.missed).min(relayed);
         let until = |writer: &ActorId| match *writer == self.me || self.is_connected(*writer) {
             true => self.until(*writer, owner),
             false => self.until(*writer, owner).max(repaired),
@@ -222,9 +225,14 @@ impl Confirmations {
 
     /// The time through which an owner has everything that this node has merged.
     pub(crate) fn has_all_until(&self, owner: ActorId) -> Hlc {
+        self.has_all_unless(owner, |known| known.repair_wanted)
+    }
+
+    /// Like [`has_all_until`](Self::has_all_until). The time stops at the latest repair if another was `wanted` since.
+    fn has_all_unless(&self, owner: ActorId, wanted: fn(&Owner) -> Hlc) -> Hlc {
         let Some(known) = self.owners.get(&owner) else { return self.floor };
         let repaired = known.repaired.max(self.floor);
-        if known.repair_wanted >= known.repaired {
+        if wanted(known) >= known.repaired {
             return repaired;
         }
         let pending = self.received.iter().filter(|(_, received)| **received >= repaired);
@@ -326,10 +334,21 @@ impl Confirmations {
         self.owners.get(&owner).is_some_and(|owner| owner.gained >= time)
     }
 
+    /// Whether an owner may have copied from a creditor before its purge, and no repair has covered that. A creditor
+    /// that was lost may not have passed its debts on.
+    pub(in crate::store) fn needs_paid_debts(&self, owner: ActorId) -> bool {
+        self.owners.get(&owner).is_some_and(|owner| owner.suspected.max(owner.missed) >= owner.repaired)
+    }
+
+    /// Returns the local time at which this node first knew an owner, or zero if it does not know it.
+    pub(crate) fn met_at(&self, owner: ActorId) -> Hlc {
+        self.owners.get(&owner).map_or(Hlc::ZERO, |owner| owner.met)
+    }
+
     /// Returns the owners that have gained slots since `time` and have not yet received this node's debts in
     /// a repair.
     pub(in crate::store) fn unchecked_since(&self, time: Hlc) -> impl Iterator<Item = ActorId> {
-        let is_unchecked = move |owner: &Owner| owner.gained >= time && owner.repair_wanted >= owner.repaired;
+        let is_unchecked = move |owner: &Owner| owner.gained >= time && owner.suspected >= owner.repaired;
         self.owners.iter().filter(move |(_, owner)| is_unchecked(owner)).map(|(actor, _)| *actor)
     }
 
@@ -350,7 +369,7 @@ impl Confirmations {
     /// Requests a repair with the owners that have gained slots since `time`.
     pub(crate) fn request_repairs_if_gained(&mut self, time: Hlc, clock: Hlc) {
         let gainers = self.owners.values_mut().filter(|owner| owner.gained >= time);
-        gainers.for_each(|owner| owner.repair_wanted = clock);
+        gainers.for_each(|owner| owner.note_suspected(clock));
     }
 
     /// Handles a lost connection. Requests a repair with that peer, and with the owners that may lack its
@@ -359,12 +378,12 @@ impl Confirmations {
         let received = self.received.get(&peer).copied().unwrap_or_default();
         let is_affected = |owner: &ActorId| *owner == peer || self.until(peer, *owner) < received;
         for owner in Vec::from_iter(self.owners.keys().copied().filter(is_affected)) {
-            self.owners.entry(owner).and_modify(|owner| owner.repair_wanted = clock);
+            self.owners.entry(owner).and_modify(|owner| owner.note_missed(clock));
         }
     }
 
     pub(crate) fn request_repair(&mut self, owner: ActorId, clock: Hlc) {
-        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.repair_wanted = clock);
+        self.owners.get_mut(&owner).into_iter().for_each(|owner| owner.note_missed(clock));
     }
 
     /// Requests a repair with every owner.

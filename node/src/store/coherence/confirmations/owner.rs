@@ -39,6 +39,10 @@ pub(super) struct Owner {
     /// The local times at which a repair last became necessary, and at which the latest complete one began.
     pub(super) repair_wanted: Hlc,
     pub(super) repaired: Hlc,
+    /// When a repair last became necessary because the owner may lack writes that their writer will not send.
+    pub(super) missed: Hlc,
+    /// When a repair last became necessary because the owner may have copied values that a debt marks as stale.
+    pub(super) suspected: Hlc,
     /// Just before the oldest write that sync has brought here since the latest repair, and that the owner may lack.
     pub(super) before_relayed: Hlc,
 }
@@ -69,6 +73,8 @@ impl Owner {
             unrouted: None,
             repair_wanted: clock,
             repaired: Hlc::ZERO,
+            missed: clock,
+            suspected: clock,
             before_relayed: Hlc::MAX,
         }
     }
@@ -100,7 +106,16 @@ impl Owner {
 
     pub(super) fn note_unrouted(&mut self, time: Hlc, clock: Hlc) {
         let oldest = self.unrouted.map_or(time, |unrouted| unrouted.oldest.min(time));
-        (self.unrouted, self.repair_wanted) = (Some(Unrouted { oldest, noticed: clock }), clock);
+        self.unrouted = Some(Unrouted { oldest, noticed: clock });
+        self.note_missed(clock);
+    }
+
+    pub(super) fn note_missed(&mut self, clock: Hlc) {
+        (self.repair_wanted, self.missed) = (clock, clock);
+    }
+
+    pub(super) fn note_suspected(&mut self, clock: Hlc) {
+        (self.repair_wanted, self.suspected) = (clock, clock);
     }
 
     pub(super) fn note_relayed(&mut self, time: Hlc, clock: Hlc) {

@@ -116,6 +116,22 @@ fn first_repair_confirms_writes_for_new_owner() {
     assert!(confirmations.has_received(NEW, WRITER, at(55)));
 }
 
+#[test]
+fn only_a_lost_link_holds_back_the_writes_of_a_writer_that_is_gone() {
+    let mut confirmations = of_three();
+    confirmations.note_received(WRITER, at(80));
+    confirmations.track(&connected(&[OWNER]), at(81));
+    confirmations.note_repaired(OWNER, at(70));
+    confirmations.note_lost_link(WRITER, at(82));
+    assert_eq!(confirmations.until(ANY_WRITER, OWNER), at(70));
+    confirmations.note_repaired(OWNER, at(85));
+    confirmations.request_repairs(at(90));
+    assert_eq!(
+        (confirmations.until(ANY_WRITER, OWNER), confirmations.has_all_until(OWNER)),
+        (at(100), at(85))
+    );
+}
+
 /// This node may have merged the state after the repair.
 #[test]
 fn repair_does_not_confirm_a_merged_state_whose_writer_can_be_asked() {

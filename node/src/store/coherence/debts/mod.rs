@@ -187,7 +187,9 @@ impl Debts {
             account.close();
             let is_inherited =
                 |debt: &Debt| *creditor != peer && confirmations.has_gained_since(peer, debt.oldest);
-            let paid = account.paid.iter().filter(|debt| is_inherited(debt)).map(|debt| (debt, true));
+            // A paid debt keeps growing, and its receiver would drop the counters of all its keys at each repair.
+            let is_due = |debt: &Debt| is_inherited(debt) && confirmations.needs_paid_debts(peer);
+            let paid = account.paid.iter().filter(|debt| is_due(debt)).map(|debt| (debt, true));
             let is_wanted = |debt: &Debt| confirmations.is_owner(*creditor) || is_inherited(debt);
             let unpaid = account.unpaid.iter().filter(|debt| is_wanted(debt)).map(|debt| (debt, false));
             let handover =

@@ -62,6 +62,24 @@ fn handed_over_debt_is_applied_once_and_does_not_circulate() {
 }
 
 #[test]
+fn new_owner_is_doubted_and_sent_paid_debts_only_until_it_is_repaired() {
+    let (mut debts, mut confirmations) = node(DEBTOR);
+    owe(&mut debts, 7, 1);
+    let owed = debts.handovers(CREDITOR, false, &confirmations).remove(0);
+    debts.note_paid(CREDITOR, &owed.debt, at(11));
+    let mut is_suspect = |confirmations: &Confirmations| {
+        let is_doubted = debts.doubt(7, confirmations).is_some_and(|doubt| doubt.lacking.contains(&THIRD));
+        [is_doubted, !debts.handovers(THIRD, true, confirmations).is_empty()]
+    };
+    assert_eq!(is_suspect(&confirmations), [true; 2]);
+    confirmations.note_repaired(THIRD, at(20));
+    confirmations.request_repairs(at(30));
+    assert_eq!(is_suspect(&confirmations), [false; 2]);
+    confirmations.request_repairs_if_gained(at(1), at(40));
+    assert_eq!(is_suspect(&confirmations), [true; 2]);
+}
+
+#[test]
 fn node_that_was_filled_after_the_writes_applies_the_debts_of_others() {
     let (mut debtor, confirmations) = node(DEBTOR);
     owe(&mut debtor, 7, 10);
