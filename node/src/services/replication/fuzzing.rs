@@ -4,9 +4,9 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Hlc, Stamp};
 use rumour_transport::codec;
 
-use super::fragmentation::{Incoming, Reassembler};
 use super::log_frame::{LogHeader, LogProgress};
 use super::merge::apply;
+use super::reassembly::{Incoming, Reassembler};
 use crate::replica::Replica;
 use crate::replica::outbox::FrameEnd;
 

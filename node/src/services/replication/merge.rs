@@ -7,9 +7,9 @@ use bytes::Bytes;
 use rumour_crdt::{ActorId, Dot, Entry, Hlc, Stamp, WriteRecord};
 use rumour_transport::codec::CodecError;
 
-use super::fragmentation::Incoming;
 use super::log_frame::{Flags, LogProgress};
 use super::messages::Ack;
+use super::reassembly::Incoming;
 use crate::cluster::configuration::ConfigProgress;
 use crate::cluster::slot::slot_of;
 use crate::replica::Replica;

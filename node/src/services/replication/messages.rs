@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::fault_points::InjectedFailure;
 use crate::cluster::configuration::ConfigProgress;
 use crate::replica::watermarks::CollectedKey;
-use crate::services::replication::fragmentation::JoinError;
+use crate::services::replication::reassembly::JoinError;
 
 /// The kinds of frames. Requests do not use these numbers.
 pub(super) mod kind {

@@ -1,6 +1,6 @@
 //! Replication: the changes in a peer's [outbox](crate::replica::outbox) are sent in frames and merged by the peer.
 //!
-//! `link` sends the frames, `fragmentation` encodes, splits and reassembles them, and `receiver` passes them to `merge`.
+//! `link` sends the frames, `fragmentation` encodes and splits them, `reassembly` decodes them, and `receiver` passes them to `merge`.
 //! Most frames carry the bytes of the log. Large entries, and everything for a peer of wire version 3, travel in
 //! *batches* of entries instead.
 
@@ -12,6 +12,7 @@ mod link;
 mod log_frame;
 mod merge;
 mod messages;
+mod reassembly;
 mod receiver;
 
 pub(crate) use link::send;
@@ -19,4 +20,4 @@ pub(crate) use link::send;
 pub(crate) use link::testing;
 pub(crate) use receiver::receive;
 #[cfg(fuzzing)]
-pub(crate) use {fragmentation::Reassembler, messages::Ack};
+pub(crate) use {messages::Ack, reassembly::Reassembler};

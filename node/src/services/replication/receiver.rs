@@ -4,10 +4,11 @@ use bytes::Bytes;
 use rumour_crdt::ActorId;
 use rumour_transport::{FrameReceiver, FrameSender, NodeId, codec};
 
-use super::fragmentation::{Incoming, JoinError, Reassembler, process};
+use super::fragmentation::process;
 use super::log_frame::{Flags, LogProgress};
 use super::merge::apply;
 use super::messages::{ChannelError, kind};
+use super::reassembly::{Incoming, JoinError, Reassembler};
 use crate::base::execution_lock::ExecutionLock;
 use crate::base::fault_points::FaultPoint;
 use crate::base::traces::SpanKind;

@@ -1,8 +1,10 @@
 use proptest::prelude::*;
-use rumour_crdt::Minter;
+use rumour_crdt::{Minter, Stamp};
 
 use super::*;
 use crate::replica::outbox::FrameEnd;
+use crate::services::replication::messages::Batch;
+use crate::services::replication::reassembly::{Incoming, JoinError, PIECES_LIMIT, Reassembler};
 
 fn batch(values: &[Vec<u8>]) -> Batch {
     let mut minter = Minter::new(ActorId::new(1));

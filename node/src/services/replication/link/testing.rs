@@ -9,9 +9,10 @@ use super::{Encoded, encode};
 use crate::peers::VERSION_4;
 use crate::replica::Replica;
 use crate::replica::outbox::PeerQueue;
-use crate::services::replication::fragmentation::{Incoming, Piece, Reassembler, TRANSFER_BYTES_LIMIT};
+use crate::services::replication::fragmentation::{Piece, TRANSFER_BYTES_LIMIT};
 use crate::services::replication::log_frame::LogProgress;
 use crate::services::replication::merge::apply;
+use crate::services::replication::reassembly::{Incoming, Reassembler};
 
 /// Builds a frame that need not wait for another thread.
 pub(super) fn frame_of(replica: &Replica, queue: &PeerQueue, link: (u64, ActorId)) -> Option<Frame> {

@@ -8,7 +8,7 @@ use crate::engine::Engine;
 use crate::engine::testing::{engine_at, engine_with, engine_within, engines, evict};
 use crate::peers::VERSION_3;
 use crate::replica::outbox::{AckTracker, Change, Priority};
-use crate::services::replication::fragmentation::Reassembler;
+use crate::services::replication::reassembly::Reassembler;
 use crate::store::{ExpiryCursor, OwnerView};
 
 /// The number of members in the large set of the delta tests.
