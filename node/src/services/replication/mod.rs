@@ -1,8 +1,8 @@
 //! Replication: the changes in a peer's [outbox](crate::replica::outbox) are sent in frames and merged by the peer.
 //!
-//! `link` sends the frames, `fragmentation` encodes and splits them, `reassembly` decodes them, and `receiver` passes them to `merge`.
-//! Most frames carry the bytes of the log. Large entries, and everything for a peer of wire version 3, travel in
-//! *batches* of entries instead.
+//! `link` sends the frames, `fragmentation` encodes and splits them, `reassembly` decodes them, and `receiver` passes
+//! them to `merge`. Most frames carry the bytes of the log. Large entries, and everything for a peer of wire version
+//! 3, travel in *batches* of entries instead.
 
 mod ack_timeout;
 mod fragmentation;
