@@ -11,8 +11,9 @@
 //! | ranges of seen dots, then elements | they are to a collection |
 //! | `END` | always |
 
+use std::ops::Range;
+
 use smallvec::SmallVec;
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::Entry;
 use super::header::{self, HEADER_FLAGS, Header, KIND};
@@ -244,15 +245,16 @@ fn check_collection(kind: Kind, from: &mut Unpacker<'_, '_>) -> Result<(), &'sta
             checked = Err("a range of dots is empty");
         }
     });
-    let mut names = SmallVec::<[u64; 4]>::new();
+    // A position is not among the record's bytes, so the names are copied.
+    let (mut bytes, mut names) = (SmallVec::<[u8; 128]>::new(), SmallVec::<[Range<usize>; 4]>::new());
     read_elements(kind, from, |change| {
-        let name = xxh3_64(change.name);
         // Merging an element twice would remove its later put if the record is repeated.
-        if names.len() == ELEMENTS_LIMIT || names.contains(&name) {
+        if names.len() == ELEMENTS_LIMIT || names.iter().any(|name| bytes[name.clone()] == *change.name) {
             checked = Err("it has too many elements, or lists one twice");
             return;
         }
-        names.push(name);
+        names.push(bytes.len()..bytes.len() + change.name.len());
+        bytes.extend_from_slice(change.name);
         checked = checked.and(change.counter.check());
         let Some((stamp, value)) = change.put else { return };
         let (dot, mut is_seen) = (stamp.dot(), false);
