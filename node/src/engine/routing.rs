@@ -107,6 +107,11 @@ impl Engine {
         self.inner.fanout.holds(key)
     }
 
+    /// Returns whether any key may show a write that the majority which this node asks for lacks.
+    pub(crate) fn may_outrun_majority(&self) -> bool {
+        self.inner.partition == Partition::Majority && self.inner.fanout.do_most_lack_unlogged()
+    }
+
     /// Logs, once, that a conditional command on `key` is decided by this node alone.
     pub(crate) fn suggest_routing(&self, key: &[u8]) {
         let has_suggested = &self.services().has_suggested_routing;

@@ -16,7 +16,6 @@ use crate::base::partition::Partition;
 use crate::base::route::Route;
 use crate::cluster::slot_set::SlotSet;
 use crate::peers::{PeerError, Rpc, Serve, VERSION_3, VERSION_4, unavailable};
-use crate::replica::outbox::AckTracker;
 
 /// The interval at which the surroundings are read, and a failed round is repeated.
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -236,7 +235,7 @@ impl RoutingService {
             Ok(answer) => {
                 let keeps = answer.candidacy.keeps.clone();
                 self.receive(peer, answer);
-                Some(keeps)
+                Some(if self.state.read().primaries.ignores(peer.node()) { SlotSet::none() } else { keeps })
             }
             Err(PeerError::Request(RequestError::Timeout { .. })) => {
                 peer.close("it did not answer during the choice of a primary");
@@ -280,20 +279,12 @@ impl RoutingService {
         has_ended()
     }
 
-    /// Waits until the claimant has everything that this node has queued for it. Returns whether it may take over.
+    /// Waits until the claimant has everything that this node has queued for it. Returns whether it has.
     async fn drain_to(&self, claimant: &Peer, deadline: Instant) -> bool {
         // A batch of commands gives up its term before it appends its records.
         let _ = timeout_at(deadline, self.peers.replica.await_logged()).await;
-        let tracker: Option<Arc<AckTracker>> = self.peers.replica.fanout.track_queued(claimant.node());
-        if let Some(tracker) = tracker
-            && timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_err()
-        {
-            if self.needs_majority() {
-                return false;
-            }
-            tracing::warn!(peer = %claimant.node(), "a new primary takes over before it has all writes of this node");
-        }
-        true
+        let Some(tracker) = self.peers.replica.fanout.track_queued(claimant.node()) else { return true };
+        timeout_at(deadline, tracker.held_by(claimant.info().incarnation)).await.is_ok()
     }
 }
 
@@ -327,11 +318,17 @@ impl Serve<Announcement> for RoutingService {
         poll_until(deadline, || !has_resigned || !self.links.awaits(&peer)).await;
         // Take the answer first: slots that this node gives up during the drain may have later writes.
         let mut answer = self.announcement(&peer, false);
-        if is_claim
-            && !(self.end_term(deadline).await && self.drain_to(&peer, deadline + DRAIN_RESERVE).await)
-        {
-            // A script or a transfer is still running, so the claimant must try again.
-            answer.candidacy.keeps = SlotSet::all();
+        if is_claim {
+            let has_ended = self.end_term(deadline).await;
+            let is_drained = has_ended && self.drain_to(&peer, deadline + DRAIN_RESERVE).await;
+            let needs_majority = self.needs_majority();
+            if !has_ended || !is_drained && needs_majority {
+                // A script or a transfer is still running, so the claimant must try again.
+                answer.candidacy.keeps = SlotSet::all();
+            } else if let Some(details) = answer.candidacy.details.as_mut().filter(|_| !needs_majority) {
+                let lacks_writes = !is_drained || self.peers.replica.fanout.lacks_unlogged(peer.node());
+                details.is_undrained = lacks_writes && self.writes.load(Relaxed) > 0;
+            }
         }
         Ok(answer)
     }

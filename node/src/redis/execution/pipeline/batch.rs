@@ -276,7 +276,7 @@ impl Pipeline {
         }
         self.routing.led = None;
         self.turns.end_batch();
-        self.routing.drop_unused_mandate();
+        self.routing.keep_mandate_if_needed(&self.executor.session.engine);
         self.routing.term.take_if(|_| !self.executor.session.outgoing.is_awaited());
         self.executor.session.engine.unfreeze_time();
     }

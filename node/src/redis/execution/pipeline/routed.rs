@@ -10,6 +10,7 @@ use super::receipts::ReceiptDraft;
 use super::{Batch, Pipeline};
 use crate::base::execution_lock::ExecutionGuard;
 use crate::cluster::slot::slot_of;
+use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, category, flag};
 use crate::redis::command_table::COMMANDS;
@@ -60,10 +61,13 @@ impl Routing {
         self.held_since = None;
     }
 
-    /// Forgets a mandate that no reply needs.
+    /// Forgets the mandate at the end of a batch, unless its replies must be confirmed.
     #[inline]
-    pub(super) fn drop_unused_mandate(&mut self) {
-        self.mandate.take_if(|_| !self.needs_barrier);
+    pub(super) fn keep_mandate_if_needed(&mut self, engine: &Engine) {
+        if self.mandate.is_some() && !self.needs_barrier {
+            self.needs_barrier = engine.may_outrun_majority();
+            self.mandate.take_if(|_| !self.needs_barrier);
+        }
     }
 }
 
@@ -221,7 +225,7 @@ impl Pipeline {
         }
         // A deferred reply may write too, so the barrier is passed again after it.
         self.routing.needs_barrier = self.executor.session.deferred.is_some();
-        self.routing.drop_unused_mandate();
+        self.routing.mandate.take_if(|_| !self.routing.needs_barrier);
         true
     }
 

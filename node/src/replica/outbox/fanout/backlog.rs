@@ -125,6 +125,13 @@ impl Fanout {
         self.queues.read().by_node.get(peer).is_some_and(|queue| queue.outbox.lock().lacks_unlogged())
     }
 
+    /// Returns whether most peers [lack writes](Self::lacks_unlogged) that are not in their queues.
+    #[cfg(feature = "redis")]
+    pub(crate) fn do_most_lack_unlogged(&self) -> bool {
+        let queues = &self.queues.read().by_node;
+        2 * queues.values().filter(|queue| queue.outbox.lock().lacks_unlogged()).count() > queues.len()
+    }
+
     /// Returns whether the queue of `peer` has overflowed and then emptied, and no sync session has started
     /// since the overflow.
     pub(crate) fn has_drained(&self, peer: &NodeId) -> bool {

@@ -37,6 +37,8 @@ pub(crate) struct Details {
     pub(super) is_serving: bool,
     /// The slots for which the node is the first candidate, or whose last writes it is still replicating.
     holds: SlotSet,
+    /// In the answer to a claim, whether the node may have routed writes that its log has not delivered.
+    pub(crate) is_undrained: bool,
     connected: BTreeSet<NodeId>,
     /// The candidates that the node reaches, and the recipient does not.
     distant: BTreeMap<NodeId, Distant>,
@@ -81,6 +83,7 @@ impl Primaries {
             is_needed: self.is_needed,
             is_serving: self.is_serving,
             holds: &self.first | &self.releasing,
+            is_undrained: false,
             connected: self.members.keys().cloned().collect(),
             distant: distant.filter_map(|node| Some((node.clone(), self.describe(node)?))).collect(),
         };
@@ -88,7 +91,7 @@ impl Primaries {
             sequence: self.sequence,
             capability: self.capability,
             offers: self.offers.clone(),
-            keeps: &self.leads | &self.claiming,
+            keeps: if self.ignores(recipient) { SlotSet::all() } else { &self.leads | &self.claiming },
             is_preparing: self.is_preparing(),
             side: self.members.get(recipient).map(|member| member.own_side).unwrap_or_default(),
             details: Some(details),
@@ -100,6 +103,7 @@ impl Primaries {
         let Some(member) = self.members.get_mut(from).filter(|member| member.connection == on) else {
             return;
         };
+        self.is_undrained |= theirs.details.as_ref().is_some_and(|details| details.is_undrained);
         let known = member.candidacy.as_ref();
         if known.is_some_and(|known| known.sequence > theirs.sequence) {
             return;
@@ -111,11 +115,10 @@ impl Primaries {
         if theirs.holds().is_empty() {
             self.grant.handle_release(on.0, theirs.sequence);
         }
-        if theirs.details.as_ref().is_some_and(|details| details.partition == Partition::Majority) {
-            self.continuing.remove(from);
-        } else {
-            self.continuing.insert(from.clone(), on.0);
-        }
+        let has_new_setting = match theirs.details.as_ref().map(|details| details.partition) {
+            Some(Partition::Majority) => self.continuing.remove(from).is_some(),
+            _ => self.continuing.insert(from.clone(), on.0).is_none(),
+        };
         let is_needed = theirs.details.as_ref().is_some_and(|details| details.is_needed);
         member.candidacy = Some(theirs);
         if is_needed {
@@ -126,7 +129,7 @@ impl Primaries {
         }
         self.has_news |= is_news && self.is_missed(from);
         let has_new_distant = self.update_distant();
-        self.decide(has_new_offers || has_new_distant);
+        self.decide(has_new_offers || has_new_distant || has_new_setting);
     }
 
     /// Returns whether this node reports a candidate to a member that cannot reach it.
@@ -151,6 +154,12 @@ impl Primaries {
         std::mem::replace(&mut self.distant, distant) != self.distant
     }
 
+    /// Returns whether a node must not lead, because it would do so without the lease that the members need. It
+    /// changes their mode only once a majority has admitted it.
+    pub(crate) fn ignores(&self, node: &NodeId) -> bool {
+        self.needs_majority && self.continuing.contains_key(node)
+    }
+
     pub(super) fn candidacy_of(&self, node: &NodeId) -> Option<&Candidacy> {
         self.members.get(node)?.candidacy.as_ref()
     }
@@ -158,7 +167,8 @@ impl Primaries {
     /// Describes a member for those that cannot reach it. One of wire version 3 is left out, because it would not
     /// yield to them.
     fn describe(&self, node: &NodeId) -> Option<Distant> {
-        let theirs = self.candidacy_of(node).filter(|theirs| theirs.details.is_some())?;
+        let theirs =
+            self.candidacy_of(node).filter(|theirs| theirs.details.is_some() && !self.ignores(node))?;
         let Candidacy { capability, offers, .. } = theirs;
         (!offers.is_empty() || !theirs.holds().is_empty()).then(|| Distant {
             capability: *capability,

@@ -5,6 +5,8 @@ use std::cmp::Reverse;
 use rumour_transport::NodeId;
 
 use super::Primaries;
+use super::syncing::ISOLATION_MS;
+use crate::base::partition::Partition;
 use crate::cluster::slot_set::SlotSet;
 use crate::services::routing::Capability;
 
@@ -65,6 +67,20 @@ impl Primaries {
         self.members.keys().filter(is_watched).collect()
     }
 
+    /// Returns whether this node has been without a primary for so long that its clients should try another node.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.leaderless_since_ms.is_some_and(|since_ms| self.now_ms - since_ms >= ISOLATION_MS)
+    }
+
+    /// Returns the members that do not ask for `Partition::Majority`, if this node does.
+    pub(crate) fn continuing(&self) -> Vec<NodeId> {
+        self.continuing
+            .keys()
+            .filter(|node| self.partition == Partition::Majority && !self.ignores(node))
+            .cloned()
+            .collect()
+    }
+
     /// Returns the offered slots for which no known candidate precedes this node.
     pub(super) fn first_slots(&self) -> SlotSet {
         if self.has_one_primary() {
@@ -79,7 +95,9 @@ impl Primaries {
     pub(super) fn other_offers(&self) -> impl Iterator<Item = (&NodeId, &SlotSet)> {
         let connected =
             self.members.iter().filter_map(|(node, it)| Some((node, &it.candidacy.as_ref()?.offers)));
-        connected.chain(self.distant.iter().map(|(node, (_, candidate))| (node, &candidate.offers)))
+        connected
+            .filter(|(node, _)| !self.ignores(node))
+            .chain(self.distant.iter().map(|(node, (_, candidate))| (node, &candidate.offers)))
     }
 
     fn first_candidate(&self, slot: u16) -> Option<&NodeId> {

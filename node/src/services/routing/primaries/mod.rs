@@ -33,7 +33,7 @@ use candidacy::{Distant, Side};
 pub(super) use choice::Choice;
 use grants::Grant;
 pub(crate) use grants::Heartbeat;
-use syncing::{CatchUp, ISOLATION_MS};
+use syncing::CatchUp;
 pub(crate) use tenure::Mandate;
 use tenure::Tenure;
 
@@ -106,6 +106,9 @@ pub(super) struct Primaries {
     /// The slots that this node must not lead before it has caught up.
     behind: SlotSet,
     catch_up: Option<CatchUp>,
+    /// Whether a member could not deliver all its writes for this claim, and whether this claim follows a catch-up.
+    is_undrained: bool,
+    has_caught_up: bool,
     /// When this node withdrew its offers in order to sync.
     syncs_since_ms: Option<u64>,
     /// Increases whenever the running sync sessions cease to count.
@@ -156,6 +159,8 @@ impl Primaries {
             releasing: SlotSet::none(),
             behind: SlotSet::none(),
             catch_up: None,
+            is_undrained: false,
+            has_caught_up: false,
             syncs_since_ms: None,
             sync_round: 0,
             was_paused: false,
@@ -248,12 +253,14 @@ impl Primaries {
     /// Draws the consequences of an input. `has_changed` says whether the input has changed the candidates. Returns
     /// whether it or this node's own offers have.
     fn decide(&mut self, has_changed: bool) -> bool {
-        let needs_majority =
-            self.partition == Partition::Majority && self.has_one_primary() && self.continuing.is_empty();
-        if std::mem::replace(&mut self.needs_majority, needs_majority) && !needs_majority {
+        let is_unanimous =
+            !self.continuing.values().any(|incarnation| self.voters.members.contains(incarnation));
+        let needs_majority = self.partition == Partition::Majority && self.has_one_primary() && is_unanimous;
+        let has_new_mode = std::mem::replace(&mut self.needs_majority, needs_majority) != needs_majority;
+        if has_new_mode && !needs_majority {
             self.tenure.release(self.sequence, true);
         }
-        let has_changed = self.update_offers() || has_changed;
+        let has_changed = self.update_offers() || has_changed || has_new_mode;
         if has_changed {
             let first = self.first_slots();
             if self.is_needed {
@@ -308,6 +315,7 @@ impl Primaries {
         };
         let held = self.distant.values().map(|(_, candidate)| &candidate.holds);
         let won = held.fold(without(claimed, &kept), without);
+        self.note_drain(&won);
         let taken = without(won.clone(), &self.behind);
         self.leads = &self.leads | &taken;
         self.begin_catch_up(&won & &self.behind);
@@ -341,16 +349,6 @@ impl Primaries {
 
     pub(super) fn needs_majority(&self) -> bool {
         self.needs_majority
-    }
-
-    /// Returns whether this node has been without a primary for so long that its clients should try another node.
-    pub(super) fn is_cut_off(&self) -> bool {
-        self.leaderless_since_ms.is_some_and(|since_ms| self.now_ms - since_ms >= ISOLATION_MS)
-    }
-
-    /// Returns the members that do not ask for `Partition::Majority`, if this node does.
-    pub(super) fn continuing(&self) -> Vec<NodeId> {
-        self.continuing.keys().filter(|_| self.partition == Partition::Majority).cloned().collect()
     }
 
     pub(super) fn leads(&self) -> &SlotSet {

@@ -97,6 +97,15 @@ impl Primaries {
         }
     }
 
+    /// Requires a catch-up for the slots that a claim has `won` if a member could not deliver its writes. One is enough,
+    /// although the member goes on reporting an overflow until it has synced itself.
+    pub(super) fn note_drain(&mut self, won: &SlotSet) {
+        let is_undrained = std::mem::take(&mut self.is_undrained);
+        if !won.is_empty() && !std::mem::take(&mut self.has_caught_up) && is_undrained {
+            self.fall_behind(won);
+        }
+    }
+
     /// Starts to catch up with slots that no member keeps, so that no further writes of them can appear.
     pub(super) fn begin_catch_up(&mut self, slots: SlotSet) {
         let is_possible = !self.needs_majority || self.voters.have_all_writes(|voter| self.reaches(voter));
@@ -123,7 +132,7 @@ impl Primaries {
             !self.needs_majority || catch_up.voters.have_all_writes(|voter| catch_up.synced.contains(&voter));
         if suffices && (is_finished || is_overdue) {
             self.behind = &self.behind & &!&(&catch_up.slots & &self.first);
-            self.catch_up = None;
+            (self.catch_up, self.has_caught_up) = (None, true);
         } else if is_finished {
             // The next claim starts again.
             self.catch_up = None;

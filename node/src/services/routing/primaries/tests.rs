@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::grants::GRANT_MS;
+use super::syncing::ISOLATION_MS;
 use super::tenure::{LEASE_MS, PAUSE_MS};
 use super::*;
 use crate::cluster::placement::RingEpoch;
@@ -23,6 +24,8 @@ struct Net {
     /// Whether sync sessions and releases make no progress.
     syncs_stall: bool,
     releases_stall: bool,
+    /// Whether every answer reports writes that its log could not deliver.
+    is_undrained: bool,
     /// The sessions so far, each with the node that started it.
     sessions: Vec<(usize, usize)>,
 }
@@ -46,6 +49,7 @@ impl Net {
             resigned: BTreeSet::new(),
             syncs_stall: false,
             releases_stall: false,
+            is_undrained: false,
             sessions: Vec::new(),
         };
         (0..count).for_each(|one| (0..one).for_each(|other| net.link(one, other)));
@@ -155,10 +159,11 @@ impl Net {
     }
 
     fn announce(&mut self, from: usize, to: usize) -> SlotSet {
-        let (candidacy, on) = (self.nodes[from].candidacy_for(&name(to)), self.connection(to, from));
+        let (mut candidacy, on) = (self.nodes[from].candidacy_for(&name(to)), self.connection(to, from));
+        candidacy.details.iter_mut().for_each(|details| details.is_undrained = self.is_undrained);
         let keeps = candidacy.keeps.clone();
         self.nodes[to].handle_candidacy(&name(from), on, candidacy);
-        keeps
+        if self.nodes[to].ignores(&name(from)) { SlotSet::none() } else { keeps }
     }
 }
 
@@ -368,4 +373,24 @@ fn majority_applies_only_while_every_member_asks_for_it() {
     net.isolate(0);
     net.run(1_000);
     assert_eq!((net.leaders(), net.nodes[0].continuing()), (vec![0, 1], vec![name(2)]));
+}
+
+#[test]
+fn node_without_the_setting_neither_leads_nor_ends_the_mode_before_it_is_a_member() {
+    let mut net = Net::of(&[Scripts; 4], Partition::Majority);
+    net.voters.fill(voters(2, &[1, 2, 3]));
+    (net.nodes[0].partition, net.nodes[0].has_news) = (Partition::Continue, true);
+    net.run(GRANT_MS + 1_500);
+    assert_eq!(net.leaders(), [1]);
+    [1, 2].into_iter().for_each(|other| [0, 3].into_iter().for_each(|one| net.cut(one, other)));
+    assert_eq!(net.run(10_000), 1);
+    assert_eq!(net.nodes[3].choose(0), Choice::Undecided);
+}
+
+#[test]
+fn successor_syncs_once_if_a_running_primary_cannot_deliver_its_writes() {
+    let mut net = Net::three(Partition::Continue);
+    (net.resigned, net.is_undrained) = (BTreeSet::from([0]), true);
+    net.run(1_000);
+    assert_eq!((net.leaders(), &net.sessions[..]), (vec![1], &[(1, 0), (1, 2)][..]));
 }
