@@ -379,8 +379,10 @@ fn majority_applies_only_while_every_member_asks_for_it() {
 fn node_without_the_setting_neither_leads_nor_ends_the_mode_before_it_is_a_member() {
     let mut net = Net::of(&[Scripts; 4], Partition::Majority);
     net.voters.fill(voters(2, &[1, 2, 3]));
-    (net.nodes[0].partition, net.nodes[0].has_news) = (Partition::Continue, true);
-    net.run(GRANT_MS + 1_500);
+    net.resigned.insert(0);
+    net.run(1_000);
+    (net.nodes[0].partition, net.resigned) = (Partition::Continue, BTreeSet::new());
+    net.run(1_000);
     assert_eq!(net.leaders(), [1]);
     [1, 2].into_iter().for_each(|other| [0, 3].into_iter().for_each(|one| net.cut(one, other)));
     assert_eq!(net.run(10_000), 1);
