@@ -68,6 +68,7 @@ fn port_admits_every_user_but_shows_neither_data_nor_messages() {
 
     client.say("PSUBSCRIBE *");
     assert_eq!(operator.say_all(&["PUBLISH c m", "ACL SETUSER app +get"]), [line(":0"), line("+OK")]);
+    assert_eq!(operator.say("CLIENT KILL TYPE pubsub"), line(":0"));
     assert_eq!(client.say("PING").texts(), ["pong", ""]);
     operator.say("ACL DELUSER app");
     assert!(client.is_closed());

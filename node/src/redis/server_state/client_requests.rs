@@ -29,7 +29,10 @@ impl ClientPort for ServerState {
             filters => (self.clients.list(), filters),
         };
         let (now, mut reply) = (Instant::now(), ClientReply::default());
-        for client in candidates.iter().filter(|client| client.passes(filters)) {
+        // To applications, the Sentinel port is another server.
+        let is_chosen =
+            |client: &Client| !client.update(|details| details.is_sentinel) && client.passes(filters);
+        for client in candidates.iter().filter(|client| is_chosen(client)) {
             match request.action {
                 ClientAction::Describe => client.describe(now, &mut reply.lines),
                 ClientAction::Kill => client.kill(),

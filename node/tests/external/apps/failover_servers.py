@@ -15,7 +15,8 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 from servers import NODES, READY_SECONDS_LIMIT, Cluster, Servers, free_ports
 
-RECIPE = Path(__file__).resolve().parents[4] / "deploy/haproxy/haproxy.cfg"
+ROOT = Path(__file__).resolve().parents[4]
+RECIPE = ROOT / "deploy/haproxy/haproxy.cfg"
 MASTER = "mymaster"
 
 
@@ -82,9 +83,13 @@ class Rumour(Cluster, WithSentinels):
     def __init__(self, binary: str, folder: Path) -> None:
         super().__init__(binary, folder)
         self.sentinel_ports = free_ports(NODES)
+        # The clients get only the permissions that the guide gives to an application.
+        [rules] = re.findall(r"^user app on .*?(~.*)", (ROOT / "docs/deploying.md").read_text(), re.MULTILINE)
+        (folder / "users.acl").write_text(f"user default on nopass {rules}\n")
 
     def command(self, node: int) -> list[str]:
-        return [*super().command(node), "--preset=one-redis", f"--sentinel=127.0.0.1:{self.sentinel_ports[node]}"]
+        sentinel = f"--sentinel=127.0.0.1:{self.sentinel_ports[node]}"
+        return [*super().command(node), "--preset=one-redis", sentinel, "--redis-users-file=users.acl"]
 
     def check_port(self, node: int) -> int:
         return self.admin_ports[node]
