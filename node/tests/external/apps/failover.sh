@@ -17,15 +17,8 @@ if ! has haproxy; then
     unpack_packages haproxy
 fi
 
-programs=(ruby=4.0.6 valkey-server=9.1.0)
-conda=$tools/conda/$(echo "${programs[*]}" | cksum | cut -d ' ' -f 1)
-if [ ! -e "$conda/complete" ]; then
-    has micromamba || { echo "Ruby and Valkey come from conda-forge: install micromamba" >&2 && exit 1; }
-    echo "installing from conda-forge into target/tools: ${programs[*]}"
-    rm -rf "$conda"
-    micromamba create --quiet --yes --prefix "$conda" --override-channels --channel conda-forge "${programs[@]}"
-    touch "$conda/complete"
-fi
+use_conda ruby=4.0.6
+use_valkey
 
 # Debian 12 lacks redis-client. The package of Debian 13 is pure Ruby, and comes from the mirror that the system uses.
 gems=$tools/gems
@@ -47,5 +40,5 @@ if [ ! -e "$gems/complete" ]; then
 fi
 
 RUBYLIB=$(find "$gems" \( -name redis_client.rb -o -name connection_pool.rb \) -printf '%h\n' | paste -sd :)
-export RUBYLIB PATH=$conda/bin:$PATH
+export RUBYLIB
 exec python3 "$here/failover.py" "$server" target/failover
