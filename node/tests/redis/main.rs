@@ -31,6 +31,7 @@ mod loading;
 mod memory;
 mod modes;
 mod namespaces;
+mod newer;
 mod pubsub;
 mod routed_tracking;
 mod routing;

@@ -60,6 +60,47 @@ fn random_commands_match_redis() {
 
 #[test]
 #[ignore = "needs redis-server"]
+fn scripted_group_commands_match_redis() {
+    Beside::open().replay(include_str!("support/groups.txt"));
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn random_group_commands_match_redis() {
+    let templates = [
+        "XADD s new f v",
+        "XADD s new f v",
+        "XREADGROUP GROUP group consumer count? noack? STREAMS s from",
+        "XREADGROUP GROUP group consumer count? STREAMS s from",
+        "XACK s group id id*",
+        "XPENDING s group",
+        "XPENDING s group - + 100 consumer?",
+        "XCLAIM s group consumer 0 id id* claiming?",
+        "XAUTOCLAIM s group consumer 0 id count? JUSTID?",
+        "XGROUP CREATE s group start MKSTREAM",
+        "rare",
+    ];
+    let words: [(&str, &[&str]); 10] = [
+        ("new", &["1-*"]),
+        ("group", &["g", "h"]),
+        ("consumer", &["a", "b", "c"]),
+        ("id", &["1-0", "1-1", "1-2", "1-3", "1-4", "1-5", "1-7", "1-9"]),
+        ("from", &[">", ">", ">", "0", "1-2"]),
+        ("start", &["0", "$", "1-2"]),
+        ("count", &["COUNT 1", "COUNT 3"]),
+        ("noack", &["NOACK"]),
+        ("claiming", &["JUSTID", "RETRYCOUNT 5", "FORCE RETRYCOUNT 1", "LASTID 1-3"]),
+        ("rare", &["DEL s", "XDEL s 1-2", "XTRIM s MAXLEN 3", "XGROUP SETID s g 1-1", "XGROUP DESTROY s h"]),
+    ];
+    let (mut beside, mut rng) = (Beside::open(), SmallRng::seed_from_u64(1));
+    for protocol in ["2", "3"] {
+        beside.restart(protocol);
+        beside.fuzz(2_000, &templates, &words, &mut rng);
+    }
+}
+
+#[test]
+#[ignore = "needs redis-server"]
 fn approximate_trimming_keeps_as_many_entries_as_redis() {
     let mut beside = Beside::open();
     for ms in 1..=950 {

@@ -24,7 +24,15 @@ impl Beside {
     }
 
     pub(crate) fn of(door: Door) -> Self {
-        let redis = Server::redis(&[]);
+        Self::between(door, Server::redis(&[]))
+    }
+
+    /// Compares with Valkey, for what is newer than the Redis of the other tests.
+    pub(crate) fn valkey() -> Self {
+        Self::between(Door::open(), Server::like_redis("valkey-server", &[]))
+    }
+
+    fn between(door: Door, redis: Server) -> Self {
         Self { ours: door.client(), real: redis.client(), door, redis }
     }
 
@@ -46,7 +54,7 @@ impl Beside {
             match request[0].to_uppercase().as_str() {
                 name if UNORDERED.contains(&name) => sorted(reply),
                 "ZSCAN" => paired(reply),
-                _ => reply,
+                name => without_times(name, reply),
             }
         });
         assert_eq!(our, their, "ours, theirs, to {request:?}");
@@ -62,7 +70,7 @@ impl Beside {
             for line in requests.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#')) {
                 let [our, their] = [&mut self.ours, &mut self.real].map(|client| {
                     client.send(format!("{line}\r\n").as_bytes());
-                    with_short_numbers(client.reply())
+                    without_times(line, with_short_numbers(client.reply()))
                 });
                 if our != their {
                     writeln!(differences, "RESP{protocol} {line}\n  ours   {our:?}\n  theirs {their:?}")
@@ -136,6 +144,24 @@ fn with_short_numbers(reply: Reply) -> Reply {
         },
         Reply::Many(kind, items) => Reply::Many(kind, items.into_iter().map(with_short_numbers).collect()),
     }
+}
+
+/// Replaces the times at which consumers were active and entries delivered, and the durations since then.
+fn without_times(request: &str, reply: Reply) -> Reply {
+    const UNIX_MS_MIN: i64 = 1_000_000_000_000;
+    let is_pending = request.starts_with("XPENDING");
+    if !is_pending && !request.starts_with("XINFO") {
+        return reply;
+    }
+    let Reply::Many(kind, mut items) = reply else { return reply };
+    for at in 1..items.len() {
+        let is_idle = matches!(&items[at - 1], Reply::Text(_, name) if name == "idle" || name == "inactive")
+            || is_pending && at == 2;
+        if items[at].number().is_some_and(|number| number >= UNIX_MS_MIN || is_idle && number >= 0) {
+            items[at] = Reply::Line("a time".to_owned());
+        }
+    }
+    Reply::Many(kind, items.into_iter().map(|item| without_times(request, item)).collect())
 }
 
 /// Sorts the items of an aggregate reply into a canonical order.
