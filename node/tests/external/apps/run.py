@@ -29,8 +29,11 @@ PYTHON = [
 ]
 JAVASCRIPT = ["express-session", "rate-limiter-flexible", "rate-limit-redis", "redlock", "cache-manager", "socket.io", "bullmq"]
 # These stop servers, so each starts its own.
-FAULTS = ["celery-restart", "celery-crash"]
-SCENARIOS = PYTHON + JAVASCRIPT + FAULTS
+FAULTS = {
+    **dict.fromkeys(["celery-restart", "celery-crash"], "celery_faults.py"),
+    **dict.fromkeys(["taskiq", "docket", "streaq", "faststream"], "stream_jobs.py"),
+}
+SCENARIOS = PYTHON + JAVASCRIPT + list(FAULTS)
 SCENARIO_SECONDS_LIMIT, FAULT_SECONDS_LIMIT = 120, 400
 
 
@@ -77,7 +80,7 @@ def main(server: str, logs: Path, names: list[str]) -> bool:
             passed += sum(run_against(servers, name, logs) for name in healthy)
     for name in names:
         if name in FAULTS:
-            passed += run(name, [sys.executable, str(HERE / "celery_faults.py"), name, server], [], logs)
+            passed += run(name, [sys.executable, str(HERE / FAULTS[name]), name, server], [], logs)
     print(f"{passed} of {len(names)} scenarios passed")
     return passed == len(names)
 
