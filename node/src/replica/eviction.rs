@@ -114,8 +114,9 @@ impl Replica {
         );
         let before = Hlc::from_parts(self.clock.send_time().millis().saturating_sub(QUEUEING_MS), 0);
         let mut confirmed = self.fanout.confirmed(before.min(self.logged_until()));
-        if self.clock.minted() == 0 {
-            // Otherwise no merged state would be confirmed for any owner until a joining node has synced with it.
+        if self.clock.is_pristine() && !self.fanout.has_logged() && self.is_filling() {
+            // This node has nothing of its own yet. No merged state would be confirmed for any owner until it has
+            // synced with that owner.
             confirmed = actors.iter().map(|owner| (*owner, before)).collect();
         }
         let (mut filling, clock) = (self.filling.lock(), self.clock.send_time());

@@ -190,6 +190,11 @@ impl NodeClock {
         self.minter.lock().minted()
     }
 
+    /// Returns whether this node has neither minted a stamp nor loaded a snapshot.
+    pub(crate) fn is_pristine(&self) -> bool {
+        self.minted() == 0 && self.snapshot_ms.load(Ordering::Acquire) == 0
+    }
+
     /// Returns the latest time that this node has minted, sent or observed.
     pub(crate) fn latest(&self) -> Hlc {
         self.minter.lock().clock().now()

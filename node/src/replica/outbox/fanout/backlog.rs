@@ -160,6 +160,11 @@ impl Fanout {
         stranded.max(usize::from((0..SLOTS as u16).any(has_overflowed)))
     }
 
+    /// Returns whether any peer's log has ever had a record.
+    pub(crate) fn has_logged(&self) -> bool {
+        self.queues.read().by_node.values().any(|queue| queue.outbox.lock().has_logged())
+    }
+
     /// Returns the total number of keys queued for all peers.
     pub(crate) fn queued(&self) -> usize {
         self.queues.read().by_node.values().map(|queue| queue.outbox.lock().len()).sum()

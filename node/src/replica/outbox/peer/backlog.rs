@@ -51,6 +51,10 @@ impl Outbox {
         self.overflowed() || self.holds(key)
     }
 
+    pub(in crate::replica::outbox) fn has_logged(&self) -> bool {
+        self.log.end() > 0
+    }
+
     /// Returns whether `key` is queued, in flight or refused.
     pub(crate) fn holds(&mut self, key: &[u8]) -> bool {
         self.keys.contains(&self.log, key) || self.refused.contains_key(key)
