@@ -178,7 +178,7 @@ impl Receiver<'_> {
         let mut client = self.connect().await?;
         for round in 0..12 {
             let key = self.key(format_args!("order-{round}"), false);
-            let steps: [(&[&str], Option<i64>); 11] = [
+            let steps: [(&[&str], Option<i64>); 14] = [
                 (&["INCR", &key], Some(1)),
                 (&["GET", &key], Some(1)),
                 (&["SET", &key, "10"], None),
@@ -191,6 +191,9 @@ impl Receiver<'_> {
                 (&["EXISTS", &key, &key], Some(2)),
                 (&["INCR", &key], Some(6)),
                 (&["GET", &key], Some(6)),
+                (&["DEL", &key], Some(1)),
+                (&["SET", &key, "20"], None),
+                (&["EXISTS", &key, &key], Some(2)),
             ];
             let (commands, mut replies) = (steps.map(|(command, _)| command), Vec::new());
             for pipeline in commands.chunks(if round % 2 == 0 { 1 } else { commands.len() }) {
