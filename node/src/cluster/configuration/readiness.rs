@@ -11,7 +11,7 @@ use rumour_transport::NodeId;
 use tokio::time::Instant;
 
 use super::{ClusterConfig, names_of};
-use crate::cluster::placement::{Configuration, RingEpoch, Share};
+use crate::cluster::placement::{Configuration, Share};
 
 /// The longest that a new name waits while no other node that it reaches can be ready.
 const CUT_OFF_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -20,6 +20,9 @@ const CUT_OFF_WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct NewNameWait {
     is_over: bool,
+    /// Whether the name was added in the latest change before this start, so that its earlier incarnation may still
+    /// have been waiting.
+    is_resumed: bool,
     /// Whether the wait timed out, and some member has been unreachable ever since.
     has_timed_out: bool,
     /// Since when failures have kept this node waiting.
@@ -36,6 +39,8 @@ impl ClusterConfig {
         let has_moved = self.is_settled() && self.suspension().is_none();
         self.new_name.is_over |= self.is_established && is_complete && has_moved;
         let is_stalled = !is_complete || self.is_blocked_by_failure();
+        // A restart adds nothing to the majority, so it does not wait for members that cannot be removed.
+        self.new_name.is_over |= self.new_name.is_resumed && self.is_blocked_by_failure();
         let times_out = !self.new_name.is_over
             && self.has_waited_enough(is_stalled, is_oldest, now)
             && (self.is_established || is_filled);
@@ -67,18 +72,24 @@ impl ClusterConfig {
 
     /// Ends the wait if the latest configuration shows that this node is a founder or has a member's name.
     pub(super) fn note_own_name(&mut self) {
-        let is_first = self.configuration().is_some_and(|known| known.epoch() == RingEpoch::FIRST);
-        let is_known = |member: &Share| {
-            member.node == self.me.node && (is_first || member.incarnation != self.me.incarnation)
+        let Some(known) = self.configuration().filter(|_| !self.new_name.is_resumed) else { return };
+        let is_earlier =
+            |member: &Share| member.node == self.me.node && member.incarnation != self.me.incarnation;
+        let has_place = match known.former() {
+            Some(former) => former.members.iter().any(is_earlier),
+            None => known.incarnation_of(&self.me.node).is_some(),
         };
-        let has_place = self.current_and_former_members().any(is_known);
+        let is_listed = known.members().iter().any(is_earlier);
         self.new_name.is_over |= has_place;
+        self.new_name.is_resumed = is_listed;
     }
 
     /// Records that all seeds resolve to this node and no peer has connected, so it is the only node left of
     /// its cluster.
     pub(crate) fn note_alone(&mut self) {
-        self.is_ready_early |= self.configuration().is_none();
+        if self.configuration().is_none() {
+            (self.is_ready_early, self.new_name.is_over) = (true, true);
+        }
     }
 
     /// Returns whether this node is ready for clients without having caught up, because catching up might

@@ -58,6 +58,9 @@ async fn new_name_is_ready_only_once_the_dead_member_is_removed() {
     assert!(time_to_ready(&mut world, 3, false, REBALANCE_AFTER + SOON).is_some());
     world.start(4);
     world.pass(SOON);
+    // A restart does not end the wait.
+    world.restart(4);
+    world.pass(SOON);
     world.stop(0);
     assert_eq!(time_to_ready(&mut world, 4, false, REBALANCE_AFTER - TICK), None);
     assert!(world.cluster(4).is_established());
@@ -78,7 +81,7 @@ async fn without_a_majority_a_new_name_waits_longest_and_a_restarted_one_not_at_
         let waited = time_to_ready(&mut world, 3, is_oldest, patience + SOON).expect("it gives up");
         assert!(wait <= waited && waited < wait + SOON, "{waited:?}");
         assert!(world.cluster(3).is_ready_early() && world.cluster(3).is_ready_by_timeout());
-        assert!(!world.cluster(1).awaits_members());
+        assert!(time_to_ready(&mut world, 1, false, TICK).is_some());
     }
 }
 
