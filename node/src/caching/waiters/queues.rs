@@ -65,6 +65,8 @@ struct Queue {
     /// Whether a command is using the key. Its changes are judged when it ends, as a transaction requires.
     is_entered: bool,
     has_changed: bool,
+    /// Whether pushes wait for another command. They would otherwise open new turns before the old ones have ended.
+    defers_pushes: bool,
 }
 
 impl Queues {
@@ -144,6 +146,8 @@ impl Queues {
 
     /// Removes the waiters that have not used their turns within `limit`.
     pub(crate) fn expire_turns(&mut self, now: Instant, limit: Duration) {
+        // A command that is still held sets this again.
+        self.keys.values_mut().for_each(|queue| queue.defers_pushes = false);
         let mut late = Vec::new();
         for turn in self.turns.values_mut() {
             if *turn.since.get_or_insert(now) + limit <= now {
@@ -196,9 +200,16 @@ impl Queues {
             let earlier = queue.reserving.range(..own.unwrap_or(Place::MAX));
             !queue.is_entered && earlier.take(TURNS_LIMIT).all(is_spared)
         };
+        let is_push = visitor.spares.is_some_and(|spared| spared != Interest::Read);
         let listed = keys.iter().filter_map(|key| self.keys.get_key_value(*key));
-        let entered: Option<Vec<_>> =
-            listed.map(|(key, queue)| is_free(queue).then(|| key.clone())).collect();
+        let entered: Option<Vec<_>> = listed
+            .map(|(key, queue)| (is_free(queue) && !(is_push && queue.defers_pushes)).then(|| key.clone()))
+            .collect();
+        if !is_push && visitor.ticket.is_none() {
+            for key in keys {
+                self.keys.get_mut(*key).into_iter().for_each(|queue| queue.defers_pushes = entered.is_none());
+            }
+        }
         let Some(entered) = entered else {
             self.is_holding = true;
             let turn = own.and_then(|place| self.waiters.get(&place)?.turn);

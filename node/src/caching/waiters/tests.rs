@@ -48,12 +48,13 @@ fn each_element_is_reserved_for_the_oldest_taker() {
     (1..=3).for_each(|number| primary.join(number, Interest::TakeHead, "k", None));
     primary.change("k", 2);
     assert_eq!(primary.calls(), [1, 2]);
-    assert!(primary.visit(&["k"], ANYONE).is_err() && primary.visit(&["other"], ANYONE).is_ok());
     let push = |spares| primary.visit(&["k"], Visitor { ticket: None, spares: Some(spares) }).is_ok();
     assert!(push(Interest::TakeHead) && !push(Interest::TakeTail));
+    assert!(primary.visit(&["k"], ANYONE).is_err() && primary.visit(&["other"], ANYONE).is_ok());
+    assert!(!push(Interest::TakeHead), "pushes must not starve the held command");
     assert!(!primary.attempt(2, &["k"], Some(1)) && !primary.attempt(3, &["k"], Some(1)));
     assert!(primary.attempt(1, &["k"], Some(1)) && primary.attempt(2, &["k"], Some(0)));
-    assert!(primary.calls().is_empty() && primary.visit(&["k"], ANYONE).is_ok());
+    assert!(primary.calls().is_empty() && primary.visit(&["k"], ANYONE).is_ok() && push(Interest::TakeHead));
     primary.0.update(|it| it.leave(ticket(3)));
     assert!(primary.0.is_empty());
 }

@@ -110,6 +110,7 @@ impl PubSubService {
             self.submit_signals();
             if Instant::now() >= next_review {
                 self.review_kept(Instant::now());
+                self.check_relay();
                 next_review = Instant::now() + REVIEW_INTERVAL;
             }
             let end = Some(self.log.lock()).filter(|log| !log.is_idle()).map(|log| log.end());

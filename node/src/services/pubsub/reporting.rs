@@ -139,10 +139,21 @@ impl PubSubService {
         }
     }
 
+    /// Disconnects the subscribers of expiries if this node gets neither the primary's writes nor its reports.
+    pub(super) fn check_relay(&self) {
+        if self.reports_expiries() && self.routing.needs_relay() {
+            self.subscribers.disconnect_notified();
+        }
+    }
+
+    fn reports_expiries(&self) -> bool {
+        self.peers.replica.signals.is_notifying() && self.events().has('x')
+    }
+
     /// Disconnects the subscribers of expiries if some keys have no connected owner that could report them.
     pub(super) fn check_reporters(&self) {
         let replica = &self.peers.replica;
-        if !replica.signals.is_notifying() || !self.events().has('x') || replica.store.holds_all() {
+        if !self.reports_expiries() || replica.store.holds_all() {
             return;
         }
         let mut nodes = Vec::from_iter(self.peers.connected().iter().map(|peer| peer.node().clone()));

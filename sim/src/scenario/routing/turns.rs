@@ -44,6 +44,7 @@ pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
         }
     }
     check_shares(cluster).await?;
+    check_held_command(cluster).await?;
     check_idle_reader(cluster).await?;
     if cluster.owners() > 2 {
         check_absent_waiter(cluster).await?;
@@ -114,6 +115,31 @@ async fn check_shares(cluster: &Cluster) -> Result<(), Failed> {
     require(cluster, shares.iter().all(|jobs| *jobs == ROUNDS), "workers take turns across nodes", || {
         format!("{shares:?}")
     });
+    Ok(())
+}
+
+/// Reads a queue while steady pushes keep giving turns to the idle workers of another node.
+async fn check_held_command(cluster: &Cluster) -> Result<(), Failed> {
+    let (key, until) = (&key_named("busy"), Instant::now() + 3 * HEAD_START);
+    let primary = primary_of(cluster, key)?;
+    let repeat = async |node, command: [&str; 3]| {
+        let mut client = RoutedClient::connect(cluster, node, "all").await?;
+        while Instant::now() < until {
+            client.call(&command).await?;
+            sleep(Duration::from_millis(1)).await;
+        }
+        Ok::<_, Failed>(())
+    };
+    let workers = (0..24).map(|_| repeat((primary + 1) % cluster.len(), ["BRPOP", key.as_str(), "1"]));
+    let producers = (0..4).map(|_| repeat(primary, ["LPUSH", key.as_str(), "job"]));
+    let read = async {
+        sleep(HEAD_START).await;
+        let began = Instant::now();
+        call_once(cluster, primary, "all", &["LLEN", key]).await.map(|_| began.elapsed())
+    };
+    let (worked, produced, took) = join3(try_join_all(workers), try_join_all(producers), read).await;
+    let took = worked.and(produced).and(took)?;
+    require(cluster, took <= HEAD_START, "pushes do not starve other commands", || format!("{took:?}"));
     Ok(())
 }
 
