@@ -132,6 +132,8 @@ pub(crate) struct ClusterConfig {
     ended: Ended,
     /// When each unreachable member or former member became unreachable.
     away: BTreeMap<u64, Instant>,
+    /// Whether a majority was connected at the latest tick.
+    had_majority: bool,
     /// The members in `away` that this node has not met, and has only just learned of.
     connecting: BTreeSet<u64>,
     pub(crate) maintenance: Maintenance,
@@ -202,6 +204,7 @@ impl ClusterConfig {
             peers: BTreeMap::new(),
             ended: Ended::default(),
             away: BTreeMap::new(),
+            had_majority: false,
             connecting: BTreeSet::new(),
             maintenance: Maintenance::default(),
             admission_due: BTreeMap::new(),
@@ -509,6 +512,7 @@ impl ClusterConfig {
             self.away.entry(member).or_insert(now);
         }
         self.note_connecting(now);
+        self.note_majority(now);
     }
 }
 

@@ -13,6 +13,8 @@ use crate::cluster::placement::Share;
 
 /// How long a node may take to connect to a member that it knows only from the configuration.
 const CONNECTING_LIMIT: Duration = Duration::from_secs(5);
+/// How long a regained majority waits before it acts on absences that became overdue meanwhile.
+const RECONNECTING_LIMIT: Duration = Duration::from_secs(5);
 
 impl ClusterConfig {
     /// Returns whether enough owners of a slot may answer a read to satisfy `level`. Always `false` for a suspended
@@ -57,6 +59,17 @@ impl ClusterConfig {
     /// Returns whether a member is down, and not merely new to this node.
     pub(super) fn is_known_down(&self, member: &Share) -> bool {
         self.is_down(member) && (!self.connecting.contains(&member.incarnation) || self.is_dead(member))
+    }
+
+    /// Postpones overdue removals and suspensions when a majority returns. The links of a healed partition come back
+    /// one by one, and the first would otherwise make a majority that gives up on the nodes behind the others.
+    pub(super) fn note_majority(&mut self, now: Instant) {
+        let has_majority = self.away.is_empty() || self.connected_majority().is_some();
+        if !std::mem::replace(&mut self.had_majority, has_majority) && has_majority {
+            let counted = self.settings.rebalance_after.saturating_sub(RECONNECTING_LIMIT);
+            let Some(earliest) = now.checked_sub(counted) else { return };
+            self.away.values_mut().for_each(|since| *since = earliest.max(*since));
+        }
     }
 
     /// Records which of the silent members are new to this node.

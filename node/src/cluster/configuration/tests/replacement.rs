@@ -108,3 +108,18 @@ async fn cluster_adopts_full_replication_once_all_members_ask_and_own_every_key(
         assert!(world.is_settled());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn majority_that_returns_link_by_link_removes_only_the_dead_member() {
+    let mut world = World::replicating(5, 3).at_rest();
+    world.stop(0);
+    world.separate(&[1, 2], &[3, 4]);
+    world.pass(2 * REBALANCE_AFTER);
+    world.cut.clear();
+    world.separate(&[1, 2, 3], &[4]);
+    world.pass(4 * TICK);
+    assert_eq!(world.members(1).len(), 5);
+    world.cut.clear();
+    world.settle(SOON);
+    assert!(world.cluster(1).suspension().is_none());
+}
