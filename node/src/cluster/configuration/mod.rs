@@ -291,7 +291,8 @@ impl ClusterConfig {
 
     /// Records that an incarnation announced its shutdown.
     pub(crate) fn left(&mut self, incarnation: u64, for_good: bool) {
-        if !self.ended.contains(incarnation) {
+        // With `replicas = all`, a node that stops for a restart also leaves.
+        if !self.ended.contains(incarnation) && (!for_good || !self.is_partial()) {
             self.note_stopped(incarnation);
         }
         self.end(incarnation, if for_good { End::Left } else { End::Stopped });
