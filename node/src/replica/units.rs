@@ -26,6 +26,11 @@ use super::outbox::AckTracker;
 const OPEN_WRITES_PATIENCE: Duration = Duration::from_millis(50);
 /// How long entries from a third node wait for the log of their writer, which may have crashed.
 const LOG_PATIENCE: Duration = Duration::from_secs(1);
+/// The age from which a unit counts as delivered to all owners that its writer reaches.
+const UNIT_AGE_MS_MAX: u64 = 2_000;
+
+/// Writers, each with a time that its log must have reached.
+pub(crate) type LogTimes = BTreeMap<ActorId, Hlc>;
 
 /// Takes the writer of a unit, and the unit's [attachment](Replica::attach).
 type AttachmentHandler = Box<dyn Fn(ActorId, &[u8]) + Send + Sync>;
@@ -47,6 +52,8 @@ pub(crate) struct Units {
 struct Writer {
     /// The time of its latest write that its log has delivered.
     delivered: Hlc,
+    /// A time that none of the delivered units exceeds.
+    units_until: Hlc,
     /// Whether its next frame waits for the log of another writer.
     is_waiting: bool,
 }
@@ -59,6 +66,9 @@ impl Units {
             if has_units { Some(writers.entry(writer).or_default()) } else { writers.get_mut(&writer) };
         if let Some(known) = known {
             known.delivered = known.delivered.max(newest);
+            if has_units {
+                known.units_until = known.delivered;
+            }
             drop(writers);
             self.writers_changed.notify_waiters();
         }
@@ -70,22 +80,32 @@ impl Units {
         self.writers_changed.notify_waiters();
     }
 
-    /// Returns whether any peer but `sender` is sending units.
-    pub(crate) fn has_writers_besides(&self, sender: ActorId) -> bool {
-        self.writers.lock().keys().any(|writer| *writer != sender)
+    /// Returns how far a peer needs the logs of other writers before it merges entries with these latest stamps,
+    /// because they may show the recent units of those writers.
+    pub(crate) fn shown_by(&self, stamps: impl Iterator<Item = Stamp>, now_ms: u64) -> LogTimes {
+        let mut times = latest_of(stamps);
+        if !times.is_empty() {
+            let writers = self.writers.lock();
+            times.retain(|writer, time| {
+                let units_until = writers.get(writer).map_or(Hlc::ZERO, |it| it.units_until);
+                *time = units_until.min(*time);
+                units_until > Hlc::ZERO && now_ms.saturating_sub(units_until.millis()) < UNIT_AGE_MS_MAX
+            });
+        }
+        times
     }
 
-    /// Waits until the logs of other writers have delivered their changes in the `entries` from `sender`. Two logs
-    /// never wait for each other, so the caller must tell whether the entries are from a frame.
-    pub(crate) async fn await_writers(&self, sender: ActorId, entries: &[(Bytes, Entry)], is_frame: bool) {
-        if !self.has_writers_besides(sender) {
-            return;
+    /// Waits until the logs of other writers have delivered their changes in the `entries` from `sender`.
+    pub(crate) async fn await_writers(&self, sender: ActorId, entries: &[(Bytes, Entry)]) {
+        if !self.writers.lock().is_empty() {
+            self.await_logs(sender, latest_of(entries.iter().map(|(_, entry)| entry.newest())), false).await;
         }
-        let mut needed = BTreeMap::<ActorId, Hlc>::new();
-        let stamps = entries.iter().map(|(_, entry)| entry.newest());
-        for Stamp { actor, time, .. } in stamps.filter(|it| it.actor != sender && !it.is_derived()) {
-            needed.entry(actor).and_modify(|latest| *latest = time.max(*latest)).or_insert(time);
-        }
+    }
+
+    /// Waits until the logs of writers other than `sender` have reached these times. Two logs never wait for each other,
+    /// so the caller must tell whether a frame waits.
+    pub(crate) async fn await_logs(&self, sender: ActorId, mut needed: LogTimes, is_frame: bool) {
+        needed.remove(&sender);
         let deadline = Instant::now() + LOG_PATIENCE;
         loop {
             // The future receives notifications from the moment it is created.
@@ -114,6 +134,14 @@ impl Units {
             handle(writer, attachment);
         }
     }
+}
+
+fn latest_of(stamps: impl Iterator<Item = Stamp>) -> LogTimes {
+    let mut times = LogTimes::new();
+    for Stamp { actor, time, .. } in stamps.filter(|stamp| !stamp.is_derived()) {
+        times.entry(actor).and_modify(|latest| *latest = time.max(*latest)).or_insert(time);
+    }
+    times
 }
 
 impl Replica {
@@ -175,27 +203,36 @@ mod tests {
 
     const ACTORS: [ActorId; 2] = [ActorId::new(1), ActorId::new(2)];
 
-    fn written_by(actor: ActorId, time: u64) -> [(Bytes, Entry); 1] {
-        [(Bytes::new(), Entry::tombstone(Stamp { time: Hlc::from_bits(time), actor, seq: 1 }, None))]
+    fn at(writer: ActorId, ms: u64) -> LogTimes {
+        LogTimes::from([(writer, Hlc::from_parts(ms, 0))])
     }
 
     #[tokio::test(start_paused = true)]
-    async fn entries_wait_for_the_log_of_their_writer_unless_it_waits_itself_or_stays_silent() {
+    async fn frame_waits_for_another_log_unless_that_waits_itself_or_stays_silent() {
         let (units, [a, b]) = (Units::default(), ACTORS);
-        let (of_a, of_b) = (written_by(a, 20), written_by(b, 20));
-        assert!(units.await_writers(b, &of_a, true).now_or_never().is_some(), "it sends no units");
+        assert!(units.await_logs(b, at(a, 20), true).now_or_never().is_some(), "it sends no units");
         for writer in ACTORS {
-            units.note_frame(writer, Hlc::from_bits(10), true);
+            units.note_frame(writer, Hlc::from_parts(10, 0), true);
         }
-        let mut waiting = pin!(units.await_writers(b, &of_a, true));
+        let mut waiting = pin!(units.await_logs(b, at(a, 20), true));
         assert!((&mut waiting).now_or_never().is_none());
-        assert!(units.await_writers(a, &of_b, true).now_or_never().is_some());
-        units.note_frame(a, Hlc::from_bits(20), false);
+        assert!(units.await_logs(a, at(b, 20), true).now_or_never().is_some());
+        units.note_frame(a, Hlc::from_parts(20, 0), false);
         assert!(waiting.now_or_never().is_some());
         let began = Instant::now();
         for _ in 0..2 {
-            units.await_writers(a, &of_b, false).await;
+            units.await_logs(a, at(b, 20), false).await;
         }
         assert_eq!(began.elapsed().as_secs(), LOG_PATIENCE.as_secs());
+    }
+
+    #[test]
+    fn entry_needs_only_the_recent_units_of_its_writer() {
+        let (units, [a, b]) = (Units::default(), ACTORS);
+        units.note_frame(a, Hlc::from_parts(10, 0), true);
+        units.note_frame(a, Hlc::from_parts(20, 0), false);
+        let stamps = [a, b].map(|actor| Stamp { time: Hlc::from_parts(20, 0), actor, seq: 1 });
+        assert_eq!(units.shown_by(stamps.into_iter(), 20), at(a, 10));
+        assert!(units.shown_by(stamps.into_iter(), 10 + UNIT_AGE_MS_MAX).is_empty());
     }
 }

@@ -26,8 +26,6 @@ impl Flags {
     pub(super) const UNITS: u8 = 1 << 1;
     /// The receiver may reject the frame if it needs a whole key instead of a delta.
     pub(super) const MAY_REJECT: u8 = 1 << 2;
-    /// Some entries were read from the store, and may show other writers' changes.
-    pub(super) const READS: u8 = 1 << 3;
 
     pub(super) fn has(self, flag: u8) -> bool {
         self.0 & flag != 0

@@ -31,6 +31,9 @@ pub(super) mod kind {
     pub(crate) const UNITS: u8 = 72;
     /// Frame on a replication channel, instead of an [`ACK`]: nothing was merged, and later frames are ignored. Empty.
     pub(crate) const REJECT: u8 = 73;
+    /// Frame on a replication channel, since wire version 4: the times that other writers' logs should reach before
+    /// the next frame is merged.
+    pub(crate) const AFTER: u8 = 74;
     /// Frame on a replication channel, since wire version 4: a header and the records of a part of a log.
     pub(crate) const LOG: u8 = 80;
 }

@@ -84,7 +84,7 @@ impl Reassembler {
     /// # Errors
     /// Any [`JoinError`].
     pub(crate) fn last(&mut self, mut piece: Bytes) -> Result<Incoming, JoinError> {
-        let flags = std::mem::take(&mut self.flags).with(Flags::AWAITED | Flags::READS, true);
+        let flags = std::mem::take(&mut self.flags).with(Flags::AWAITED, true);
         let attachments = std::mem::take(&mut self.attachments);
         self.units_bytes = 0;
         if self.pieces.is_empty() {

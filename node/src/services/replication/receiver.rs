@@ -48,6 +48,12 @@ async fn serve(
                     .map(|tracer| tracer.message("replicate", SpanKind::Server, from, parents));
                 continue;
             }
+            kind::AFTER => {
+                let times =
+                    codec::decode(&frame.body).map_err(|error| refuse(replica, from, error.into()))?;
+                replica.units.await_logs(source, times, true).await;
+                continue;
+            }
             kind::UNITS => {
                 joiner.units(&frame.body).map_err(|error| refuse(replica, from, error))?;
                 continue;
@@ -66,15 +72,13 @@ async fn serve(
                 };
                 let mut batch = process(bytes, decode).map_err(|error| refuse(replica, from, error))?;
                 replica.await_growth_for(|| batch.written()).await;
-                let may_overtake = batch.flags.has(Flags::READS) && replica.units.has_writers_besides(source);
-                let mut _pinned = None;
-                if may_overtake || replica.store.disk().is_some() {
-                    let entries = batch.peek().map_err(|error| refuse(replica, from, error.into()))?;
-                    if may_overtake {
-                        replica.units.await_writers(source, &entries, true).await;
+                let _pinned = match replica.store.disk() {
+                    Some(_) => {
+                        let entries = batch.peek().map_err(|error| refuse(replica, from, error.into()))?;
+                        replica.load_for_merge(&entries).await
                     }
-                    _pinned = replica.load_for_merge(&entries).await;
-                }
+                    None => None,
+                };
                 check_age(replica, &batch)?;
                 let merge = || {
                     let _paused = batch.flags.has(Flags::UNITS).then(|| lock.pause_commands());

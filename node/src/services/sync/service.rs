@@ -368,7 +368,7 @@ impl SyncService {
                 if !entries.is_empty() {
                     self.replica.await_growth().await;
                 }
-                self.replica.units.await_writers(actor_of(link), entries, false).await;
+                self.replica.units.await_writers(actor_of(link), entries).await;
                 self.replica.load_for_merge(entries).await
             }
             _ => None,
@@ -392,7 +392,7 @@ impl Serve<SyncRequest> for SyncService {
                 if !entries.is_empty() {
                     self.replica.await_growth().await;
                 }
-                self.replica.units.await_writers(ActorId::new(from.incarnation), entries, false).await;
+                self.replica.units.await_writers(ActorId::new(from.incarnation), entries).await;
                 [self.replica.load_for_merge(entries).await, self.replica.load_for_peer(want, |at| *at).await]
             }
             _ => [None, None],

@@ -99,7 +99,7 @@ impl ReadService {
                     self.await_positions(positions, key.at.slot, deadline).await;
                 }
                 let entries = [(key.name.clone(), theirs)];
-                replica.units.await_writers(actor_of(peer), &entries, false).await;
+                replica.units.await_writers(actor_of(peer), &entries).await;
                 let [(_, theirs)] = entries;
                 self.check_age(clock)?;
                 if replica.store.version_at(key.at) != Some(theirs.version()) {

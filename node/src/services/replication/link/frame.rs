@@ -14,7 +14,7 @@ use crate::base::fault_points::Limit;
 use crate::replica::Replica;
 use crate::replica::outbox::{Form, FrameStart, INLINE_BYTES_LIMIT, PeerQueue, Record, Segment, Taken};
 use crate::services::replication::fragmentation::{Item, Outgoing};
-use crate::services::replication::log_frame::{Flags, LogHeader};
+use crate::services::replication::log_frame::LogHeader;
 use crate::store::{Copies, PREFETCH_LIMIT};
 
 /// The size at which a frame is closed. Its last entry or unit may exceed it.
@@ -170,9 +170,8 @@ impl<'a> Builder<'a> {
         if self.has_flush {
             outbox.add_flush(link, flushed);
         }
-        let mut header = LogHeader::new(outbox.finish_frame(link)?, (clock, flushed), logged);
+        let header = LogHeader::new(outbox.finish_frame(link)?, (clock, flushed), logged);
         drop(outbox);
-        header.flags = header.flags.with(Flags::READS, self.reads > 0);
         let batch = Outgoing { header, writer: ActorId::new(replica.incarnation), items, bytes };
         Some(Frame { batch, logged_until: logged.0, due })
     }

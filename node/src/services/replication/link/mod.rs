@@ -164,6 +164,12 @@ impl SendLoop<'_> {
     ) -> Result<(), ChannelError> {
         let (replica, version) = (self.answers.replica, self.peer.protocol_version());
         let contexts = self.trace(&batch)?;
+        let stamps = batch.items.iter().filter_map(|item| match item {
+            Item::Entry(_, entry) => Some(entry.newest()),
+            Item::Logged(_) => None,
+        });
+        let mut after = replica.units.shown_by(stamps, batch.header.clock.millis());
+        after.remove(&self.answers.link.1);
         let (units, encoded) =
             process(batch.bytes, || encode(replica, batch, version, TRANSFER_BYTES_LIMIT))?;
         // Allow for the maximum skew, because stamps can be ahead of real time and then stand still
@@ -175,6 +181,9 @@ impl SendLoop<'_> {
         self.answers.due = self.answers.due.max(due).filter(|due| version >= VERSION_4 && !is_stated(due));
         if let Some(contexts) = contexts {
             self.send(kind::TRACE, contexts).await?;
+        }
+        if version >= VERSION_4 && !after.is_empty() {
+            self.send(kind::AFTER, codec::encode(&after)?).await?;
         }
         for body in units {
             self.send(kind::UNITS, body).await?;
