@@ -9,6 +9,7 @@ use rumour_transport::NodeId;
 use super::Engine;
 use crate::base::partition::Partition;
 use crate::cluster::membership::{Member, RedisAddr};
+use crate::error::CacheError;
 use crate::peers::{Probe, Rpc};
 use crate::services::clients::ClientService;
 
@@ -34,6 +35,11 @@ impl Engine {
             Some((member.clone(), addr.clone()))
         };
         members.iter().filter_map(with_addr).collect()
+    }
+
+    /// Returns whether this node has stopped serving for good.
+    pub(crate) fn is_stopping(&self) -> bool {
+        matches!(self.check_serving(), Err(CacheError::Closed))
     }
 
     /// Returns whether this node stops answering routed commands while it has no majority.

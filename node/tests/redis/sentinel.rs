@@ -91,6 +91,7 @@ fn clients_learn_of_the_other_sentinels_and_of_each_successor() {
     let first = nodes.take(0);
     first.runtime.block_on(first.node.stop()).unwrap();
     assert!(left_behind.is_closed(), "the port closes with its node");
+    eventually("a load balancer is refused", || Client::try_connect(addrs[0]).is_err());
     let [old, new] = [0, 1].map(|at| format!("127.0.0.1 {}", addrs[at].port()));
     assert_eq!(subscriber.reply().texts()[2..], ["+sdown", format!("master mymaster {old}").as_str()]);
     assert_eq!(subscriber.reply().texts()[2..], ["+switch-master", format!("mymaster {old} {new}").as_str()]);

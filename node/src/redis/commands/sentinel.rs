@@ -78,8 +78,13 @@ fn check_name(session: &Session, args: Args<'_>) -> CommandResult {
 fn reply_with_master(session: &mut Session, write: fn(&Master, &Session, &mut Reply<'_>)) {
     session.defer(move |session, reply| {
         Box::pin(async move {
-            let master = session.server.sentinel.responding_master(&session.server.engine).await;
-            write(&master, session, reply);
+            let master = session.server.sentinel.responding_master(&session.server.engine);
+            let master = session.client.closed.run_until_cancelled(master).await;
+            match master {
+                Some(master) => write(&master, session, reply),
+                // A closed connection sends the client to the next Sentinel at once.
+                None => session.closing = true,
+            }
             Ok(())
         })
     });

@@ -5,7 +5,6 @@ use super::executor::Executor;
 use super::strong;
 use super::unknown_command::{unknown_at_sentinel, unknown_command, unknown_subcommand};
 use crate::base::route::Route;
-use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::{COMMANDS, SENTINEL_COMMANDS};
 use crate::redis::protocol::{Args, CommandError, CommandResult};
@@ -113,9 +112,9 @@ impl Executor {
         let session = &mut self.session;
         let is_routing =
             session.route.map_or_else(|| session.engine.routes_any(), |route| route != Route::Local);
-        let is_stopping = matches!(session.engine.check_serving(), Err(CacheError::Closed));
-        session.closing |=
-            is_stopping && session.server.has_sockets && (is_routing || command.is_coordinated());
+        session.closing |= session.engine.is_stopping()
+            && session.server.has_sockets
+            && (is_routing || command.is_coordinated());
         session.closing
     }
 

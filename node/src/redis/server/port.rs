@@ -43,11 +43,13 @@ impl Port {
         mut stop: BoxFuture<'_, ()>,
     ) {
         let mut connections = JoinSet::new();
-        loop {
+        let has_stopped = loop {
             tokio::select! {
                 biased;
-                () = &mut stop => break,
+                () = &mut stop => break true,
                 accepted = self.listener.accept() => match accepted {
+                    // Its first command would close the connection. If it is refused, a load balancer tries another node.
+                    Ok(_) if server.engine.is_stopping() && server.engine.routes_any() => break false,
                     Ok((stream, peer)) => self.admit(server, stream, peer, tls, &mut connections),
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a Redis connection");
@@ -57,8 +59,11 @@ impl Port {
                 // Removes connections that have ended.
                 Some(_) = connections.join_next() => {}
             }
-        }
+        };
         drop(self.listener);
+        if !has_stopped {
+            stop.await;
+        }
         for client in server.clients.list() {
             if client.update(|details| details.is_sentinel) == self.is_sentinel {
                 client.closed.cancel();

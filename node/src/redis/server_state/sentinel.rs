@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cluster::membership::{Member, MemberState, RedisAddr};
 use crate::engine::Engine;
-use crate::error::CacheError;
 use crate::redis::config::MasterName;
 use crate::services::pubsub::{Audience, Message, Subscribers};
 use crate::services::routing::PrimaryView;
@@ -46,7 +45,7 @@ pub(crate) struct Master {
 struct Naming {
     node: Option<NodeId>,
     addr: Option<RedisAddr>,
-    /// Since when this node has been serving without a master.
+    /// Since when there has been no master.
     missing_since: Option<Instant>,
 }
 
@@ -61,32 +60,25 @@ impl Naming {
 
     /// Returns until when a query that arrived at `asked` waits for a master that responds.
     fn deadline(&self, asked: Instant) -> Instant {
-        match (&self.node, self.missing_since) {
-            (Some(_), _) => asked + FAILOVER_LIMIT,
-            (None, Some(since)) => since.min(asked) + FAILOVER_LIMIT,
-            // This node is starting or stopping.
-            (None, None) => asked,
-        }
+        self.missing_since.map_or(asked, |since| since.min(asked)) + FAILOVER_LIMIT
     }
 }
 
 impl Sentinel {
     /// Follows the primary and the members. Returns once the node is stopping.
     pub(crate) async fn follow(&self, engine: &Engine) {
-        while matches!(engine.check_serving(), Err(CacheError::Joining)) {
-            sleep(TICK).await;
-        }
         let mut views = engine.routing().watch_primary();
-        while engine.is_serving() {
+        while !engine.is_stopping() {
             let view = views.borrow_and_update().clone();
             self.refresh(engine, &view);
             let _ = timeout(TICK, views.changed()).await;
         }
-        self.naming.send_modify(|naming| (naming.node, naming.missing_since) = (None, None));
     }
 
     fn refresh(&self, engine: &Engine, view: &PrimaryView) {
-        let (members, has_master) = (engine.members(), view.primary.is_some() || !view.has_one_primary);
+        // Joining can take minutes, and some clients ask no second Sentinel while the first one answers.
+        let has_master = view.primary.is_some() || !view.has_one_primary || !engine.is_serving();
+        let members = engine.members();
         let Some(me) = members.iter().find(|member| member.node == *engine.node()) else { return };
         let master = choose(me, &members, view.primary.as_ref()).filter(|_| has_master);
         let before = self.naming.borrow().clone();
@@ -221,7 +213,6 @@ mod tests {
     fn queries_wait_only_while_a_failover_may_be_in_progress() {
         let (mut naming, lost) = (Naming::default(), Instant::now());
         let later = lost + 2 * FAILOVER_LIMIT;
-        assert_eq!(naming.deadline(lost), lost, "the node is starting");
         naming.handle_choice(None, lost);
         naming.handle_choice(None, later);
         assert_eq!(naming.deadline(later), lost + FAILOVER_LIMIT);
