@@ -57,6 +57,8 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::routing::PayloadPart>(),
     rpc::<crate::services::routing::PassReceipts>(),
     rpc::<crate::services::scripts::ScriptRequest>(),
+    rpc::<crate::services::libraries::LibraryExchange>(),
+    rpc::<crate::services::long_scripts::Kill>(),
     rpc::<crate::services::pubsub::Broadcast>(),
     rpc::<crate::services::pubsub::Census>(),
     rpc::<crate::services::clients::ClientRequest>(),

@@ -7,6 +7,8 @@ use bytes::Bytes;
 use super::{Access, Engine, PinGuard};
 use crate::base::worker;
 use crate::error::CacheError;
+use crate::services::libraries::LibraryService;
+use crate::services::long_scripts::LongScriptService;
 use crate::services::scripts::ScriptService;
 
 /// How far the writes of one script may take the store beyond its memory limit.
@@ -15,6 +17,14 @@ const OVERDRAFT_BYTES: u64 = 64 * 1024 * 1024;
 impl Engine {
     pub(crate) fn scripts(&self) -> &Arc<ScriptService> {
         &self.services().scripts
+    }
+
+    pub(crate) fn libraries(&self) -> &Arc<LibraryService> {
+        &self.services().libraries
+    }
+
+    pub(crate) fn long_scripts(&self) -> &Arc<LongScriptService> {
+        &self.services().long_scripts
     }
 
     /// Prepares a key of a served slot that was not fetched, because a script names it only while it runs. A key

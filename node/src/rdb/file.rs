@@ -14,10 +14,13 @@ const AUX_BYTES_LIMIT: usize = 32;
 /// The number of hexadecimal digits that `redis-cli --rdb -` appends to the file.
 pub(super) const END_MARK_BYTES: usize = 40;
 
+/// The size of all function libraries that are read, which is more than a node accepts.
+pub(super) const LIBRARY_BYTES_LIMIT: usize = 8 * 1024 * 1024;
+
 const HASH_TEMPLATE: u8 = 242;
 const VALKEY_SLOT_IMPORT: u8 = 243;
 const SLOT_INFO: u8 = 244;
-const FUNCTION_LIBRARY: u8 = 245;
+pub(super) const FUNCTION_LIBRARY: u8 = 245;
 const MODULE_AUX: u8 = 247;
 const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;

@@ -7,6 +7,7 @@ use super::packed::END;
 const LISTPACK_HEADER_BYTES: usize = 6;
 
 /// The payload of one value, while it is being written.
+#[derive(Default)]
 pub(super) struct Output(Vec<u8>);
 
 /// A listpack, while it is being written.

@@ -30,16 +30,7 @@ pub(crate) enum PayloadError {
 
 /// Decodes a payload. Collections other than streams are never empty, and have no name twice.
 pub(crate) fn decode(payload: &[u8]) -> Result<Value, PayloadError> {
-    let (checked, checksum) = payload.split_last_chunk().ok_or(PayloadError::Checksum)?;
-    let (body, version) = checked.split_last_chunk().ok_or(PayloadError::Checksum)?;
-    if CRC.checksum(checked) != u64::from_le_bytes(*checksum) {
-        return Err(PayloadError::Checksum);
-    }
-    let dialect = match u16::from_le_bytes(*version) {
-        1..=REDIS_VERSION_MAX => Dialect::Redis,
-        VALKEY_VERSION => Dialect::Valkey,
-        _ => return Err(PayloadError::UnknownVersion),
-    };
+    let (body, dialect) = open(payload)?;
     let value =
         read(body, dialect).map_err(|_| PayloadError::Malformed)?.map_err(PayloadError::Unsupported)?;
     let is_valid = match &value {
@@ -52,6 +43,49 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Value, PayloadError> {
         }
     };
     if is_valid { Ok(value) } else { Err(PayloadError::Malformed) }
+}
+
+/// Decodes a payload of `FUNCTION DUMP` into the sources of its libraries.
+#[cfg(feature = "scripts")]
+pub(crate) fn decode_libraries(payload: &[u8]) -> Result<Vec<Vec<u8>>, PayloadError> {
+    let (body, _) = open(payload)?;
+    // Sources may be compressed, so the payload's size does not bound theirs.
+    let (mut input, mut sources, mut room) = (Input::new(body), Vec::new(), super::file::LIBRARY_BYTES_LIMIT);
+    while input.offset() < body.len() as u64 {
+        if !matches!(input.byte(), Ok(super::file::FUNCTION_LIBRARY)) {
+            return Err(PayloadError::Malformed);
+        }
+        let source = input.string(room).ok().filter(|source| (1..=room).contains(&source.len()));
+        let source = source.ok_or(PayloadError::Malformed)?;
+        room -= source.len();
+        sources.push(source);
+    }
+    Ok(sources)
+}
+
+/// Returns the payload of `FUNCTION DUMP` for these sources.
+#[cfg(feature = "scripts")]
+pub(crate) fn libraries<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut out = Output::default();
+    for source in sources {
+        out.bytes(&[super::file::FUNCTION_LIBRARY]);
+        out.string(source);
+    }
+    out.finish(STREAM_VERSION)
+}
+
+/// Checks the version and the checksum of a payload, and returns what precedes them.
+fn open(payload: &[u8]) -> Result<(&[u8], Dialect), PayloadError> {
+    let (checked, checksum) = payload.split_last_chunk().ok_or(PayloadError::Checksum)?;
+    let (body, version) = checked.split_last_chunk().ok_or(PayloadError::Checksum)?;
+    if CRC.checksum(checked) != u64::from_le_bytes(*checksum) {
+        return Err(PayloadError::Checksum);
+    }
+    match u16::from_le_bytes(*version) {
+        1..=REDIS_VERSION_MAX => Ok((body, Dialect::Redis)),
+        VALKEY_VERSION => Ok((body, Dialect::Valkey)),
+        _ => Err(PayloadError::UnknownVersion),
+    }
 }
 
 fn read(body: &[u8], dialect: Dialect) -> layout::Read {

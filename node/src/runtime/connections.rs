@@ -210,6 +210,7 @@ impl Runtime {
                 Ok(Heard::Foreign) => runtime.turn_away(&link),
                 Ok(Heard::News | Heard::Nothing) => {
                     runtime.forward_maintenance(&link);
+                    runtime.services.libraries.offer(&link);
                     runtime.services.routing.handle_members_changed();
                     runtime.services.pubsub.handle_connected(&link);
                     runtime.replicate_to(&link).await;

@@ -22,8 +22,10 @@ use crate::services::Services;
 use crate::services::clients::ClientRequest;
 use crate::services::eviction::{Confirm, Hints, HotKeysRequest};
 use crate::services::invalidation::Invalidated;
+use crate::services::libraries::LibraryExchange;
 use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
+use crate::services::long_scripts::Kill;
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
@@ -129,6 +131,8 @@ impl Runtime {
             WaiterReport::KIND => request.serve::<WaiterReport>(&self.services.waiting).await,
             PausePops::KIND => request.serve::<PausePops>(self).await,
             Holders::KIND => request.serve::<Holders>(self).await,
+            LibraryExchange::KIND => request.serve::<LibraryExchange>(&self.services.libraries).await,
+            Kill::KIND => request.serve::<Kill>(&self.services.long_scripts).await,
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,
             PassReceipts::KIND => request.serve::<PassReceipts>(routing).await,

@@ -5,8 +5,12 @@
 pub(crate) mod clients;
 pub(crate) mod eviction;
 pub(crate) mod invalidation;
+#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
+pub(crate) mod libraries;
 pub(crate) mod loading;
 pub(crate) mod locks;
+#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
+pub(crate) mod long_scripts;
 pub(crate) mod pubsub;
 pub(crate) mod rate_limits;
 pub(crate) mod reads;
@@ -33,8 +37,10 @@ use crate::config::Tuning;
 use crate::peers::Peers;
 use crate::services::clients::ClientService;
 use crate::services::invalidation::InvalidationService;
+use crate::services::libraries::LibraryService;
 use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
+use crate::services::long_scripts::LongScriptService;
 use crate::services::pubsub::PubSubService;
 use crate::services::rate_limits::RateLimitService;
 use crate::services::reads::ReadService;
@@ -61,6 +67,8 @@ pub(crate) struct Services {
     pub(crate) pubsub: Arc<PubSubService>,
     pub(crate) waiting: Arc<WaitingService>,
     pub(crate) scripts: Arc<ScriptService>,
+    pub(crate) libraries: Arc<LibraryService>,
+    pub(crate) long_scripts: Arc<LongScriptService>,
     pub(crate) clients: Arc<ClientService>,
     pub(crate) execution_lock: Arc<ExecutionLock>,
     /// Whether the log has named the setting `route`.
@@ -86,6 +94,8 @@ impl Services {
             pubsub: Arc::new(PubSubService::new(&peers, routing.clone())),
             waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
             scripts: Arc::new(ScriptService::new(&peers)),
+            libraries: Arc::new(LibraryService::new(&peers)),
+            long_scripts: Arc::new(LongScriptService::new(&peers)),
             clients: Arc::new(ClientService::new(&peers)),
             routing,
             execution_lock: Arc::new(ExecutionLock::new(peers.replica.clone())),

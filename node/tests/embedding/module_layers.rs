@@ -22,7 +22,7 @@ const LAYERS: &[&str] = &[
     "door replica",
     "codec peers",
     "services::eviction services::invalidation services::locks services::rate_limits services::replication",
-    "services::clients services::removal",
+    "services::clients services::libraries services::long_scripts services::removal",
     "services::loading services::reads",
     "services::sync",
     "services::routing services::tracking",

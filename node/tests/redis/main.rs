@@ -19,6 +19,7 @@ mod differential;
 mod door;
 mod forwarding;
 mod full_key;
+mod functions;
 mod geo;
 mod hash_expiry;
 mod hyperloglog;

@@ -17,6 +17,7 @@ mod former_owners;
 mod forwarding;
 mod founder;
 mod full_cache;
+mod functions;
 mod graceful;
 mod history;
 mod idle_expiry;
@@ -212,6 +213,7 @@ pub fn all() -> &'static [Scenario] {
         units::SCENARIO,
         join::SCENARIO,
         leave::SCENARIO,
+        functions::SCENARIO,
         graceful::STALLED_LEAVE,
         graceful::RESTARTS,
         rollout::CALM,

@@ -49,6 +49,9 @@ pub(crate) const LOADS_SCRIPT: u32 = 1 << 24;
 /// The first argument is the SHA-1 of a script, and not its source.
 #[cfg(feature = "scripts")]
 pub(crate) const BY_SHA: u32 = 1 << 25;
+/// The first argument is the name of a function, and not a script.
+#[cfg(feature = "scripts")]
+pub(crate) const CALLS_FUNCTION: u32 = 1 << 30;
 
 /// The flag names, in the order in which Redis lists them.
 pub(crate) const NAMES: [(u32, &str); 18] = [

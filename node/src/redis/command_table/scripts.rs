@@ -1,16 +1,18 @@
-//! Commands about scripts.
+//! Commands about scripts and functions.
 
-use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, help};
+use super::common::{ALL_NODES, ALL_SHARDS, ALL_SUCCEED, UNORDERED, UNSTABLE, help};
 use super::cost;
 use crate::redis::command::category::SCRIPTING;
 use crate::redis::command::flag::{
-    BY_SHA, LOADS_SCRIPT, MAY_REPLICATE, MOVABLE_KEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, SKIP_MONITOR,
-    STALE,
+    ALLOW_BUSY, BY_SHA, CALLS_FUNCTION, DENYOOM, LOADS_SCRIPT, MAY_REPLICATE, MOVABLE_KEYS,
+    NO_MANDATORY_KEYS, NOSCRIPT, READONLY, SKIP_MONITOR, STALE, WRITE,
 };
 use crate::redis::command::{Command, counted_keys};
-use crate::redis::commands::scripts;
+use crate::redis::commands::scripts::{self, functions, kill};
 
 const GROUP: &str = "scripting";
+const LIBRARIES_COST: &str = "O(N) for N functions.";
+const EVERY_SHARD: &[&str] = &[ALL_SHARDS, ALL_SUCCEED];
 
 pub(super) static COMMANDS: &[Command] = &[
     script("eval", MAY_REPLICATE, "2.6.0", "Runs a Lua script at the primary while its other clients wait.")
@@ -19,6 +21,22 @@ pub(super) static COMMANDS: &[Command] = &[
     script("evalsha", MAY_REPLICATE | BY_SHA, "2.6.0", "Like EVAL, for a script that any node has cached.")
         .returns_content(),
     script("evalsha_ro", READONLY | BY_SHA, "7.0.0", "Like EVALSHA, for a script that must not write."),
+    script(
+        "fcall",
+        MAY_REPLICATE | CALLS_FUNCTION,
+        "7.0.0",
+        "Like EVAL, for a function of a loaded library.",
+    )
+    .returns_content(),
+    script(
+        "fcall_ro",
+        READONLY | CALLS_FUNCTION,
+        "7.0.0",
+        "Like FCALL, for a function with the flag no-writes.",
+    ),
+    Command::new("function", -2, 0, 0)
+        .doc(GROUP, "7.0.0", cost::BY_SUBCOMMAND, "Manages the function libraries, which all nodes share.")
+        .containing(FUNCTION_COMMANDS),
     Command::new("script", -2, 0, 0)
         .doc(GROUP, "2.6.0", cost::BY_SUBCOMMAND, "Manages the cached scripts.")
         .containing(SCRIPT_COMMANDS),
@@ -34,11 +52,52 @@ const SCRIPT_COMMANDS: &[Command] = &[
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(scripts::flush),
     help("script|help", SCRIPTING),
+    killer("script|kill", "2.6.0", "Stops a running script at any node, unless it has written.")
+        .run(kill::script),
     Command::new("script|load", 3, NOSCRIPT | STALE | LOADS_SCRIPT, SCRIPTING)
         .doc(GROUP, "2.6.0", "O(L) for a script of L bytes.", "Caches a script and returns its SHA-1.")
         .tips(&[ALL_NODES, ALL_SUCCEED])
         .run(scripts::load),
 ];
+
+const FUNCTION_COMMANDS: &[Command] = &[
+    Command::new("function|delete", 3, WRITE | NOSCRIPT, SCRIPTING)
+        .doc(GROUP, "7.0.0", LIBRARIES_COST, "Removes a library from all nodes.")
+        .tips(EVERY_SHARD)
+        .run(functions::delete),
+    Command::new("function|dump", 2, NOSCRIPT, SCRIPTING)
+        .doc(GROUP, "7.0.0", LIBRARIES_COST, "Returns all libraries in the format of FUNCTION RESTORE.")
+        .run(functions::dump),
+    Command::new("function|flush", -2, WRITE | NOSCRIPT, SCRIPTING)
+        .doc(GROUP, "7.0.0", LIBRARIES_COST, "Removes all libraries from all nodes.")
+        .tips(EVERY_SHARD)
+        .run(functions::flush),
+    help("function|help", SCRIPTING),
+    killer("function|kill", "7.0.0", "Stops a running function at any node, unless it has written.")
+        .run(kill::function),
+    Command::new("function|list", -2, NOSCRIPT, SCRIPTING)
+        .doc(GROUP, "7.0.0", LIBRARIES_COST, "Describes the libraries and their functions.")
+        .tips(&[UNORDERED])
+        .run(functions::list),
+    Command::new("function|load", -3, WRITE | DENYOOM | NOSCRIPT, SCRIPTING)
+        .doc(GROUP, "7.0.0", LIBRARIES_COST, "Loads a library at all nodes, and returns its name.")
+        .tips(EVERY_SHARD)
+        .run(functions::load),
+    Command::new("function|restore", -3, WRITE | DENYOOM | NOSCRIPT, SCRIPTING)
+        .doc(GROUP, "7.0.0", LIBRARIES_COST, "Loads the libraries of a FUNCTION DUMP at all nodes.")
+        .tips(EVERY_SHARD)
+        .run(functions::restore),
+    Command::new("function|stats", 2, NOSCRIPT | ALLOW_BUSY, SCRIPTING)
+        .doc(GROUP, "7.0.0", LIBRARIES_COST, "Counts the libraries and functions.")
+        .tips(&[UNSTABLE, ALL_SHARDS, "response_policy:special"])
+        .run(functions::stats),
+];
+
+const fn killer(name: &'static str, since: &'static str, summary: &'static str) -> Command {
+    Command::new(name, 2, NOSCRIPT | ALLOW_BUSY, SCRIPTING)
+        .doc(GROUP, since, "O(N) for N nodes.", summary)
+        .tips(&[ALL_SHARDS, "response_policy:one_succeeded"])
+}
 
 const fn script(name: &'static str, flags: u32, since: &'static str, summary: &'static str) -> Command {
     Command::new(

@@ -18,12 +18,13 @@ pub(super) static UNSUPPORTED: &[Unsupported] = &[
         "streams have no consumer groups; use XREAD, or a list with BLMOVE",
     ),
     row("xdelex", "its options concern consumer groups, which streams do not have; use XDEL"),
-    row("fcall fcall_ro function", "function libraries are not stored; use EVAL or EVALSHA"),
-    row("script|kill", "a script is stopped automatically at its instruction limit"),
     row("script|debug", "there is no Lua debugger; use redis.log"),
     row("script|show", "sources are not returned to clients; use SCRIPT EXISTS"),
     #[cfg(not(feature = "scripts"))]
-    row("eval eval_ro evalsha evalsha_ro script", "this node was built without the scripts feature"),
+    row(
+        "eval eval_ro evalsha evalsha_ro fcall fcall_ro function script",
+        "this node was built without the scripts feature",
+    ),
     row("delifeq", "only its Redis form is implemented; use DELEX with IFEQ"),
     row("digest", "conditions compare values and not digests; use IFEQ or IFNE"),
     row("hgetdel", "it is newer than the supported hash commands; use HMGET and HDEL in a transaction"),

@@ -22,6 +22,11 @@ pub(super) fn routed_slot(
     if !session.authenticated || !command.accepts(args.len()) {
         return None;
     }
+    // A primary of an earlier release would not say why it does not know the command.
+    #[cfg(feature = "scripts")]
+    if command.has(flag::CALLS_FUNCTION) && session.engine.libraries().check_members().is_err() {
+        return None;
+    }
     let route_of = |key: &[u8]| session.route.unwrap_or_else(|| session.engine.route_of(key));
     let is_watching = || transaction.watched_keys().any(|key| route_of(key) >= Route::Decisions);
     let is_routed = |command: &Command, args: Args<'_>, decides: bool| {

@@ -1,5 +1,7 @@
 //! Runs scripts. Their commands take the path of a transaction's, so none of them blocks or defers its reply.
 
+use std::sync::{Arc, Weak};
+
 use bytes::BytesMut;
 
 use super::authorization::{authorize, is_permitted};
@@ -7,16 +9,19 @@ use super::databases::in_database;
 use super::executor::Executor;
 use super::unknown_command::unknown_in_script;
 use crate::base::database::name_of;
+use crate::base::kill_switch::KillSwitch;
 use crate::base::worker;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::redis::command::{Command, Control, flag};
 use crate::redis::command_table::{COMMANDS, CommandFinder};
-use crate::redis::commands::scripts::{cached, compiled, key_count, script_id};
+use crate::redis::commands::arguments::integer;
+use crate::redis::commands::scripts::{cached, compiled, functions, key_count, script_id};
 use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, Protocol, Reply};
-use crate::redis::scripting::{Flags, Host};
+use crate::redis::scripting::{Flags, Host, Script};
 use crate::redis::session::Session;
+use crate::services::libraries::{Callee, Function};
 use crate::services::scripts::Origin;
 
 /// What executes the commands of a script.
@@ -33,19 +38,47 @@ pub(super) trait Target {
     ) -> CommandResult;
 }
 
-/// Executes a request like `EVAL`.
+/// The code that a request runs.
+enum Program {
+    Script(Script),
+    /// A function, and its name in lower case.
+    Function(Callee, Vec<u8>),
+}
+
+impl Program {
+    /// Returns the code of a request, its flags, and the number of declared keys.
+    fn find(
+        session: &Session,
+        command: &Command,
+        args: Args<'_>,
+    ) -> Result<(Self, Flags, usize), CommandError> {
+        if command.has(flag::CALLS_FUNCTION) {
+            let (callee, name) = functions::callee(session, args.at(1))?;
+            integer(args.at(2)).map_err(|_| other("Bad number of keys provided"))?;
+            let [no_writes, allow_oom] =
+                [Function::NO_WRITES, Function::ALLOW_OOM].map(|bit| callee.flags & bit != 0);
+            let flags = Flags { declared: true, no_writes, allow_oom };
+            return Ok((Self::Function(callee, name), flags, key_count(args)?));
+        }
+        let keys = key_count(args)?;
+        let script = match command.has(flag::BY_SHA) {
+            true => cached(session, args.at(1))?,
+            false => compiled(session, args.at(1), Origin::Evaluated)?,
+        };
+        let flags = Flags::of(&script.source).map_err(CommandError::Answered)?;
+        Ok((Self::Script(script), flags, keys))
+    }
+}
+
+/// Executes a request like `EVAL` or `FCALL`.
 pub(super) fn eval(
     target: &mut impl Target,
     command: &Command,
     args: Args<'_>,
     reply: &mut Reply<'_>,
 ) -> CommandResult {
-    let (session, keys) = (target.session(), key_count(args)?);
-    let script = match command.has(flag::BY_SHA) {
-        true => cached(session, args.at(1))?,
-        false => compiled(session, args.at(1), Origin::Evaluated)?,
-    };
-    let flags = Flags::of(&script.source).map_err(CommandError::Answered)?;
+    let session = target.session();
+    let (program, flags, keys) = Program::find(session, command, args)?;
     if flags.declared && !flags.no_writes {
         if command.has(flag::READONLY) {
             return Err(other("Can not execute a script with write flag using *_ro command."));
@@ -67,10 +100,18 @@ pub(super) fn eval(
         is_read_only,
         is_admitted: flags.declared,
         has_written: false,
+        is_function: command.has(flag::CALLS_FUNCTION),
+        kill_switch: None,
     };
     let run = |host: &mut Calls<'_, _>| {
         server.interpret(|interpreter| {
-            interpreter.run(&script, declared.from(0).map(name_of), args.from(3 + keys), host, reply)
+            let (keys, argv) = (declared.from(0).map(name_of), args.from(3 + keys));
+            match &program {
+                Program::Script(script) => interpreter.run(script, keys, argv, host, reply),
+                Program::Function(callee, name) => {
+                    interpreter.call((callee, &name[..]), keys, argv, host, reply)
+                }
+            }
         })
     };
     let result = Engine::at_standstill(&mut host, |host| &mut host.target.session().engine, run);
@@ -97,6 +138,9 @@ struct Calls<'a, T> {
     /// Whether the script's flags have already decided that it may run on a full node.
     is_admitted: bool,
     has_written: bool,
+    is_function: bool,
+    /// Set once the script has run for long.
+    kill_switch: Option<Arc<KillSwitch>>,
 }
 
 impl<T: Target> Calls<'_, T> {
@@ -132,6 +176,9 @@ impl<T: Target> Calls<'_, T> {
                 false => session.engine.check_memory()?,
             }
         }
+        if command.has(flag::WRITE) && self.kill_switch.as_ref().is_some_and(|switch| !switch.disarm()) {
+            return Err(other("Script killed by user with SCRIPT KILL..."));
+        }
         match self.target.execute(command, args, self.declared, reply) {
             // Clients repeat a request that gets `-TRYAGAIN`, which would repeat the earlier writes.
             Err(CommandError::Write(CacheError::Evicted)) if self.has_written => {
@@ -159,8 +206,11 @@ impl<T: Target> Host for Calls<'_, T> {
         Ok(is_permitted(self.target.session(), command, rewritten.as_ref().map_or(args, OwnedArgs::args)))
     }
 
-    fn runs_long(&mut self) {
+    fn runs_long(&mut self) -> Weak<KillSwitch> {
+        let switch =
+            self.target.session().server.engine.long_scripts().register(self.is_function, self.has_written);
         worker::hand_off();
+        Arc::downgrade(self.kill_switch.insert(switch))
     }
 
     fn limits(&mut self) -> ScriptLimits {
@@ -198,7 +248,7 @@ impl Target for Executor {
 }
 
 impl Executor {
-    /// Defers a search among the peers for the scripts of a request that this node lacks. Returns whether
+    /// Defers a search among the peers for the scripts and functions of a request that this node lacks. Returns whether
     /// there are any.
     pub(super) fn fetch_scripts(&mut self, args: Args<'_>) -> bool {
         let Self { session, transaction, finder, .. } = self;
@@ -210,12 +260,19 @@ impl Executor {
             script_id(args.get(1).filter(|_| command.has(flag::BY_SHA))?)
                 .filter(|id| session.engine.scripts().get(id).is_none())
         };
-        let mut ids = match transaction.open() {
-            None => Vec::from_iter(lacking(command, args)),
-            Some(_) if !command.is(Control::Exec) => return false,
-            Some(open) => open.queued().filter_map(|it| lacking(it.command, it.args.args())).collect(),
+        let lacks_function = |command: &Command, args: Args<'_>| {
+            let name = args.get(1).filter(|_| command.has(flag::CALLS_FUNCTION));
+            name.is_some_and(|name| session.engine.libraries().callee(&name.to_ascii_lowercase()).is_none())
         };
-        if ids.is_empty() {
+        let (mut ids, lacks_functions) = match transaction.open() {
+            None => (Vec::from_iter(lacking(command, args)), lacks_function(command, args)),
+            Some(_) if !command.is(Control::Exec) => return false,
+            Some(open) => (
+                open.queued().filter_map(|it| lacking(it.command, it.args.args())).collect(),
+                open.queued().any(|it| lacks_function(it.command, it.args.args())),
+            ),
+        };
+        if ids.is_empty() && !lacks_functions {
             return false;
         }
         ids.sort_unstable();
@@ -224,6 +281,9 @@ impl Executor {
             Box::pin(async move {
                 for id in ids {
                     session.engine.scripts().find(id).await;
+                }
+                if lacks_functions {
+                    session.engine.libraries().spread().await;
                 }
                 Ok(())
             })

@@ -5,15 +5,16 @@
 //! themselves. After a limit has been exceeded, every interrupt fails, so a script cannot catch the error
 //! and continue.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use mlua::{Function, Lua, VmState};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::base::kill_switch::KillSwitch;
 use crate::redis::config::ScriptLimits;
 
 /// The lowest memory limit, which leaves room for the globals of the sandbox.
@@ -44,6 +45,8 @@ pub(super) enum Limit {
     Stack,
     #[error("Script searched a long string for a long pattern, which could take too much time")]
     Search,
+    #[error("Script killed by user with SCRIPT KILL...")]
+    Killed,
 }
 
 /// The resources that the running script has used. Only the thread that runs the script accesses them.
@@ -61,11 +64,19 @@ struct State {
     started: Instant,
     stack_start: usize,
     exceeded: Option<Limit>,
+    /// Dangles until the script has run for long.
+    kill_switch: Weak<KillSwitch>,
 }
 
 impl State {
     fn new(limits: ScriptLimits) -> Self {
-        Self { limits, started: Instant::now(), stack_start: stack_position(), exceeded: None }
+        Self {
+            limits,
+            started: Instant::now(),
+            stack_start: stack_position(),
+            exceeded: None,
+            kill_switch: Weak::new(),
+        }
     }
 }
 
@@ -107,6 +118,11 @@ impl Budget {
         self.next_check.store(CHECK_STEPS, Relaxed);
         self.is_host_notified.store(false, Relaxed);
         *self.state.lock() = State::new(limits);
+    }
+
+    /// Ends the running script once the switch is thrown.
+    pub(super) fn watch(&self, kill_switch: Weak<KillSwitch>) {
+        self.state.lock().kill_switch = kill_switch;
     }
 
     pub(super) fn memory_bytes_limit(&self) -> usize {
@@ -162,6 +178,7 @@ impl Budget {
         let elapsed = state.started.elapsed();
         let limit = match state.exceeded {
             Some(limit) => limit,
+            None if state.kill_switch.upgrade().is_some_and(|switch| switch.is_killed()) => Limit::Killed,
             None if steps > steps_limit => Limit::Steps(steps_limit),
             None if state.stack_start.abs_diff(stack_position()) > STACK_BYTES_LIMIT => Limit::Stack,
             // A backstop for steps that are slow, such as copying long strings. Simulated time never reaches it.

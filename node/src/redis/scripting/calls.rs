@@ -52,7 +52,7 @@ impl<'a> Calls<'a> {
             CALL | CHECK_PERMISSION => return self.handle_command(lua, request),
             USE_RESP2 => self.protocol = Protocol::Resp2,
             USE_RESP3 => self.protocol = Protocol::Resp3,
-            _ => self.host.runs_long(),
+            _ => self.budget.watch(self.host.runs_long()),
         }
         Ok((Value::Nil, None))
     }

@@ -2,7 +2,6 @@
 
 use mlua::{Error, Lua, Value};
 
-use super::Script;
 use super::budget::{Budget, Limit};
 
 /// The chunk name of every script.
@@ -61,24 +60,34 @@ pub(super) fn normalize(lua: &Lua, error: Value, budget: &Budget) -> mlua::Resul
 }
 
 /// Returns the text of the error reply for a script that has failed with `error`.
-pub(super) fn describe(script: &Script, error: &Value, budget: &Budget) -> String {
-    let sha = String::from_utf8_lossy(&script.sha);
-    let memory = Limit::Memory(budget.memory_bytes_limit());
-    if let Some(limit) = budget.exceeded().or_else(|| is_out_of_memory(error).then_some(memory)) {
-        return format!("ERR {limit}. Its earlier writes remain. script: {sha}");
+pub(super) fn describe(name: &[u8], error: &Value, budget: &Budget) -> String {
+    let (text, name) = (describe_briefly(error, budget), String::from_utf8_lossy(name));
+    match (limit_of(error, budget), error) {
+        (Some(Limit::Killed), _) => format!("{text} script: {name}"),
+        (Some(_), _) => format!("{text}. Its earlier writes remain. script: {name}"),
+        (None, Value::Table(report)) => match report.raw_get::<usize>("line") {
+            Ok(line) => format!("{text} script: {name}, on {SCRIPT_CHUNK}:{line}."),
+            Err(_) => text,
+        },
+        (None, _) => format!("{text} script: {name}"),
     }
-    match error {
-        Value::Table(report) => {
+}
+
+/// Like `describe`, without the name and the line of the script.
+pub(super) fn describe_briefly(error: &Value, budget: &Budget) -> String {
+    match (limit_of(error, budget), error) {
+        (Some(limit), _) => format!("ERR {limit}"),
+        (None, Value::Table(report)) => {
             let text = report.raw_get::<mlua::LuaString>("err");
-            let text = text.map_or_else(|_| "ERR unknown error".to_owned(), |text| text.to_string_lossy());
-            match report.raw_get::<usize>("line") {
-                Ok(line) => format!("{text} script: {sha}, on {SCRIPT_CHUNK}:{line}."),
-                Err(_) => text,
-            }
+            text.map_or_else(|_| "ERR unknown error".to_owned(), |text| text.to_string_lossy())
         }
-        Value::Error(error) => format!("ERR {} script: {sha}", message_of(error)),
-        other => format!("ERR {} script: {sha}", other.to_string().unwrap_or_default()),
+        (None, Value::Error(error)) => format!("ERR {}", message_of(error)),
+        (None, other) => format!("ERR {}", other.to_string().unwrap_or_default()),
     }
+}
+
+fn limit_of(error: &Value, budget: &Budget) -> Option<Limit> {
+    budget.exceeded().or_else(|| is_out_of_memory(error).then(|| Limit::Memory(budget.memory_bytes_limit())))
 }
 
 /// Returns the message of an error without the traceback and the prefixes that `mlua` adds.

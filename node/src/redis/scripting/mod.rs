@@ -1,4 +1,4 @@
-//! The Lua interpreter for `EVAL`.
+//! The Lua interpreter for `EVAL` and `FCALL`.
 //!
 //! Scripts are written in Lua 5.1 and run on Luau, which is built for untrusted code. `syntax` translates
 //! between the two, `sandbox` builds the read-only globals, and `budget` ends scripts that run for too long.
@@ -10,6 +10,7 @@ mod budget;
 mod calls;
 mod errors;
 mod libraries;
+mod library;
 mod result;
 mod sandbox;
 mod script;
@@ -19,19 +20,21 @@ mod tests;
 mod values;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::BytesMut;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, Table, Value};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
+use rumour_crdt::Stamp;
 
 use self::budget::Budget;
 use self::calls::{Buffers, Calls, Request};
 use self::result::FieldNames;
 use self::sandbox::Sandbox;
 pub(crate) use self::script::{Flags, Script};
+use crate::base::kill_switch::KillSwitch;
 use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, Protocol, Reply};
 
@@ -46,15 +49,19 @@ pub(crate) trait Host {
     /// Returns whether the user may execute a command, or an error text if the command is unknown.
     fn is_permitted(&mut self, args: Args<'_>) -> Result<bool, String>;
 
-    /// Called once when a script has run for long, so that the host can hand its worker thread off.
-    fn runs_long(&mut self);
+    /// Called once when a script has run for long, so that the host can hand its worker thread off. Returns the
+    /// switch that kills the script.
+    fn runs_long(&mut self) -> Weak<KillSwitch>;
 
     fn limits(&mut self) -> ScriptLimits;
 }
 
-/// A Lua state and the scripts that have been compiled for it. No script can affect a later one.
+/// A Lua state and the scripts that have been compiled for it. No script can affect a later one, except through
+/// the local variables of a library.
 pub(crate) struct Interpreter {
     compiled: BTreeMap<[u8; 40], Function>,
+    /// The functions of each library that has been called, by the stamp of its load.
+    registries: BTreeMap<Stamp, Table>,
     compiled_bytes: usize,
     sandbox: Sandbox,
     field_names: FieldNames,
@@ -72,6 +79,7 @@ impl Interpreter {
             let (lua, sandbox) = Sandbox::create(&budget)?;
             mlua::Result::Ok(Self {
                 compiled: BTreeMap::new(),
+                registries: BTreeMap::new(),
                 compiled_bytes: 0,
                 sandbox,
                 field_names: FieldNames::new(&lua)?,
@@ -100,6 +108,19 @@ impl Interpreter {
         reply: &mut Reply<'_>,
     ) -> Result<(), String> {
         let function = self.function_of(script)?;
+        self.execute(function, &script.sha, keys, argv, host, reply)
+    }
+
+    /// `name` identifies the code in error texts.
+    fn execute<'a>(
+        &mut self,
+        function: Function,
+        name: &[u8],
+        keys: impl Iterator<Item = &'a [u8]>,
+        argv: impl Iterator<Item = &'a [u8]>,
+        host: &mut dyn Host,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), String> {
         self.restart(host.limits()).map_err(|error| format!("ERR {error}"))?;
         libraries::restart(&self.lua, self.seeds.random());
 
@@ -113,8 +134,8 @@ impl Interpreter {
 
         let result = match outcome {
             Ok((true, value)) => result::write(&value, protocol, &self.field_names, reply),
-            Ok((false, error)) => Err(errors::describe(script, &error, &self.budget)),
-            Err(error) => Err(errors::describe(script, &Value::Error(error.into()), &self.budget)),
+            Ok((false, error)) => Err(errors::describe(name, &error, &self.budget)),
+            Err(error) => Err(errors::describe(name, &Value::Error(error.into()), &self.budget)),
         };
         self.release_memory();
         result
@@ -138,6 +159,7 @@ impl Interpreter {
         let bytes = 1024 + 8 * bytecode.len();
         if self.compiled_bytes + bytes > COMPILED_BYTES_LIMIT {
             self.compiled.clear();
+            self.registries.clear();
             self.compiled_bytes = 0;
             self.lua.gc_collect()?;
         }
@@ -147,7 +169,7 @@ impl Interpreter {
         self.lua.load(bytecode).set_name(errors::SCRIPT_CHUNK).set_mode(ChunkMode::Binary).call(())
     }
 
-    fn restart(&self, limits: ScriptLimits) -> mlua::Result<()> {
+    fn restart(&mut self, limits: ScriptLimits) -> mlua::Result<()> {
         let was_higher = self.budget.memory_bytes_limit() > limits.memory_bytes;
         self.budget.restart(limits);
         if was_higher {
@@ -159,11 +181,21 @@ impl Interpreter {
         self.lua.set_memory_limit(bytes.min(isize::MAX.unsigned_abs())).map(drop)
     }
 
-    /// Collects the garbage of a large script, which would count towards the limit of the next one.
-    fn release_memory(&self) {
-        let is_large = self.lua.used_memory() > self.budget.memory_bytes_limit() / 8 + self.compiled_bytes;
-        if is_large && let Err(error) = self.lua.gc_collect() {
-            tracing::warn!(%error, "cannot collect the garbage of a script");
+    /// Collects the garbage of a large script, which would count towards the limit of the next one. So would the
+    /// variables of libraries, which are dropped once they take half of it.
+    fn release_memory(&mut self) {
+        let (lua, limit, compiled_bytes) = (&self.lua, self.budget.memory_bytes_limit(), self.compiled_bytes);
+        let collect = || {
+            if let Err(error) = lua.gc_collect() {
+                tracing::warn!(%error, "cannot collect the garbage of a script");
+            }
+        };
+        if lua.used_memory() > limit / 8 + compiled_bytes {
+            collect();
+            if !self.registries.is_empty() && lua.used_memory() > limit / 2 + compiled_bytes {
+                self.registries.clear();
+                collect();
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ local raw_concat, raw_sort, raw_resume = table.concat, table.sort, coroutine.res
 local raw_format, raw_find, raw_gmatch, raw_match = string.format, string.find, string.gmatch, string.match
 
 -- The state of the running script. `invoke` takes one of the requests below; see calls.rs.
-local invoke, keys, argv, object_ids, object_count
+local invoke, keys, argv, registry, object_ids, object_count
 local CALL, CHECK_PERMISSION, RUNS_LONG = 0, 1, 4
 
 -- Numbers as text ---------------------------------------------------------------------------------------
@@ -302,6 +302,84 @@ end
 
 function redis.debug() end
 
+-- Registering functions ----------------------------------------------------------------------------------
+
+-- The bits of `Function::flags` in services/libraries/catalog.rs.
+local FLAGS = { ["no-writes"] = 1, ["allow-oom"] = 2, ["allow-stale"] = 4, ["no-cluster"] = 8, ["allow-cross-slot-keys"] = 16 }
+
+local function flags_of(names)
+    if type(names) ~= "table" then
+        fail("flags argument to redis.register_function must be a table representing function flags")
+    end
+    local flags = 0
+    for _, name in ipairs(names) do
+        local flag = type(name) == "string" and FLAGS[string.lower(name)] or fail("unknown flag given")
+        if flags % (2 * flag) < flag then
+            flags += flag
+        end
+    end
+    return flags
+end
+
+local function named_arguments(arguments)
+    if type(arguments) ~= "table" then
+        fail("calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).")
+    end
+    local entry = { flags = 0 }
+    for key, value in pairs(arguments) do
+        key = if type(key) == "string" then string.lower(key) else nil
+        if key == "function_name" or key == "description" then
+            if not is_text(value) then
+                fail(key .. " argument given to redis.register_function must be a string")
+            end
+            entry[if key == "description" then key else "name"] = to_string(value)
+        elseif key == "callback" then
+            if type(value) ~= "function" then
+                fail("callback argument given to redis.register_function must be a function")
+            end
+            entry.callback = value
+        elseif key == "flags" then
+            entry.flags = flags_of(value)
+        else
+            fail("unknown argument given to redis.register_function")
+        end
+    end
+    if not entry.name then
+        fail("redis.register_function must get a function name argument")
+    elseif not entry.callback then
+        fail("redis.register_function must get a callback argument")
+    end
+    return entry
+end
+
+local function positional_arguments(name, callback)
+    if not is_text(name) then
+        fail("first argument to redis.register_function must be a string")
+    elseif type(callback) ~= "function" then
+        fail("second argument to redis.register_function must be a function")
+    end
+    return { name = to_string(name), callback = callback, flags = 0 }
+end
+
+-- The registry lists the functions in order, and has each callback under its name in lower case.
+function redis.register_function(...)
+    local count = select("#", ...)
+    if not registry then
+        fail("redis.register_function can only be called on FUNCTION LOAD command")
+    elseif count < 1 or count > 2 then
+        fail("wrong number of arguments to redis.register_function")
+    end
+    local entry = if count == 1 then named_arguments(...) else positional_arguments(...)
+    local name = string.lower(entry.name)
+    if not raw_find(name, "^[%w_]+$") then
+        fail("Library names can only contain letters, numbers, or underscores(_) and must be at least one character long")
+    elseif registry[name] then
+        fail("Function already exists in the library")
+    end
+    registry[name] = entry.callback
+    table.insert(registry, entry)
+end
+
 -- The remaining globals ----------------------------------------------------------------------------------
 
 _G.redis, _G.server, _G._VERSION = redis, redis, "Lua 5.1"
@@ -337,10 +415,10 @@ setmetatable(_G, {
 
 -- The entry points; see sandbox.rs -----------------------------------------------------------------------
 
-local function run(script, script_keys, script_argv, script_invoke)
-    invoke, keys, argv = script_invoke, script_keys, script_argv
+local function run(script, script_keys, script_argv, script_invoke, library_registry)
+    invoke, keys, argv, registry = script_invoke, script_keys, script_argv, library_registry
     local ok, result = raw_xpcall(script, report, script_keys, script_argv)
-    invoke, keys, argv, object_ids, object_count = nil, nil, nil, nil, nil
+    invoke, keys, argv, registry, object_ids, object_count = nil, nil, nil, nil, nil, nil
     return ok, result
 end
 

@@ -35,8 +35,8 @@ const LOG_BYTES_LIMIT: usize = 1024;
 
 /// The entry points of the prelude, and the compiler that matches its globals.
 pub(super) struct Sandbox {
-    /// Takes a compiled script, `KEYS`, `ARGV` and the function that reaches the host. Returns `true` and the
-    /// result, or `false` and the error.
+    /// Takes a compiled script, `KEYS`, `ARGV` and the function that reaches the host, and for a library also the
+    /// table for its functions. Returns `true` and the result, or `false` and the error.
     pub(super) run: Function,
     pub(super) compiler: Compiler,
 }

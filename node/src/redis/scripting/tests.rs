@@ -1,17 +1,22 @@
 //! Tests of the interpreter with a mock host. `tests/redis/support/scripts.txt` compares it with Redis.
 
+use std::sync::{Arc, Weak};
+
 use bytes::{Bytes, BytesMut};
 
 use super::budget::{Budget, Limit};
 use super::{COMPILED_BYTES_LIMIT, Flags, Host, Interpreter, Script};
+use crate::base::kill_switch::KillSwitch;
 use crate::redis::config::ScriptLimits;
 use crate::redis::protocol::{Args, Protocol, Reply};
+use crate::services::libraries::Callee;
 
 /// Records the commands, and replies to each with its last argument as raw RESP.
 #[derive(Default)]
 struct MockHost {
     commands: Vec<String>,
     long_runs: usize,
+    kill_switch: Arc<KillSwitch>,
     limits: ScriptLimits,
 }
 
@@ -26,8 +31,9 @@ impl Host for MockHost {
         Ok(args.at(0) == b"get")
     }
 
-    fn runs_long(&mut self) {
+    fn runs_long(&mut self) -> Weak<KillSwitch> {
         self.long_runs += 1;
+        Arc::downgrade(&self.kill_switch)
     }
 
     fn limits(&mut self) -> ScriptLimits {
@@ -68,6 +74,34 @@ fn flags_are_read_from_the_first_line() {
     assert_eq!(Flags::of(b"return 1"), Ok(Flags::default()));
     let flags = Flags::of(b"#!lua flags=no-writes,no-cluster\nreturn 1");
     assert_eq!(flags, Ok(Flags { declared: true, no_writes: true, allow_oom: false }));
+}
+
+#[test]
+fn script_is_killed_unless_it_has_written_first() {
+    let source = "for _ = 1, 1e5 do pcall(error) end return 1";
+    let mut lua = Fixture::new(0);
+    assert!(lua.host.kill_switch.kill() && !lua.host.kill_switch.disarm());
+    assert!(lua.eval(source).unwrap_err().starts_with("ERR Script killed by user"));
+    lua.host.kill_switch = Arc::default();
+    assert!(lua.host.kill_switch.disarm() && !lua.host.kill_switch.kill());
+    assert_eq!(lua.eval(source).unwrap(), ":1");
+}
+
+#[test]
+fn library_keeps_its_variables_until_they_take_too_much_memory() {
+    let source = "#!lua name=l\nlocal kept = {} redis.register_function('f', function(_, args) \
+        kept[#kept + 1] = string.rep('x', args[1]) .. #kept return #kept end)";
+    let (mut lua, source) = (Fixture::new(0), Bytes::from_static(source.as_bytes()));
+    let library = lua.interpreter.inspect(source.clone(), ScriptLimits::default()).unwrap();
+    assert_eq!((&library.name[..], &library.functions[0].name[..]), ("l", "f"));
+    let callee = Callee { version: rumour_crdt::Stamp::ZERO, source, flags: 0 };
+    let counts = ["1", "1", "12000000", "12000000", "12000000", "1"].map(|bytes| {
+        let (keys, argv, mut output) = ([].into_iter(), [bytes.as_bytes()].into_iter(), BytesMut::new());
+        let mut reply = Reply::new(&mut output, Protocol::Resp2);
+        lua.interpreter.call((&callee, b"f"), keys, argv, &mut lua.host, &mut reply).unwrap();
+        output[1]
+    });
+    assert_eq!(&counts, b"123451");
 }
 
 #[test]

@@ -63,11 +63,12 @@ fn repeated_sorted_set(input: &[u8]) -> Option<&[u8]> {
     key.strip_suffix(b"\r\n").filter(|_| rest.windows(head.len()).any(|next| next[0] == b'*' && next == head))
 }
 
-/// Returns whether the third line, which is the name of the command, begins like `EVAL` and its variants.
+/// Returns whether the third line, which is the name of the command, begins like `EVAL`, `FCALL` and their variants.
 #[inline]
 fn begins_with_script(input: &[u8]) -> bool {
     let name = input[..input.len().min(HEAD_BYTES)].splitn(3, |byte| *byte == b'\n').nth(2);
-    name.and_then(<[u8]>::first_chunk::<4>).is_some_and(|start| start.eq_ignore_ascii_case(b"eval"))
+    name.and_then(<[u8]>::first_chunk::<4>)
+        .is_some_and(|start| start.eq_ignore_ascii_case(b"eval") || start.eq_ignore_ascii_case(b"fcal"))
 }
 
 #[cfg(test)]

@@ -149,10 +149,10 @@ impl ServerState {
 
     /// Uses the Lua interpreter. The errors of `work` are complete error replies.
     #[cfg(feature = "scripts")]
-    pub(crate) fn interpret(
+    pub(crate) fn interpret<T>(
         &self,
-        work: impl FnOnce(&mut Interpreter) -> Result<(), String>,
-    ) -> Result<(), CommandError> {
+        work: impl FnOnce(&mut Interpreter) -> Result<T, String>,
+    ) -> Result<T, CommandError> {
         let mut interpreter = crate::base::worker::lock(&self.interpreter);
         let result = match &mut *interpreter {
             Some(interpreter) => work(interpreter),

@@ -77,6 +77,7 @@ impl Runtime {
                 let peers = self.peers.connected();
                 if let Some(peer) = peers.into_iter().choose(&mut *self.peers.rng.lock()) {
                     self.forward_maintenance(&peer);
+                    self.services.libraries.offer(&peer);
                     self.send_standing(peer);
                 }
             }

@@ -17,6 +17,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::error::NodeError;
 use crate::report::events::Event;
 use crate::runtime::Runtime;
+use crate::services::libraries::Catalog;
 use crate::snapshot::plan::Reading;
 use crate::snapshot::protocol::{Located, Reply, Request};
 use crate::snapshot::{Activity, Manifest, Part, SnapshotError, SnapshotId, SnapshotInfo, plan};
@@ -166,6 +167,7 @@ impl Runtime {
 
     async fn load_file(self: Arc<Self>, id: SnapshotId, reading: Reading, keeps_queue: bool) -> Outcome<()> {
         let mut part = self.read_part(id, &reading).await?;
+        let libraries = take_libraries(&mut part)?;
         let mut writes = 0;
         for (key, entry) in part.entries.iter_mut().filter(|_| !keeps_queue) {
             if let Some(subject) = journal::subject_of(key).filter(|_| journal::unwritten(entry).is_some()) {
@@ -186,6 +188,7 @@ impl Runtime {
         // Data read for an abandoned plan must not enter a cluster that is already running.
         if self.awaits_snapshot() {
             worker::occupy(|| self.replica.load_part(part, &reading.slots));
+            self.services.libraries.merge(libraries);
         }
         Ok(())
     }
@@ -252,4 +255,11 @@ impl Runtime {
         self.handle_configuration(heard);
         self.decide(snapshots);
     }
+}
+
+/// Removes the function libraries from the entries of a file.
+pub(super) fn take_libraries(part: &mut Part) -> Outcome<Catalog> {
+    Catalog::take_from(&mut part.entries).map_err(|error| {
+        SnapshotError::Unavailable(format!("the function libraries of the snapshot cannot be read: {error}"))
+    })
 }

@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use rumour_crdt::{Entry, Hlc, Stamp};
 
 use super::Outcome;
+use super::load::take_libraries;
 use crate::base::database::{JOURNAL, database_of, name_of};
 use crate::base::worker;
 use crate::cluster::slot::slot_of;
@@ -16,6 +17,7 @@ use crate::cluster::slot_set::SlotSet;
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::runtime::Runtime;
+use crate::services::libraries::Catalog;
 use crate::services::reads::Access;
 use crate::snapshot::protocol::{Reply, Request};
 use crate::snapshot::{Activity, Manifest, RestoreOptions, Restored, SnapshotError, plan};
@@ -50,9 +52,11 @@ impl Runtime {
         // Foreign copies that were in flight to their owners. Each is kept until the owner's entry for the
         // same key is read.
         let mut under_way: BTreeMap<Bytes, Entry> = BTreeMap::new();
+        let mut libraries = Catalog::default();
         for (done, reading) in readings.iter().enumerate() {
             snapshots.show(Activity::Reading, done, readings.len());
             let mut part = self.read_part(manifest.id, reading).await?;
+            libraries.merge(take_libraries(&mut part)?);
             rewriter.invalidations.note(part.invalidations, Hlc::ZERO);
             rewriter.invalidations.note_folded(part.folded_tags, Hlc::ZERO);
             part.entries.retain(|(key, _)| {
@@ -68,6 +72,11 @@ impl Runtime {
             }
         }
         rewriter.write(under_way.into_iter().collect()).await?;
+        if options.prefix.is_empty() {
+            self.services.libraries.restore(&libraries, options.overwrites).await.map_err(|error| {
+                SnapshotError::Unavailable(format!("the keys are restored, but not the functions: {error}"))
+            })?;
+        }
         tracing::info!(
             number = manifest.id.number,
             keys = rewriter.restored.written,

@@ -124,6 +124,10 @@ impl PortionWriter {
         if !self.part.entries.is_empty() {
             self.close_part(&runtime).await?;
         }
+        let libraries = runtime.services.libraries.entry().map_err(|error| {
+            SnapshotError::Unavailable(format!("the function libraries cannot be saved: {error}"))
+        })?;
+        self.part.entries.extend(libraries);
         self.part.invalidations = store.invalidations().after(self.invalidated, usize::MAX).0;
         self.part.folded_tags = store.invalidations().folded_since(self.began);
         self.close_part(&runtime).await?;

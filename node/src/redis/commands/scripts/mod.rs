@@ -1,5 +1,8 @@
 //! `SCRIPT`, which manages the cached scripts, and the arguments of `EVAL`.
 
+pub(crate) mod functions;
+pub(crate) mod kill;
+
 use crate::redis::command::{Action, Command, flag};
 use crate::redis::commands::arguments::{integer, owned};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
@@ -35,7 +38,7 @@ pub(crate) fn keep_source(session: &Session, command: &Command, args: Args<'_>) 
     if command.has(flag::LOADS_SCRIPT) {
         let _ = compiled(session, args.at(2), Origin::Loaded);
     } else if matches!(command.action, Some(Action::Script))
-        && !command.has(flag::BY_SHA)
+        && !command.has(flag::BY_SHA | flag::CALLS_FUNCTION)
         && let Some(source) = args.get(1).filter(|source| !session.engine.scripts().has_recent(source))
     {
         let _ = compiled(session, source, Origin::Evaluated);

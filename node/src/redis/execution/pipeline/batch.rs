@@ -26,7 +26,8 @@ pub(super) const BATCH_BYTES_LIMIT: usize = 64 * 1024;
 /// Returns the word that is most likely a key, without looking up the command. Prefetching any other word is harmless.
 #[inline(always)]
 fn likely_key(args: Args<'_>) -> Option<&[u8]> {
-    let is_eval = |start: &[u8; 4]| start.eq_ignore_ascii_case(b"eval");
+    let is_eval =
+        |start: &[u8; 4]| start.eq_ignore_ascii_case(b"eval") || start.eq_ignore_ascii_case(b"fcal");
     let is_script = args.len() > 3 && args.at(0).first_chunk::<4>().is_some_and(is_eval);
     args.get(if is_script { 3 } else { 1 })
 }
@@ -44,6 +45,12 @@ impl Pipeline {
             return self.answer_as_sentinel(parser, input, output);
         }
         let server = Arc::clone(&self.executor.session.server);
+        #[cfg(feature = "scripts")]
+        if self.may_skip_lock(input)
+            && let Some(batch) = self.answer_while_busy(parser, input, output)
+        {
+            return batch;
+        }
         self.executor.session.refresh_namespaces();
         self.executor.session.refresh_user();
         let (lock, has_receipt) = (&server.execution_lock, self.routing.receipt.is_some());
@@ -282,7 +289,7 @@ impl Pipeline {
     }
 
     #[inline(always)]
-    fn count_batch(&mut self, commands: u64, began: Instant, ended: Instant) {
+    pub(super) fn count_batch(&mut self, commands: u64, began: Instant, ended: Instant) {
         self.executor.stats.worked(began, ended);
         self.requests += commands;
         if commands > 0 {

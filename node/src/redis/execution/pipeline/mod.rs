@@ -5,6 +5,8 @@
 
 mod batch;
 mod blocking;
+#[cfg(feature = "scripts")]
+mod busy;
 mod forwarded;
 mod primary;
 mod receipts;
@@ -83,6 +85,9 @@ pub(crate) struct Pipeline {
     turns: turns::Turns,
     /// Whether the peers were asked for the scripts of the next request.
     pub(super) has_fetched_scripts: bool,
+    /// Whether the latest batch deferred a kill to the peers.
+    #[cfg(feature = "scripts")]
+    is_killing: bool,
 }
 
 impl Pipeline {
@@ -100,6 +105,8 @@ impl Pipeline {
             timed_out: None,
             turns: turns::Turns::default(),
             has_fetched_scripts: false,
+            #[cfg(feature = "scripts")]
+            is_killing: false,
         }
     }
 

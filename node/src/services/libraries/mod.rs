@@ -1,0 +1,204 @@
+//! The function libraries, of which every node has a copy.
+//!
+//! They are not keys, so flushes, eviction and the placement of slots do not concern them. A node sends a change to
+//! all peers before it replies, and compares its copy with a peer that connects and with a random one now and then.
+//! A cluster that has never had a library sends nothing.
+
+mod catalog;
+mod stored;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use parking_lot::RwLock;
+use rumour_crdt::Stamp;
+use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
+use serde::{Deserialize, Serialize};
+
+use crate::error::CacheError;
+use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4, unavailable};
+pub(crate) use catalog::{Catalog, Function, Library, Policy};
+use catalog::{Refusal, Summary};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The number of requests in one comparison. Two suffice unless the differences exceed a message.
+const ROUNDS_LIMIT: usize = 4;
+
+/// One step of a comparison, and its reply.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct LibraryExchange {
+    has: Summary,
+    news: Catalog,
+    /// Whether the receiver must pass news on before it replies, because the sender cannot reach every member.
+    is_passed_on: bool,
+}
+
+impl Rpc for LibraryExchange {
+    const KIND: u8 = 101;
+    const SINCE: u16 = VERSION_4;
+    type Reply = Self;
+}
+
+/// What is needed to call a function.
+#[derive(Debug, Clone)]
+pub(crate) struct Callee {
+    /// The stamp of the library's load, which identifies its source.
+    pub(crate) version: Stamp,
+    pub(crate) source: Bytes,
+    pub(crate) flags: u8,
+}
+
+/// The reason why functions cannot be used or changed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LibraryError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Clock(#[from] CacheError),
+    #[error("functions need release 0.4.0 on every node: upgrade {0}")]
+    OldMembers(String),
+}
+
+#[derive(Default)]
+struct State {
+    catalog: Catalog,
+    /// The functions by their names in lower case.
+    callees: BTreeMap<Vec<u8>, Callee>,
+}
+
+impl State {
+    /// If concurrent loads have registered one name twice, the later library wins.
+    fn index(&mut self) {
+        let mut libraries = Vec::from_iter(self.catalog.libraries());
+        libraries.sort_unstable_by_key(|(stamp, _)| *stamp);
+        self.callees.clear();
+        for (version, Library { source, functions, .. }) in libraries {
+            for function in functions {
+                let callee = Callee { version, source: source.clone(), flags: function.flags };
+                self.callees.insert(function.name.as_bytes().to_ascii_lowercase(), callee);
+            }
+        }
+    }
+}
+
+pub(crate) struct LibraryService {
+    peers: Arc<Peers>,
+    state: RwLock<State>,
+}
+
+impl LibraryService {
+    pub(super) fn new(peers: &Arc<Peers>) -> Self {
+        Self { peers: peers.clone(), state: RwLock::default() }
+    }
+
+    /// Returns the function whose name is `name` in lower case.
+    pub(crate) fn callee(&self, name: &[u8]) -> Option<Callee> {
+        self.state.read().callees.get(name).cloned()
+    }
+
+    /// Returns the libraries in the order of their names.
+    pub(crate) fn list(&self) -> Vec<Library> {
+        self.state.read().catalog.libraries().map(|(_, library)| library.clone()).collect()
+    }
+
+    /// Checks that all connected nodes know functions.
+    pub(crate) fn check_members(&self) -> Result<(), LibraryError> {
+        let mut old = self.peers.connected();
+        old.retain(|peer| !LibraryExchange::is_supported_by(peer));
+        let names = Vec::from_iter(old.iter().map(Peer::node).map(NodeId::as_str));
+        if names.is_empty() { Ok(()) } else { Err(LibraryError::OldMembers(names.join(", "))) }
+    }
+
+    /// Adds libraries on this node. The caller must [`spread`](Self::spread) the change.
+    pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<(), LibraryError> {
+        self.change(|catalog| catalog.add(libraries, policy, |above| self.peers.replica.clock.mint(above)))
+    }
+
+    /// Deletes a library on this node. The caller must [`spread`](Self::spread) the change.
+    pub(crate) fn delete(&self, name: &str) -> Result<(), LibraryError> {
+        self.change(|catalog| catalog.delete(name, |above| self.peers.replica.clock.mint(above)))
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Catalog) -> Result<(), Refusal>) -> Result<(), LibraryError> {
+        self.check_members()?;
+        self.peers.replica.clock.check()?;
+        let mut state = self.state.write();
+        change(&mut state.catalog)?;
+        state.index();
+        Ok(())
+    }
+
+    /// Compares the libraries with those of all connected members. A member that does not answer gets them later.
+    pub(crate) async fn spread(&self) {
+        let peers = self.peers.met();
+        let members = self.peers.replica.cluster.lock().configuration().map_or(0, |it| it.members().len());
+        join_all(peers.iter().map(|peer| self.compare(peer, peers.len() + 1 < members))).await;
+    }
+
+    /// Starts a comparison with a peer, unless this node has nothing to offer.
+    pub(crate) fn offer(self: &Arc<Self>, peer: &Peer) {
+        let has_any = !self.state.read().catalog.is_empty();
+        if has_any && self.peers.is_met(peer.node()) {
+            let (service, peer) = (self.clone(), peer.clone());
+            self.peers.spawn(async move { service.compare(&peer, false).await });
+        }
+    }
+
+    async fn compare(&self, peer: &Peer, is_passed_on: bool) {
+        let mut news = Catalog::default();
+        for _ in 0..ROUNDS_LIMIT {
+            let has = self.state.read().catalog.summary();
+            let request = LibraryExchange { has, news, is_passed_on };
+            let reply = request.send(peer, REQUEST_TIMEOUT).await;
+            let (has_learned, theirs) =
+                match reply.and_then(|reply| Ok((self.accept(reply.news)?, reply.has))) {
+                    Ok(step) => step,
+                    Err(error) => {
+                        tracing::debug!(peer = %peer.node(), %error, "cannot compare the function libraries");
+                        return;
+                    }
+                };
+            news = self.state.read().catalog.news_for(&theirs);
+            if news.is_empty() && !has_learned {
+                return;
+            }
+        }
+    }
+
+    /// Merges a peer's changes, and returns whether any was new. Later changes are stamped above them, so they must
+    /// not be in the future.
+    fn accept(&self, news: Catalog) -> Result<bool, PeerError> {
+        let Some(latest) = news.latest() else { return Ok(false) };
+        self.peers.advance_clock_past(latest.time)?;
+        Ok(self.merge(news))
+    }
+
+    /// Merges changes from a peer or a snapshot, and returns whether any was new.
+    pub(crate) fn merge(&self, news: Catalog) -> bool {
+        let mut state = self.state.write();
+        let is_new = state.catalog.merge(news);
+        if is_new {
+            state.index();
+        }
+        is_new
+    }
+}
+
+impl Serve<LibraryExchange> for LibraryService {
+    async fn serve(
+        self: &Arc<Self>,
+        from: &PeerInfo,
+        LibraryExchange { has, news, is_passed_on }: LibraryExchange,
+    ) -> Result<LibraryExchange, RequestRefused> {
+        if self.accept(news).map_err(unavailable)? && is_passed_on {
+            let mut others = self.peers.met();
+            others.retain(|peer| *peer.node() != from.node);
+            join_all(others.iter().map(|peer| self.compare(peer, false))).await;
+        }
+        let catalog = &self.state.read().catalog;
+        Ok(LibraryExchange { has: catalog.summary(), news: catalog.news_for(&has), is_passed_on: false })
+    }
+}

@@ -1,0 +1,103 @@
+//! Function libraries are loaded, replaced and deleted through a broken link, a partition and restarts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use rand::Rng;
+use rand::seq::IndexedRandom;
+
+use super::common::{all_settled, crash_for, draw_cluster, eventually, pass, require, start_settled};
+use super::evidence::WRITE;
+use super::{Figures, Scenario, Script};
+use crate::cluster::{Cluster, Cut, node_name};
+use crate::runner::World;
+use crate::workload::routed::call_once;
+use crate::workload::{Failed, Reply};
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "functions",
+    summary: "function libraries change on both sides of a partition, and nodes restart: all nodes get the latest",
+    nodes_default: 3,
+    nodes_min: 3,
+    evidence: &[WRITE],
+    script: |world, nodes| -> Script { Box::pin(script(world, nodes)) },
+};
+
+const NAMES: [&str; 4] = ["a", "b", "c", "d"];
+const CHANGES: u64 = 12;
+const SPREAD_BOUND: Duration = Duration::from_secs(30);
+
+/// The number in the latest source of each library that exists.
+type Versions = BTreeMap<&'static str, u64>;
+
+async fn script(world: World, nodes: usize) -> Figures {
+    let (cluster, mut rng) = (draw_cluster(&world, nodes), world.rng("changes"));
+    start_settled(&cluster).await;
+    let mut expected = Versions::new();
+
+    cluster.cut(Cut::BothWays, &[0], &[1]);
+    pass(&cluster, Duration::from_secs(15)).await;
+    load(&cluster, 1, ("a", 0), &mut expected).await;
+    let amiss = difference(&cluster, &expected).await;
+    require(&cluster, amiss.is_none(), "every node has a library once it is loaded", || format!("{amiss:?}"));
+
+    cluster.isolate(0);
+    for version in 1..=CHANGES {
+        // The clocks agree, so the later change wins on whichever side it is made.
+        pass(&cluster, Duration::from_secs(1)).await;
+        let (node, name) = (rng.random_range(0..nodes), NAMES.choose(&mut rng).copied().unwrap_or("a"));
+        if rng.random_ratio(2, 3) {
+            load(&cluster, node, (name, version), &mut expected).await;
+        } else if call_once(&cluster, node, "local", &["FUNCTION", "DELETE", name]).await.is_ok() {
+            expected.remove(name);
+        }
+    }
+    cluster.join_sides();
+    let converges = async || difference(&cluster, &expected).await;
+    eventually(&cluster, "the latest change of each library reaches every node", SPREAD_BOUND, converges)
+        .await;
+    for node in 0..nodes {
+        all_settled(&cluster, &cluster.running()).await;
+        crash_for(&cluster, node, Duration::from_secs(rng.random_range(0..5))).await;
+        cluster.wait_until_serving(node).await;
+        eventually(&cluster, "a restarted node gets the libraries", SPREAD_BOUND, converges).await;
+    }
+    cluster.end().await;
+    Figures { acked_writes: CHANGES, ..Figures::default() }
+}
+
+fn source(name: &str, version: u64) -> String {
+    format!("#!lua name={name}\nredis.register_function('{name}', function() return {version} end)")
+}
+
+async fn load(cluster: &Cluster, node: usize, (name, version): (&'static str, u64), expected: &mut Versions) {
+    let reply =
+        call_once(cluster, node, "local", &["FUNCTION", "LOAD", "REPLACE", &source(name, version)]).await;
+    require(cluster, reply.is_ok(), "any node loads a library", || format!("{reply:?}"));
+    expected.insert(name, version);
+}
+
+/// Describes the first node whose sources are not the expected ones.
+async fn difference(cluster: &Cluster, expected: &Versions) -> Option<String> {
+    let expected = Vec::from_iter(expected.iter().map(|(name, version)| source(name, *version)));
+    for node in cluster.running() {
+        let listed = sources(cluster, node).await;
+        if listed.as_ref() != Ok(&expected) {
+            return Some(format!("{} has {listed:?}, not {expected:?}", node_name(node)));
+        }
+    }
+    None
+}
+
+async fn sources(cluster: &Cluster, node: usize) -> Result<Vec<String>, Failed> {
+    let code = |library: Reply| {
+        let code = library.items()?.pop().map(Reply::value).transpose()?.flatten();
+        Ok(String::from_utf8_lossy(&code.unwrap_or_default()).into_owned())
+    };
+    call_once(cluster, node, "local", &["FUNCTION", "LIST", "WITHCODE"])
+        .await?
+        .items()?
+        .into_iter()
+        .map(code)
+        .collect()
+}
