@@ -141,7 +141,7 @@ impl PubSubService {
 
     /// Disconnects the subscribers of expiries if this node gets neither the primary's writes nor its reports.
     pub(super) fn check_relay(&self) {
-        if self.reports_expiries() && self.routing.needs_relay() {
+        if self.reports_expiries() && self.routing.has_one_primary() && self.routing.needs_relay(0) {
             self.subscribers.disconnect_notified();
         }
     }

@@ -61,10 +61,9 @@ impl RoutingService {
         self.state.read().primaries.is_cut_off()
     }
 
-    /// Returns whether this node reaches the primary of all keys only through another member.
-    pub(crate) fn needs_relay(&self) -> bool {
-        let primaries = &self.state.read().primaries;
-        primaries.primary_of_all().is_some_and(|primary| primaries.relay_to(primary).is_some())
+    /// Returns whether this node reaches the primary of a slot only through another member.
+    pub(crate) fn needs_relay(&self, slot: u16) -> bool {
+        self.state.read().primaries.needs_relay(slot)
     }
 
     /// Runs the timers. Unlike the election task, this one never waits for a member.

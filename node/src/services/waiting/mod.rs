@@ -124,10 +124,12 @@ impl WaitingService {
     }
 
     fn host_of(&self, key: &[u8]) -> Host {
-        let here = Host::Node(self.peers.me.incarnation);
-        match self.peers.replica.needs_primary().then(|| self.routing.primary(slot_of(key))) {
+        let (here, slot) = (Host::Node(self.peers.me.incarnation), slot_of(key));
+        match self.peers.replica.needs_primary().then(|| self.routing.primary(slot)) {
             None | Some(Primary::Here(_)) => here,
-            Some(Primary::Other(peer)) if WaiterReport::is_supported_by(&peer) => {
+            Some(Primary::Other(peer))
+                if WaiterReport::is_supported_by(&peer) && !self.routing.needs_relay(slot) =>
+            {
                 Host::Node(peer.info().incarnation)
             }
             Some(Primary::Other(_)) => Host::Unsupported,

@@ -28,7 +28,7 @@ pub(crate) struct WaiterReport {
 pub(super) enum Host {
     /// The incarnation of the key's primary.
     Node(u64),
-    /// The primary runs a release without queues.
+    /// The primary is behind a relay, or runs a release without queues.
     Unsupported,
     Undecided,
 }
@@ -37,7 +37,7 @@ pub(super) enum Host {
 enum Standing {
     Joining,
     Queued,
-    /// The node is no longer the primary, or only relays to it.
+    /// The node does not regard itself as the primary, which the next election decides.
     Refused,
 }
 
@@ -83,12 +83,6 @@ impl Member {
     /// Returns whether some of its keys can get an element without a call.
     pub(super) fn must_poll(&self) -> bool {
         self.hosts.contains(&Host::Unsupported)
-            || self.standings.values().any(|standing| *standing == Standing::Refused)
-    }
-
-    fn call(&mut self) {
-        self.is_called = true;
-        self.woken.notify_one();
     }
 }
 
@@ -165,7 +159,8 @@ impl Roster {
         match self.members.get_mut(&number).filter(|member| member.standings.contains_key(&node)) {
             Some(member) => {
                 member.callers.insert(node);
-                member.call();
+                member.is_called = true;
+                member.woken.notify_one();
             }
             None => self.leave(number, node),
         }
@@ -199,11 +194,8 @@ impl Roster {
             let Some(member) = self.members.get_mut(number) else { continue };
             let Some(standing) = member.standings.get_mut(&node) else { continue };
             let new = if refused.contains(number) { Standing::Refused } else { Standing::Queued };
-            match (std::mem::replace(standing, new), new) {
-                // Its own node's copy was all that the waiter has looked at.
-                (Standing::Joining, Standing::Refused) => member.call(),
-                (old, _) if old != new => member.woken.notify_one(),
-                _ => {}
+            if std::mem::replace(standing, new) != new {
+                member.woken.notify_one();
             }
         }
     }
@@ -224,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn waiter_follows_the_primary_and_polls_while_it_is_not_queued() {
+    fn waiter_follows_the_primary_and_joins_again_after_a_refusal() {
         let mut roster = Roster::default();
         let wait = Wait { interest: Interest::Take, sources: vec![("k".into(), 0)], destination: None };
         let number = roster.add(wait, Arc::default());
@@ -235,13 +227,13 @@ mod tests {
         assert_eq!(exchange(&mut roster, &[]), [(1, [0, 0, 1])]);
         roster.place(number, |_| Host::Node(2), false);
         assert_eq!(exchange(&mut roster, &[number]), [(1, [1, 0, 0]), (2, [0, 1, 0])]);
-        assert!(roster.members[&number].must_poll() && roster.members[&number].is_called);
+        assert!(!roster.members[&number].must_poll() && !roster.members[&number].is_called);
+        roster.handle_call(2, number);
         roster.place(number, |_| Host::Node(2), false);
         assert_eq!(exchange(&mut roster, &[]), [], "it has not reacted yet");
         roster.members.values_mut().for_each(|member| member.is_called = false);
         roster.place(number, |_| Host::Node(2), false);
         assert_eq!(exchange(&mut roster, &[]), [(2, [0, 1, 0])]);
-        assert!(!roster.members[&number].must_poll());
         roster.remove(number, true);
         assert_eq!(exchange(&mut roster, &[]), []);
         roster.handle_call(2, number);

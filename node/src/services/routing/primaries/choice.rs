@@ -48,6 +48,11 @@ impl Primaries {
         first.filter(|node| **node != self.me || self.leads.contains(0))
     }
 
+    pub(crate) fn needs_relay(&self, slot: u16) -> bool {
+        !self.distant.is_empty()
+            && self.first_candidate(slot).is_some_and(|node| self.relay_to(node).is_some())
+    }
+
     /// Returns the member through which this node reaches a candidate to which it is not connected.
     pub(crate) fn relay_to(&self, candidate: &NodeId) -> Option<&NodeId> {
         self.distant.get(candidate).map(|(relay, _)| relay)
