@@ -11,10 +11,12 @@ mod conflicts;
 mod debug;
 mod demo;
 mod events;
+mod export;
 mod files;
 mod import;
 mod keygen;
 mod leave;
+mod left_out;
 mod locks;
 mod logging;
 mod maintenance;
@@ -26,6 +28,7 @@ mod output;
 mod redis_client;
 mod reload;
 mod resident_ceiling;
+mod retries;
 mod run;
 mod server;
 mod signals;
@@ -129,6 +132,7 @@ fn execute(command: Command, written: &Written) -> ExitCode {
         Command::Snapshot(command) => snapshot::snapshot(command, written),
         Command::Cli(args) => client::run(&args),
         Command::Import(args) => import::run(&args),
+        Command::Export(args) => export::run(&args),
         Command::Run(_) => run::run(written),
         Command::Config(command) => config::config(&command, written),
         Command::Top(args) => top::top(&args),

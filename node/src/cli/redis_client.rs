@@ -1,4 +1,4 @@
-//! A blocking connection to a Redis port, for `cli`, `import` and `bench`.
+//! A blocking connection to a Redis port, for `cli`, `import`, `export` and `bench`.
 //!
 //! The `redis` crate encodes commands and parses replies. This module manages the socket itself, because the
 //! crate's connections cannot use the TLS configuration that all commands share.

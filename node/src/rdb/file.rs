@@ -26,9 +26,9 @@ const IDLE_TIME: u8 = 248;
 const FREQUENCY: u8 = 249;
 const AUX: u8 = 250;
 const TABLE_SIZES: u8 = 251;
-const EXPIRY_MS: u8 = 252;
+pub(super) const EXPIRY_MS: u8 = 252;
 const EXPIRY_SECONDS: u8 = 253;
-const DATABASE: u8 = 254;
+pub(super) const DATABASE: u8 = 254;
 pub(super) const END: u8 = 255;
 
 /// A key from a file, with its value.
@@ -60,8 +60,11 @@ pub struct About {
     pub server: Option<String>,
     /// Whether the server computed a checksum.
     pub has_checksum: bool,
-    /// The number of function libraries, which are skipped.
+    /// The number of function libraries.
     pub function_libraries: u64,
+    /// Their sources, without those that exceed the size limit.
+    #[serde(skip)]
+    pub libraries: Vec<Vec<u8>>,
 }
 
 /// Reads the keys of an RDB file one at a time.
@@ -71,6 +74,7 @@ pub struct Reader<R> {
     database: u64,
     templates: Templates,
     about: About,
+    library_bytes: usize,
 }
 
 impl<R: BufRead> Reader<R> {
@@ -89,7 +93,7 @@ impl<R: BufRead> Reader<R> {
             return Err(Error::TooOld(rdb_version));
         }
         let about = About { rdb_version, ..About::default() };
-        Ok(Self { input, dialect, database: 0, templates: Templates::default(), about })
+        Ok(Self { input, dialect, database: 0, templates: Templates::default(), about, library_bytes: 0 })
     }
 
     /// Returns the next key. The checksum is verified only at the end, so earlier keys are known to be intact
@@ -111,10 +115,7 @@ impl<R: BufRead> Reader<R> {
                 (IDLE_TIME, _) => input.skip_lengths(1)?,
                 (FREQUENCY, _) => input.skip(1)?,
                 (MODULE_AUX, _) => skip::module(input)?,
-                (FUNCTION_LIBRARY, _) => {
-                    input.skip_string()?;
-                    self.about.function_libraries += 1;
-                }
+                (FUNCTION_LIBRARY, _) => self.library()?,
                 (KEY_METADATA, Dialect::Redis) => skip::key_metadata(input)?,
                 (HASH_TEMPLATE, Dialect::Redis) => self.templates.read(input)?,
                 (VALKEY_SLOT_IMPORT, Dialect::Valkey) => return Err(Error::SlotsMoving),
@@ -147,6 +148,17 @@ impl<R: BufRead> Reader<R> {
             _ => return Ok(()),
         };
         self.about.server = Some(format!("{server} {}", value.escape_ascii()));
+        Ok(())
+    }
+
+    fn library(&mut self) -> Result<(), Error> {
+        let source = self.input.string(LIBRARY_BYTES_LIMIT)?;
+        self.about.function_libraries += 1;
+        let bytes = self.library_bytes + source.len() + size_of::<Vec<u8>>();
+        if bytes <= LIBRARY_BYTES_LIMIT {
+            self.library_bytes = bytes;
+            self.about.libraries.push(source);
+        }
         Ok(())
     }
 

@@ -16,6 +16,7 @@ pub(super) const SET: u8 = 2;
 pub(super) const HASH: u8 = 4;
 pub(super) const SORTED_SET: u8 = 5;
 pub(super) const STREAM: u8 = 19;
+pub(super) const VALKEY_EXPIRING_HASH: u8 = 22;
 pub(super) const EXPIRING_HASH: u8 = 24;
 /// In Redis, this code precedes the type code of a key that modules have attached data to.
 pub(super) const KEY_METADATA: u8 = 243;
@@ -83,7 +84,7 @@ impl Layout {
             (STREAM, _) => Self::Stream { version: 2 },
             (20, _) => Self::Packed(Kind::Set, Packing::Listpack),
             (21, _) => Self::Stream { version: 3 },
-            (22, Dialect::Valkey) => Self::ValkeyExpiringHash,
+            (VALKEY_EXPIRING_HASH, Dialect::Valkey) => Self::ValkeyExpiringHash,
             (23, Dialect::Valkey) => Self::PathHash,
             (EXPIRING_HASH, Dialect::Redis) => Self::RedisExpiringHash,
             (25, Dialect::Redis) => Self::PackedExpiringHash,

@@ -1,5 +1,5 @@
-//! The RDB format of Redis and Valkey: whole files for `rumour import`, and the payloads of `DUMP` and
-//! `RESTORE`, which hold one value each.
+//! The RDB format of Redis and Valkey: whole files for `rumour import` and `export`, and the payloads of `DUMP`
+//! and `RESTORE`, which hold one value each.
 //!
 //! The only link to nodes is their size limits, which bound the memory use whatever lengths the input
 //! declares. Files of newer RDB versions are accepted too: a new layout always gets a new type code, and an
@@ -20,8 +20,12 @@ mod stream;
 #[cfg(test)]
 mod tests;
 mod value;
+#[cfg(feature = "cli")]
+mod writer;
 
 pub use error::Error;
 pub use file::{About, Key, Reader, Record};
 pub use rumour_crdt::StreamId;
 pub use value::{Element, Kind, Stream, StreamEntry, StreamHistory, Unsupported, Value};
+#[cfg(feature = "cli")]
+pub use writer::{Target, Writer};

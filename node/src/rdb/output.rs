@@ -43,6 +43,11 @@ impl Output {
         self.bytes(string);
     }
 
+    #[cfg(feature = "cli")]
+    pub(super) fn written(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Appends the RDB version and the checksum.
     pub(super) fn finish(mut self, version: u16) -> Vec<u8> {
         self.bytes(&version.to_le_bytes());

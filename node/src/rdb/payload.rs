@@ -11,13 +11,13 @@ use super::output::Output;
 use super::{Error, StreamHistory, Unsupported, Value, skip};
 
 /// The RDB versions of Redis 5, 7.0 and 7.4.
-const BASIC_VERSION: u16 = 9;
+pub(super) const BASIC_VERSION: u16 = 9;
 const STREAM_VERSION: u16 = 10;
 const FIELD_EXPIRY_VERSION: u16 = 12;
 /// The latest RDB version of Redis whose layouts are known.
 const REDIS_VERSION_MAX: u16 = 15;
 /// The RDB version of Valkey 9, which is the first with type codes of its own.
-const VALKEY_VERSION: u16 = 80;
+pub(super) const VALKEY_VERSION: u16 = 80;
 
 /// The reason why a payload cannot be restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,16 +76,22 @@ pub(crate) fn libraries<'a>(sources: impl Iterator<Item = &'a [u8]>) -> Vec<u8> 
 
 /// Checks the version and the checksum of a payload, and returns what precedes them.
 fn open(payload: &[u8]) -> Result<(&[u8], Dialect), PayloadError> {
+    let (body, version) = split(payload)?;
+    match version {
+        1..=REDIS_VERSION_MAX => Ok((body, Dialect::Redis)),
+        VALKEY_VERSION => Ok((body, Dialect::Valkey)),
+        _ => Err(PayloadError::UnknownVersion),
+    }
+}
+
+/// Checks the checksum of a payload, and returns its contents and its version.
+pub(super) fn split(payload: &[u8]) -> Result<(&[u8], u16), PayloadError> {
     let (checked, checksum) = payload.split_last_chunk().ok_or(PayloadError::Checksum)?;
     let (body, version) = checked.split_last_chunk().ok_or(PayloadError::Checksum)?;
     if CRC.checksum(checked) != u64::from_le_bytes(*checksum) {
         return Err(PayloadError::Checksum);
     }
-    match u16::from_le_bytes(*version) {
-        1..=REDIS_VERSION_MAX => Ok((body, Dialect::Redis)),
-        VALKEY_VERSION => Ok((body, Dialect::Valkey)),
-        _ => Err(PayloadError::UnknownVersion),
-    }
+    Ok((body, u16::from_le_bytes(*version)))
 }
 
 fn read(body: &[u8], dialect: Dialect) -> layout::Read {
@@ -141,6 +147,18 @@ pub(crate) fn hash(fields: &[(&[u8], impl AsRef<[u8]>, Option<u64>)]) -> Vec<u8>
         out.string(value.as_ref());
     });
     out.finish(if earliest_ms.is_some() { FIELD_EXPIRY_VERSION } else { BASIC_VERSION })
+}
+
+/// Returns the payload of a hash with field expiries, in the format of Valkey.
+#[cfg(feature = "cli")]
+pub(super) fn valkey_hash(fields: &[super::Element]) -> Vec<u8> {
+    let out = counted(Output::new(layout::VALKEY_EXPIRING_HASH), fields, |out, field| {
+        out.string(&field.name);
+        out.string(&field.value);
+        // These are the bits of -1, which means never.
+        out.bytes(&field.expires_at_ms.unwrap_or(u64::MAX).to_le_bytes());
+    });
+    out.finish(VALKEY_VERSION)
 }
 
 /// Returns the payload of a stream. Each entry is an ID with its field names and values, alternating. The IDs

@@ -45,6 +45,7 @@ fn import_keeps_expiries_and_overwrites_only_on_request() {
     );
     assert_eq!(report["left_out"]["exists"]["count"], 2);
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("mine"), Reply::Number(1)]);
+    assert_eq!(door.say("FCALL one 0"), Reply::Number(1));
     assert_eq!(door.say("HGET long c"), Reply::bulk("end"));
     assert_eq!(door.say("ZMSCORE zset:plain a c"), Reply::bulks(&["-inf", "3"]));
     assert_eq!(door.say("PEXPIRETIME expiring"), Reply::Number(LATE_MS));

@@ -18,6 +18,7 @@ mod deletes;
 mod demo;
 mod departure;
 mod disk;
+mod export;
 mod healing;
 mod import;
 mod large;

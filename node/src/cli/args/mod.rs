@@ -15,6 +15,7 @@ pub(crate) use self::snapshot::{ArchiveArgs, RestoreArgs, SnapshotCommand};
 pub(crate) use super::admin_client::AdminArgs;
 use super::bench::BenchArgs;
 use super::client::ClientArgs;
+use super::export::ExportArgs;
 use super::import::ImportArgs;
 
 /// A peer-to-peer cache: every node accepts writes, and all replicas converge.
@@ -70,6 +71,8 @@ pub(crate) enum Command {
     Snapshot(SnapshotCommand),
     /// Import the keys of a Redis or Valkey RDB file into a running node
     Import(ImportArgs),
+    /// Export the keys of a running cluster to an RDB file for Redis or Valkey
+    Export(ExportArgs),
     /// Measure throughput and latency of a cluster, or of any other Redis address
     Bench(BenchArgs),
     /// Write diagnostics about a node and its cluster to a file, without secrets, keys or values

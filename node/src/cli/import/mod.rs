@@ -18,7 +18,7 @@ use rumour::rdb;
 
 use super::Failure;
 use super::output::{complain, print_json, say};
-use super::redis_client::{Connection, RedisAccess, host_and_port};
+use super::redis_client::{Connection, RedisAccess, first_error, host_and_port};
 use super::sourced_keys::SourcedKeys;
 use entry::Entry;
 use report::{Report, Tally};
@@ -36,7 +36,7 @@ pub(crate) struct ImportArgs {
     redis: String,
     #[command(flatten)]
     access: RedisAccess,
-    /// Replace existing keys instead of skipping them; keys with a source are always skipped
+    /// Replace existing keys and function libraries instead of skipping them; keys with a source are always skipped
     #[arg(long)]
     overwrite: bool,
     /// Check the file and report what would be imported, without contacting a node
@@ -65,18 +65,20 @@ pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
         Ok(())
     });
     let file = checked.map_err(|failure| followed_by(failure, "Nothing was written"))?;
-    if let Some(connection) = connection {
-        tally = write(&dump, connection, args.overwrite)?;
+    tally.imported_libraries = file.libraries.len() as u64;
+    if let Some(mut connection) = connection {
+        tally = write(&dump, &mut connection, args.overwrite)?;
+        load_libraries(&file.libraries, &mut connection, args.overwrite, &mut tally)?;
     }
     let report = Report { dry_run: args.dry_run, file, tally };
     if args.json { print_json(&report) } else { say!("{report}") }
 }
 
-fn write(dump: &Dump<'_>, mut connection: Connection, overwrite: bool) -> Result<Tally, Failure> {
+fn write(dump: &Dump<'_>, connection: &mut Connection, overwrite: bool) -> Result<Tally, Failure> {
     let evicted_before = connection.evicted_keys()?;
     let mut tally = Tally::default();
-    let sourced = SourcedKeys::ask(&mut connection)?;
-    let mut writer = Writer::new(&mut connection, &mut tally, sourced, overwrite);
+    let sourced = SourcedKeys::ask(connection)?;
+    let mut writer = Writer::new(connection, &mut tally, sourced, overwrite);
     if let Err(failure) = dump.read("imported", |entry| writer.add(entry)).and_then(|_| writer.flush()) {
         let how =
             if writer.may_be_incomplete() { " with --overwrite, as some may be incomplete" } else { "" };
@@ -85,6 +87,24 @@ fn write(dump: &Dump<'_>, mut connection: Connection, overwrite: bool) -> Result
     }
     tally.evicted_meanwhile = connection.evicted_keys()?.saturating_sub(evicted_before);
     Ok(tally)
+}
+
+fn load_libraries(
+    sources: &[Vec<u8>],
+    connection: &mut Connection,
+    overwrite: bool,
+    tally: &mut Tally,
+) -> Result<(), Failure> {
+    for source in sources {
+        let mut words = vec![&b"FUNCTION"[..], b"LOAD"];
+        words.extend(overwrite.then_some(&b"REPLACE"[..]));
+        words.push(source);
+        match first_error(&connection.call(&words)?) {
+            None => tally.imported_libraries += 1,
+            Some(error) => _ = tally.library_error.get_or_insert(error),
+        }
+    }
+    Ok(())
 }
 
 impl<'a> Dump<'a> {

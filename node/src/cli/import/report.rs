@@ -8,10 +8,7 @@ use rumour::values::{KEY_BYTES_LIMIT, PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 use serde::Serialize;
 
 use super::entry::Reason;
-
-/// The maximum number of keys listed for each reason.
-const NAMED_LIMIT: usize = 5;
-const SHOWN_BYTES_LIMIT: usize = 100;
+use crate::cli::left_out::{LeftOut, keys};
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -29,6 +26,9 @@ pub(super) struct Tally {
     consumer_groups_left_out: LeftOut,
     /// The number of keys, imported or not, that the target node evicted during the import.
     pub(super) evicted_meanwhile: u64,
+    pub(super) imported_libraries: u64,
+    /// The error for the first function library that the node refused.
+    pub(super) library_error: Option<String>,
 }
 
 #[derive(Default, Serialize)]
@@ -40,19 +40,6 @@ struct Imported {
     lists: u64,
     streams: u64,
     hyperloglogs: u64,
-}
-
-#[derive(Default, Serialize)]
-struct LeftOut {
-    count: u64,
-    first: Vec<Named>,
-}
-
-#[derive(Serialize)]
-struct Named {
-    database: u64,
-    /// Bytes that are not printable ASCII are escaped as in `\x00`.
-    key: String,
 }
 
 impl Tally {
@@ -80,15 +67,6 @@ impl Tally {
     }
 }
 
-impl LeftOut {
-    fn add(&mut self, key: &Key) {
-        self.count += 1;
-        if self.first.len() < NAMED_LIMIT {
-            self.first.push(Named { database: key.database, key: shown(&key.name) });
-        }
-    }
-}
-
 impl Display for Report {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         let Self { dry_run, file, tally } = self;
@@ -111,8 +89,13 @@ impl Display for Report {
         if grouped.count > 0 {
             write!(out, "\n{left} out the consumer groups of {}: {grouped}", keys(grouped.count))?;
         }
-        if file.function_libraries > 0 {
-            write!(out, "\n{left} out function libraries: {}", file.function_libraries)?;
+        if tally.imported_libraries > 0 {
+            write!(out, "\n{imported} function libraries: {}", tally.imported_libraries)?;
+        }
+        if file.function_libraries > tally.imported_libraries {
+            let count = file.function_libraries - tally.imported_libraries;
+            let why = tally.library_error.as_deref().unwrap_or("too large");
+            write!(out, "\n{left} out function libraries: {count} ({why})")?;
         }
         if tally.evicted_meanwhile > 0 {
             let evicted = keys(tally.evicted_meanwhile);
@@ -122,21 +105,6 @@ impl Display for Report {
             )?;
         }
         Ok(())
-    }
-}
-
-impl Display for LeftOut {
-    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        for (at, Named { database, key }) in self.first.iter().enumerate() {
-            write!(out, "{}\"{key}\"", if at == 0 { "" } else { ", " })?;
-            if *database != 0 {
-                write!(out, " in database {database}")?;
-            }
-        }
-        match self.count - self.first.len() as u64 {
-            0 => Ok(()),
-            more => write!(out, " and {more} more"),
-        }
     }
 }
 
@@ -158,15 +126,6 @@ impl Display for Reason {
             Self::Exists => write!(out, "already exists, see --overwrite"),
         }
     }
-}
-
-fn keys(count: u64) -> String {
-    format!("{count} {}", if count == 1 { "key" } else { "keys" })
-}
-
-fn shown(name: &[u8]) -> String {
-    let (start, rest) = name.split_at(name.len().min(SHOWN_BYTES_LIMIT));
-    format!("{}{}", start.escape_ascii(), if rest.is_empty() { "" } else { "…" })
 }
 
 #[cfg(test)]

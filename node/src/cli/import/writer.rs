@@ -1,24 +1,18 @@
 //! Writes keys in batches, retries transient errors, and deletes partially written collections.
 
-use std::time::Duration;
-
 use redis_rs::Value as Reply;
 use rumour::rdb::{Key, Value};
-use tokio::time::Instant;
 
 use super::entry::{Entry, Reason};
 use super::report::Tally;
 use super::requests::{self, Request, Step};
 use crate::cli::Failure;
-use crate::cli::output::complain;
 use crate::cli::redis_client::{Connection, code, first_error};
+use crate::cli::retries::Retries;
 use crate::cli::sourced_keys::{self, SourcedKeys};
 
 const BATCH_KEYS: usize = 1024;
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// How long a batch is retried. By default, other nodes take over from a lost owner in half this time.
-const RETRY_LIMIT: Duration = Duration::from_secs(60);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Buffers the keys passed to [`add`](Self::add). Call [`flush`](Self::flush) to write the last batch. Must
 /// not be used after a failure.
@@ -140,17 +134,13 @@ impl<'a> Writer<'a> {
 
     /// Sends the requests of each key that has not failed yet. After a transient error, resends all requests
     /// of that key.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "a command that asks has no runtime, and nothing else to do"
-    )]
     fn send<R: IntoIterator<Item = Request>>(
         &mut self,
         outcomes: &mut [Outcome],
         requests_of: impl Fn(usize) -> R,
     ) -> Result<(), Failure> {
         let mut open: Vec<usize> = (0..outcomes.len()).filter(|at| outcomes[*at].setback.is_none()).collect();
-        let mut refused_since = None;
+        let mut retries = Retries::default();
         loop {
             let tagged =
                 |&at: &usize| requests_of(at).into_iter().map(move |(step, bytes)| ((at, step), bytes));
@@ -158,15 +148,10 @@ impl<'a> Writer<'a> {
             self.connection.pipeline(requests, |(at, step), reply| outcomes[at].note(step, &reply))?;
             open.retain(|at| outcomes[*at].refusal().is_some_and(is_transient));
             let Some(error) = open.first().and_then(|at| outcomes[*at].refusal()) else { return Ok(()) };
-            let since = refused_since.get_or_insert_with(|| {
-                complain(&format!("trying again for up to {} s: {error}", RETRY_LIMIT.as_secs()));
-                Instant::now()
-            });
-            if since.elapsed() >= RETRY_LIMIT {
+            if !retries.wait(error) {
                 return Ok(());
             }
             open.iter().for_each(|at| outcomes[*at].setback = None);
-            std::thread::sleep(RETRY_PAUSE);
         }
     }
 

@@ -299,7 +299,7 @@ fn namespaces(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn rumour(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
+fn rumour(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("node", &status.node);
     text.field("cluster", &status.cluster);
     text.field("members", status.members.len());
@@ -309,4 +309,5 @@ fn rumour(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("conflicts", status.conflicts);
     text.field("replication_queued", status.replication.queued);
     text.field("sync_sessions", status.sync.sessions);
+    text.field("redis_keys", if session.server.lists_own_keys { "node" } else { "cluster" });
 }

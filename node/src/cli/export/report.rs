@@ -1,0 +1,71 @@
+//! The report of exported and omitted keys, as text and as JSON.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
+
+use serde::Serialize;
+
+use crate::cli::left_out::{LeftOut, keys};
+
+#[derive(Default, Serialize)]
+pub(super) struct Report {
+    pub(super) rdb_version: u16,
+    pub(super) exported: u64,
+    pub(super) function_libraries: usize,
+    pub(super) left_out: BTreeMap<Reason, LeftOut>,
+    pub(super) strong_prefixes: Vec<String>,
+    /// Whether the node has keys in its disk tier. Other nodes are not asked.
+    pub(super) has_keys_on_disk: bool,
+    /// The error that the node returned for `FUNCTION DUMP`.
+    pub(super) functions_refused: Option<String>,
+}
+
+/// The reason why a listed key is not in the file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Reason {
+    NoFormat,
+    RepeatedId,
+    TooLarge,
+    Gone,
+}
+
+impl Display for Report {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        let servers = match self.rdb_version {
+            ..=9 => "Redis 5 or later, or Valkey",
+            10 => "Redis 7.0 or later, or Valkey",
+            11 => "Redis 7.2 or later, or Valkey",
+            80 => "Valkey 9 or later",
+            _ => "Redis 7.4 or later; see --for",
+        };
+        write!(out, "exported {} (RDB {}, for {servers})", keys(self.exported), self.rdb_version)?;
+        if self.function_libraries > 0 {
+            write!(out, "\nexported function libraries: {}", self.function_libraries)?;
+        }
+        if let Some(error) = &self.functions_refused {
+            write!(out, "\nleft out function libraries, if there are any: {error}")?;
+        }
+        for (reason, left_out) in &self.left_out {
+            write!(out, "\nleft out {} ({reason}): {left_out}", keys(left_out.count))?;
+        }
+        for prefix in &self.strong_prefixes {
+            write!(out, "\nleft out the strong keys that begin with {prefix:?}")?;
+        }
+        if self.has_keys_on_disk {
+            write!(out, "\nleft out the keys that are only on disk")?;
+        }
+        Ok(())
+    }
+}
+
+impl Display for Reason {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::NoFormat => "a type that Redis lacks",
+            Self::RepeatedId => "stream with an ID that both sides of a partition added",
+            Self::TooLarge => "over the size limit of a reply",
+            Self::Gone => "deleted, expired or evicted during the export",
+        })
+    }
+}
