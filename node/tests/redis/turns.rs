@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use crate::blocking::{block, last_text};
 use crate::support::cluster::Nodes;
-use crate::support::{Client, Door, Reply, Server, encode, line};
+use crate::support::{Client, Door, Reply, Server, encode, eventually, line};
 
 /// A blocking request, and the requests that another client then sends in one write.
 const RACES: &[(&str, &str)] = &[
@@ -22,6 +22,15 @@ const RACES: &[(&str, &str)] = &[
     ("BLPOP k 0", "EVAL \"redis.call('RPUSH', 'k', 'a')\" 0|EVAL \"return redis.call('LPOP', 'k')\" 0"),
 ];
 
+/// Starts the election, and waits for its end. Another node may lead at first, and a handover reorders the waiters.
+fn await_first_primary(nodes: &Nodes) {
+    let knows_it = |door: &Door| {
+        door.client().say("LPOP k");
+        door.node.status().routing.is_some_and(|it| it.primary.is_some_and(|node| node.to_string() == "n0"))
+    };
+    eventually("the first node is the primary", || nodes.iter().all(knows_it));
+}
+
 /// Returns the waiter's reply, followed by those of the other client.
 fn race(waiting: std::net::SocketAddr, writer: &mut Client, (request, writes): (&str, &str)) -> Vec<Reply> {
     writer.say("FLUSHALL");
@@ -35,7 +44,7 @@ fn race(waiting: std::net::SocketAddr, writer: &mut Client, (request, writes): (
 fn no_later_command_overtakes_a_waiter_at_any_node() {
     let (door, redis) = (Door::open(), Server::redis(&[]));
     let nodes = Nodes::start(2, |node| node.route(rumour::Route::All));
-    nodes[1].client().say("LPOP k");
+    await_first_primary(&nodes);
     for case in RACES {
         let expected = race(redis.addr, &mut Client::connect(redis.addr), *case);
         assert_eq!(race(door.addr, &mut door.client(), *case), expected, "{case:?}");
@@ -64,7 +73,7 @@ fn a_restored_list_goes_to_its_waiter_first() {
 fn workers_at_different_nodes_take_turns() {
     let nodes = Nodes::start(3, |node| node);
     let mut producer = nodes[0].client();
-    nodes.iter().for_each(|door| drop(door.client().say("LPOP k")));
+    await_first_primary(&nodes);
     let mut workers =
         std::collections::VecDeque::from([2, 0, 1].map(|at| (at, block(nodes[at].addr, "BRPOP k 0", 1))));
     for job in 0..9 {
