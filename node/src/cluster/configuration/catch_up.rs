@@ -288,7 +288,7 @@ impl ClusterConfig {
     pub(crate) fn has_lost_slots(&self) -> bool {
         let Some(owners) = &self.owners else { return false };
         let dead: Vec<bool> = owners.configuration().members().iter().map(|one| self.is_dead(one)).collect();
-        owners.slots().any(|slot| owners.now(slot).iter().all(|owner| dead[usize::from(*owner)]))
+        owners.examples().any(|slot| owners.now(slot).iter().all(|owner| dead[usize::from(*owner)]))
     }
 
     /// Returns whether a peer is known to be dead, whether or not it is a member.
@@ -325,7 +325,7 @@ impl ClusterConfig {
                     .former_owners_of(slot)
                     .all(|(at, former)| former_gave[at] || state.is_excused(former, slot))
         };
-        let is_supplied = state.owners.slots().all(|slot| !needs_all(slot) || all_gave(slot));
+        let is_supplied = state.owners.examples().all(|slot| !needs_all(slot) || all_gave(slot));
         is_supplied.then(|| state.owners.select(|slot| needs_all(slot) && state.may_have_lost(slot)))
     }
 
@@ -368,7 +368,7 @@ impl ClusterConfig {
         // Do not wait for a pending drain here: it may need other owners, which only the next configuration
         // provides.
         let (mut to_show, mut keeps_copies) = (vec![false; state.now.len()], self.pending_drain().is_some());
-        for slot in owners.slots().filter(|slot| former.contains(*slot)) {
+        for slot in owners.examples().filter(|slot| former.contains(*slot)) {
             let behind = state.owners_of(slot).map(|(_, owner)| owner).filter(|owner| !owner.has_caught_up);
             let count = state.owners_of(slot).len();
             let has_majority = count - behind.clone().count() >= Consistency::Quorum.needed(count);
@@ -421,7 +421,7 @@ impl ClusterConfig {
         let Some(state) = state.flatten() else { return };
         let is_done =
             |slot| state.are_enough(slot, |_, former| former.has_moved_on || state.is_excused(former, slot));
-        if state.owners.slots().all(is_done) {
+        if state.owners.examples().all(is_done) {
             self.progress.formers_done = placed;
         }
     }

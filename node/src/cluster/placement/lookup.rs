@@ -1,6 +1,7 @@
 //! Looks up the owners of each slot under a configuration and under its predecessor.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use rumour_transport::NodeId;
 
@@ -15,6 +16,17 @@ pub(crate) struct Owners {
     now: Rows,
     /// The former owners. The rows are empty if the configuration has no predecessor.
     before: Rows,
+    kinds: OnceLock<Kinds>,
+}
+
+/// The slots, grouped by their owners, former owners and suspension. A small cluster has few groups, which keeps the
+/// checks short that run on every tick while slots move.
+#[derive(Debug, Clone, Default)]
+struct Kinds {
+    /// The first slot of each kind.
+    examples: Vec<u16>,
+    /// The index into `examples` for each of [`Owners::slots`].
+    of_slot: Vec<u16>,
 }
 
 /// The owners of each slot, as indices into a member list.
@@ -52,6 +64,7 @@ impl Owners {
             now: Rows::new(configuration, configuration.members()),
             before: Rows::new(configuration, former),
             configuration: configuration.clone(),
+            kinds: OnceLock::new(),
         }
     }
 
@@ -85,11 +98,37 @@ impl Owners {
         0..if self.are_slots_alike() { 1 } else { SLOTS as u16 }
     }
 
-    /// Returns the slots that pass `test`, which must depend only on a slot's owners, former owners and
-    /// suspension.
-    pub(crate) fn select(&self, mut test: impl FnMut(u16) -> bool) -> SlotSet {
-        let slots: SlotSet = self.slots().filter(|slot| test(*slot)).collect();
-        if self.are_slots_alike() && !slots.is_empty() { SlotSet::all() } else { slots }
+    /// Returns one slot for each combination of owners, former owners and suspension.
+    pub(crate) fn examples(&self) -> impl Iterator<Item = u16> {
+        self.kinds().examples.iter().copied()
+    }
+
+    /// Returns the slots that pass `test`, which is called only for the [`examples`](Self::examples).
+    pub(crate) fn select(&self, test: impl FnMut(u16) -> bool) -> SlotSet {
+        let passes = Vec::from_iter(self.examples().map(test));
+        match (passes.contains(&true), passes.contains(&false)) {
+            (false, _) => SlotSet::none(),
+            (true, false) => SlotSet::all(),
+            (true, true) => {
+                let kinds = self.slots().zip(&self.kinds().of_slot);
+                kinds.filter(|(_, kind)| passes[usize::from(**kind)]).map(|(slot, _)| slot).collect()
+            }
+        }
+    }
+
+    fn kinds(&self) -> &Kinds {
+        self.kinds.get_or_init(|| {
+            let (mut kinds, mut seen) = (Kinds::default(), BTreeMap::new());
+            for slot in self.slots() {
+                let traits = (self.now(slot), self.before(slot), self.configuration.is_suspended(slot));
+                let kind = *seen.entry(traits).or_insert_with(|| {
+                    kinds.examples.push(slot);
+                    (kinds.examples.len() - 1) as u16
+                });
+                kinds.of_slot.push(kind);
+            }
+            kinds
+        })
     }
 
     /// Returns whether two slots have the same owners, former owners and suspension.
@@ -205,6 +244,16 @@ mod tests {
         assert_eq!(owners.led_slot_count(&b, |node| node.as_str() != "a"), 12_288, "it comes right after a");
         assert_eq!(owners.led_slot_count(&b, |node| node.as_str() != "c"), 8192);
         assert_eq!(owners.led_slot_count(&b, |_| false), 0, "nobody is left to lead");
+    }
+
+    #[test]
+    fn selection_tests_one_slot_of_each_kind() {
+        let (owners, mut tested) = (owners(copies(2), &[1; 4]), 0);
+        let selected = owners.select(|slot| {
+            tested += 1;
+            owners.now(slot).contains(&0)
+        });
+        assert_eq!((selected, tested), (owners.slots_of(0), 4 * 3));
     }
 
     #[test]
