@@ -3,7 +3,7 @@
 use futures_util::future::join;
 
 use super::episode::Episode;
-use super::{PRIMARY, SERVICE_BOUND, Stage};
+use super::{PRIMARY, SERVICE_BOUND, SUCCESSOR, Stage};
 use crate::cluster::Cut;
 use crate::scenario::common::{start, start_each};
 use crate::scenario::routing::CONVERGENCE_BOUND;
@@ -44,41 +44,61 @@ async fn restart_on_other_side(episode: &Episode<'_>) {
     episode.allow_split();
     cluster.cut(Cut::BothWays, left, right);
     episode.sleep_ms(4_000..=8_000).await;
+    // The other side does not receive these writes.
+    episode.burst(PRIMARY);
+    episode.sleep_ms(100..=200).await;
     cluster.crash(member);
     cluster.cut(Cut::BothWays, left, &[member]);
     start(cluster, member).await;
+    probe_both_sides(episode, right[0], PRIMARY).await;
+    cluster.wait_until_serving(member).await;
     for _ in 0..4 {
         probe_both_sides(episode, right[0], PRIMARY).await;
     }
 }
 
-/// The primary keeps a majority of the old members, and the other side has a majority of the new ones.
+/// The primary keeps a majority of the old members, and none of them learns of the new ones. The other side has a majority
+/// of those.
 async fn grow(episode: &Episode<'_>, founders: usize) {
-    start_each(episode.cluster, &Vec::from_iter(founders..founders + NEWCOMERS)).await;
-    split_at_change(episode, founders / 2 + 1, |members| members == founders + NEWCOMERS).await;
-}
-
-async fn shrink(episode: &Episode<'_>) {
-    let (cluster, before) = (episode.cluster, episode.cluster.len());
-    // The partition may keep the node from handing everything over.
-    let (_, ()) =
-        join(cluster.leave(before - 1), split_at_change(episode, before / 2, |members| members < before))
-            .await;
-}
-
-/// Cuts off the first `count` nodes, soon after some node has a configuration with the new number of members.
-async fn split_at_change(episode: &Episode<'_>, count: usize, is_new: impl Fn(usize) -> bool) {
-    let (cluster, nodes) = (episode.cluster, Vec::from_iter(0..episode.cluster.len()));
-    let configuration = |node: &usize| cluster.engine(*node)?.configuration();
-    let has_changed = || nodes.iter().filter_map(configuration).any(|known| is_new(known.members().len()));
-    episode.await_within(CONVERGENCE_BOUND, "the configuration follows the members", has_changed).await;
-    episode.sleep_ms(0..=[0, 30, 1_000][episode.draw(0..=2) as usize]).await;
+    let (cluster, newcomers) = (episode.cluster, Vec::from_iter(founders..founders + NEWCOMERS));
+    let (Some(engine), members) = (cluster.engine(SUCCESSOR), cluster.len()) else { return };
     episode.allow_split();
-    cluster.cut(Cut::BothWays, &nodes[..count], &nodes[count..]);
-    for _ in 0..6 {
-        probe_both_sides(episode, count, PRIMARY).await;
+    // The successor then proposes the change, and is the first to know that it is decided.
+    cluster.cut(Cut::BothWays, &[PRIMARY], &newcomers);
+    cluster.pause_when(SUCCESSOR, move || {
+        engine.configuration().is_some_and(|known| known.members().len() == members)
+    });
+    start_each(cluster, &newcomers).await;
+    episode
+        .await_within(CONVERGENCE_BOUND, "a majority admits newcomers", || cluster.is_paused(SUCCESSOR))
+        .await;
+    let left = Vec::from_iter((0..founders / 2 + 2).filter(|node| *node != SUCCESSOR));
+    cluster.cut(Cut::BothWays, &left, &episode.all_but(&left));
+    cluster.resume(SUCCESSOR);
+    for _ in 0..8 {
+        probe_both_sides(episode, SUCCESSOR, PRIMARY).await;
     }
-    episode.mend_links();
+}
+
+/// Splits the cluster soon after some node knows that the last one leaves.
+async fn shrink(episode: &Episode<'_>) {
+    let (cluster, nodes) = (episode.cluster, episode.cluster.running());
+    let (left, right) = nodes.split_at(nodes.len() / 2);
+    let configuration = |node: &usize| cluster.engine(*node)?.configuration();
+    let has_changed =
+        || nodes.iter().filter_map(configuration).any(|known| known.members().len() < nodes.len());
+    let split = async {
+        episode.await_within(CONVERGENCE_BOUND, "a node that leaves is removed", has_changed).await;
+        episode.sleep_ms(0..=[0, 30, 1_000][episode.draw(0..=2) as usize]).await;
+        episode.allow_split();
+        cluster.cut(Cut::BothWays, left, right);
+        for _ in 0..6 {
+            probe_both_sides(episode, right[0], PRIMARY).await;
+        }
+        episode.mend_links();
+    };
+    // The partition may keep the node from handing everything over.
+    let (_, ()) = join(cluster.leave(nodes.len() - 1), split).await;
 }
 
 /// Writes at one node and then reads at another, for about two seconds. If both answer, the history shows it.
