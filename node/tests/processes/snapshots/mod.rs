@@ -325,3 +325,14 @@ fn snapshots_of_every_format_version_load_completely() {
         assert_eq!(String::from_utf8(cli.output().unwrap().stdout).unwrap(), shown, "{place}");
     }
 }
+
+#[test]
+fn function_libraries_outlast_a_stop_and_are_no_keys() {
+    let dir = TempDir::new();
+    let mut node = alone(&dir).serve();
+    let source = b"#!lua name=library\nredis.register_function('one', function() return 1 end)";
+    assert_eq!(node.client().call(&[b"FUNCTION", b"LOAD", source]), Reply::bulk("library"));
+    node.shut_down();
+    let node = node.spec.serve();
+    assert_eq!([node.say("FCALL one 0"), node.say("DBSIZE")], [Reply::Number(1), Reply::Number(0)]);
+}
