@@ -45,7 +45,8 @@ async def docket(url: str, works: bool) -> AsyncIterator[Submit]:
         if works:
             async with Worker(queue, redelivery_timeout=timedelta(seconds=VISIBILITY_SECONDS)) as worker:
                 await worker.run_forever()
-        yield lambda number: queue.add(square)(number)
+        # Each call of `add` draws the ID of one job.
+        yield lambda number: queue.add(square)(number)  # noqa: PLW0108
 
 
 @contextlib.asynccontextmanager
