@@ -32,7 +32,7 @@ pub(crate) const MAY_REPLICATE: u32 = 1 << 18;
 // Redis does not have the following flags, and they are not reported.
 
 /// Each movable key is followed by its value, and so has an even position.
-pub(crate) const KEYS_HAVE_VALUES: u32 = 1 << 30;
+pub(crate) const KEYS_HAVE_VALUES: u32 = 1 << 29;
 /// The Sentinel port serves the command.
 pub(crate) const SENTINEL: u32 = 1 << 31;
 /// The command selects the database of the commands that follow it.
