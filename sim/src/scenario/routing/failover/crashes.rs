@@ -32,6 +32,7 @@ pub(super) async fn check(stage: &Stage) -> Result<(), Failed> {
 }
 
 pub(super) async fn check_units(stage: &Stage) -> Result<(), Failed> {
+    stage.cluster.lower_limits();
     for round in 0..4 {
         stage.episode(&format!("unfinished unit {round}"), crash_inside_unit).await?;
     }
@@ -106,18 +107,18 @@ async fn crash_with_units_in_flight(episode: &Episode<'_>) {
     episode.sleep_ms(latency_ms..=latency_ms).await;
 }
 
-/// Slow links carry transactions that take many datagrams each, and the messages of sync sessions beside them.
+/// Slow links carry transactions that may be longer than a frame, and the messages of sync sessions beside them.
 async fn crash_inside_unit(episode: &Episode<'_>) {
     let cluster = episode.cluster;
     episode.allow_lag();
     for node in episode.all_but(&[PRIMARY]) {
-        let bandwidth = NonZeroU64::new(episode.draw(60_000..=300_000));
+        let bandwidth = NonZeroU64::new(episode.draw(150_000..=600_000));
         cluster.world().network().set_bandwidth(cluster.address(PRIMARY), cluster.address(node), bandwidth);
     }
-    for _ in 0..episode.draw(2..=10) {
-        let padding_bytes = episode.draw(10_000..=150_000) as usize;
+    for _ in 0..episode.draw(4..=12) {
+        let padding_bytes = episode.draw(10_000..=400_000) as usize;
         episode.send(episode.draw(0..=2) as usize, vec![Op::Transaction { padding_bytes }, Op::Move]);
-        episode.sleep_ms(20..=200).await;
+        episode.sleep_ms(20..=150).await;
     }
     episode.crash_primary();
     continue_without_primary(episode, SERVICE_BOUND).await;
