@@ -258,11 +258,12 @@ fn unauthenticated_client_does_not_consume_the_global_rate() {
 fn killing_a_stalled_client_drops_its_pending_requests() {
     let node = Spec::keyed(&TempDir::new(), "a").serve();
     let (mut stuck, mut operator) = (node.client(), node.client());
+    let Reply::Number(id) = stuck.say("CLIENT ID") else { panic!("no ID") };
     assert_eq!(stuck.call(&[b"SET", b"long", &vec![0; 4_000_000]]), Reply::ok());
     stuck.send(format!("{}SET late 1\r\n", "GET long\r\n".repeat(20)).as_bytes());
     let mut clients = || String::from_utf8(operator.say("CLIENT LIST").bytes()).unwrap();
     eventually("it is stuck", || clients().contains("cmd=get"));
-    assert_eq!(node.say("CLIENT KILL ID 1"), Reply::Number(1));
+    assert_eq!(node.say(&format!("CLIENT KILL ID {id}")), Reply::Number(1));
     eventually("it is gone", || !clients().contains("cmd=get"));
     assert_eq!(operator.say("GET late"), Reply::Nil);
 }
