@@ -21,7 +21,8 @@ use crate::replica::outbox::{Change, Priority};
 /// Values that fit into a log frame, and that need a batch.
 const SIZES: [usize; 2] = [10, 300_000];
 
-/// Collects the first byte of each attachment that `replica` receives.
+/// Collects the first byte of each attachment that `replica` receives. Call it before creating an engine of that
+/// replica, whose services would take the attachments.
 fn attachments_at(replica: &Replica) -> Arc<Mutex<Vec<u8>>> {
     let received = Arc::<Mutex<Vec<u8>>>::default();
     let collected = received.clone();
@@ -111,7 +112,7 @@ async fn frame_waits_for_a_long_unit_only_if_that_has_changed_its_keys() {
 fn unit_whose_delta_lacks_its_key_is_merged_only_with_the_whole_key() {
     for bytes in SIZES {
         let [a, b] = engines();
-        let (here, there, received) = (a.engine(), b.engine(), attachments_at(&b));
+        let (received, here, there) = (attachments_at(&b), a.engine(), b.engine());
         here.add_members("set", 0..2);
         let mut wire = Wire::connect(&a, &b);
         a.finish_repair(&b.node);
