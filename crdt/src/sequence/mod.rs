@@ -15,6 +15,7 @@ use chunk::{CHUNK_BYTES_LIMIT, Chunk, record_bytes};
 pub use iter::ElementRange;
 
 use crate::Stamp;
+use crate::values::is_of_group;
 
 /// An element of a list or an entry of a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +37,8 @@ pub(crate) struct Sequence {
     /// No chunk is empty.
     chunks: VecDeque<Shared>,
     len: usize,
+    /// The number of elements that belong to consumer groups.
+    group_len: usize,
     chunk_bytes: usize,
 }
 
@@ -54,11 +57,16 @@ pub(crate) struct Place {
 }
 
 /// The sequence of a value that has no positions.
-pub(crate) static EMPTY: Sequence = Sequence { chunks: VecDeque::new(), len: 0, chunk_bytes: 0 };
+pub(crate) static EMPTY: Sequence =
+    Sequence { chunks: VecDeque::new(), len: 0, group_len: 0, chunk_bytes: 0 };
 
 impl Sequence {
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    pub(crate) fn group_len(&self) -> usize {
+        self.group_len
     }
 
     pub(crate) fn heap_bytes(&self) -> usize {
@@ -159,7 +167,12 @@ impl Sequence {
     }
 
     /// Inserts an element at the place that [`find`](Self::find) returned for its name.
-    pub(crate) fn insert(&mut self, Place { chunk: at, within }: Place, element: Element<'_>) {
+    pub(crate) fn insert(&mut self, place: Place, element: Element<'_>) {
+        self.group_len += usize::from(is_of_group(element.name));
+        self.store(place, element);
+    }
+
+    fn store(&mut self, Place { chunk: at, within }: Place, element: Element<'_>) {
         let bytes = record_bytes(element);
         let is_push = within == 0 && (at == 0 || at == self.chunks.len());
         let has_room = |at: usize| self.chunks.get(at).is_some_and(|shared| shared.chunk.has_room(bytes));
@@ -183,7 +196,7 @@ impl Sequence {
             } else {
                 self.insert_chunk(at, Chunk::of(before));
                 self.insert_chunk(at + 1, Chunk::of(after));
-                self.insert(Place { chunk: at + 1, within: 0 }, element);
+                self.store(Place { chunk: at + 1, within: 0 }, element);
                 self.join_if_small(at + 1);
                 self.join_if_small(at.saturating_sub(1));
             }
@@ -192,6 +205,9 @@ impl Sequence {
 
     /// Removes the element at `place`.
     pub(crate) fn remove(&mut self, Place { chunk: at, within }: Place) {
+        if self.group_len > 0 && is_of_group(self.chunk(at).name(within)) {
+            self.group_len -= 1;
+        }
         let is_inner = at > 0 && at + 1 < self.chunks.len();
         if self.chunks[at].len == 1 {
             self.remove_chunk(at);

@@ -6,6 +6,7 @@
 //! | `l` and one or more pairs of a signed time and an actor | an element of a list |
 //! | `s`, an entry ID and an actor | an entry of a stream |
 //! | `m` | the metadata of a stream |
+//! | `g` and one or more bytes | a part of a stream's consumer group |
 //! | `h` and an index | a field of a HyperLogLog |
 //!
 //! The types share one variant so that a node that knows only registers can merge, sync and save them.
@@ -22,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Fields, Kind};
 pub use hyperloglog::HyperLogLog;
 pub use list::{List, Position};
+pub(crate) use stream::is_of_group;
 pub use stream::{Stream, StreamId};
 
 /// The type of value that a key holds. Unlike [`Kind`], it distinguishes lists, streams and HyperLogLogs from
@@ -65,7 +67,10 @@ impl ValueType {
     /// has an element is visible. The other elements are hidden until it is emptied.
     pub fn of(fields: &Fields<Bytes>) -> Self {
         let last = fields.sequence().iter().next_back();
-        if last.is_some_and(|last| stream::is_entry(last.name)) || fields.contains(Stream::METADATA, 0) {
+        if last.is_some_and(|last| stream::is_entry(last.name))
+            || fields.sequence().group_len() > 0
+            || fields.contains(Stream::METADATA, 0)
+        {
             Self::Stream
         } else if last.is_some() {
             Self::List
@@ -102,7 +107,7 @@ impl fmt::Display for ValueType {
     }
 }
 
-/// Returns whether a name belongs to an element of a list or to an entry of a stream.
+/// Returns whether a name belongs to an element of a list, or to an entry or a group of a stream.
 pub(crate) fn is_position(name: &[u8]) -> bool {
-    list::is_element(name) || stream::is_entry(name)
+    list::is_element(name) || stream::is_entry(name) || is_of_group(name)
 }

@@ -1,11 +1,11 @@
-//! Streams. The contents of their entries and of their metadata are opaque here.
+//! Streams. The contents of their entries, metadata and consumer groups are opaque here.
 
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 
 use super::ValueType;
-use crate::{ActorId, Element, ElementRange, Field, Fields, Put};
+use crate::{ActorId, DotSet, Element, ElementRange, Field, Fields, Put};
 
 const PREFIX: u8 = b's';
 /// The size of the prefix, an ID and an actor.
@@ -31,6 +31,9 @@ impl<'a> Stream<'a> {
     /// The name of the metadata field. A stream that has only this field exists and is empty.
     pub const METADATA: &'static [u8] = b"m";
 
+    /// The first byte of the names of the elements that make up consumer groups.
+    pub const GROUP_PREFIX: u8 = b'g';
+
     /// Returns the stream that `fields` holds, or `None` if it has another type.
     pub fn of(fields: &'a Fields<Bytes>) -> Option<Self> {
         (ValueType::of(fields) == ValueType::Stream).then_some(Self { fields })
@@ -38,9 +41,10 @@ impl<'a> Stream<'a> {
 
     /// Returns the number of entries.
     pub fn len(self) -> usize {
-        // The hidden elements of a concurrently created list come first.
+        // The hidden elements of a concurrently created list lie between the groups and the entries.
         let sequence = self.fields.sequence();
-        sequence.len() - sequence.rank(sequence.place(|name| !is_entry(name)))
+        let hidden = sequence.between(sequence.place(is_of_group)..sequence.place(|name| !is_entry(name)));
+        sequence.len() - sequence.group_len() - hidden.count()
     }
 
     /// Returns whether there are no entries.
@@ -64,6 +68,29 @@ impl<'a> Stream<'a> {
     pub fn metadata(self) -> &'a [Put<Bytes>] {
         self.fields.get(Self::METADATA, 0).map_or(&[], Field::puts)
     }
+
+    /// Returns an element of a consumer group. Of concurrent puts, it shows the latest.
+    pub fn group_element(self, name: &[u8]) -> Option<Element<'a>> {
+        self.fields.sequence().get(name)
+    }
+
+    /// Iterates over the elements of consumer groups whose names have a prefix, starting at the name `from`.
+    pub fn group_elements(self, prefix: &[u8], from: &[u8]) -> ElementRange<'a> {
+        let sequence = self.fields.sequence();
+        let end = sequence.place(|name| name < prefix || name.starts_with(prefix));
+        sequence.between(sequence.place(|name| name < from)..end)
+    }
+
+    /// Returns all puts of an element, unless it has only the one that it shows.
+    pub fn concurrent_puts(self, element: Element<'_>) -> Option<Vec<Put<Bytes>>> {
+        let field = self.fields.member(element.name, 0)?.field();
+        (field.puts().len() > 1).then(|| field.puts().to_vec())
+    }
+
+    /// Returns the puts that the stream has seen.
+    pub fn seen(self) -> &'a DotSet {
+        self.fields.seen()
+    }
 }
 
 impl StreamId {
@@ -79,12 +106,21 @@ impl StreamId {
         Self { ms: u64::from_be_bytes(word(1)), seq: u64::from_be_bytes(word(9)) }
     }
 
+    /// Returns the actor in the name of an entry, which added it.
+    pub fn writer_of(entry: Element<'_>) -> ActorId {
+        ActorId::new(u64::from_be_bytes(entry.name.last_chunk().copied().unwrap_or_default()))
+    }
+
     /// Returns the name of the entry that `actor` adds under this ID.
     pub fn name(self, actor: ActorId) -> [u8; NAME_BYTES] {
         let mut name = [PREFIX; NAME_BYTES];
         name[1..].copy_from_slice([self.ms, self.seq, actor.get()].map(u64::to_be_bytes).as_flattened());
         name
     }
+}
+
+pub(crate) fn is_of_group(name: &[u8]) -> bool {
+    matches!(name, [Stream::GROUP_PREFIX, _, ..])
 }
 
 pub(super) fn is_entry(name: &[u8]) -> bool {

@@ -227,7 +227,7 @@ impl<'a> List<'a> {
         if timeout.is_zero() {
             return Ok(engine.change_list(&operation).await?.element);
         }
-        let mut waiter = engine.waiting().add(vec![self.key.clone()], destination, end.interest());
+        let mut waiter = engine.waiting().add(vec![self.key.clone()], destination, None, end.interest());
         (operation.is_blocking, operation.waiter) = (true, Some(waiter.ticket()));
         let mut attempts = !engine.list_looks_empty(&operation);
         loop {

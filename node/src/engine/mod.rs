@@ -17,6 +17,8 @@ mod editor;
 mod elements;
 #[cfg(feature = "redis")]
 mod forwarding;
+#[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node only copies groups"))]
+mod group_writer;
 mod hyperloglog;
 mod hyperloglog_writer;
 mod in_place;
@@ -88,6 +90,8 @@ pub(crate) use copy_on_write::Built;
 pub(crate) use database_tags::DatabaseTags;
 pub(crate) use editor::Editor;
 pub use elements::{Elements, element_bytes};
+#[cfg(feature = "redis")]
+pub(crate) use group_writer::{GROUP_ITEM_BYTES, GroupWriter};
 #[cfg(feature = "redis")]
 pub(crate) use hyperloglog::HyperLogLogError;
 pub(crate) use hyperloglog::registers_of;

@@ -149,6 +149,11 @@ fn put_shared(fields: &Fields<Bytes>, key: &mut Writer<'_>) -> Result<(), CacheE
     if let Some(stream) = Stream::of(fields) {
         stream.iter().for_each(|entry| copy.put_position(|_, _| entry.name, entry.value));
         stream.metadata().iter().for_each(|put| copy.put_beside(Stream::METADATA, put.value.clone()));
+        if stream.metadata().is_empty() {
+            // Only groups have outlived a concurrent delete.
+            copy.put(Stream::METADATA, Bytes::new(), None);
+        }
+        key.copy_groups(stream)?;
     } else if let Some(counted) = HyperLogLog::of(fields) {
         for index in 0..HyperLogLog::FIELDS {
             let name = HyperLogLog::name(index);

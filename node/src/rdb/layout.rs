@@ -16,6 +16,7 @@ pub(super) const SET: u8 = 2;
 pub(super) const HASH: u8 = 4;
 pub(super) const SORTED_SET: u8 = 5;
 pub(super) const STREAM: u8 = 19;
+pub(super) const STREAM_WITH_ACTIVE_TIMES: u8 = 21;
 pub(super) const EXPIRING_HASH: u8 = 24;
 /// In Redis, this code precedes the type code of a key that modules have attached data to.
 pub(super) const KEY_METADATA: u8 = 243;
@@ -82,7 +83,7 @@ impl Layout {
             (18, _) => Self::ListOfParts,
             (STREAM, _) => Self::Stream { version: 2 },
             (20, _) => Self::Packed(Kind::Set, Packing::Listpack),
-            (21, _) => Self::Stream { version: 3 },
+            (STREAM_WITH_ACTIVE_TIMES, _) => Self::Stream { version: 3 },
             (22, Dialect::Valkey) => Self::ValkeyExpiringHash,
             (23, Dialect::Valkey) => Self::PathHash,
             (EXPIRING_HASH, Dialect::Redis) => Self::RedisExpiringHash,

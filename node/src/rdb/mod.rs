@@ -10,6 +10,7 @@
 mod collector;
 mod error;
 mod file;
+mod groups;
 mod input;
 mod layout;
 mod output;
@@ -23,5 +24,6 @@ mod value;
 
 pub use error::Error;
 pub use file::{About, Key, Reader, Record};
+pub use groups::{PendingEntry, StreamConsumer, StreamGroup};
 pub use rumour_crdt::StreamId;
 pub use value::{Element, Kind, Stream, StreamEntry, StreamHistory, Unsupported, Value};

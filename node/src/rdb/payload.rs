@@ -8,11 +8,12 @@ use rumour_crdt::StreamId;
 use super::input::{CRC, Input};
 use super::layout::{self, Dialect, Layout, Templates};
 use super::output::Output;
-use super::{Error, StreamHistory, Unsupported, Value, skip};
+use super::{Error, StreamGroup, StreamHistory, Unsupported, Value, skip};
 
-/// The RDB versions of Redis 5, 7.0 and 7.4.
+/// The RDB versions of Redis 5, 7.0, 7.2 and 7.4.
 const BASIC_VERSION: u16 = 9;
 const STREAM_VERSION: u16 = 10;
+const ACTIVE_TIME_VERSION: u16 = 11;
 const FIELD_EXPIRY_VERSION: u16 = 12;
 /// The latest RDB version of Redis whose layouts are known.
 const REDIS_VERSION_MAX: u16 = 15;
@@ -114,10 +115,16 @@ pub(crate) fn hash(fields: &[(&[u8], impl AsRef<[u8]>, Option<u64>)]) -> Vec<u8>
 pub fn stream<'a>(
     entries: impl Iterator<Item = (StreamId, Vec<&'a [u8]>)>,
     history: StreamHistory,
+    groups: &[StreamGroup],
 ) -> Vec<u8> {
-    let mut out = Output::new(layout::STREAM);
+    let (code, version) = match groups.iter().any(StreamGroup::needs_active_times) {
+        true => (layout::STREAM_WITH_ACTIVE_TIMES, ACTIVE_TIME_VERSION),
+        false => (layout::STREAM, STREAM_VERSION),
+    };
+    let mut out = Output::new(code);
     super::stream::write(&mut out, entries, history);
-    out.finish(STREAM_VERSION)
+    super::groups::write(&mut out, groups, version == ACTIVE_TIME_VERSION);
+    out.finish(version)
 }
 
 fn counted<T>(mut out: Output, elements: &[T], write: impl Fn(&mut Output, &T)) -> Output {

@@ -5,9 +5,6 @@ use std::io::BufRead;
 use super::Error;
 use super::input::Input;
 
-const STREAM_ID_BYTES: u64 = 16;
-const TIME_BYTES: u64 = 8;
-
 /// Skips a sparse array of Redis 8.8.
 pub(super) fn array(input: &mut Input<impl BufRead>) -> Result<(), Error> {
     let count = input.length()?;
@@ -63,26 +60,6 @@ fn module_data(input: &mut Input<impl BufRead>) -> Result<(), Error> {
     }
 }
 
-/// Skips one consumer group of a stream.
-pub(super) fn consumer_group(input: &mut Input<impl BufRead>, version: u8) -> Result<(), Error> {
-    input.skip_string()?;
-    // The group's last id. Version 2 adds the number of entries read.
-    input.skip_lengths(if version >= 2 { 3 } else { 2 })?;
-    // Pending entries, each with its delivery time and delivery count.
-    for _ in 0..input.length()? {
-        input.skip(STREAM_ID_BYTES + TIME_BYTES)?;
-        input.skip_lengths(1)?;
-    }
-    // Consumers, each with its last seen and last active times and its pending ids.
-    for _ in 0..input.length()? {
-        input.skip_string()?;
-        input.skip(if version >= 3 { 2 * TIME_BYTES } else { TIME_BYTES })?;
-        stream_ids(input)?;
-    }
-    // Entries that consumers released back to the group.
-    if version >= 5 { stream_ids(input) } else { Ok(()) }
-}
-
 /// Skips two settings, each producer with its entry names and their ids, and two counters.
 pub(super) fn idempotent_producers(input: &mut Input<impl BufRead>) -> Result<(), Error> {
     input.skip_lengths(2)?;
@@ -94,11 +71,6 @@ pub(super) fn idempotent_producers(input: &mut Input<impl BufRead>) -> Result<()
         }
     }
     input.skip_lengths(2)
-}
-
-fn stream_ids(input: &mut Input<impl BufRead>) -> Result<(), Error> {
-    let count = input.length()?;
-    input.skip(count.saturating_mul(STREAM_ID_BYTES))
 }
 
 fn pairs(input: &mut Input<impl BufRead>) -> Result<(), Error> {

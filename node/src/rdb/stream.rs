@@ -20,7 +20,7 @@ use super::layout::Read;
 use super::output::{Listpack, Output};
 use super::packed::{Items, Packing};
 use super::{Error, Stream, StreamEntry, StreamHistory, Unsupported, Value, skip};
-use crate::engine::VALUE_BYTES_LIMIT;
+use crate::engine::{PAYLOAD_BYTES_LIMIT, VALUE_BYTES_LIMIT};
 
 const DELETED: i64 = 1;
 const SHARED_NAMES: i64 = 2;
@@ -48,23 +48,23 @@ pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Read {
         history.last_id = last_id.max(history.max_deleted_id);
         history.entries_added = input.length()?.min(i64::MAX as u64).max(length);
     }
-    let consumer_groups = input.length()?;
-    (0..consumer_groups).try_for_each(|_| skip::consumer_group(input, version))?;
+    let groups = super::groups::read(input, version)?;
     if version >= 4 {
         skip::idempotent_producers(input)?;
     }
 
-    let entries = match entries.finish() {
-        Ok(entries) => entries,
-        Err(reason) => return Ok(Err(reason)),
+    let (entries, groups) = match (entries.finish(), groups) {
+        (Ok(entries), Ok(groups)) => (entries, groups),
+        (Err(reason), _) | (_, Err(reason)) => return Ok(Err(reason)),
     };
     let is_consistent = entries.len() as u64 == length
         && entries.is_sorted_by(|earlier, later| earlier.id < later.id)
         && entries.iter().all(|entry| StreamId::MIN < entry.id && entry.id <= last_id);
-    if is_consistent {
-        Ok(Ok(Value::Stream(Stream { entries, history, consumer_groups })))
-    } else {
-        Err(MALFORMED)
+    let stream = Stream { entries, history, groups };
+    match is_consistent {
+        true if stream.bytes() > PAYLOAD_BYTES_LIMIT => Ok(Err(Unsupported::CollectionTooLarge)),
+        true => Ok(Ok(Value::Stream(stream))),
+        false => Err(MALFORMED),
     }
 }
 
@@ -113,7 +113,7 @@ fn read_block(
     Ok(())
 }
 
-/// Writes a stream in version 2. Each entry is an ID with its field names and values, alternating.
+/// Writes a stream of version 2 or 3, up to its groups. Each entry is an ID with its field names and values, alternating.
 pub(super) fn write<'a>(
     out: &mut Output,
     entries: impl Iterator<Item = (StreamId, Vec<&'a [u8]>)>,
@@ -145,8 +145,6 @@ pub(super) fn write<'a>(
         out.length(id.seq);
     }
     out.length(history.entries_added.max(length));
-    // There are no consumer groups.
-    out.length(0);
 }
 
 /// Packs one or more entries. The first provides the base ID and the shared names.

@@ -2,6 +2,7 @@
 
 use rumour_crdt::StreamId;
 
+use super::StreamGroup;
 use crate::engine::{element_bytes, positioned_bytes};
 
 /// The value of a key. Bitmaps and HyperLogLogs are strings, and geo indexes are sorted sets.
@@ -39,15 +40,15 @@ pub struct Element {
     pub expires_at_ms: Option<u64>,
 }
 
-/// A stream, without its consumer groups.
+/// A stream.
 #[derive(Debug, PartialEq)]
 pub struct Stream {
     /// The entries, with strictly increasing IDs.
     pub entries: Vec<StreamEntry>,
     /// The state that outlasts the entries.
     pub history: StreamHistory,
-    /// The number of consumer groups that were skipped.
-    pub consumer_groups: u64,
+    /// The consumer groups, with different names.
+    pub groups: Vec<StreamGroup>,
 }
 
 /// The counters of a stream that also cover deleted entries.
@@ -95,7 +96,7 @@ impl Value {
             Self::String(bytes) => bytes.len(),
             Self::Collection(_, elements) => elements.iter().map(Element::bytes).sum(),
             Self::List(elements) => elements.iter().map(|element| positioned_bytes(element)).sum(),
-            Self::Stream(stream) => stream.entries.iter().map(StreamEntry::bytes).sum(),
+            Self::Stream(stream) => stream.bytes(),
         }
     }
 
@@ -105,7 +106,10 @@ impl Value {
             Self::String(_) => 1,
             Self::Collection(_, elements) => elements.len(),
             Self::List(elements) => elements.len(),
-            Self::Stream(stream) => stream.entries.len(),
+            Self::Stream(stream) => {
+                let consumers = stream.groups.iter().flat_map(|group| &group.consumers);
+                stream.entries.len() + consumers.map(|consumer| consumer.pending.len()).sum::<usize>()
+            }
         }
     }
 
@@ -119,6 +123,12 @@ impl Value {
                 !elements.is_empty()
             }
         }
+    }
+}
+
+impl Stream {
+    pub(super) fn bytes(&self) -> usize {
+        self.entries.iter().map(StreamEntry::bytes).chain(self.groups.iter().map(StreamGroup::bytes)).sum()
     }
 }
 

@@ -1,12 +1,13 @@
 //! The one place that every change of a key passes through. A feature that reacts to changes is added here.
 
-use rumour_crdt::{Entry, Stamp, ValueType};
+use rumour_crdt::{Entry, Stamp, Stream, ValueType};
 
 use super::{LATEST, Replica};
 use crate::caching::key_signals::Signal;
 use crate::caching::namespace::Counted;
 use crate::caching::tracked_keys::{Cause, Reason};
-use crate::caching::waiters::KeyState;
+use crate::caching::waiters::{KeyState, TURNS_LIMIT};
+use crate::groups::Group;
 use crate::source::journal;
 
 /// The age up to which an expiry that arrives from a peer may still need a report.
@@ -27,6 +28,16 @@ pub(crate) enum ChangeCause<'a> {
     Ended { cause: Cause, before: Option<(&'a Entry, Stamp)> },
     /// The value was evicted or purged. The key's shard is locked.
     Evicted,
+}
+
+/// Returns how many waiters of a group may get a reply. If the group is gone, all get an error.
+fn undelivered(stream: Option<Stream<'_>>, group: &[u8]) -> usize {
+    match stream.and_then(|stream| Group::open(stream, group)) {
+        None => TURNS_LIMIT,
+        // One attempt makes the search, and stores its result.
+        Some((_, cursor)) if cursor.must_search() => 1,
+        Some((group, cursor)) => cursor.undelivered(group.stream).take(TURNS_LIMIT).count(),
+    }
 }
 
 impl Replica {
@@ -124,11 +135,11 @@ impl Replica {
 
     #[inline(never)]
     fn give_turns(&self, key: &[u8]) {
-        self.waiters.update(|queues| queues.handle_change(key, || self.key_state(key)));
+        self.waiters.update(|queues| queues.handle_change(key, |group| self.key_state(key, group)));
     }
 
-    /// Returns what a key offers to waiters. Its shard must not be locked.
-    pub(crate) fn key_state(&self, key: &[u8]) -> KeyState {
+    /// Returns what a key offers to the waiters of a consumer group, or to other waiters. Its shard must not be locked.
+    pub(crate) fn key_state(&self, key: &[u8], group: Option<&[u8]>) -> KeyState {
         let now_ms = self.clock.due_ms();
         let read = |entry: &Entry| {
             let is_awaitable = matches!(
@@ -137,9 +148,14 @@ impl Replica {
             );
             let elements =
                 entry.contents().filter(|_| is_awaitable).map_or(0, |contents| contents.data().len());
-            KeyState { version: entry.version(), elements }
+            let stream = || entry.values().and_then(Stream::of).filter(|_| is_awaitable);
+            KeyState {
+                version: entry.version(),
+                elements: group.map_or(elements, |group| undelivered(stream(), group)),
+            }
         };
-        self.store.peek(key, now_ms, read).unwrap_or_default()
+        let absent = || KeyState { version: 0, elements: group.map_or(0, |group| undelivered(None, group)) };
+        self.store.peek(key, now_ms, read).unwrap_or_else(absent)
     }
 
     /// Signals the expiry of a value that had expired when it arrived, so that this node never saw it end.

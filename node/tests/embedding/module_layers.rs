@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// its own line. Submodules belong to their parent's layer unless they are listed.
 const LAYERS: &[&str] = &[
     "base",
-    "cluster::slot",
+    "cluster::slot groups",
     "cluster::slot_set store::invalidations caching::rate_limits caching::stale_values caching::tracked_keys",
     "caching::key_signals caching::waiters",
     "store::disk caching::loads caching::near_copies caching::subscriptions",

@@ -39,10 +39,8 @@ fn import_keeps_expiries_and_overwrites_only_on_request() {
         "strings": 5, "hashes": 5, "sets": 4, "sorted_sets": 2, "lists": 1, "streams": 1, "hyperloglogs": 0,
     });
     assert_eq!(report["imported"], counts);
-    assert_eq!(
-        report["consumer_groups_left_out"],
-        json!({"count": 1, "first": [{"database": 0, "key": "stream"}]})
-    );
+    assert_eq!(report["consumer_groups_left_out"]["count"], 0);
+    assert_eq!(door.say("XACK stream group 1-1 2-1 3-1"), Reply::Number(2));
     assert_eq!(report["left_out"]["exists"]["count"], 2);
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("mine"), Reply::Number(1)]);
     assert_eq!(door.say("HGET long c"), Reply::bulk("end"));
@@ -53,7 +51,7 @@ fn import_keeps_expiries_and_overwrites_only_on_request() {
     assert_eq!(door.say("HPEXPIRETIME fields:plain FIELDS 3 a b c"), ends);
 
     let text = printed(import(&dir, &node.spec, DUMP, &["--overwrite"]));
-    assert_contains(&text, &["imported 20 keys", r#"consumer groups of 1 key: "stream""#]);
+    assert_contains(&text, &["imported 20 keys"]);
     assert_eq!(door.say("LRANGE list 0 -1"), Reply::bulks(&["a", "1", "b"]));
     assert_eq!(door.say("XLEN stream"), Reply::Number(3));
     assert_eq!([door.say("GET text"), door.say("SCARD set:16")], [Reply::bulk("hello"), Reply::Number(2)]);

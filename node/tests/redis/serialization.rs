@@ -143,13 +143,22 @@ fn hyperloglogs_keep_counting_after_a_round_trip() {
 
 #[test]
 #[ignore = "needs redis-server"]
-fn stream_with_consumer_groups_is_refused() {
+fn consumer_groups_move_in_both_directions() {
     let mut beside = open();
-    beside.ours.say("SET k kept");
-    beside.real.say("XGROUP CREATE k group 0 MKSTREAM");
-    let refusal = restore(&mut beside.ours, "k", &dump(&mut beside.real, "k"));
-    assert!(matches!(&refusal, Reply::Line(error) if error.contains("consumer groups")), "{refusal:?}");
-    assert_eq!(beside.ours.say("GET k").text(), "kept");
+    beside.real.say_all(&[
+        "XADD k 1-1 f v",
+        "XADD k 2-1 f v",
+        "XGROUP CREATE k g 0",
+        "XGROUP CREATE k idle $",
+    ]);
+    beside.real.say("XREADGROUP GROUP g c COUNT 1 STREAMS k >");
+    assert_eq!(restore(&mut beside.ours, "k", &dump(&mut beside.real, "k")), line("+OK"));
+    assert_eq!(restore(&mut beside.real, "back", &dump(&mut beside.ours, "k")), line("+OK"));
+    for request in ["XINFO GROUPS k", "XPENDING k g"] {
+        let expected = beside.real.say(request);
+        assert_eq!(beside.ours.say(request), expected, "{request}");
+        assert_eq!(beside.real.say(&request.replace(" k", " back")), expected, "{request}");
+    }
 }
 
 #[test]

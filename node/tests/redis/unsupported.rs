@@ -52,8 +52,8 @@ fn script_gets_the_reason_too() {
     };
     let unknown = "ERR Unknown Redis command called from script";
     assert_eq!(error_of("NOSUCH k"), unknown);
-    for words in ["xgroup create k g $", "XINFO CONSUMERS k g"] {
+    for words in ["xackdel k g IDS 1 1-1", "XDELEX k IDS 1 1-1"] {
         let error = error_of(words);
-        assert!(error.starts_with(&format!("{unknown} (not supported: streams have no consumer")), "{error}");
+        assert!(error.starts_with(&format!("{unknown} (not supported: use X")), "{error}");
     }
 }

@@ -23,6 +23,8 @@ pub(crate) use self::queues::Queues;
 
 /// How long a held command waits before it checks its deadline, or returns to the node that has routed it.
 pub(crate) const HOLD_STEP: Duration = Duration::from_millis(20);
+/// The number of takers of one key that have a turn at the same time. They share round trips, but attempt in order.
+pub(crate) const TURNS_LIMIT: usize = 64;
 const FILTER_CELLS: usize = 1024;
 
 /// The identity of a waiter in the cluster.
@@ -43,6 +45,8 @@ pub(crate) enum Interest {
     /// Like `Take`, from one end of a list.
     TakeHead,
     TakeTail,
+    /// Like `Take`, for the entries that its consumer group has not delivered.
+    Consume,
 }
 
 /// The part of a blocked request that its primary needs.
@@ -53,13 +57,16 @@ pub(crate) struct Wait {
     pub(crate) sources: Vec<(Bytes, u64)>,
     /// The key to which the request moves its element.
     pub(crate) destination: Option<Bytes>,
+    /// The consumer group for which it reads.
+    pub(crate) group: Option<Bytes>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct KeyState {
     /// Zero for an absent key.
     pub(crate) version: u64,
-    /// The number of elements, if a caller can wait for those of this type.
+    /// The number of waiters, of one group or of none, that may get a reply. It need not be exact above
+    /// [`TURNS_LIMIT`].
     pub(crate) elements: usize,
 }
 

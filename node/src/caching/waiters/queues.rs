@@ -8,10 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::{Interest, KeyFilter, KeyState, Ticket, Visitor, Wait};
-
-/// The number of takers of one key that have a turn at the same time. They share round trips, but attempt in order.
-const TURNS_LIMIT: usize = 64;
+use super::{Interest, KeyFilter, KeyState, TURNS_LIMIT, Ticket, Visitor, Wait};
 
 /// The position of a waiter in the order of arrival. One order for all keys keeps turns from waiting in a circle.
 type Place = u64;
@@ -55,13 +52,14 @@ struct Turn {
 struct Queue {
     /// The number of waiters that name the key, also as a destination.
     users: usize,
-    takers: BTreeSet<Place>,
+    /// The takers of each consumer group, and those without one. No line is empty.
+    lines: BTreeMap<Option<Bytes>, Line>,
     readers: BTreeSet<Place>,
     /// The waiters that have found nothing since the key's latest change.
     unsuccessful: BTreeSet<Place>,
     /// The waiters whose turns reserve the key.
     reserving: BTreeSet<Place>,
-    elements: usize,
+    has_elements: bool,
     /// Whether a command is using the key. Its changes are judged when it ends, as a transaction requires.
     is_entered: bool,
     has_changed: bool,
@@ -69,14 +67,21 @@ struct Queue {
     defers_pushes: bool,
 }
 
+/// Takers that compete for the same elements.
+#[derive(Debug, Default)]
+struct Line {
+    takers: BTreeSet<Place>,
+    elements: usize,
+}
+
 impl Queues {
     /// Adds a waiter. One that is queued already keeps its place.
     pub(crate) fn join(
         &mut self,
         (ticket, is_remote): (Ticket, bool),
-        Wait { interest, sources, destination }: &Wait,
+        Wait { interest, sources, destination, group }: &Wait,
         now: Instant,
-        state_of: impl Fn(&[u8]) -> KeyState,
+        state_of: impl Fn(&[u8], Option<&[u8]>) -> KeyState,
     ) {
         self.latest += 1;
         let place = self.places.get(&ticket).copied().unwrap_or(self.latest);
@@ -95,10 +100,11 @@ impl Queues {
         for (key, seen) in sources {
             let Some(queue) = self.keys.get_mut(key) else { continue };
             // The key is listed by now, so a later change is reported.
-            let KeyState { version, elements } = state_of(key);
-            queue.elements = elements;
+            let KeyState { version, elements } = state_of(key, group.as_deref());
             if *interest != Interest::Read {
-                queue.takers.insert(place);
+                let line = queue.lines.entry(group.clone()).or_default();
+                line.takers.insert(place);
+                line.elements = elements;
                 self.review(key);
             } else if queue.readers.insert(place) && elements > 0 && version != *seen {
                 self.call(place);
@@ -113,9 +119,9 @@ impl Queues {
         for key in &keys {
             let Some(queue) = self.keys.get_mut(key) else { continue };
             queue.users -= 1;
-            for places in [&mut queue.takers, &mut queue.readers, &mut queue.unsuccessful] {
-                places.remove(&place);
-            }
+            queue.readers.remove(&place);
+            queue.unsuccessful.remove(&place);
+            queue.lines.retain(|_, line| !line.takers.remove(&place) || !line.takers.is_empty());
         }
         keys.iter().for_each(|key| self.review(key));
     }
@@ -164,9 +170,14 @@ impl Queues {
         }
     }
 
-    pub(crate) fn handle_change(&mut self, key: &[u8], state: impl FnOnce() -> KeyState) {
+    pub(crate) fn handle_change(&mut self, key: &[u8], state_for: impl Fn(Option<&[u8]>) -> KeyState) {
         if let Some(queue) = self.keys.get_mut(key) {
-            (queue.elements, queue.has_changed) = (state().elements, true);
+            queue.has_changed = true;
+            queue.has_elements = !queue.readers.is_empty() && state_for(None).elements > 0;
+            queue
+                .lines
+                .iter_mut()
+                .for_each(|(group, line)| line.elements = state_for(group.as_deref()).elements);
             self.review(key);
         }
     }
@@ -237,7 +248,8 @@ impl Queues {
         for key in keys {
             let Some(queue) = self.keys.get_mut(key) else { continue };
             queue.is_entered = false;
-            queue.unsuccessful.extend(unserved.filter(|place| queue.takers.contains(place)));
+            let is_taker = |place: &Place| queue.lines.values().any(|line| line.takers.contains(place));
+            queue.unsuccessful.extend(unserved.filter(is_taker));
         }
         let reserved = unserved.map(|place| self.end_turn(place)).unwrap_or_default();
         keys.iter().chain(&reserved).for_each(|key| self.review(key));
@@ -262,12 +274,12 @@ impl Queues {
         let mut due = Vec::<Place>::new();
         if std::mem::take(&mut queue.has_changed) {
             queue.unsuccessful.clear();
-            if queue.elements > 0 {
+            if queue.has_elements {
                 due.extend(&queue.readers);
             }
         }
-        if !self.is_paused {
-            due.extend(queue.takers.difference(&queue.unsuccessful).take(queue.elements.min(TURNS_LIMIT)));
+        for line in queue.lines.values().filter(|_| !self.is_paused) {
+            due.extend(line.takers.difference(&queue.unsuccessful).take(line.elements.min(TURNS_LIMIT)));
         }
         due.into_iter().for_each(|place| self.call(place));
     }

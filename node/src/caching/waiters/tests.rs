@@ -15,13 +15,18 @@ fn ticket(number: u64) -> Ticket {
 
 impl Primary {
     fn join(&self, number: u64, interest: Interest, source: &'static str, destination: Option<&'static str>) {
-        let wait =
-            Wait { interest, sources: vec![(source.into(), 0)], destination: destination.map(Bytes::from) };
-        self.0.update(|it| it.join((ticket(number), true), &wait, Instant::now(), |_| KeyState::default()));
+        let wait = Wait {
+            interest,
+            sources: vec![(source.into(), 0)],
+            destination: destination.map(Bytes::from),
+            group: None,
+        };
+        self.0
+            .update(|it| it.join((ticket(number), true), &wait, Instant::now(), |_, _| KeyState::default()));
     }
 
     fn change(&self, key: &str, elements: usize) {
-        self.0.update(|it| it.handle_change(key.as_bytes(), || KeyState { version: 1, elements }));
+        self.0.update(|it| it.handle_change(key.as_bytes(), |_| KeyState { version: 1, elements }));
     }
 
     fn calls(&self) -> Vec<u64> {
@@ -112,4 +117,20 @@ fn pause_reserves_nothing() {
     assert!(primary.calls().is_empty() && primary.visit(&["k"], ANYONE).is_ok());
     primary.0.update(|it| it.set_paused(false));
     assert_eq!(primary.calls(), [1]);
+}
+
+#[test]
+fn each_group_has_its_own_line() {
+    let primary = Primary::default();
+    for (number, group) in [(1, "busy"), (2, "idle"), (3, "busy"), (4, "gone")] {
+        let (sources, group) = (vec![("k".into(), 0)], Some(group.into()));
+        let wait = Wait { interest: Interest::Consume, sources, destination: None, group };
+        primary
+            .0
+            .update(|it| it.join((ticket(number), true), &wait, Instant::now(), |_, _| KeyState::default()));
+    }
+    let state =
+        |group: Option<&[u8]>| KeyState { version: 1, elements: usize::from(group != Some(&b"idle"[..])) };
+    primary.0.update(|it| it.handle_change(b"k", state));
+    assert_eq!(primary.calls(), [1, 4]);
 }

@@ -25,7 +25,7 @@ pub(super) struct Report {
 pub(super) struct Tally {
     imported: Imported,
     left_out: BTreeMap<Reason, LeftOut>,
-    /// The imported streams that had consumer groups.
+    /// Always empty. Readers of the JSON report of release 0.3.0 expect it.
     consumer_groups_left_out: LeftOut,
     /// The number of keys, imported or not, that the target node evicted during the import.
     pub(super) evicted_meanwhile: u64,
@@ -64,12 +64,7 @@ impl Tally {
             Ok(Value::Collection(Kind::Set, _)) => self.imported.sets += 1,
             Ok(Value::Collection(Kind::SortedSet, _)) => self.imported.sorted_sets += 1,
             Ok(Value::List(_)) => self.imported.lists += 1,
-            Ok(Value::Stream(stream)) => {
-                self.imported.streams += 1;
-                if stream.consumer_groups > 0 {
-                    self.consumer_groups_left_out.add(key);
-                }
-            }
+            Ok(Value::Stream(_)) => self.imported.streams += 1,
             Err(reason) => self.left_out.entry(reason).or_default().add(key),
         }
     }
@@ -106,10 +101,6 @@ impl Display for Report {
         )?;
         for (reason, left_out) in &tally.left_out {
             write!(out, "\n{left} out {} ({reason}): {left_out}", keys(left_out.count))?;
-        }
-        let grouped = &tally.consumer_groups_left_out;
-        if grouped.count > 0 {
-            write!(out, "\n{left} out the consumer groups of {}: {grouped}", keys(grouped.count))?;
         }
         if file.function_libraries > 0 {
             write!(out, "\n{left} out function libraries: {}", file.function_libraries)?;

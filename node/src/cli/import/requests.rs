@@ -2,7 +2,9 @@
 
 use std::iter;
 
-use rumour::rdb::{Element, Key, Kind, Stream, StreamEntry, StreamId, Value, payload};
+use rumour::rdb::{
+    Element, Key, Kind, PendingEntry, Stream, StreamEntry, StreamGroup, StreamId, Value, payload,
+};
 
 use crate::cli::redis_client::encode;
 use crate::cli::sourced_keys;
@@ -28,7 +30,7 @@ pub(super) enum Step {
     Count {
         expected: usize,
     },
-    /// Sets expiries, or the counters of a stream.
+    /// Sets expiries, or the counters and groups of a stream.
     Finish,
 }
 
@@ -61,9 +63,10 @@ pub(super) fn write<'a>(
             Box::new(overwrite.then(|| delete(key)).into_iter().chain(collection(key, *kind, elements)))
         }
         Value::List(elements) if is_small() => whole(payload::list(elements)),
-        Value::Stream(Stream { entries, history, .. }) if is_small() => whole(payload::stream(
+        Value::Stream(Stream { entries, history, groups }) if is_small() => whole(payload::stream(
             entries.iter().map(|entry| (entry.id, entry.strings().collect())),
             *history,
+            groups,
         )),
         // Appending is not idempotent, so each attempt starts by deleting what an earlier one wrote.
         Value::List(elements) => Box::new(iter::once(delete(key)).chain(large_list(key, elements))),
@@ -127,8 +130,7 @@ fn large_list(key: &Key, elements: &[Vec<u8>]) -> impl Iterator<Item = Request> 
         .chain(expiry(key).map(|request| (Step::Finish, request)))
 }
 
-fn large_stream(key: &Key, Stream { entries, history, .. }: &Stream) -> impl Iterator<Item = Request> {
-    let text = |StreamId { ms, seq }| format!("{ms}-{seq}");
+fn large_stream(key: &Key, Stream { entries, history, groups }: &Stream) -> impl Iterator<Item = Request> {
     let add = move |entry: &StreamEntry| {
         let id = text(entry.id);
         let mut words = vec![&b"XADD"[..], &key.name, id.as_bytes()];
@@ -144,8 +146,34 @@ fn large_stream(key: &Key, Stream { entries, history, .. }: &Stream) -> impl Ite
         b"MAXDELETEDID",
         text(history.max_deleted_id).as_bytes(),
     ]);
-    let last = iter::once(counters).chain(expiry(key)).map(|request| (Step::Finish, request));
+    let grouped = Vec::from_iter(groups.iter().flat_map(|group| group_requests(key, group)));
+    let last =
+        grouped.into_iter().chain([counters]).chain(expiry(key)).map(|request| (Step::Finish, request));
     entries.iter().map(add).chain([verify_count(key, b"XLEN", entries.len())]).chain(last)
+}
+
+/// Returns the requests that rebuild a group. They cannot set the times of consumers, or make a deleted entry pending.
+fn group_requests(key: &Key, group: &StreamGroup) -> Vec<Vec<u8>> {
+    let request = |command: &str, consumer: Option<&[u8]>, options: &str| {
+        let names = [&key.name[..], &group.name].into_iter().chain(consumer);
+        let words = command.split(' ').map(str::as_bytes).chain(names);
+        encode(&Vec::from_iter(words.chain(options.split_terminator(' ').map(str::as_bytes))))
+    };
+    let read = group.entries_read.map_or("-1".to_owned(), |read| read.to_string());
+    let options = format!("{} MKSTREAM ENTRIESREAD {read}", text(group.last_id));
+    let mut requests = vec![request("XGROUP CREATE", None, &options)];
+    for consumer in &group.consumers {
+        requests.push(request("XGROUP CREATECONSUMER", Some(&consumer.name), ""));
+        for PendingEntry { id, delivered_ms, deliveries } in &consumer.pending {
+            let options = format!("0 {} TIME {delivered_ms} RETRYCOUNT {deliveries} FORCE JUSTID", text(*id));
+            requests.push(request("XCLAIM", Some(&consumer.name), &options));
+        }
+    }
+    requests
+}
+
+fn text(StreamId { ms, seq }: StreamId) -> String {
+    format!("{ms}-{seq}")
 }
 
 /// Verifies the number of elements, because a key evicted between two requests would be recreated with only the

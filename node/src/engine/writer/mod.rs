@@ -5,7 +5,7 @@ mod counters;
 use bytes::Bytes;
 #[cfg(feature = "redis")]
 use bytes::BytesMut;
-use rumour_crdt::{Contents, Entry, Kind, Stamp, Tags, ValueType};
+use rumour_crdt::{ActorId, Contents, Entry, Kind, Stamp, Tags, ValueType};
 
 use super::elements::{ChangeRecord, Elements, Projection};
 use super::{PAYLOAD_BYTES_LIMIT, SetExpiry, View};
@@ -109,6 +109,11 @@ impl<'a> Writer<'a> {
     #[must_use]
     pub fn kind(&self) -> Option<Kind> {
         self.state.as_ref().and_then(|entry| entry.kind(self.now_ms))
+    }
+
+    /// Returns the actor of this node's writes.
+    pub(super) fn actor(&self) -> ActorId {
+        self.store.actor()
     }
 
     /// Returns the key's database.

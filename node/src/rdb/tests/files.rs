@@ -82,13 +82,15 @@ fn contents(file: &[u8]) -> BTreeMap<String, String> {
 }
 
 /// Describes a stream. `*` stands for an ID that the server chose.
-fn stream_text(Stream { entries, history, consumer_groups }: &Stream) -> String {
+fn stream_text(Stream { entries, history, groups }: &Stream) -> String {
     assert_eq!((history.last_id, history.entries_added), (entries.last().unwrap().id, entries.len() as u64));
     let text = |entry: &StreamEntry| {
         let id = if entry.id.ms > 3 { "*".to_owned() } else { format!("{}-{}", entry.id.ms, entry.id.seq) };
         format!(" {id}:{}", Vec::from_iter(entry.strings()).join(&b'=').escape_ascii())
     };
-    format!("Stream groups={consumer_groups}{}", String::from_iter(entries.iter().map(text)))
+    let consumers = groups.iter().flat_map(|group| &group.consumers);
+    let pending: usize = consumers.map(|consumer| consumer.pending.len()).sum();
+    format!("Stream groups={} pending={pending}{}", groups.len(), String::from_iter(entries.iter().map(text)))
 }
 
 fn sorted(words: impl IntoIterator<Item = String>) -> String {
@@ -117,7 +119,10 @@ fn expected(name: &str) -> BTreeMap<String, String> {
     has("0/long", &format!("Hash a={} b={} c=end", "x".repeat(300), "y".repeat(16_378)));
     has("0/list", "List a 1 b");
     let idempotent = if since(true, [8, 6]) { " *:field=value" } else { "" };
-    has("0/stream", &format!("Stream groups=1 1-1:field=value 2-1:field=value 3-1:field=value{idempotent}"));
+    has(
+        "0/stream",
+        &format!("Stream groups=1 pending=2 1-1:field=value 2-1:field=value 3-1:field=value{idempotent}"),
+    );
     has("15/text", "fifteen");
     has("16/text", "sixteen");
     for form in ["packed", "plain"] {

@@ -18,7 +18,11 @@ fn stream_of(ids: &[u64], last: u64) -> Vec<u8> {
     let id = |ms| StreamId { ms, seq: 0 };
     let entries =
         ids.iter().map(|ms| (id(*ms), vec![if ms % 2 == 0 { &b"even"[..] } else { b"odd" }, b"value"]));
-    payload::stream(entries, StreamHistory { last_id: id(last), max_deleted_id: id(0), entries_added: 9 })
+    payload::stream(
+        entries,
+        StreamHistory { last_id: id(last), max_deleted_id: id(0), entries_added: 9 },
+        &[],
+    )
 }
 
 #[test]
@@ -69,7 +73,7 @@ fn only_known_versions_are_read() {
 fn stream_whose_last_id_was_lowered_does_not_issue_a_deleted_id_again() {
     let deleted = StreamId { ms: 5, seq: 0 };
     let history = StreamHistory { last_id: StreamId::MIN, max_deleted_id: deleted, entries_added: 1 };
-    let decoded = decode(&payload::stream(std::iter::empty(), history));
+    let decoded = decode(&payload::stream(std::iter::empty(), history, &[]));
     assert!(matches!(decoded, Ok(Value::Stream(stream)) if stream.history.last_id == deleted));
 }
 

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use super::{
-    Action, BlockTimeout, Channels, Command, Control, Handler, Introspection, KeyUse, Keys, Repeatable,
-    Routing, SourceUse, StrongUse, TargetDatabase,
+    Action, BlockTimeout, Channels, Command, Control, GroupReader, Handler, Introspection, KeyUse, Keys,
+    Repeatable, Routing, SourceUse, StrongUse, TargetDatabase,
 };
 use crate::caching::waiters::Interest;
 use crate::redis::protocol::{Args, OwnedArgs};
@@ -42,6 +42,8 @@ impl Command {
             block_timeout: None,
             before_blocking: None,
             interest: |_| Some(Interest::Take),
+            group_reader: None,
+            spares_consumers: |_| false,
             repeatable: None,
             strong_use: StrongUse::ByGroup,
             source_use: None,
@@ -211,6 +213,18 @@ impl Command {
 
     pub(crate) const fn waits_to(mut self, interest: fn(Args<'_>) -> Option<Interest>) -> Self {
         self.interest = interest;
+        self
+    }
+
+    /// Like [`blocks`](Self::blocks), for a request that waits for the new entries of a consumer group.
+    pub(crate) const fn blocks_for_group(mut self, timeout: BlockTimeout, reader: GroupReader) -> Self {
+        self.block_timeout = Some(timeout);
+        self.group_reader = Some(reader);
+        self
+    }
+
+    pub(crate) const fn spares_consumers(mut self, spares: fn(Args<'_>) -> bool) -> Self {
+        self.spares_consumers = spares;
         self
     }
 

@@ -33,6 +33,8 @@ pub(crate) const MAY_REPLICATE: u32 = 1 << 18;
 
 /// The Sentinel port serves the command.
 pub(crate) const SENTINEL: u32 = 1 << 31;
+/// The command is refused while a node of release 0.3.0 is connected.
+pub(crate) const NEEDS_VERSION_4: u32 = 1 << 28;
 /// The command selects the database of the commands that follow it.
 pub(crate) const SELECTS_DATABASE: u32 = 1 << 19;
 /// The command removes the keys of a whole database.

@@ -30,6 +30,9 @@ pub(crate) type Introspection = fn(&CommandTable, Args<'_>, &mut Reply<'_>) -> C
 /// if the request does not block, or is invalid.
 pub(crate) type BlockTimeout = fn(Args<'_>) -> Option<Option<Duration>>;
 
+/// Returns the names of a group and of its consumer, unless the request is invalid.
+pub(crate) type GroupReader = fn(Args<'_>) -> Option<(&[u8], &[u8])>;
+
 /// The way that a command is executed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Action {
@@ -121,6 +124,10 @@ pub(crate) struct Command {
     pub(crate) before_blocking: Option<fn(&Session, Args<'_>) -> OwnedArgs>,
     /// Returns what a blocking request does with its element, or `None` if its handler will refuse it.
     pub(crate) interest: fn(Args<'_>) -> Option<Interest>,
+    /// Returns the group and the consumer for which a blocking request waits.
+    pub(crate) group_reader: Option<GroupReader>,
+    /// Tests whether a request leaves every undelivered entry of a stream as it is.
+    pub(crate) spares_consumers: fn(Args<'_>) -> bool,
     pub(crate) repeatable: Option<Repeatable>,
     pub(crate) strong_use: StrongUse,
     /// `None` means that a read uses only the cache, and that a write to a key with a source is refused.
@@ -135,7 +142,8 @@ pub(crate) struct Command {
     pub(crate) keeps_expiry: fn(Args<'_>) -> bool,
     /// Tests whether a request sets an expiry together with a value, which is notified as a second event.
     pub(crate) sets_expiry: fn(Args<'_>) -> bool,
-    /// Returns the keyspace event for the key of the given index. `None` means the command's name.
+    /// Returns the keyspace event for the key of the given index. `None` means the command's name, and an empty
+    /// name means no event.
     pub(crate) event: Option<fn(Args<'_>, usize) -> &'static str>,
 }
 

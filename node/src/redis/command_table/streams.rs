@@ -4,26 +4,65 @@ use super::common::{UNSTABLE, help};
 use super::cost;
 use crate::caching::waiters::Interest;
 use crate::redis::command::category::STREAM;
-use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, READONLY, WRITE};
-use crate::redis::command::{Command, Keys};
+use crate::redis::command::flag::{BLOCKING, DENYOOM, FAST, MOVABLE_KEYS, NEEDS_VERSION_4, READONLY, WRITE};
+use crate::redis::command::{Command, KeyUse, Keys};
+use crate::redis::commands::streams::groups::{self, claim, manage, pending};
 use crate::redis::commands::streams::{add, info, range, read, remove, set_id};
 
 const GROUP: &str = "stream";
 const RANGE: &str = "O(log N + M) for M of N entries.";
 const TRIM: &str = "O(M) for M entries removed, and at least O(1).";
 
+const PENDING: &str = "O(M log N) for M of N pending entries.";
+const LOOKUP: &str = "O(log N) for N pending entries.";
+
+/// Returns the row of a command that changes a group, and has no keyspace event.
+const fn of_group(name: &'static str, arity: i8, flags: u32) -> Command {
+    Command::new(name, arity, WRITE | NEEDS_VERSION_4 | flags, STREAM).always_routed().event(|_, _| "")
+}
+
 pub(super) static COMMANDS: &[Command] = &[
+    of_group("xack", -4, FAST)
+        .doc(GROUP, "5.0.0", PENDING, "Marks delivered entries as done, so that they are no longer pending.")
+        .keys(Keys::ONE)
+        .spares_consumers(|_| true)
+        .run(pending::xack),
     Command::new("xadd", -5, WRITE | DENYOOM | FAST, STREAM)
         .doc(GROUP, "5.0.0", TRIM, "Adds an entry to a stream, and optionally removes the oldest entries.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
         .always_routed()
+        .spares_consumers(add::only_appends)
         .run(add::xadd),
+    of_group("xautoclaim", -6, FAST)
+        .doc(
+            GROUP,
+            "6.2.0",
+            PENDING,
+            "Gives a consumer the next pending entries that have been idle for a time.",
+        )
+        .keys(Keys::ONE)
+        .tips(&[UNSTABLE])
+        .run(claim::xautoclaim),
+    of_group("xclaim", -6, FAST)
+        .doc(
+            GROUP,
+            "5.0.0",
+            PENDING,
+            "Gives a consumer the named pending entries, if they have been idle for a time.",
+        )
+        .keys(Keys::ONE)
+        .tips(&[UNSTABLE])
+        .run(claim::xclaim),
     Command::new("xdel", -3, WRITE | FAST, STREAM)
         .doc(GROUP, "5.0.0", cost::ELEMENTS, "Deletes the entries that have the given IDs.")
         .keys(Keys::ONE)
         .always_routed()
         .run(remove::xdel),
+    Command::new("xgroup", -2, 0, 0)
+        .doc(GROUP, "5.0.0", cost::BY_SUBCOMMAND, "Manages the consumer groups of a stream.")
+        .always_routed()
+        .containing(XGROUP),
     Command::new("xinfo", -2, 0, 0)
         .doc(GROUP, "5.0.0", cost::BY_SUBCOMMAND, "Inspects a stream.")
         .containing(XINFO),
@@ -32,6 +71,12 @@ pub(super) static COMMANDS: &[Command] = &[
         .keys(Keys::ONE)
         .reads_metadata()
         .run(range::xlen),
+    Command::new("xpending", -3, READONLY | NEEDS_VERSION_4, STREAM)
+        .doc(GROUP, "5.0.0", PENDING, "Summarises or lists the entries that a group has not acknowledged.")
+        .keys(Keys::ONE)
+        .tips(&[UNSTABLE])
+        .reads_all(false)
+        .run(pending::xpending),
     Command::new("xrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, oldest first.")
         .keys(Keys::ONE)
@@ -47,6 +92,18 @@ pub(super) static COMMANDS: &[Command] = &[
         .blocks(read::block_timeout, read::resolve_last_ids)
         .waits_to(|_| Some(Interest::Read))
         .run(read::xread),
+    of_group("xreadgroup", -7, BLOCKING | MOVABLE_KEYS)
+        .doc(
+            GROUP,
+            "5.0.0",
+            PENDING,
+            "Delivers new or pending entries to a consumer, and optionally waits for one.",
+        )
+        .extra_key_positions(read::key_positions)
+        .key_use(|_, _| KeyUse::Read)
+        .blocks_for_group(groups::read::block_timeout, groups::read::reader)
+        .waits_to(groups::read::interest)
+        .run(groups::read::xreadgroup),
     Command::new("xrevrange", -4, READONLY, STREAM)
         .doc(GROUP, "5.0.0", RANGE, "Lists the entries between two IDs, newest first.")
         .keys(Keys::ONE)
@@ -65,11 +122,50 @@ pub(super) static COMMANDS: &[Command] = &[
         .run(remove::xtrim),
 ];
 
-const XINFO: &[Command] = &[
-    Command::new("xinfo|groups", 3, READONLY, STREAM)
-        .doc(GROUP, "5.0.0", cost::CONSTANT, "Returns an empty list, as consumer groups are not supported.")
+const XGROUP: &[Command] = &[
+    of_group("xgroup|create", -5, DENYOOM)
+        .doc(GROUP, "5.0.0", LOOKUP, "Adds a group that reads the entries after an ID.")
         .keys(Keys::SECOND)
-        .run(info::groups),
+        .reads_all(false)
+        .event(|_, _| "xgroup-create")
+        .run(manage::create),
+    of_group("xgroup|createconsumer", 5, DENYOOM)
+        .doc(GROUP, "6.2.0", LOOKUP, "Adds a consumer to a group.")
+        .keys(Keys::SECOND)
+        .reads_all(false)
+        .event(|_, _| "xgroup-createconsumer")
+        .run(manage::create_consumer),
+    of_group("xgroup|delconsumer", 5, 0)
+        .doc(GROUP, "5.0.0", PENDING, "Removes a consumer with its pending entries.")
+        .keys(Keys::SECOND)
+        .event(|_, _| "xgroup-delconsumer")
+        .run(manage::delete_consumer),
+    of_group("xgroup|destroy", 4, 0)
+        .doc(GROUP, "5.0.0", PENDING, "Removes a group with its consumers and pending entries.")
+        .keys(Keys::SECOND)
+        .event(|_, _| "xgroup-destroy")
+        .run(manage::destroy),
+    help("xgroup|help", STREAM),
+    of_group("xgroup|setid", -5, 0)
+        .doc(GROUP, "5.0.0", LOOKUP, "Sets the ID after which entries are new to a group.")
+        .keys(Keys::SECOND)
+        .reads_all(false)
+        .event(|_, _| "xgroup-setid")
+        .run(manage::set_id),
+];
+
+const XINFO: &[Command] = &[
+    Command::new("xinfo|consumers", 4, READONLY | NEEDS_VERSION_4, STREAM)
+        .doc(GROUP, "5.0.0", "O(M) for M consumers.", "Describes the consumers of a group.")
+        .keys(Keys::SECOND)
+        .tips(&[UNSTABLE])
+        .reads_all(false)
+        .run(groups::info::consumers),
+    Command::new("xinfo|groups", 3, READONLY, STREAM)
+        .doc(GROUP, "5.0.0", "O(M) for M groups.", "Describes the consumer groups of a stream.")
+        .keys(Keys::SECOND)
+        .reads_all(false)
+        .run(groups::info::groups),
     help("xinfo|help", STREAM),
     Command::new("xinfo|stream", -3, READONLY, STREAM)
         .doc(GROUP, "5.0.0", "O(M) for M entries listed.", "Describes a stream's length, IDs and entries.")

@@ -13,11 +13,8 @@ const fn row(names: &'static str, reason: &'static str) -> Unsupported {
 }
 
 pub(super) static UNSUPPORTED: &[Unsupported] = &[
-    row(
-        "xack xackdel xautoclaim xclaim xgroup xpending xreadgroup xinfo|consumers",
-        "streams have no consumer groups; use XREAD, or a list with BLMOVE",
-    ),
-    row("xdelex", "its options concern consumer groups, which streams do not have; use XDEL"),
+    row("xackdel", "use XACK and XDEL, in a transaction if necessary"),
+    row("xdelex", "use XDEL, which leaves pending entries to XACK"),
     row("fcall fcall_ro function", "function libraries are not stored; use EVAL or EVALSHA"),
     row("script|kill", "a script is stopped automatically at its instruction limit"),
     row("script|debug", "there is no Lua debugger; use redis.log"),

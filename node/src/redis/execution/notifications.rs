@@ -95,5 +95,5 @@ fn events(
         false if removes_elements => ((class, if name == "hexpire" { "hdel" } else { name }), Some(DELETED)),
         false => (DELETED, None),
     };
-    std::iter::once(first).chain(second)
+    std::iter::once(first).chain(second).filter(|(_, name)| !name.is_empty())
 }

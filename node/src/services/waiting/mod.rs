@@ -241,7 +241,9 @@ impl WaitingService {
                 .all(|(key, _)| [Host::Node(me), Host::Undecided].contains(&self.host_of(key)))
             {
                 let waiter = (ticket(number), node != me);
-                replica.waiters.update(|queues| queues.join(waiter, wait, now, |key| replica.key_state(key)));
+                replica.waiters.update(|queues| {
+                    queues.join(waiter, wait, now, |key, group| replica.key_state(key, group))
+                });
                 self.start();
             } else {
                 refused.insert(*number);

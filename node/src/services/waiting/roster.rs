@@ -146,6 +146,7 @@ impl Roster {
                     interest: member.wait.interest,
                     sources: sources.map(|(source, _)| source.clone()).collect(),
                     destination: member.wait.destination.clone(),
+                    group: member.wait.group.clone(),
                 };
                 self.reports.entry(*node).or_default().joining.insert(number, wait);
             } else if renews && *standing == Standing::Queued {
@@ -171,12 +172,12 @@ impl Roster {
         }
     }
 
-    /// Ends the turns of a waiter that has found nothing, where its attempt has not. A reader sends all its keys to
+    /// Ends the turns of a waiter that has found nothing, where its attempt has not. A stream reader sends all its keys to
     /// one primary.
     pub(super) fn pass_turns(&mut self, number: u64) {
         let Some(member) = self.members.get_mut(&number).filter(|member| !member.is_called) else { return };
         let callers = std::mem::take(&mut member.callers);
-        if member.wait.interest == Interest::Read && member.standings.len() > 1 {
+        if matches!(member.wait.interest, Interest::Read | Interest::Consume) && member.standings.len() > 1 {
             callers.into_iter().for_each(|node| self.reports.entry(node).or_default().passing.push(number));
         }
     }
@@ -226,7 +227,8 @@ mod tests {
     #[test]
     fn waiter_follows_the_primary_and_polls_while_it_is_not_queued() {
         let mut roster = Roster::default();
-        let wait = Wait { interest: Interest::Take, sources: vec![("k".into(), 0)], destination: None };
+        let wait =
+            Wait { interest: Interest::Take, sources: vec![("k".into(), 0)], destination: None, group: None };
         let number = roster.add(wait, Arc::default());
         roster.place(number, |_| Host::Node(1), false);
         assert!(roster.members[&number].is_joining());

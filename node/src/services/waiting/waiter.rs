@@ -31,10 +31,11 @@ impl WaitingService {
         self: &Arc<Self>,
         keys: Vec<Bytes>,
         destination: Option<Bytes>,
+        group: Option<Bytes>,
         interest: Interest,
     ) -> Waiter {
         let mut wait =
-            Wait { interest, sources: keys.into_iter().map(|key| (key, 0)).collect(), destination };
+            Wait { interest, sources: keys.into_iter().map(|key| (key, 0)).collect(), destination, group };
         self.note_versions(&mut wait);
         let woken = Arc::new(Notify::new());
         let number = self.state.lock().roster.add(wait, woken.clone());
@@ -44,7 +45,9 @@ impl WaitingService {
     /// Records the versions that a reader is about to see. A key with elements may have none for it.
     fn note_versions(&self, wait: &mut Wait) {
         if wait.interest == Interest::Read {
-            wait.sources.iter_mut().for_each(|(key, seen)| *seen = self.peers.replica.key_state(key).version);
+            wait.sources
+                .iter_mut()
+                .for_each(|(key, seen)| *seen = self.peers.replica.key_state(key, None).version);
         }
     }
 }
@@ -143,8 +146,9 @@ impl Waiter {
         let member = state.roster.members.get_mut(&self.number)?;
         let interval = if member.must_poll() { POLL_INTERVAL } else { CHECK_INTERVAL };
         let may_have_element = |(key, seen): &(Bytes, u64)| {
-            let shown = replica.key_state(key);
-            shown.elements > 0 && shown.version != *seen || replica.store.serves(key) && lacks(key)
+            let shown = replica.key_state(key, member.wait.group.as_deref());
+            let is_new = member.wait.interest != Interest::Read || shown.version != *seen;
+            replica.store.serves(key) && (shown.elements > 0 && is_new || lacks(key))
         };
         let mut is_due = std::mem::take(&mut member.is_called) || !member.has_joined();
         if is_due || now >= self.checked_at + interval {

@@ -44,5 +44,9 @@ fn stream_payload(stream: Stream<'_>) -> Result<Vec<u8>, SerializationError> {
     }
     let StreamMetadata { last_id, entries_added, max_deleted_id } = StreamMetadata::of(stream);
     let entries = stream.iter().map(|entry| (StreamId::of(entry), stream_entry_words(entry).collect()));
-    Ok(payload::stream(entries, StreamHistory { last_id, max_deleted_id, entries_added }))
+    Ok(payload::stream(
+        entries,
+        StreamHistory { last_id, max_deleted_id, entries_added },
+        &super::groups::of(stream),
+    ))
 }

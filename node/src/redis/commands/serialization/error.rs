@@ -29,10 +29,6 @@ pub(super) enum SerializationError {
     ValueTooLarge,
     #[error("ERR the key would take more than {PAYLOAD_BYTES_LIMIT} bytes")]
     KeyFull,
-    #[error(
-        "ERR the stream has consumer groups, which are not supported: remove them with XGROUP DESTROY before DUMP"
-    )]
-    ConsumerGroups,
     #[error("ERR the key holds a {0}, which the format of Redis cannot express")]
     NoFormat(ValueType),
     #[error(

@@ -2,4 +2,5 @@
 
 pub(crate) mod dump;
 mod error;
+mod groups;
 pub(crate) mod restore;

@@ -73,8 +73,8 @@ fn write(
     replace: bool,
 ) -> CommandResult {
     let mut value = payload::decode(payload).map_err(SerializationError::from)?;
-    if matches!(value, Value::Stream(Stream { consumer_groups: 1.., .. })) {
-        return Err(SerializationError::ConsumerGroups.into());
+    if matches!(&value, Value::Stream(stream) if !stream.groups.is_empty()) {
+        engine.check_members_are_current()?;
     }
     let now_ms = engine.now_ms();
     let exists = value.drop_expired(now_ms) && expires_at_ms.is_none_or(|at_ms| at_ms > now_ms);
@@ -107,13 +107,14 @@ fn put(key: &mut Writer<'_>, value: &Value, expires_at_ms: Option<u64>) -> Comma
             key.replace();
             key.list()?.push(End::Tail, elements.iter().map(Vec::as_slice))?;
         }
-        Value::Stream(Stream { entries, history, .. }) => {
+        Value::Stream(Stream { entries, history, groups }) => {
             let StreamHistory { last_id, max_deleted_id, entries_added } = *history;
             let entries = entries.iter().map(|entry| (entry.id, encode_stream_entry(entry.strings())));
             key.replace_with_stream(
                 &Vec::from_iter(entries),
                 StreamMetadata { last_id, entries_added, max_deleted_id },
             )?;
+            groups.iter().try_for_each(|group| super::groups::put(key, group))?;
         }
     }
     if expires_at_ms.is_some() {

@@ -39,6 +39,10 @@ impl<'a> Request<'a> {
     }
 }
 
+pub(crate) fn only_appends(args: Args<'_>) -> bool {
+    Request::parse(args).is_ok_and(|request| !request.trim.may_remove())
+}
+
 pub(crate) fn xadd(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
     let request = Request::parse(args)?;
     let value = encode_stream_entry(request.words.from(0));

@@ -1,12 +1,14 @@
-//! `XINFO`.
+//! `XINFO STREAM`.
 
 use rumour_crdt::{Stream, StreamId};
 
 use super::entries::{count_or_all, stream_of, write_entries, write_entry};
 use super::error::StreamError;
+use super::groups::info::write_full;
 use super::id;
 use super::trim::BATCH_ENTRIES;
 use crate::engine::StreamMetadata;
+use crate::groups::Group;
 use crate::redis::commands::arguments::{integer, text};
 use crate::redis::protocol::{Args, CommandError, CommandResult, Reply};
 use crate::redis::session::Session;
@@ -25,13 +27,13 @@ pub(crate) fn stream(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
             reply.bulk("entries");
             write_entries(stream.iter(), count, reply);
             reply.bulk("groups");
-            reply.array(0);
+            write_full(stream, count, reply);
             return Ok(());
         }
         reply.map(SUMMARY_PAIRS + 3);
         write_summary(stream, reply);
         reply.bulk("groups");
-        reply.count(0);
+        reply.count(Group::names_in(stream).count());
         for (name, entry) in
             [("first-entry", stream.iter().next()), ("last-entry", stream.iter().next_back())]
         {
@@ -45,13 +47,6 @@ pub(crate) fn stream(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_
     })
 }
 
-/// Replies that the stream has no consumer groups.
-pub(crate) fn groups(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    session.engine.read(args.at(2), |view| stream_of(view)?.map(drop).ok_or(CommandError::NoSuchKey))?;
-    reply.array(0);
-    Ok(())
-}
-
 /// Returns the number of entries to list, or `None` if the request does not have the option `FULL`.
 fn full_count(args: Args<'_>) -> Result<Option<usize>, CommandError> {
     let is = |at: usize, name: &[u8]| args.at(at).eq_ignore_ascii_case(name);
@@ -62,7 +57,7 @@ fn full_count(args: Args<'_>) -> Result<Option<usize>, CommandError> {
             let count = integer(args.at(5))?;
             Ok(Some(if count < 0 { DEFAULT_COUNT } else { count_or_all(count) }))
         }
-        _ => Err(StreamError::InfoSyntax(text(args.at(1))).into()),
+        _ => Err(StreamError::SubcommandSyntax(text(args.at(1)), "XINFO").into()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Commands about streams. Consumer groups are not supported.
+//! Commands about streams.
 //!
 //! Both sides of a partition can add entries under the same ID. Such entries are all kept, and every command
 //! treats them as neighbours in one order.
@@ -6,6 +6,7 @@
 pub(crate) mod add;
 mod entries;
 mod error;
+pub(crate) mod groups;
 mod id;
 pub(crate) mod info;
 pub(crate) mod range;

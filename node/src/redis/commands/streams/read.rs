@@ -7,7 +7,7 @@ use std::time::Duration;
 use rumour_crdt::{ElementRange, Stream, StreamId};
 
 use super::entries::{count_or_all, stream_of, write_entries};
-use super::error::StreamError;
+use super::error::{GroupError, StreamError};
 use super::id;
 use crate::base::database::name_of;
 use crate::engine::StreamMetadata;
@@ -15,30 +15,62 @@ use crate::redis::commands::arguments::{integer, timeout_ms};
 use crate::redis::protocol::{Args, CommandError, CommandResult, OwnedArgs, Protocol, Reply};
 use crate::redis::session::Session;
 
-/// The options that precede `STREAMS`.
-struct Options {
-    count: usize,
+/// The options that precede `STREAMS`, here and in `XREADGROUP`.
+pub(super) struct Options<'a> {
+    pub(super) count: usize,
     /// The argument of `BLOCK`, which may set no limit.
-    block: Option<Option<Duration>>,
+    pub(super) block: Option<Option<Duration>>,
+    pub(super) reader: Option<Reader<'a>>,
+    /// The positions of the keys.
+    pub(super) keys: Range<usize>,
 }
 
-impl Options {
-    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
-        let mut options = Self { count: usize::MAX, block: None };
-        for at in (1..args.len()).step_by(2) {
+#[derive(Clone, Copy)]
+pub(super) struct Reader<'a> {
+    pub(super) group: &'a [u8],
+    pub(super) consumer: &'a [u8],
+    pub(super) acknowledges: bool,
+}
+
+impl<'a> Options<'a> {
+    pub(super) fn parse(args: Args<'a>, is_for_group: bool) -> Result<Self, CommandError> {
+        let (mut count, mut block, mut names, mut acknowledges) = (usize::MAX, None, None, true);
+        let mut at = 1;
+        while at < args.len() {
             let (is, following) = (|name: &[u8]| args.at(at).eq_ignore_ascii_case(name), args.len() - at - 1);
             match args.get(at + 1) {
-                Some(value) if is(b"block") => options.block = Some(timeout_ms(value)?),
-                Some(value) if is(b"count") => options.count = count_or_all(integer(value)?),
-                Some(_) if is(b"streams") && following.is_multiple_of(2) => return Ok(options),
+                Some(value) if is(b"block") => block = Some(timeout_ms(value)?),
+                Some(value) if is(b"count") => count = count_or_all(integer(value)?),
+                Some(_) if is(b"streams") && following.is_multiple_of(2) => {
+                    let reader = names.map(|(group, consumer)| Reader { group, consumer, acknowledges });
+                    return Ok(Self { count, block, reader, keys: at + 1..at + 1 + following / 2 });
+                }
+                Some(_) if is(b"streams") && is_for_group => return Err(GroupError::Unbalanced.into()),
                 Some(_) if is(b"streams") => return Err(StreamError::Unbalanced.into()),
+                Some(group) if is(b"group") && following >= 2 && is_for_group => {
+                    names = Some((group, args.at(at + 2)))
+                }
                 _ if is(b"group") && following >= 2 => return Err(StreamError::GroupOption("GROUP").into()),
+                _ if is(b"noack") && is_for_group => acknowledges = false,
                 _ if is(b"noack") => return Err(StreamError::GroupOption("NOACK").into()),
                 _ => break,
             }
+            at = next_option(args, at);
         }
         Err(CommandError::Syntax)
     }
+
+    /// Iterates over the keys, each with its ID.
+    pub(super) fn streams(&self, args: Args<'a>) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+        let count = self.keys.len();
+        self.keys.clone().map(move |at| (args.at(at), args.at(at + count)))
+    }
+}
+
+/// Returns the position that follows the option at `at` and its values.
+fn next_option(args: Args<'_>, at: usize) -> usize {
+    let is = |name: &[u8]| args.at(at).eq_ignore_ascii_case(name);
+    at + if is(b"noack") { 1 } else { 2 + usize::from(is(b"group")) }
 }
 
 /// The place in a stream at which a request starts to read.
@@ -75,7 +107,10 @@ impl Start {
 
 /// Returns the positions of the keys: the first half of the arguments after `STREAMS`.
 pub(crate) fn key_positions(args: Args<'_>) -> Range<usize> {
-    let keyword = args.from(0).position(|word| word.eq_ignore_ascii_case(b"streams"));
+    // A group or a consumer may be named like the keyword.
+    let options = std::iter::successors(Some(1), |at| (*at < args.len()).then(|| next_option(args, *at)));
+    let keyword =
+        options.take_while(|at| *at < args.len()).find(|at| args.at(*at).eq_ignore_ascii_case(b"streams"));
     keyword.map_or(0..0, |at| at + 1..at + 1 + (args.len() - at - 1) / 2)
 }
 
@@ -87,7 +122,7 @@ fn streams(args: Args<'_>) -> impl Iterator<Item = (&[u8], usize)> {
 
 /// Returns `None` if the request has no valid `BLOCK` option, and `Some(None)` if it may wait without a limit.
 pub(crate) fn block_timeout(args: Args<'_>) -> Option<Option<Duration>> {
-    Options::parse(args).ok()?.block
+    Options::parse(args, false).ok()?.block
 }
 
 /// Returns the request with each `$` replaced by the last ID that the stream now has at this node, so that a later
@@ -102,7 +137,7 @@ pub(crate) fn resolve_last_ids(session: &Session, args: Args<'_>) -> OwnedArgs {
 }
 
 pub(crate) fn xread(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let count = Options::parse(args)?.count;
+    let count = Options::parse(args, false)?.count;
     loop {
         let ready = ready_streams(session, args)?;
         if ready.is_empty() {

@@ -66,6 +66,10 @@ impl Trim {
         }
     }
 
+    pub(super) fn may_remove(self) -> bool {
+        self.threshold.is_some()
+    }
+
     /// Removes the oldest entries, and returns their number.
     pub(super) fn apply(self, stream: &mut StreamWriter<'_, '_>) -> Result<usize, CommandError> {
         Ok(stream.remove(|stream| stream.iter().take(self.removals(stream)).collect())?)

@@ -58,13 +58,19 @@ impl Blocked {
         self.command.has(flag::MOVES_ELEMENT)
     }
 
+    /// Returns whether the wait goes on if a value of another type appears under a key, as it does in Redis.
+    fn ignores_other_types(&self) -> bool {
+        !self.moves() && self.command.group_reader.is_none()
+    }
+
     /// Plans one attempt, or one for each key if the keys may have different primaries.
     fn begin_round(&mut self, has_one_primary: bool) {
         let args = self.request.args();
         let places = Vec::from_iter(self.command.key_positions(args));
         let shares_slot = || places.iter().all(|at| slot_of(args.at(*at)) == slot_of(args.at(places[0])));
         self.rounds += 1;
-        if has_one_primary || self.moves() || self.command.has(flag::READONLY) || shares_slot() {
+        let reads_streams = self.command.has(flag::READONLY) || self.command.group_reader.is_some();
+        if has_one_primary || self.moves() || reads_streams || shares_slot() {
             return self.attempts.push_back(args.to_owned());
         }
         for place in &places {
@@ -91,7 +97,9 @@ impl Pipeline {
         let (mut keys, interest) =
             (Vec::from_iter(command.key_args(args).map(owned)), (command.interest)(args));
         let destination = keys.pop_if(|_| command.has(flag::MOVES_ELEMENT));
-        let waiter = session.engine.waiting().add(keys, destination, interest.unwrap_or(Interest::Take));
+        let group = command.group_reader.and_then(|reader| reader(args)).map(|(group, _)| owned(group));
+        let waiter =
+            session.engine.waiting().add(keys, destination, group, interest.unwrap_or(Interest::Take));
         self.turns.ticket = Some(waiter.ticket());
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let (request, attempts) = (args.to_owned(), VecDeque::new());
@@ -140,7 +148,9 @@ impl Pipeline {
         timeout: Option<Duration>,
     ) -> bool {
         let engine = &self.executor.session.engine;
-        !command.key_args(args).all(|key| engine.may_trust_copy(key))
+        // Only attempts show that a consumer is alive.
+        command.group_reader.is_none()
+            && !command.key_args(args).all(|key| engine.may_trust_copy(key))
             && command.key_args(args).all(|key| engine.waiting().can_queue_for(key))
             && timeout.is_some_and(|timeout| engine.waiting().calls_within(timeout))
             && self.is_admitted(command, args)
@@ -150,7 +160,14 @@ impl Pipeline {
     fn finds_nothing_here(&mut self, blocked: &mut Blocked) -> bool {
         let (session, command, args) = (&self.executor.session, blocked.command, blocked.request.args());
         let (engine, only_reads) = (&session.engine, command.has(flag::READONLY));
-        let is_shown_empty = |key: &[u8]| (only_reads || !engine.shows(key)) && engine.may_trust_copy(key);
+        let reader = command.group_reader.and_then(|reader| reader(args));
+        let is_shown_empty = |key: &[u8]| {
+            let is_empty = match reader {
+                Some((group, consumer)) => engine.is_consumer_idle(key, group, consumer),
+                None => only_reads || !engine.shows(key),
+            };
+            is_empty && engine.may_trust_copy(key)
+        };
         if is_strong(engine, command, args)
             || only_reads && (!engine.has_peers() || session.tracking.is_some())
             || !command.key_args(args).take(if blocked.moves() { 1 } else { usize::MAX }).all(is_shown_empty)
@@ -237,8 +254,8 @@ impl Pipeline {
     pub(super) fn judge_attempt(&mut self, output: &mut BytesMut, start: usize) {
         let Some(blocked) = &mut self.blocked else { return };
         let reply = &output[start..];
-        // As in Redis, a value of another type that appears under the key does not end the wait.
-        let is_empty = is_null(reply) || is_wrong_type(reply) && blocked.rounds > 1 && !blocked.moves();
+        let is_empty =
+            is_null(reply) || is_wrong_type(reply) && blocked.rounds > 1 && blocked.ignores_other_types();
         if !is_empty {
             if !reply.starts_with(b"-") {
                 blocked.waiter.note_served();

@@ -49,10 +49,11 @@ impl Turns {
 }
 
 /// Returns the waiters that get the same element whether or not the command runs before them.
-fn spared_by(command: &Command) -> Option<Interest> {
+fn spared_by(command: &Command, args: Args<'_>) -> Option<Interest> {
     match command.repeatable {
         Some(Repeatable::Push(End::Head)) => Some(Interest::TakeTail),
         Some(Repeatable::Push(End::Tail)) => Some(Interest::TakeHead),
+        _ if (command.spares_consumers)(args) => Some(Interest::Consume),
         _ => command.reads_keys().then_some(Interest::Read),
     }
 }
@@ -87,7 +88,7 @@ impl Pipeline {
         };
         let keys = || requests().flat_map(|(command, args)| command.key_args(args));
         let (waiters, visitor) =
-            (session.engine.waiters(), Visitor { ticket: turns.ticket, spares: spared_by(command) });
+            (session.engine.waiters(), Visitor { ticket: turns.ticket, spares: spared_by(command, args) });
         turns.visit = None;
         let followed = if requests().any(may_change_any_key) {
             waiters.follow_turns(&mut turns.horizon)

@@ -1,0 +1,214 @@
+//! Changes to the [consumer groups](crate::groups) of a stream.
+
+use rumour_crdt::{Selection, Stream, StreamId, ValueType};
+
+use super::elements::Projection;
+use super::{Writer, check_name};
+use crate::error::CacheError;
+use crate::groups::{Consumer, ConsumerId, Cursor, Group, Names, Part, Pending, id_in};
+
+/// The approximate memory size of a pending entry, and of a group or a consumer besides its name.
+pub(crate) const GROUP_ITEM_BYTES: usize = 160;
+/// How far groups may exceed the size limit of their key, so that a full stream can still be consumed.
+const RESERVE_BYTES: usize = 16 * 1024 * 1024;
+const PARTS: [Part; 4] = [Part::Consumer, Part::Delivery, Part::Claim, Part::Assignment];
+
+/// A group without rivals, while it is being changed. Call [`check_room`](Self::check_room) before adding to it.
+pub(crate) struct GroupWriter<'w, 'a> {
+    key: &'w mut Writer<'a>,
+    names: Names,
+    pub(crate) cursor: Cursor,
+    has_changed: bool,
+}
+
+impl<'a> Writer<'a> {
+    /// Calls `change` with a group. Returns `None` if the stream or the group does not exist.
+    pub(crate) fn change_group<R, E: From<CacheError>>(
+        &mut self,
+        name: &[u8],
+        change: impl FnOnce(&mut GroupWriter<'_, 'a>) -> Result<R, E>,
+    ) -> Result<Option<R>, E> {
+        self.expect_type(ValueType::Stream)?;
+        let Some((group, cursor)) = self.stored_stream().and_then(|stream| Group::open(stream, name)) else {
+            return Ok(None);
+        };
+        let (names, before) = (Names::of(name), cursor.clone());
+        let settlement = group.has_rivals().then(|| Settlement::of(&group, names));
+        let mut writer = GroupWriter { key: self, names, cursor, has_changed: settlement.is_some() };
+        if let Some(Settlement { obsolete, unassigned }) = settlement {
+            writer.remove(obsolete)?;
+            unassigned.iter().try_for_each(|it| writer.put(&names.assignment(it.consumer, it.id), b""))?;
+        }
+        let result = change(&mut writer);
+        if writer.has_changed || writer.cursor != before {
+            writer.finish(name)?;
+        }
+        result.map(Some)
+    }
+
+    /// Adds a group to an existing stream that has none of this name, with the contents that `fill` gives it.
+    pub(crate) fn create_group(
+        &mut self,
+        name: &[u8],
+        cursor: Cursor,
+        fill: impl FnOnce(&mut GroupWriter<'_, 'a>) -> Result<(), CacheError>,
+    ) -> Result<(), CacheError> {
+        let mut writer = GroupWriter { key: self, names: Names::of(name), cursor, has_changed: true };
+        fill(&mut writer)?;
+        writer.finish(name)
+    }
+
+    /// Checks that a group or a consumer with this name can be added.
+    pub(crate) fn check_group_name(&self, name: &[u8]) -> Result<(), CacheError> {
+        check_name(Names::cursor(name).len())?;
+        self.check_group_room(GROUP_ITEM_BYTES + name.len())
+    }
+
+    /// Removes a group, and returns whether it existed.
+    pub(crate) fn destroy_group(&mut self, name: &[u8]) -> Result<bool, CacheError> {
+        let Some(stream) = self.stored_stream() else { return Ok(false) };
+        let Some(cursor) = stream.group_element(&Names::cursor(name)) else { return Ok(false) };
+        let group = Group::settled(stream, Names::of(name));
+        let all = PARTS.into_iter().flat_map(|part| group.elements(part)).chain([cursor]).collect();
+        self.remove_group_elements(all).map(|()| true)
+    }
+
+    /// Copies the groups of `source` to this key, which has its entries and no groups.
+    pub(super) fn copy_groups(&mut self, source: Stream<'_>) -> Result<(), CacheError> {
+        for name in Group::names_in(source) {
+            let Some((group, cursor)) = Group::open(source, name) else { continue };
+            self.create_group(name, cursor, |copy| {
+                group.consumers().into_iter().try_for_each(|consumer| copy.put_consumer(consumer))?;
+                group.pending(StreamId::MIN).try_for_each(|pending| copy.deliver(pending))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn stored_stream(&self) -> Option<Stream<'_>> {
+        self.view()?.stream()
+    }
+
+    fn check_group_room(&self, adding: usize) -> Result<(), CacheError> {
+        match self.check_room(adding) {
+            Err(CacheError::KeyFull { bytes, limit }) if bytes - limit <= RESERVE_BYTES => Ok(()),
+            checked => checked,
+        }
+    }
+
+    fn remove_group_elements(&mut self, selection: Selection) -> Result<(), CacheError> {
+        let len = self.stored_stream().map_or(0, Stream::len) + selection.len();
+        self.remove_selected(selection, len).map(drop)
+    }
+}
+
+/// The changes that store what readers make of concurrent changes of a group.
+struct Settlement {
+    obsolete: Selection,
+    unassigned: Vec<Pending>,
+}
+
+impl Settlement {
+    fn of(group: &Group<'_>, names: Names) -> Self {
+        let is_acknowledged = |name: &[u8]| group.pending_entry(id_in(name)).is_none();
+        let is_misassigned = |name: &[u8]| {
+            group
+                .pending_entry(id_in(name))
+                .is_none_or(|it| names.assignment(it.consumer, it.id)[..] != *name)
+        };
+        let deliveries = group.elements(Part::Delivery).chain(group.elements(Part::Claim));
+        let assignments = group.elements(Part::Assignment).filter(|it| is_misassigned(it.name));
+        let is_unassigned =
+            |it: &Pending| group.stream.group_element(&names.assignment(it.consumer, it.id)).is_none();
+        Self {
+            obsolete: deliveries.filter(|it| is_acknowledged(it.name)).chain(assignments).collect(),
+            unassigned: group.pending(StreamId::MIN).filter(is_unassigned).collect(),
+        }
+    }
+}
+
+impl GroupWriter<'_, '_> {
+    pub(crate) fn group(&self) -> Group<'_> {
+        let stream = self.key.stored_stream().unwrap_or_else(|| unreachable!("a group keeps its stream"));
+        Group::settled(stream, self.names)
+    }
+
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.key.now_ms()
+    }
+
+    /// Checks that there is room for a consumer and for this many pending entries.
+    pub(crate) fn check_room(&self, consumer: &[u8], entries: usize) -> Result<(), CacheError> {
+        check_name(consumer.len())?;
+        self.key.check_group_room(consumer.len() + (entries + 1).saturating_mul(GROUP_ITEM_BYTES))
+    }
+
+    pub(crate) fn put_consumer(&mut self, consumer: Consumer<'_>) -> Result<(), CacheError> {
+        self.put(&self.names.of_consumer(Part::Consumer, consumer.id()), &consumer.encode())
+    }
+
+    /// Removes a consumer, and returns the number of its pending entries, which are dropped.
+    pub(crate) fn remove_consumer(&mut self, consumer: ConsumerId) -> Result<usize, CacheError> {
+        let group = self.group();
+        let pending = Vec::from_iter(group.pending_of(consumer, StreamId::MIN));
+        let record = group.stream.group_element(&self.names.of_consumer(Part::Consumer, consumer));
+        let record = Selection::from_iter(record);
+        self.remove(record)?;
+        self.drop_pending(&pending).map(|()| pending.len())
+    }
+
+    /// Makes an entry pending as if for the first time.
+    pub(crate) fn deliver(&mut self, pending: Pending) -> Result<(), CacheError> {
+        let earlier = self.group().pending_entry(pending.id);
+        self.drop_pending(earlier.as_slice())?;
+        self.put(&self.names.of_entry(Part::Delivery, pending.id), &pending.encode())?;
+        self.put(&self.names.assignment(pending.consumer, pending.id), b"")
+    }
+
+    /// Changes an entry that is pending for the consumer `former`.
+    pub(crate) fn redeliver(&mut self, former: ConsumerId, pending: Pending) -> Result<(), CacheError> {
+        self.put(&self.names.of_entry(Part::Claim, pending.id), &pending.encode())?;
+        if former == pending.consumer {
+            return Ok(());
+        }
+        let stale = Selection::from_iter(
+            self.group().stream.group_element(&self.names.assignment(former, pending.id)),
+        );
+        self.remove(stale)?;
+        self.put(&self.names.assignment(pending.consumer, pending.id), b"")
+    }
+
+    /// Removes pending entries, none of which may be listed twice.
+    pub(crate) fn drop_pending(&mut self, pending: &[Pending]) -> Result<(), CacheError> {
+        if pending.is_empty() {
+            return Ok(());
+        }
+        let (stream, names) = (self.group().stream, self.names);
+        let all_names = pending.iter().flat_map(|Pending { id, consumer, .. }| {
+            [
+                names.of_entry(Part::Delivery, *id),
+                names.of_entry(Part::Claim, *id),
+                names.assignment(*consumer, *id),
+            ]
+        });
+        let selection = all_names.filter_map(|name| stream.group_element(&name)).collect();
+        self.remove(selection)
+    }
+
+    fn put(&mut self, name: &[u8], value: &[u8]) -> Result<(), CacheError> {
+        self.has_changed = true;
+        self.key.elements_unchecked(Projection::VALUES)?.put_position(|_, _| name, value);
+        Ok(())
+    }
+
+    fn remove(&mut self, selection: Selection) -> Result<(), CacheError> {
+        self.has_changed |= !selection.is_empty();
+        self.key.remove_group_elements(selection)
+    }
+
+    /// Puts the cursor. It comes last, because its stamp says which changes it knows.
+    fn finish(mut self, name: &[u8]) -> Result<(), CacheError> {
+        let encoded = self.cursor.encode(self.group().stream, self.key.actor());
+        self.put(&Names::cursor(name), &encoded)
+    }
+}
