@@ -68,6 +68,7 @@ fn port_admits_every_user_but_shows_neither_data_nor_messages() {
 
     client.say("PSUBSCRIBE *");
     assert_eq!(operator.say_all(&["PUBLISH c m", "ACL SETUSER app +get"]), [line(":0"), line("+OK")]);
+    assert_eq!(operator.say("CLIENT KILL TYPE pubsub"), line(":0"));
     assert_eq!(client.say("PING").texts(), ["pong", ""]);
     operator.say("ACL DELUSER app");
     assert!(client.is_closed());
@@ -90,6 +91,7 @@ fn clients_learn_of_the_other_sentinels_and_of_each_successor() {
     let first = nodes.take(0);
     first.runtime.block_on(first.node.stop()).unwrap();
     assert!(left_behind.is_closed(), "the port closes with its node");
+    eventually("a load balancer is refused", || Client::try_connect(addrs[0]).is_err());
     let [old, new] = [0, 1].map(|at| format!("127.0.0.1 {}", addrs[at].port()));
     assert_eq!(subscriber.reply().texts()[2..], ["+sdown", format!("master mymaster {old}").as_str()]);
     assert_eq!(subscriber.reply().texts()[2..], ["+switch-master", format!("mymaster {old} {new}").as_str()]);
