@@ -7,6 +7,7 @@ use super::packed::END;
 const LISTPACK_HEADER_BYTES: usize = 6;
 
 /// The payload of one value, while it is being written.
+#[derive(Default)]
 pub(super) struct Output(Vec<u8>);
 
 /// A listpack, while it is being written.
@@ -40,6 +41,11 @@ impl Output {
     pub(super) fn string(&mut self, string: &[u8]) {
         self.length(string.len() as u64);
         self.bytes(string);
+    }
+
+    #[cfg(feature = "cli")]
+    pub(super) fn written(&self) -> &[u8] {
+        &self.0
     }
 
     /// Appends the RDB version and the checksum.
