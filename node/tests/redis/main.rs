@@ -21,6 +21,7 @@ mod forwarding;
 mod full_key;
 mod functions;
 mod geo;
+mod groups;
 mod hash_expiry;
 mod hyperloglog;
 mod info;

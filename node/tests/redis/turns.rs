@@ -23,7 +23,7 @@ const RACES: &[(&str, &str)] = &[
 ];
 
 /// Starts the election, and waits for its end. Another node may lead at first, and a handover reorders the waiters.
-fn await_first_primary(nodes: &Nodes) {
+pub(crate) fn await_first_primary(nodes: &Nodes) {
     let knows_it = |door: &Door| {
         door.client().say("LPOP k");
         door.node.status().routing.is_some_and(|it| it.primary.is_some_and(|node| node.to_string() == "n0"))

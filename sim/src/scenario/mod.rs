@@ -278,6 +278,7 @@ pub fn all() -> &'static [Scenario] {
         rate_limits::SCENARIO,
         routing::ROUTING,
         routing::QUEUES,
+        routing::GROUPS,
         routing::SCRIPTS,
         routing::MESSAGES,
         routing::HYPERLOGLOGS,

@@ -2,6 +2,7 @@
 //!
 //! Every scenario starts its own servers, so its results are the same alone as in a full run.
 
+mod groups;
 mod publish;
 mod queue;
 mod routed;
@@ -33,7 +34,7 @@ pub(crate) struct Args {
     /// Number of subscribers in the publish row.
     #[arg(long, default_value_t = 1_000, value_parser = value_parser!(u32).range(1..))]
     subscribers: u32,
-    /// Number of jobs in the memory and turnover rows. The queue row uses a fifth of them.
+    /// Number of jobs in the memory and turnover rows. The queue row uses a fifth, and the groups row a tenth.
     #[arg(long, default_value_t = 1_000_000, value_parser = value_parser!(u32).range(5_000..))]
     jobs: u32,
     /// Number of pushes, and of pops, in the turnover row.
@@ -47,6 +48,8 @@ enum Scenario {
     Script,
     /// The rates of LPUSH and RPOP in pipelines
     Queue,
+    /// The rate at which consumer groups read and acknowledge entries
+    Groups,
     /// The rate at which subscribers receive messages
     Publish,
     /// The rate of SET with --route all
@@ -62,6 +65,7 @@ impl Scenario {
         match self {
             Self::Script => routed::scripts(setup),
             Self::Queue => queue::rates(setup),
+            Self::Groups => groups::rates(setup),
             Self::Publish => publish::deliveries(setup),
             Self::Routed => routed::writes(setup),
             Self::Memory => queue::memory(setup),

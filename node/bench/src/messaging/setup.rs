@@ -75,7 +75,11 @@ impl<'a> Setup<'a> {
 impl System {
     /// Encodes one pipeline, which for Valkey ends with `WAIT` if the layout requires it.
     pub(crate) fn batch(&self, layout: Layout, requests: impl Iterator<Item = Request>) -> Batch {
-        Batch::new(Protocol::Redis, requests, self.peer.end(layout.awaited_copies).as_deref())
+        Batch::new(Protocol::Redis, requests, self.pipeline_end(layout).as_deref())
+    }
+
+    pub(crate) fn pipeline_end(&self, layout: Layout) -> Option<String> {
+        self.peer.end(layout.awaited_copies)
     }
 
     /// Repeats `batch` for the time `lasts`, or else until every key has been sent. Returns the requests per

@@ -7,6 +7,7 @@ mod counters;
 mod expiries;
 pub(super) mod failover;
 mod faults;
+mod groups;
 mod hyperloglogs;
 mod interleavings;
 mod messages;
@@ -53,6 +54,13 @@ pub(super) const QUEUES: Scenario = Scenario {
     name: "queues",
     summary: "a list delivers each element once, unless its primary crashes or is partitioned",
     script: |world, nodes| Box::pin(run(world, nodes, queues::check)),
+    ..ROUTING
+};
+
+pub(super) const GROUPS: Scenario = Scenario {
+    name: "groups",
+    summary: "a consumer group delivers every entry, and keeps it pending until it is acknowledged",
+    script: |world, nodes| Box::pin(run(world, nodes, groups::check)),
     ..ROUTING
 };
 

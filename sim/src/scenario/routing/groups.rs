@@ -1,0 +1,227 @@
+//! Consumes a stream with a group at all nodes, and compares the group's final state with what the consumers saw.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::{join, join_all};
+use rand::Rng;
+use rand::rngs::SmallRng;
+use tokio::time::{Instant, sleep};
+
+use super::faults::{Fault, repeat_during};
+use super::key_named;
+use crate::cluster::Cluster;
+use crate::scenario::common::require;
+use crate::workload::routed::{RoutedClient, call_once};
+use crate::workload::{Failed, Reply};
+
+const GROUP: &str = "workers";
+/// How long consumers sleep before entries arrive.
+const CONSUMERS_HEAD_START: Duration = Duration::from_millis(300);
+/// Maximum time from an addition until a blocked consumer has its entry.
+const WAKE_BOUND: Duration = Duration::from_millis(600);
+
+/// An entry's ID, and the number of its job.
+type Entry = (String, usize);
+
+#[derive(Default)]
+struct History {
+    jobs: usize,
+    /// The entries whose `XADD` was answered.
+    added: Vec<Entry>,
+    /// How often each entry was returned as a new one.
+    deliveries: BTreeMap<Entry, usize>,
+    /// The IDs for which an `XACK` was sent, and whether one was answered with 1.
+    acknowledgements: BTreeMap<String, bool>,
+}
+
+struct Consumers<'a> {
+    cluster: &'a Cluster,
+    fault: Fault,
+    key: String,
+    rng: RefCell<SmallRng>,
+    history: RefCell<History>,
+}
+
+pub(super) async fn check(cluster: &Cluster) -> Result<(), Failed> {
+    check_blocked_consumers(cluster, "first").await?;
+    for fault in Fault::draw(cluster) {
+        let key = create(cluster, format_args!("{fault:?}")).await?;
+        let rng = RefCell::new(cluster.world().rng(&key));
+        let consumers = Consumers { cluster, fault, key, rng, history: RefCell::default() };
+        repeat_during(cluster, fault, "local", async |client| consumers.step(client).await).await?;
+        // The first reads see the merged state, and the last ones what a writer has made of it.
+        consumers.check_pending().await?;
+        consumers.drain().await?;
+        consumers.check_pending().await?;
+    }
+    check_blocked_consumers(cluster, "last").await
+}
+
+async fn create(cluster: &Cluster, name: impl std::fmt::Display) -> Result<String, Failed> {
+    let key = key_named(format_args!("jobs-{name}"));
+    call_once(cluster, 0, "local", &["XGROUP", "CREATE", &key, GROUP, "$", "MKSTREAM"]).await?;
+    Ok(key)
+}
+
+impl Consumers<'_> {
+    async fn step(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+        let (kind, acknowledges, consumer) = {
+            let mut rng = self.rng.borrow_mut();
+            (rng.random_range(0..10), rng.random::<bool>(), rng.random_range(0..3).to_string())
+        };
+        // Additions outnumber reads, so that both sides of a partition have undelivered entries.
+        let id = match kind {
+            0..=2 => self.read(client, &consumer, "1").await?.pop().map(|(id, _)| id),
+            3 => {
+                let claim = ["XAUTOCLAIM", &self.key, GROUP, &consumer, "100", "0", "COUNT", "1"];
+                let claimed = item(client.call(&claim).await?, 1)?;
+                entries(claimed)?.pop().map(|(id, _)| id)
+            }
+            _ => return self.add(client).await,
+        };
+        if let Some(id) = id.filter(|_| acknowledges) {
+            self.history.borrow_mut().acknowledgements.entry(id.clone()).or_default();
+            if client.call(&["XACK", &self.key, GROUP, &id]).await?.number()? == 1 {
+                self.history.borrow_mut().acknowledgements.insert(id, true);
+            }
+        }
+        Ok(())
+    }
+
+    async fn add(&self, client: &mut RoutedClient) -> Result<(), Failed> {
+        let job = self.history.borrow().jobs;
+        self.history.borrow_mut().jobs += 1;
+        let id = text(client.call(&["XADD", &self.key, "*", "job", &job.to_string()]).await?)?;
+        self.history.borrow_mut().added.push((id, job));
+        Ok(())
+    }
+
+    async fn read(
+        &self,
+        client: &mut RoutedClient,
+        consumer: &str,
+        count: &str,
+    ) -> Result<Vec<Entry>, Failed> {
+        let read = [
+            "XREADGROUP",
+            "GROUP",
+            GROUP,
+            consumer,
+            "COUNT",
+            count,
+            "BLOCK",
+            "200",
+            "STREAMS",
+            &self.key,
+            ">",
+        ];
+        let entries = delivered(client.call(&read).await?)?;
+        for entry in &entries {
+            *self.history.borrow_mut().deliveries.entry(entry.clone()).or_default() += 1;
+        }
+        Ok(entries)
+    }
+
+    async fn pending_at(&self, node: usize) -> Result<BTreeSet<String>, Failed> {
+        let list = ["XPENDING", &self.key, GROUP, "-", "+", "1000000"];
+        let pending = call_once(self.cluster, node, "local", &list).await?.items()?;
+        pending.into_iter().map(|pending| text(item(pending, 0)?)).collect()
+    }
+
+    /// Reads the remaining entries, and checks that each was delivered.
+    async fn drain(&self) -> Result<(), Failed> {
+        let (cluster, fault) = (self.cluster, self.fault);
+        // A read that was not answered has left its entry pending.
+        let pending = self.pending_at(0).await?;
+        let mut client = RoutedClient::connect(cluster, 0, "local").await?;
+        while !self.read(&mut client, "last", "50").await?.is_empty() {}
+        let History { added, deliveries, acknowledgements, .. } = &*self.history.borrow();
+        let was_claimed = |id: &String| pending.contains(id) || acknowledgements.contains_key(id);
+        let lost =
+            Vec::from_iter(added.iter().filter(|it| !deliveries.contains_key(*it) && !was_claimed(&it.0)));
+        require(cluster, lost.is_empty(), "a group delivers every entry", || {
+            format!("{fault:?}: not {lost:?}")
+        });
+        let count_max = if fault.splits() { 2 } else { 1 };
+        let repeated = Vec::from_iter(deliveries.iter().filter(|(_, count)| **count > count_max));
+        require(cluster, repeated.is_empty(), "only a split delivers an entry twice", || {
+            format!("{fault:?}: {repeated:?}")
+        });
+        Ok(())
+    }
+
+    async fn check_pending(&self) -> Result<(), Failed> {
+        let (cluster, fault) = (self.cluster, self.fault);
+        let all = entries(call_once(cluster, 0, "all", &["XRANGE", &self.key, "-", "+"]).await?)?;
+        // Both sides of a partition may give out one ID, which is then pending for both entries or for none.
+        let is_unique = |id: &String| all.iter().filter(|(other, _)| other == id).count() == 1;
+        for node in 0..cluster.len() {
+            let pending = self.pending_at(node).await?;
+            let History { deliveries, acknowledgements, .. } = &*self.history.borrow();
+            let is_revived = |id: &&String| acknowledgements.get(*id) == Some(&true) && is_unique(id);
+            let revived = Vec::from_iter(pending.iter().filter(is_revived));
+            require(cluster, revived.is_empty(), "an acknowledged entry is not pending", || {
+                format!("{fault:?}, at {node}: {revived:?}")
+            });
+            let is_dropped = |(id, _): &&Entry| !pending.contains(id) && !acknowledgements.contains_key(id);
+            let dropped = Vec::from_iter(deliveries.keys().filter(is_dropped));
+            require(cluster, dropped.is_empty(), "an entry is pending until it is acknowledged", || {
+                format!("{fault:?}, at {node}: {dropped:?}")
+            });
+        }
+        Ok(())
+    }
+}
+
+fn item(reply: Reply, index: usize) -> Result<Reply, Failed> {
+    reply.items()?.into_iter().nth(index).ok_or_else(|| Failed::Other("an array is too short".to_owned()))
+}
+
+fn text(reply: Reply) -> Result<String, Failed> {
+    Ok(String::from_utf8_lossy(&reply.value()?.unwrap_or_default()).into_owned())
+}
+
+fn entries(reply: Reply) -> Result<Vec<Entry>, Failed> {
+    let parse = |entry: Reply| -> Result<Entry, Failed> {
+        match <[Reply; 2]>::try_from(entry.items()?) {
+            Ok([id, fields]) => Ok((text(id)?, item(fields, 1)?.number()? as usize)),
+            Err(other) => Err(Failed::Other(format!("{other:?} is not an entry"))),
+        }
+    };
+    reply.items()?.into_iter().map(parse).collect()
+}
+
+/// Returns the entries in the reply to a read of one stream.
+fn delivered(reply: Reply) -> Result<Vec<Entry>, Failed> {
+    reply.items()?.pop().map_or(Ok(Vec::new()), |stream| entries(item(stream, 1)?))
+}
+
+/// Blocks a consumer at each node, and adds an entry for each.
+async fn check_blocked_consumers(cluster: &Cluster, name: &str) -> Result<(), Failed> {
+    let key = create(cluster, name).await?;
+    let consume = async |node: usize| {
+        let consumer = node.to_string();
+        let read =
+            ["XREADGROUP", "GROUP", GROUP, &consumer, "COUNT", "1", "BLOCK", "5000", "STREAMS", &key, ">"];
+        delivered(call_once(cluster, node, "local", &read).await?)
+    };
+    let produce = async {
+        sleep(CONSUMERS_HEAD_START).await;
+        for job in 0..cluster.len() {
+            call_once(cluster, job, "local", &["XADD", &key, "*", "job", &job.to_string()]).await?;
+        }
+        Ok::<_, Failed>(Instant::now())
+    };
+    let (shares, added_at) = join(join_all((0..cluster.len()).map(consume)), produce).await;
+    let (shares, took) = (shares.into_iter().collect::<Result<Vec<_>, _>>()?, added_at?.elapsed());
+    let jobs = BTreeSet::from_iter(shares.iter().flatten().map(|(_, job)| *job));
+    require(
+        cluster,
+        jobs.len() == cluster.len() && took <= WAKE_BOUND,
+        "each blocked consumer gets an entry",
+        || format!("{key}: {shares:?} after {took:?}"),
+    );
+    Ok(())
+}
