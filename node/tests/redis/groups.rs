@@ -91,7 +91,7 @@ fn consumers_at_different_nodes_take_turns_and_each_group_gets_every_entry() {
     producer.say("XGROUP CREATE s g $ MKSTREAM");
     producer.say("XGROUP CREATE s other $");
     let wait = |at: usize, group: &str, blocked: usize| {
-        block(nodes[at].addr, &format!("XREADGROUP GROUP {group} c{at} BLOCK 0 STREAMS s >"), blocked)
+        block(nodes[at].addr, &format!("XREADGROUP GROUP {group} c{at} COUNT 1 BLOCK 0 STREAMS s >"), blocked)
     };
     let mut consumers = [0, 1, 2].map(|at| wait(at, "g", 1));
     let mut other = wait(1, "other", 2);
@@ -117,7 +117,7 @@ fn a_blocked_consumer_goes_first_and_learns_that_its_group_is_gone() {
         assert_eq!(client.reply(), line("*-1"));
         let mut consumer = block(door.addr, request, 1);
         client.say(removal);
-        assert!(is_error(&consumer.reply(), "-NOGROUP"), "{removal}");
+        assert!(is_error(&consumer.reply(), "NOGROUP"), "{removal}");
     }
 }
 
