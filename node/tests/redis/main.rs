@@ -33,6 +33,7 @@ mod loading;
 mod memory;
 mod modes;
 mod namespaces;
+mod newer;
 mod pubsub;
 mod routed_tracking;
 mod routing;

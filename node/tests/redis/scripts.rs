@@ -303,3 +303,9 @@ fn a_forwarded_script_outlives_its_primary() {
     client.call(&["EVALSHA", &sha, "1", "n"]);
     assert_eq!(client.say("EXEC").items()[0], line(":2"));
 }
+
+#[test]
+#[ignore = "needs redis-server"]
+fn functions_match_redis() {
+    Beside::open().replay(include_str!("support/functions.txt"));
+}
