@@ -11,6 +11,7 @@ use crate::output_of;
 /// Returns whether a node suspects its peers after `fault` has kept it from hearing them. It must recover afterwards.
 fn suspects_peers(fault: fn(&Cluster, usize)) -> bool {
     output_of(Simulation::new(1).run(move |cluster| async move {
+        cluster.converge(Duration::from_secs(60)).await;
         fault(&cluster, 0);
         tokio::time::sleep(Duration::from_secs(20)).await;
         let members = cluster.engine(0).unwrap().members();
