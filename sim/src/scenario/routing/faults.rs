@@ -142,6 +142,12 @@ impl Clients<'_> {
                 gap_max = gap_max.max(succeeded.elapsed());
                 match outcome {
                     Ok(()) => succeeded = Instant::now(),
+                    // A forwarded update is not routed, so it has no receipt.
+                    Err(Failed::Unconfirmed(error))
+                        if route == "local" && error.contains("owner of the key") =>
+                    {
+                        self.failures.borrow_mut().push(Failed::Unconfirmed(error));
+                    }
                     Err(Failed::Other(error) | Failed::Unconfirmed(error)) => {
                         return Err(Failed::Other(format!("{fault:?}, {}: {error}", node_name(node))));
                     }
