@@ -249,7 +249,8 @@ impl Engine {
                 && let Ok(replies) = codec::encode(&Ok::<_, Failure>(reply))
             {
                 let slots = operation.keys().map(slot_of).collect();
-                own.log_receipt(Receipt { id, first: 0, slots, replies }, slot_of(&operation.key));
+                let receipt = Receipt { id, first: 0, slots, replies, has_messages: false };
+                own.log_receipt(receipt, slot_of(&operation.key));
             }
             // The reply may show another caller's write, and the barrier waits only for writes that are queued.
             if operation.keys().any(|key| self.has_unqueued_change(key)) {

@@ -38,13 +38,20 @@ impl Outgoing {
         !self.submitted.is_empty()
     }
 
-    /// Returns an offset in the output before which no reply waits for [`Session::settle_messages`], if any does.
-    /// The start of a transaction's or script's reply is not recorded.
-    pub(crate) fn settled_until(&self) -> Option<usize> {
+    /// Returns the first offset in the output at which [`Session::settle_messages`] will insert a whole reply.
+    pub(crate) fn first_missing_reply(&self) -> Option<usize> {
         self.submitted.iter().find_map(|(_, dependence)| match dependence {
             Dependence::Counts(place) if place.is_empty() => Some(place.start),
-            Dependence::Counts(_) | Dependence::Waits => Some(0),
-            Dependence::None => None,
+            _ => None,
+        })
+    }
+
+    /// Returns whether the output has the reply to a transaction or script whose message is not delivered yet.
+    pub(crate) fn has_early_reply(&self) -> bool {
+        self.submitted.iter().any(|(_, dependence)| match dependence {
+            Dependence::Counts(place) => !place.is_empty(),
+            Dependence::Waits => true,
+            Dependence::None => false,
         })
     }
 

@@ -91,6 +91,14 @@ impl PubSubService {
         }
     }
 
+    /// Disconnects the subscribers of all nodes, because a failed primary may not have sent a message.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn announce_loss(self: &Arc<Self>) {
+        let (channel, payload) = Default::default();
+        let receipt = self.submit(Message { audience: Audience::Loss, channel, payload });
+        self.settle(&receipt).await;
+    }
+
     /// Returns whether callers that need no count must also [settle](Self::settle), to keep the queue bounded.
     #[cfg(feature = "redis")]
     pub(crate) fn is_congested(&self) -> bool {
@@ -166,6 +174,9 @@ impl PubSubService {
             Audience::Expiry(_) if peer.protocol_version() < VERSION_4 => {
                 Message { audience: Audience::Channel, ..message.clone() }
             }
+            Audience::Loss if peer.protocol_version() < VERSION_4 => {
+                Message { audience: Audience::Waiters, ..message.clone() }
+            }
             _ => message.clone(),
         };
         let request = Broadcast {
@@ -216,6 +227,10 @@ impl PubSubService {
     fn deliver(&self, message: &Arc<Message>) -> usize {
         match message.audience {
             Audience::Waiters => 0,
+            Audience::Loss => {
+                self.subscribers.disconnect_older(Instant::now());
+                0
+            }
             Audience::Expiry(id) if !self.delivered.lock().insert(id, Instant::now()) => 0,
             Audience::Channel | Audience::ShardChannel | Audience::Expiry(_) => {
                 self.subscribers.deliver(message)

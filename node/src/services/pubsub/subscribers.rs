@@ -40,10 +40,12 @@ pub(crate) enum Audience {
     /// The subscribers of the channel, and of the patterns that match it.
     Channel,
     ShardChannel,
-    /// Nobody. Only wire version 3 sends this, to wake the blocked callers of a key.
+    /// Nobody. Wire version 3 uses this to wake the blocked callers of a key.
     Waiters,
     /// Like `Channel`, unless a message with this [ID](super::expiries) was delivered. It needs wire version 4.
     Expiry(u64),
+    /// All subscribers, who are disconnected because another node's message may be lost. It needs wire version 4.
+    Loss,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

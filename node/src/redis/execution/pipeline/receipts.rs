@@ -85,11 +85,11 @@ impl Pipeline {
     pub(super) fn log_receipt(&mut self, output: &[u8]) {
         let (Some(draft), Some(slot)) = (&mut self.routing.receipt, self.routing.routed_for) else { return };
         let session = &self.executor.session;
-        // Messages are not in the log, so a crash loses them although the writes survive.
-        let gap = session.outgoing.settled_until();
+        let (gap, has_messages) =
+            (session.outgoing.first_missing_reply(), session.outgoing.has_early_reply());
         let (replies, are_all) = draft.replies(gap.and_then(|gap| output.get(..gap)).unwrap_or(output));
         let Some(first) = draft.first.filter(|_| !replies.is_empty()) else { return };
-        let receipt = Receipt { id: draft.id, first, slots: draft.slots.clone(), replies };
+        let receipt = Receipt { id: draft.id, first, slots: draft.slots.clone(), replies, has_messages };
         let is_logged = session.engine.log_receipt(receipt, slot);
         if is_logged && are_all && gap.is_none() && session.deferred.is_none() {
             draft.first = None;
@@ -125,7 +125,11 @@ impl Pipeline {
             false => (0..count).map(|index| self.slots_of_held(index, slot)).collect(),
         };
         let found = client.closed.run_until_cancelled(find_replies(&routing, job, slots)).await;
-        let found = found.unwrap_or_default();
+        let (found, has_messages) = found.unwrap_or_default();
+        if has_messages {
+            // A crash may have lost them, and the client will not send them again.
+            self.executor.session.engine.pubsub().announce_loss().await;
+        }
         let writes = |args: Args<'_>| COMMANDS.named(args).is_some_and(Command::may_write);
         let mut unanswered = self.routing.held.iter().take(count).skip(found.len());
         self.executor.session.closing |= found.is_empty() || unanswered.any(|request| writes(request.args()));
@@ -135,32 +139,34 @@ impl Pipeline {
     }
 }
 
-/// Returns the replies to the leading requests of a job. `slots` has those of each request. A reply counts only if the
-/// primaries of all its slots have the receipt, because each of them has only its own part of the unit.
+/// Returns the replies to the leading requests of a job, and whether they may stand for undelivered messages. `slots`
+/// has those of each request. A reply counts only if the primaries of all its slots have the receipt, because each of
+/// them has only its own part of the unit.
 async fn find_replies(
     routing: &Arc<RoutingService>,
     job: &LaneGuard<'_>,
     slots: Vec<Vec<u16>>,
-) -> Vec<Bytes> {
+) -> (Vec<Bytes>, bool) {
     // By slot, the index up to which its primary has the replies.
     let (mut replies, mut known) = (Vec::new(), BTreeMap::new());
-    let requests = slots.len();
+    let (requests, mut has_messages) = (slots.len(), false);
     for (index, slots) in slots.into_iter().enumerate() {
         for slot in slots {
             if known.get(&slot).is_some_and(|end| index < *end) {
                 continue;
             }
             let receipt = routing.find_receipt(job, index as u32, slot).await;
+            has_messages |= receipt.as_ref().is_some_and(|receipt| receipt.has_messages);
             let end = receipt.map_or(0, |receipt| append_replies(&mut replies, &receipt));
             if end <= index {
                 replies.truncate(index);
-                return replies;
+                return (replies, has_messages);
             }
             known.insert(slot, end);
         }
     }
     replies.truncate(requests);
-    replies
+    (replies, has_messages)
 }
 
 /// Appends those replies of a receipt that continue `replies`. Returns the index after its last one.
@@ -202,7 +208,8 @@ mod tests {
     fn overlapping_receipts_give_each_reply_once() {
         let (id, mut replies) = (draft(0).id, Vec::new());
         for (first, bytes, end) in [(0, ":0\r\n:1\r\n", 2), (1, ":1\r\n*1\r\n:2\r\n", 3), (0, ":0\r\n", 1)] {
-            let receipt = Receipt { id, first, slots: Vec::new(), replies: bytes.into() };
+            let receipt =
+                Receipt { id, first, slots: Vec::new(), replies: bytes.into(), has_messages: false };
             assert_eq!(append_replies(&mut replies, &receipt), end);
         }
         assert_eq!(replies, [":0\r\n", ":1\r\n", "*1\r\n:2\r\n"]);

@@ -31,6 +31,8 @@ pub(crate) struct Receipt {
     /// The slots in which the holder has the commands' changes. Empty if every member owns every slot.
     pub(crate) slots: Vec<u16>,
     pub(crate) replies: Bytes,
+    /// Whether the commands have published messages. Those are not in the log, and follow it.
+    pub(crate) has_messages: bool,
 }
 
 /// Asks for the receipt that may have the reply to one command of a job.
@@ -221,7 +223,8 @@ mod tests {
 
     fn receipt(lane: u32, number: u64, first: u32, replies: &str) -> Receipt {
         let id = JobId { sender: 9, lane, number };
-        Receipt { id, first, slots: Vec::new(), replies: Bytes::copy_from_slice(replies.as_bytes()) }
+        let replies = Bytes::copy_from_slice(replies.as_bytes());
+        Receipt { id, first, slots: Vec::new(), replies, has_messages: false }
     }
 
     fn holding(receipts: &[&Receipt]) -> ReceiptTable {
