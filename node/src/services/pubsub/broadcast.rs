@@ -227,13 +227,13 @@ impl PubSubService {
     fn deliver(&self, message: &Arc<Message>) -> usize {
         match message.audience {
             Audience::Waiters => 0,
-            Audience::Loss => {
-                self.subscribers.disconnect_older(Instant::now());
-                0
-            }
             Audience::Expiry(id) if !self.delivered.lock().insert(id, Instant::now()) => 0,
             Audience::Channel | Audience::ShardChannel | Audience::Expiry(_) => {
                 self.subscribers.deliver(message)
+            }
+            Audience::Loss => {
+                self.subscribers.disconnect_older(Instant::now());
+                0
             }
         }
     }
