@@ -38,11 +38,13 @@ impl Outgoing {
         !self.submitted.is_empty()
     }
 
-    /// Returns the first offset in the output at which [`Session::settle_messages`] will insert a whole reply.
-    pub(crate) fn first_missing_reply(&self) -> Option<usize> {
+    /// Returns the offset in the output from which replies may vouch for a message that only this node has yet.
+    pub(crate) fn first_unsettled_reply(&self) -> Option<usize> {
         self.submitted.iter().find_map(|(_, dependence)| match dependence {
+            Dependence::None => None,
             Dependence::Counts(place) if place.is_empty() => Some(place.start),
-            _ => None,
+            // Where the reply of a transaction or a script begins is not known.
+            Dependence::Counts(_) | Dependence::Waits => Some(0),
         })
     }
 

@@ -85,7 +85,7 @@ impl Pipeline {
     pub(super) fn log_receipt(&mut self, output: &[u8]) {
         let (Some(draft), Some(slot)) = (&mut self.routing.receipt, self.routing.routed_for) else { return };
         let session = &self.executor.session;
-        let gap = session.outgoing.first_missing_reply();
+        let gap = session.outgoing.first_unsettled_reply();
         let (replies, are_all) = draft.replies(gap.and_then(|gap| output.get(..gap)).unwrap_or(output));
         let Some(first) = draft.first.filter(|_| !replies.is_empty()) else { return };
         let receipt = Receipt { id: draft.id, first, slots: draft.slots.clone(), replies };
