@@ -38,13 +38,13 @@ impl Outgoing {
         !self.submitted.is_empty()
     }
 
-    /// Returns the offset in the output from which replies may vouch for a message that only this node has yet.
-    pub(crate) fn first_unsettled_reply(&self) -> Option<usize> {
+    /// Returns an offset in the output before which no reply waits for [`Session::settle_messages`], if any does.
+    /// The start of a transaction's or script's reply is not recorded.
+    pub(crate) fn settled_until(&self) -> Option<usize> {
         self.submitted.iter().find_map(|(_, dependence)| match dependence {
-            Dependence::None => None,
             Dependence::Counts(place) if place.is_empty() => Some(place.start),
-            // Where the reply of a transaction or a script begins is not known.
             Dependence::Counts(_) | Dependence::Waits => Some(0),
+            Dependence::None => None,
         })
     }
 
