@@ -46,6 +46,15 @@ impl Outgoing {
         })
     }
 
+    /// Returns whether the output has the reply to a transaction or script whose message is not delivered yet.
+    pub(crate) fn has_early_reply(&self) -> bool {
+        self.submitted.iter().any(|(_, dependence)| match dependence {
+            Dependence::Counts(place) => !place.is_empty(),
+            Dependence::Waits => true,
+            Dependence::None => false,
+        })
+    }
+
     /// Drops the messages of an attempt that had no effect.
     pub(crate) fn discard(&mut self) {
         self.buffered.clear();
