@@ -135,11 +135,6 @@ impl Sequence {
         self.end()
     }
 
-    /// Returns the number of elements before `place`.
-    pub(crate) fn rank(&self, place: Place) -> usize {
-        self.chunks.range(..place.chunk).map(|shared| shared.len).sum::<usize>() + place.within
-    }
-
     pub(crate) fn between(&self, places: Range<Place>) -> ElementRange<'_> {
         ElementRange::new(self, places)
     }

@@ -13,7 +13,7 @@ fn assert_holds(sequence: &Sequence, model: &Model) {
     assert_eq!((sequence.len(), sequence.iter().count()), (model.len(), model.len()));
     for (rank, element) in expected().enumerate().step_by(7) {
         let place = sequence.place_of_rank(rank);
-        assert_eq!((sequence.find(element.name), sequence.rank(place)), ((place, Some(element)), rank));
+        assert_eq!(sequence.find(element.name), (place, Some(element)));
         assert_eq!(sequence.between(place..sequence.end()).count(), model.len() - rank);
     }
     let chunks = || sequence.chunks.iter().map(|shared| &shared.chunk);

@@ -193,10 +193,6 @@ impl Store {
         self.actor
     }
 
-    pub(crate) fn actor(&self) -> ActorId {
-        self.actor
-    }
-
     /// Returns the means to stop expiry in this store, which the node's clock shares.
     pub(crate) fn standstill(&self) -> &Arc<Standstill> {
         &self.standstill
