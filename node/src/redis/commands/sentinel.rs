@@ -63,7 +63,7 @@ pub(crate) fn sentinels(session: &mut Session, args: Args<'_>, reply: &mut Reply
             MemberState::Healthy | MemberState::Joining => "sentinel",
             _ => "s_down,sentinel,disconnected",
         };
-        write_record(member.node.as_ref(), (addr.host(), addr.port()), &[("flags", flags)], reply);
+        write_record(member.node.as_str(), (addr.host(), addr.port()), &[("flags", flags)], reply);
     }
     Ok(())
 }
