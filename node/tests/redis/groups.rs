@@ -132,7 +132,7 @@ fn consumed_entries_leave_nothing_behind() {
             client.say(&format!("XCLAIM s g bob 0 {id}"));
             assert_eq!(client.say(&format!("XACK s g {id}")), line(":1"));
         }
-        client.value(&["MEMORY", "USAGE", "s"]).number().unwrap()
+        client.say("MEMORY USAGE s").number().unwrap()
     };
     let (early, late) = (bytes_after(1..200), bytes_after(200..1_000));
     assert!(late < early + 800, "{early} bytes became {late}");

@@ -244,7 +244,7 @@ impl WaitingService {
             {
                 let waiter = (ticket(number), node != me);
                 replica.waiters.update(|queues| {
-                    queues.join(waiter, wait, now, |key, group| replica.key_state(key, group))
+                    queues.join(waiter, wait, now, |key, group| replica.key_state(key, group));
                 });
                 self.start();
             } else {

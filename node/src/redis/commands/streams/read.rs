@@ -48,7 +48,7 @@ impl<'a> Options<'a> {
                 Some(_) if is(b"streams") && is_for_group => return Err(GroupError::Unbalanced.into()),
                 Some(_) if is(b"streams") => return Err(StreamError::Unbalanced.into()),
                 Some(group) if is(b"group") && following >= 2 && is_for_group => {
-                    names = Some((group, args.at(at + 2)))
+                    names = Some((group, args.at(at + 2)));
                 }
                 _ if is(b"group") && following >= 2 => return Err(StreamError::GroupOption("GROUP").into()),
                 _ if is(b"noack") && is_for_group => acknowledges = false,
