@@ -77,7 +77,7 @@ impl<'a> Writer<'a> {
     pub(super) fn copy_groups(&mut self, source: Stream<'_>) -> Result<(), CacheError> {
         for name in Group::names_in(source) {
             let Some((group, cursor)) = Group::open(source, name) else { continue };
-            self.create_group(name, cursor, |copy| {
+            self.create_group(name, cursor.for_copy(source), |copy| {
                 group.consumers().into_iter().try_for_each(|consumer| copy.put_consumer(consumer))?;
                 group.pending(StreamId::MIN).try_for_each(|pending| copy.deliver(pending))
             })?;

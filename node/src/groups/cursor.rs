@@ -1,7 +1,8 @@
 //! Which entries a group has delivered.
 //!
 //! One last ID cannot say that, because the other side of a partition adds entries with lower IDs. But the IDs of one
-//! writer rise, so a cursor has a position for each writer of the stream.
+//! writer rise, so a cursor has a position for each writer of the stream. If this node lacks some of a writer's changes,
+//! as after its log has overflowed, there is a position for each unbroken run of them.
 
 use rumour_crdt::{ActorId, Element, Hlc, Stamp, Stream, StreamId, varint};
 use smallvec::SmallVec;
@@ -9,6 +10,30 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The number of a cursor's latest authors that are remembered.
 const AUTHORS_LIMIT: usize = 8;
+
+/// Stands for the entries up to an ID that one writer has added from one of its writes on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    writer: ActorId,
+    /// The sequence number of that write.
+    since: u64,
+    pub(crate) id: StreamId,
+}
+
+impl Position {
+    /// Returns the position of an entry. The stream has seen all entries that it stands for.
+    pub(crate) fn of(stream: Stream<'_>, entry: Element<'_>) -> Self {
+        let (writer, Stamp { actor, seq, .. }) = (StreamId::writer_of(entry), entry.stamp);
+        let run = stream.seen().runs_of(actor).find(|(_, last)| seq <= *last);
+        // The entries of a copy arrive together, with the stamp of the node that made it.
+        let since = if actor == writer { run.map_or(seq, |(first, _)| first) } else { 0 };
+        Self { writer, since, id: StreamId::of(entry) }
+    }
+
+    fn covers(self, other: Self) -> bool {
+        self.writer == other.writer && self.since <= other.since && other.id <= self.id
+    }
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
@@ -20,8 +45,8 @@ pub(crate) struct Cursor {
     generation: u64,
     /// The entries up to this ID are not for the group.
     start: StreamId,
-    /// The latest delivered entry of each writer.
-    positions: SmallVec<[(ActorId, StreamId); 2]>,
+    /// The delivered entries. No position covers another.
+    positions: SmallVec<[Position; 2]>,
     /// No undelivered entry has a lower ID.
     resume: StreamId,
     /// The time of the latest change of the group by each node that made one, newest first.
@@ -33,8 +58,10 @@ pub(crate) struct Cursor {
 /// Returns a fingerprint of the writes to a stream by other nodes than `author`. Only these can add an entry behind a
 /// cursor that `author` has written.
 fn foreign_writes(stream: Stream<'_>, author: ActorId) -> u64 {
-    let tops = stream.seen().tops().filter(|dot| dot.actor != author);
-    tops.fold(0, |sum, dot| sum.wrapping_add(xxh3_64_with_seed(&dot.seq.to_le_bytes(), dot.actor.get())))
+    let actors = stream.seen().tops().map(|dot| dot.actor).filter(|actor| *actor != author);
+    let runs = actors
+        .flat_map(|actor| stream.seen().runs_of(actor).map(move |(first, last)| [actor.get(), first, last]));
+    runs.fold(0, |earlier, run| xxh3_64_with_seed(run.map(u64::to_le_bytes).as_flattened(), earlier))
 }
 
 fn take_id(from: &mut &[u8]) -> StreamId {
@@ -71,9 +98,19 @@ impl Cursor {
     }
 
     /// Records the delivery of the first undelivered entry.
-    pub(crate) fn advance(&mut self, id: StreamId, writer: ActorId) {
-        (self.resume, self.last_id) = (id, self.last_id.max(id));
-        self.raise_position(writer, id);
+    pub(crate) fn advance(&mut self, position: Position) {
+        (self.resume, self.last_id) = (position.id, self.last_id.max(position.id));
+        self.add_position(position);
+    }
+
+    /// Returns the cursor for a copy of `stream`. Its entries have new stamps, so it delivers again the entries that
+    /// came after a late one.
+    pub(crate) fn for_copy(mut self, stream: Stream<'_>) -> Self {
+        let late = self.undelivered(stream).map(|entry| Position::of(stream, entry));
+        for entry in Vec::from_iter(late.take_while(|entry| entry.id <= self.last_id)) {
+            self.positions.retain(|position| position.writer != entry.writer || position.id < entry.id);
+        }
+        self
     }
 
     /// Records that no entry is undelivered.
@@ -90,8 +127,11 @@ impl Cursor {
     }
 
     fn has_delivered(&self, entry: Element<'_>) -> bool {
-        let (writer, id) = (StreamId::writer_of(entry), StreamId::of(entry));
-        self.positions.iter().any(|(actor, position)| *actor == writer && id <= *position)
+        let writer = StreamId::writer_of(entry);
+        let since = if entry.stamp.actor == writer { entry.stamp.seq } else { u64::MAX };
+        self.positions
+            .iter()
+            .any(|position| position.covers(Position { writer, since, id: StreamId::of(entry) }))
     }
 
     /// Returns whether the nodes that wrote this cursor have delivered the entries with this ID.
@@ -105,10 +145,10 @@ impl Cursor {
             || self.authors.iter().any(|(actor, time)| *actor == change.actor && change.time <= *time)
     }
 
-    fn raise_position(&mut self, writer: ActorId, id: StreamId) {
-        match self.positions.iter_mut().find(|(actor, _)| *actor == writer) {
-            Some((_, position)) => *position = id.max(*position),
-            None => self.positions.push((writer, id)),
+    fn add_position(&mut self, added: Position) {
+        if !self.positions.iter().any(|position| position.covers(added)) {
+            self.positions.retain(|position| !added.covers(*position));
+            self.positions.push(added);
         }
     }
 
@@ -136,12 +176,12 @@ impl Cursor {
         for rival in &*rivals {
             (merged.start, merged.last_id) =
                 (merged.start.min(rival.start), merged.last_id.max(rival.last_id));
-            rival.positions.iter().for_each(|(writer, id)| merged.raise_position(*writer, *id));
+            rival.positions.iter().for_each(|position| merged.add_position(*position));
         }
         Self { resume: merged.start, ..merged }
     }
 
-    /// Returns the value that `author` puts. It omits the writers whose delivered entries are all trimmed.
+    /// Returns the value that `author` puts. It omits the positions whose entries are all trimmed.
     pub(crate) fn encode(&self, stream: Stream<'_>, author: ActorId) -> Vec<u8> {
         let mut out = Vec::with_capacity(96);
         let entries_read = self.entries_read.map_or(0, |read| read.saturating_add(1));
@@ -153,9 +193,9 @@ impl Cursor {
         varint::put(&mut out, authors.clone().count() as u64);
         authors.flat_map(|(actor, time)| [actor.get(), time.bits()]).for_each(|it| varint::put(&mut out, it));
         let first = stream.iter().next().map_or(StreamId::MAX, StreamId::of);
-        let positions = self.positions.iter().filter(|(_, id)| *id >= first);
+        let positions = self.positions.iter().filter(|position| position.id >= first);
         positions
-            .flat_map(|(actor, id)| [actor.get(), id.ms, id.seq])
+            .flat_map(|Position { writer, since, id }| [writer.get(), *since, id.ms, id.seq])
             .for_each(|it| varint::put(&mut out, it));
         out
     }
@@ -178,7 +218,8 @@ impl Cursor {
         }
         cursor.note_author(stamp.actor, stamp.time);
         while !from.is_empty() {
-            cursor.positions.push((ActorId::new(varint::take(from)), take_id(from)));
+            let (writer, since) = (ActorId::new(varint::take(from)), varint::take(from));
+            cursor.positions.push(Position { writer, since, id: take_id(from) });
         }
         cursor
     }

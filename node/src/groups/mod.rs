@@ -13,12 +13,14 @@
 mod cursor;
 mod names;
 mod records;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 
 use rumour_crdt::{Element, ElementRange, Stream, StreamId};
 
-pub(crate) use self::cursor::Cursor;
+pub(crate) use self::cursor::{Cursor, Position};
 pub(crate) use self::names::{ConsumerId, Names, Part, id_in};
 pub(crate) use self::records::{Consumer, Pending};
 

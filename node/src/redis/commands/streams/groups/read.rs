@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rumour_crdt::{ActorId, Element, StreamId};
+use rumour_crdt::{Element, StreamId};
 
 use super::lag::Counters;
 use super::{group_of, note_request, notify_new_consumer, write_entries_with};
 use crate::base::database::name_of;
 use crate::caching::waiters::Interest;
 use crate::engine::{GroupWriter, stream_entry_words};
-use crate::groups::{ConsumerId, Pending};
+use crate::groups::{ConsumerId, Pending, Position};
 use crate::redis::commands::arguments::text;
 use crate::redis::commands::streams::entries::write_entry;
 use crate::redis::commands::streams::error::GroupError;
@@ -138,12 +138,12 @@ impl Part<'_> {
         }
         entries.iter().for_each(|entry| write_entry(*entry, &mut self.reply));
         let counters = Counters::of(stream);
-        let delivered: Vec<(StreamId, ActorId)> =
-            entries.into_iter().map(|entry| (StreamId::of(entry), StreamId::writer_of(entry))).collect();
+        let delivered = Vec::from_iter(entries.into_iter().map(|entry| Position::of(stream, entry)));
         let (consumer, delivered_ms) = (ConsumerId::of(reader.consumer), writer.now_ms());
-        for &(id, author) in &delivered {
+        for &position in &delivered {
+            let id = position.id;
             writer.cursor.entries_read = counters.read_after(&writer.cursor, id);
-            writer.cursor.advance(id, author);
+            writer.cursor.advance(position);
             if reader.acknowledges {
                 writer.deliver(Pending { id, consumer, delivered_ms, deliveries: 1 })?;
             }
