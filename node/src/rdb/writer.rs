@@ -64,15 +64,15 @@ impl<F: Read + Write + Seek> Writer<F> {
         self.file.write_all(value)
     }
 
-    /// Adds the function libraries in a payload of `FUNCTION DUMP`, and returns their number.
-    pub fn libraries(&mut self, dumped: &[u8]) -> io::Result<usize> {
-        let count = payload::decode_libraries(dumped).map_err(damaged)?.len();
+    /// Adds the function libraries in a payload of `FUNCTION DUMP`, and returns their sources.
+    pub fn libraries(&mut self, dumped: &[u8]) -> io::Result<Vec<Vec<u8>>> {
+        let sources = payload::decode_libraries(dumped).map_err(damaged)?;
         let (body, version) = payload::split(dumped).map_err(damaged)?;
-        if count > 0 {
+        if !sources.is_empty() {
             self.version = self.version.max(version);
             self.file.write_all(body)?;
         }
-        Ok(count)
+        Ok(sources)
     }
 
     /// Completes the file, and returns its RDB version.
@@ -120,7 +120,10 @@ mod tests {
     fn round_trip(target: Target, sources: &[&[u8]], keys: Vec<(Key, Vec<u8>)>) -> About {
         let mut file = Cursor::new(Vec::new());
         let mut writer = Writer::new(&mut file, target).unwrap();
-        assert_eq!(writer.libraries(&payload::libraries(sources.iter().copied())).unwrap(), sources.len());
+        assert_eq!(
+            writer.libraries(&payload::libraries(sources.iter().copied())).unwrap().len(),
+            sources.len()
+        );
         for (key, dumped) in &keys {
             writer.key(key, dumped).unwrap();
         }

@@ -127,6 +127,14 @@ fn report_names_strong_namespaces() {
 }
 
 #[test]
+fn report_warns_once_keys_were_evicted() {
+    let node = Spec::keyed(&TempDir::new(), "a").with("--max-memory", "4mb").serve();
+    let value = "x".repeat(10_000);
+    node.client().say_all(&Vec::from_iter((0..1_000).map(|number| format!("SET key:{number} {value}"))));
+    assert_contains(&printed(run_at(&node, &["export", "out.rdb"])), &["nodes have evicted keys"]);
+}
+
+#[test]
 fn failed_export_leaves_no_file_and_keeps_an_earlier_one() {
     let dir = TempDir::new();
     dir.write("users.acl", "user default on nopass ~open:* +@all\nuser app on >sesame ~* +@all\n");

@@ -48,14 +48,12 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     }
     let draft = Draft::create(&args.file, args.overwrite)?;
     let mut file = rdb::Writer::new(draft.file(), args.target).map_err(|error| draft.failure(error))?;
-    let mut report = Report {
-        strong_prefixes: strong_prefixes(&mut connection)?,
-        has_keys_on_disk: info(&mut connection, "stubs")?.is_some_and(|count| count != "0"),
-        ..Report::default()
-    };
+    let mut report = Report { strong_prefixes: strong_prefixes(&mut connection)?, ..Report::default() };
     match connection.call(&["FUNCTION", "DUMP"])? {
         Value::BulkString(dumped) => {
-            report.function_libraries = file.libraries(&dumped).map_err(|error| draft.failure(error))?;
+            let sources = file.libraries(&dumped).map_err(|error| draft.failure(error))?;
+            report.function_libraries = sources.len();
+            report.clashing_libraries = libraries_other_than(&sources, &mut connection)?;
         }
         other => report.functions_refused = first_error(&other),
     }
@@ -63,6 +61,9 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
         file.key(key, dumped).map_err(|error| draft.failure(error))
     });
     (0..DATABASES).try_for_each(|database| reader.read(database))?;
+    for name in ["cluster_has_evicted", "stubs"] {
+        report.has_evicted |= info(&mut connection, name)?.is_some_and(|count| count != "0");
+    }
     report.rdb_version = file.finish().map_err(|error| draft.failure(error))?;
     draft.publish()?;
     if args.json { print_json(&report) } else { say!("{report}") }
@@ -70,6 +71,15 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
 
 fn info(connection: &mut Connection, name: &str) -> Result<Option<String>, Failure> {
     connection.info("rumour", name)?.map_err(|error| connection.refusal(&error))
+}
+
+/// Returns the names of the libraries that `FUNCTION DUMP` has left out.
+fn libraries_other_than(sources: &[Vec<u8>], connection: &mut Connection) -> Result<Vec<String>, Failure> {
+    let listed = connection.require(&["FUNCTION", "LIST", "WITHCODE"])?;
+    let others = listed.as_sequence().unwrap_or_default().iter().filter(
+        |about| matches!(field(about, "library_code"), Some(Value::BulkString(code)) if !sources.contains(code)),
+    );
+    Ok(others.filter_map(|about| Some(text(field(about, "library_name")?)?.to_owned())).collect())
 }
 
 /// Returns the prefixes of the strong namespaces, whose keys no command lists.

@@ -14,8 +14,10 @@ pub(super) struct Report {
     pub(super) function_libraries: usize,
     pub(super) left_out: BTreeMap<Reason, LeftOut>,
     pub(super) strong_prefixes: Vec<String>,
-    /// Whether the node has keys in its disk tier. Other nodes are not asked.
-    pub(super) has_keys_on_disk: bool,
+    /// Whether any node has evicted keys. `SCAN` then misses those that only another owner or a disk holds.
+    pub(super) has_evicted: bool,
+    /// The libraries that share the name of a function with a later library.
+    pub(super) clashing_libraries: Vec<String>,
     /// The error that the node returned for `FUNCTION DUMP`.
     pub(super) functions_refused: Option<String>,
 }
@@ -52,8 +54,14 @@ impl Display for Report {
         for prefix in &self.strong_prefixes {
             write!(out, "\nleft out the strong keys that begin with {prefix:?}")?;
         }
-        if self.has_keys_on_disk {
-            write!(out, "\nleft out the keys that are only on disk")?;
+        for name in &self.clashing_libraries {
+            write!(out, "\nleft out the library {name:?} (a later library has one of its functions)")?;
+        }
+        if self.has_evicted {
+            write!(
+                out,
+                "\nnodes have evicted keys, so keys that only some owners or their disks hold may be missing"
+            )?;
         }
         Ok(())
     }

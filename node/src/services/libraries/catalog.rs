@@ -2,6 +2,7 @@
 //!
 //! Snapshots contain these types, so they are a stored format.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
@@ -97,6 +98,25 @@ impl Catalog {
     /// Returns the libraries in the order of their names, each with the stamp of its load.
     pub(crate) fn libraries(&self) -> impl Iterator<Item = (Stamp, &Library)> {
         self.records.values().filter_map(|(stamp, library)| Some((*stamp, library.as_ref()?)))
+    }
+
+    /// Returns libraries that can be loaded together. Concurrent loads may have registered one function name twice, and
+    /// then the earlier library is left out.
+    pub(crate) fn loadable(&self) -> Vec<Library> {
+        let mut by_age = Vec::from_iter(self.libraries());
+        by_age.sort_unstable_by_key(|(stamp, _)| Reverse(*stamp));
+        let (mut taken, mut loadable) = (BTreeSet::new(), Vec::new());
+        for (_, library) in by_age {
+            let names = library.functions.iter().map(|function| function.name.to_ascii_lowercase());
+            if names.clone().any(|name| taken.contains(&name)) {
+                tracing::warn!(library = %library.name, "left out a library, because a later one has one of its functions");
+            } else {
+                taken.extend(names);
+                loadable.push(library.clone());
+            }
+        }
+        loadable.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        loadable
     }
 
     /// Returns the stamp of the latest change.
@@ -236,6 +256,17 @@ mod tests {
             assert_eq!(catalog, before);
         }
         assert_eq!(catalog.add(vec![library("a", "f")], Policy::Replace, mint), Ok(()));
+    }
+
+    #[test]
+    fn only_the_later_of_two_clashing_libraries_is_loadable() {
+        let (replica, mut left, mut right) =
+            (engine_at(1, 1_000_000), Catalog::default(), Catalog::default());
+        let mint = |above| replica.clock.mint(above);
+        left.add(vec![library("earlier", "f"), library("other", "g")], Policy::Append, mint).unwrap();
+        right.add(vec![library("later", "F")], Policy::Append, mint).unwrap();
+        left.merge(right);
+        assert_eq!(left.loadable(), [library("later", "F"), library("other", "g")]);
     }
 
     #[test]

@@ -104,6 +104,11 @@ impl LibraryService {
         self.state.read().catalog.libraries().map(|(_, library)| library.clone()).collect()
     }
 
+    /// See [`Catalog::loadable`].
+    pub(crate) fn loadable(&self) -> Vec<Library> {
+        self.state.read().catalog.loadable()
+    }
+
     /// Checks that all connected nodes know functions.
     pub(crate) fn check_members(&self) -> Result<(), LibraryError> {
         let mut old = self.peers.connected();

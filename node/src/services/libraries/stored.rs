@@ -41,7 +41,7 @@ impl LibraryService {
 
     /// Loads the libraries of a snapshot into a running cluster. Existing ones stay unless `overwrites` is set.
     pub(crate) async fn restore(&self, saved: &Catalog, overwrites: bool) -> Result<(), LibraryError> {
-        let mut libraries = Vec::from_iter(saved.libraries().map(|(_, library)| library.clone()));
+        let mut libraries = saved.loadable();
         libraries.retain(|library| overwrites || !self.state.read().catalog.has(&library.name));
         if !libraries.is_empty() {
             self.add(libraries, Policy::Replace)?;

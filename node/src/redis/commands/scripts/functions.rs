@@ -101,7 +101,7 @@ pub(crate) fn flush(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>
 }
 
 pub(crate) fn dump(session: &mut Session, _: Args<'_>, reply: &mut Reply<'_>) -> CommandResult {
-    let libraries = session.server.engine.libraries().list();
+    let libraries = session.server.engine.libraries().loadable();
     reply.bulk(payload::libraries(libraries.iter().map(|library| &library.source[..])));
     Ok(())
 }

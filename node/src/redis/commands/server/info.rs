@@ -309,5 +309,6 @@ fn rumour(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("conflicts", status.conflicts);
     text.field("replication_queued", status.replication.queued);
     text.field("sync_sessions", status.sync.sessions);
+    text.field("cluster_has_evicted", u8::from(session.engine.has_evicted_keys()));
     text.field("redis_keys", if session.server.lists_own_keys { "node" } else { "cluster" });
 }
