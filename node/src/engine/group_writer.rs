@@ -1,6 +1,6 @@
 //! Changes to the [consumer groups](crate::groups) of a stream.
 
-use rumour_crdt::{Selection, Stream, StreamId, ValueType};
+use rumour_crdt::{Selection, Stream, StreamId, ValueType, varint};
 
 use super::elements::Projection;
 use super::{Writer, check_name};
@@ -11,6 +11,8 @@ use crate::groups::{Consumer, ConsumerId, Cursor, Group, Names, Part, Pending, i
 pub(crate) const GROUP_ITEM_BYTES: usize = 160;
 /// How far groups may exceed the size limit of their key, so that a full stream can still be consumed.
 const RESERVE_BYTES: usize = 16 * 1024 * 1024;
+/// Puts a recreated group ahead of its predecessor, however often that was moved meanwhile.
+const GENERATION_STEP: u64 = 1 << 24;
 const PARTS: [Part; 4] = [Part::Consumer, Part::Delivery, Part::Claim, Part::Assignment];
 
 /// A group without rivals, while it is being changed. Call [`check_room`](Self::check_room) before adding to it.
@@ -54,6 +56,7 @@ impl<'a> Writer<'a> {
         fill: impl FnOnce(&mut GroupWriter<'_, 'a>) -> Result<(), CacheError>,
     ) -> Result<(), CacheError> {
         let mut writer = GroupWriter { key: self, names: Names::of(name), cursor, has_changed: true };
+        writer.cursor.generation = writer.group().first_generation();
         fill(&mut writer)?;
         writer.finish(name)
     }
@@ -68,9 +71,14 @@ impl<'a> Writer<'a> {
     pub(crate) fn destroy_group(&mut self, name: &[u8]) -> Result<bool, CacheError> {
         let Some(stream) = self.stored_stream() else { return Ok(false) };
         let Some(cursor) = stream.group_element(&Names::cursor(name)) else { return Ok(false) };
-        let group = Group::settled(stream, Names::of(name));
+        let Some((group, Cursor { generation, .. })) = Group::open(stream, name) else { return Ok(false) };
+        let mut next = Vec::new();
+        varint::put(&mut next, generation.max(group.first_generation()).saturating_add(GENERATION_STEP));
         let all = PARTS.into_iter().flat_map(|part| group.elements(part)).chain([cursor]).collect();
-        self.remove_group_elements(all).map(|()| true)
+        self.remove_group_elements(all)?;
+        let marker = Names::of(name).generation();
+        self.elements_unchecked(Projection::VALUES)?.put_position(|_, _| &marker[..], &next);
+        Ok(true)
     }
 
     /// Copies the groups of `source` to this key, which has its entries and no groups.

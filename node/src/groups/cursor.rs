@@ -11,12 +11,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// The number of a cursor's latest authors that are remembered.
 const AUTHORS_LIMIT: usize = 8;
 
-/// Stands for the entries up to an ID that one writer has added from one of its writes on.
+/// Stands for the entries up to an ID that one writer has added in a range of its writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Position {
     writer: ActorId,
-    /// The sequence number of that write.
+    /// The sequence numbers of the first and the last of these writes.
     since: u64,
+    until: u64,
     pub(crate) id: StreamId,
 }
 
@@ -26,12 +27,15 @@ impl Position {
         let (writer, Stamp { actor, seq, .. }) = (StreamId::writer_of(entry), entry.stamp);
         let run = stream.seen().runs_of(actor).find(|(_, last)| seq <= *last);
         // The entries of a copy arrive together, with the stamp of the node that made it.
-        let since = if actor == writer { run.map_or(seq, |(first, _)| first) } else { 0 };
-        Self { writer, since, id: StreamId::of(entry) }
+        let (since, until) =
+            if actor == writer { (run.map_or(seq, |(first, _)| first), seq) } else { (0, 0) };
+        Self { writer, since, until, id: StreamId::of(entry) }
     }
 
     fn covers(self, other: Self) -> bool {
-        self.writer == other.writer && self.since <= other.since && other.id <= self.id
+        let has_writes =
+            self.writer == other.writer && self.since <= other.since && other.until <= self.until;
+        has_writes && other.id <= self.id
     }
 }
 
@@ -41,8 +45,10 @@ pub(crate) struct Cursor {
     pub(crate) last_id: StreamId,
     /// The number of entries up to `last_id` that were ever added, if that is known.
     pub(crate) entries_read: Option<u64>,
-    /// The number of times that a client has moved the cursor. Of concurrent cursors, the highest counts.
-    generation: u64,
+    /// Rises when a client moves the cursor or recreates the group. Of concurrent cursors, the highest counts.
+    pub(crate) generation: u64,
+    /// Whether this node lacks an earlier change of the stream by the node that stored the cursor.
+    is_ahead: bool,
     /// The entries up to this ID are not for the group.
     start: StreamId,
     /// The delivered entries. No position covers another.
@@ -110,6 +116,9 @@ impl Cursor {
         for entry in Vec::from_iter(late.take_while(|entry| entry.id <= self.last_id)) {
             self.positions.retain(|position| position.writer != entry.writer || position.id < entry.id);
         }
+        for position in std::mem::take(&mut self.positions) {
+            self.add_position(Position { since: 0, until: u64::MAX, ..position });
+        }
         self
     }
 
@@ -127,11 +136,11 @@ impl Cursor {
     }
 
     fn has_delivered(&self, entry: Element<'_>) -> bool {
-        let writer = StreamId::writer_of(entry);
-        let since = if entry.stamp.actor == writer { entry.stamp.seq } else { u64::MAX };
+        let (writer, Stamp { actor, seq, .. }) = (StreamId::writer_of(entry), entry.stamp);
+        let (since, until) = if actor == writer { (seq, seq) } else { (u64::MAX, 0) };
         self.positions
             .iter()
-            .any(|position| position.covers(Position { writer, since, id: StreamId::of(entry) }))
+            .any(|position| position.covers(Position { writer, since, until, id: StreamId::of(entry) }))
     }
 
     /// Returns whether the nodes that wrote this cursor have delivered the entries with this ID.
@@ -176,7 +185,10 @@ impl Cursor {
         for rival in &*rivals {
             (merged.start, merged.last_id) =
                 (merged.start.min(rival.start), merged.last_id.max(rival.last_id));
-            rival.positions.iter().for_each(|position| merged.add_position(*position));
+            // The missing change may have made entries pending. They would be lost if they counted as delivered.
+            if !rival.is_ahead {
+                rival.positions.iter().for_each(|position| merged.add_position(*position));
+            }
         }
         Self { resume: merged.start, ..merged }
     }
@@ -187,6 +199,8 @@ impl Cursor {
         let entries_read = self.entries_read.map_or(0, |read| read.saturating_add(1));
         let ids = [self.last_id, self.start, self.resume].into_iter().flat_map(|id| [id.ms, id.seq]);
         let numbers = [entries_read, self.generation, foreign_writes(stream, author), self.forgotten.bits()];
+        let (run_first, run_last) = stream.seen().runs_of(author).last().unwrap_or_default();
+        let numbers = [run_first, run_last].into_iter().chain(numbers);
         ids.chain(numbers).for_each(|number| varint::put(&mut out, number));
         // The stamp of the put stands for `author`.
         let authors = self.authors.iter().filter(|(actor, _)| *actor != author);
@@ -195,7 +209,7 @@ impl Cursor {
         let first = stream.iter().next().map_or(StreamId::MAX, StreamId::of);
         let positions = self.positions.iter().filter(|position| position.id >= first);
         positions
-            .flat_map(|Position { writer, since, id }| [writer.get(), *since, id.ms, id.seq])
+            .flat_map(|Position { writer, since, until, id }| [writer.get(), *since, *until, id.ms, id.seq])
             .for_each(|it| varint::put(&mut out, it));
         out
     }
@@ -203,11 +217,14 @@ impl Cursor {
     pub(super) fn decode(mut encoded: &[u8], stamp: Stamp, stream: Stream<'_>) -> Self {
         let from = &mut encoded;
         let [last_id, start, resume] = [(); 3].map(|()| take_id(from));
+        let [run_first, run_last] = [(); 2].map(|()| varint::take(from));
+        let has_run = |(first, last): (u64, u64)| first <= run_first && run_last <= last;
         let [entries_read, generation, foreign, forgotten, authors] = [(); 5].map(|()| varint::take(from));
         let mut cursor = Self {
             last_id,
             entries_read: entries_read.checked_sub(1),
             generation,
+            is_ahead: run_last > 0 && !stream.seen().runs_of(stamp.actor).any(has_run),
             start,
             resume: if foreign == foreign_writes(stream, stamp.actor) { resume } else { start },
             forgotten: Hlc::from_bits(forgotten),
@@ -218,8 +235,8 @@ impl Cursor {
         }
         cursor.note_author(stamp.actor, stamp.time);
         while !from.is_empty() {
-            let (writer, since) = (ActorId::new(varint::take(from)), varint::take(from));
-            cursor.positions.push(Position { writer, since, id: take_id(from) });
+            let [writer, since, until] = [(); 3].map(|()| varint::take(from));
+            cursor.positions.push(Position { writer: ActorId::new(writer), since, until, id: take_id(from) });
         }
         cursor
     }

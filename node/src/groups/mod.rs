@@ -18,7 +18,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use rumour_crdt::{Element, ElementRange, Stream, StreamId};
+use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 
 pub(crate) use self::cursor::{Cursor, Position};
 pub(crate) use self::names::{ConsumerId, Names, Part, id_in};
@@ -55,6 +55,14 @@ impl<'a> Group<'a> {
     /// Returns a group that is known to have no rivals.
     pub(crate) fn settled(stream: Stream<'a>, names: Names) -> Self {
         Self { stream, names, rivals: None }
+    }
+
+    /// Returns the generation of a new cursor. It wins over the cursors of destroyed groups with this name.
+    pub(crate) fn first_generation(&self) -> u64 {
+        let Some(stored) = self.stream.group_element(&self.names.generation()) else { return 0 };
+        let puts = self.stream.concurrent_puts(stored).unwrap_or_default();
+        let values = puts.iter().map(|put| &put.value[..]).chain([stored.value]);
+        values.map(|mut value| varint::take(&mut value)).max().unwrap_or(0)
     }
 
     pub(crate) fn has_rivals(&self) -> bool {

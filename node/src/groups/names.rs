@@ -4,9 +4,11 @@ use rumour_crdt::{Stream, StreamId};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64;
 
+const SHARED_GENERATIONS: u64 = 64;
+
 pub(crate) type Name = SmallVec<[u8; 40]>;
 
-/// The kinds of elements. All but the cursor continue with the group's hash.
+/// The kinds of elements. All but the first and the last continue with the group's hash.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Part {
     /// Continues with the group's name.
@@ -19,6 +21,8 @@ pub(crate) enum Part {
     Claim = 3,
     /// An index of the pending entries. Continues with the consumer's hash and the entry's ID.
     Assignment = 4,
+    /// The generation with which a group begins after it was destroyed. Groups share these, to bound their number.
+    Generation = 5,
 }
 
 /// The hash of a consumer's name. It keeps the size of a pending entry independent of that name.
@@ -44,6 +48,10 @@ impl Names {
         let mut name = Name::from_slice(&[Stream::GROUP_PREFIX, Part::Cursor as u8]);
         name.extend_from_slice(group);
         name
+    }
+
+    pub(crate) fn generation(self) -> Name {
+        Name::from_slice(&[Stream::GROUP_PREFIX, Part::Generation as u8, (self.0 % SHARED_GENERATIONS) as u8])
     }
 
     /// Returns the start that all names of a part have in common.

@@ -1,7 +1,7 @@
 use bytes::Bytes;
 use rumour_crdt::{ActorId, Fields, Hlc, Lattice, Origin, Stamp, Stream, StreamId};
 
-use super::{Cursor, Group, Names, Position};
+use super::{Cursor, Group, Names, Part, Position};
 
 const WRITER: ActorId = ActorId::new(1);
 const SUCCESSOR: ActorId = ActorId::new(2);
@@ -61,4 +61,27 @@ fn a_copy_keeps_a_late_entry_undelivered() {
     let cursor = Group::open(source, b"g").expect("the cursor is stored").1.for_copy(source);
     let undelivered = cursor.undelivered(Stream::of(&copy).expect("there are entries"));
     assert_eq!(Vec::from_iter(undelivered.map(|entry| StreamId::of(entry).ms)), [2, 3]);
+}
+
+#[test]
+fn a_cursor_does_not_count_without_the_deliveries_before_it() {
+    let (mut primary, mut successor) = (Fields::<Bytes>::default(), Fields::<Bytes>::default());
+    for delta in &additions() {
+        Lattice::join(&mut primary, delta);
+        Lattice::join(&mut successor, delta);
+    }
+    let mut cursor = Cursor::default();
+    for ms in 1..=3 {
+        let (stream, id) = (Stream::of(&primary).expect("there are entries"), StreamId { ms, seq: 0 });
+        cursor.advance(Position::of(stream, stream.range(id..=id).next().expect("the entry exists")));
+        let (delivery, mut delta) = (Names::of(b"g").of_entry(Part::Delivery, id), Fields::delta());
+        primary.put_position(&delivery, b"", origin(WRITER, 100 * ms), Some(&mut delta));
+        let encoded = cursor.encode(Stream::of(&primary).expect("there are entries"), WRITER);
+        primary.put_position(&Names::cursor(b"g"), &encoded, origin(WRITER, 100 * ms + 1), Some(&mut delta));
+        if ms != 2 {
+            Lattice::join(&mut successor, &delta);
+        }
+    }
+    assert_eq!(consume(&mut successor), [2, 3, 4, 5]);
+    assert_eq!(consume(&mut primary), [4, 5]);
 }
