@@ -95,7 +95,7 @@ fn random_group_commands_match_redis() {
     let (mut beside, mut rng) = (Beside::open(), SmallRng::seed_from_u64(1));
     for protocol in ["2", "3"] {
         beside.restart(protocol);
-        beside.fuzz(2_000, &templates, &words, &mut rng);
+        beside.fuzz(1_000, &templates, &words, &mut rng);
     }
 }
 

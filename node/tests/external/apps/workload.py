@@ -65,7 +65,7 @@ class Workload(ABC):
         earlier, deadline = len(self.acknowledged), time.monotonic() + PROGRESS_SECONDS_LIMIT
         while len(set(self.acknowledged[earlier:]) & set(common.executed_jobs())) < PROGRESS_TASKS:
             self.check_workers(when)
-            assert time.monotonic() < deadline, f"the tasks make no progress {when}"
+            assert time.monotonic() < deadline, f"the tasks make no progress {when}, with {len(self.acknowledged)} acknowledged"
             time.sleep(0.2)
 
     def missing_tasks(self, missing: set[int]) -> set[int]:
