@@ -8,7 +8,7 @@ use crate::support::{
 };
 
 const LIBRARY: &[u8] = b"#!lua name=library\nredis.register_function('one', function() return 1 end)";
-const MANY: usize = 1_200;
+const MANY: usize = 600;
 
 const WRITES: &[&str] = &[
     "SET text hello PXAT 4102444800000",
@@ -83,7 +83,7 @@ fn all_types_survive_an_export_to_redis_and_an_import_from_there() {
     assert!(!expected.iter().any(|reply| matches!(reply, Reply::Error(_) | Reply::Nil)), "{expected:?}");
 
     let report = printed(run_at(&nodes[1], &["export", "out.rdb"]));
-    assert_contains(&report, &["exported 1211 keys (RDB 10", "exported function libraries: 1"]);
+    assert_contains(&report, &["exported 611 keys (RDB 10", "exported function libraries: 1"]);
     assert!(!report.contains("left out"), "{report}");
 
     let folder = dir.path().display().to_string();

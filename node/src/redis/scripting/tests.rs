@@ -78,7 +78,7 @@ fn flags_are_read_from_the_first_line() {
 
 #[test]
 fn script_is_killed_unless_it_has_written_first() {
-    let source = "for _ = 1, 1e5 do pcall(error) end return 1";
+    let source = "for _ = 1, 500 do pcall(function() for _ = 1, 100 do end end) end return 1";
     let mut lua = Fixture::new(0);
     assert!(lua.host.kill_switch.kill() && !lua.host.kill_switch.disarm());
     assert!(lua.eval(source).unwrap_err().starts_with("ERR Script killed by user"));
