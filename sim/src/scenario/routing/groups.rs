@@ -71,9 +71,11 @@ impl Consumers<'_> {
             let mut rng = self.rng.borrow_mut();
             (rng.random_range(0..10), rng.random::<bool>(), rng.random_range(0..3).to_string())
         };
-        // Additions outnumber reads, so that both sides of a partition have undelivered entries.
+        // Reads trail additions by a few entries. Both sides of a partition then deliver the same ones at first, and
+        // later their own.
+        let count = if consumer == "0" { "1" } else { "4" };
         let id = match kind {
-            0..=2 => self.read(client, &consumer, "1").await?.pop().map(|(id, _)| id),
+            0..=2 => self.read(client, &consumer, count).await?.pop().map(|(id, _)| id),
             3 => {
                 let claim = ["XAUTOCLAIM", &self.key, GROUP, &consumer, "100", "0", "COUNT", "1"];
                 let claimed = item(client.call(&claim).await?, 1)?;
