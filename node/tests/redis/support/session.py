@@ -88,7 +88,7 @@ replies = r.pipeline(transaction=False).set("p", 1).get("p").delete("p").get("p"
 assert replies == [True, "1", 1, None], replies
 replies = r.pipeline(transaction=False).set("p", 1).execute_command("BOGUS").get("p").execute(raise_on_error=False)
 assert replies[0] is True and replies[2] == "1" and "unknown command 'BOGUS'" in str(replies[1]), replies
-refused(redis.ResponseError, "unknown command 'XACK'", lambda: r.xack("s", "g", "0-1"))
+refused(redis.ResponseError, "unknown command 'LOLWUT'", r.lolwut)
 refused(redis.ResponseError, "invalid expire time in 'set' command", lambda: r.set("k", "v", ex=-1))
 
 assert r.flushdb(asynchronous=True) and r.dbsize() == 0
