@@ -23,7 +23,7 @@ pub(super) struct Coverage {
     pub(super) holds: SlotSet,
     /// The number of changes of `holds`, and this node's clock at the latest.
     pub(super) changes: u64,
-    changed: Hlc,
+    pub(super) changed: Hlc,
     /// The slots that this node has held since it started, before which no write was sent to it.
     held_from_start: SlotRuns,
     /// For each writer, the writes since which this node has held its slots.

@@ -1,6 +1,7 @@
 //! Both sides of a [`DeliveryRequest`].
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use rumour_crdt::{ActorId, Hlc};
 use rumour_transport::NodeId;
@@ -10,9 +11,13 @@ use super::{DeliveryReport, DeliveryRequest, State};
 use crate::cluster::slot_runs::SlotRuns;
 use crate::replica::Replica;
 use crate::replica::outbox::Mark;
+use crate::replica::watermarks::later;
 
 /// Maximum number of members in a request or a report.
 const MEMBERS_LIMIT: usize = 1024;
+/// How long after a change of its slots a node asks once more. The move may still overflow a writer's queues, and the
+/// repairs for that would otherwise wait for the writer's next write.
+const FOLLOW_UP_AFTER: Duration = Duration::from_secs(2);
 
 /// What this node knows from a writer's latest report.
 #[derive(Debug, Default)]
@@ -25,6 +30,8 @@ pub(super) struct Report {
     pub(super) knows: Vec<ActorId>,
     /// The number of changes of this node's slots when it asked.
     changes: u64,
+    /// This node's clock when the report arrived.
+    arrived: Hlc,
 }
 
 impl Report {
@@ -57,9 +64,11 @@ impl Replica {
             (state.unawaited.clone(), state.coverage.changes, state.reports.get(&writer));
         let received = self.store.peers().confirmations.received_at(writer);
         let framed = state.logged.get(&writer).map_or(0, |logged| logged.runs_version);
+        let (follow_up, latest) = (later(state.coverage.changed, FOLLOW_UP_AFTER), self.clock.latest());
         let is_current = |report: &Report| {
             report.knows == left_behind
                 && report.changes == changes
+                && (latest < follow_up || follow_up <= report.arrived)
                 && received <= report.delivered.at
                 && framed <= report.runs.0
         };
@@ -128,6 +137,7 @@ impl Replica {
             runs,
             knows: request.left_behind,
             changes,
+            arrived: clock,
         };
         if coverage.changes == changes {
             coverage.note_minted(writer, answer.minted);
