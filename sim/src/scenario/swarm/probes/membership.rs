@@ -19,6 +19,8 @@ const CHANGE_BOUND: Duration = Duration::from_secs(5);
 const SUSPICION_BOUND: Duration = Duration::from_secs(7);
 /// The time in which the connections to a silent node fail.
 const DOWN_BOUND: Duration = Duration::from_secs(12);
+/// The transport's default. No connection that nobody probes fails sooner.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The way in which a long outage ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,7 +169,7 @@ pub(super) async fn probe_long_outage(stage: &mut Stage) -> Checked {
     stage.cache(other)?.with(Consistency::Quorum).set(key.clone(), "value").await?;
     written.push(Written { key, value: "value".into() });
     if is_cut_off {
-        check_isolated(stage, away).await?;
+        check_isolated(stage, away, began).await?;
     }
     if ending == Ending::Forgotten {
         engine.forget(&name).map_err(|error| failed("a member that is down can be forgotten", &error))?;
@@ -212,7 +214,7 @@ async fn check_detection(stage: &Stage, silent: usize, began: Instant) -> Checke
 }
 
 /// Checks that a node without peers reports whom it lacks, and refuses quorum operations without waiting.
-async fn check_isolated(stage: &Stage, node: usize) -> Checked {
+async fn check_isolated(stage: &Stage, node: usize, cut_at: Instant) -> Checked {
     const RULE: &str = "an isolated node refuses quorum operations at once";
     let cache = stage.cache(node)?;
     let unreported = || {
@@ -222,7 +224,9 @@ async fn check_isolated(stage: &Stage, node: usize) -> Checked {
         };
         (!blocked.as_ref().is_some_and(names_all)).then(|| format!("{blocked:?}"))
     };
-    stage.within("an isolated node reports whom it lacks", Duration::from_secs(4), unreported).await?;
+    // The others notice sooner if they probe this node as their primary. It must wait until its connections fail.
+    let bound = IDLE_TIMEOUT.saturating_sub(cut_at.elapsed()) + Duration::from_secs(4);
+    stage.within("an isolated node reports whom it lacks", bound, unreported).await?;
     let (began, quorum) = (Instant::now(), cache.with(Consistency::Quorum));
     for outcome in [quorum.get("isolated").await.map(drop), quorum.set("isolated", "value").await.map(drop)] {
         require(matches!(outcome, Err(CacheError::NoQuorum { .. })), RULE, || format!("{outcome:?}"))?;
