@@ -1,10 +1,23 @@
 use bytes::Bytes;
-use rumour_crdt::{ActorId, Fields, Hlc, Lattice, Origin, Stamp, Stream, StreamId};
+use rumour_crdt::{ActorId, Data, Fields, Hlc, Kind, Lattice, Origin, Stamp, Stream, StreamId};
 
 use super::{Cursor, Group, Names, Part, Position};
 
 const WRITER: ActorId = ActorId::new(1);
 const SUCCESSOR: ActorId = ActorId::new(2);
+
+fn fields_of(data: Data) -> Fields<Bytes> {
+    let Data::Values(fields) = data else { panic!("the data has another kind") };
+    fields
+}
+
+fn empty_state() -> Fields<Bytes> {
+    fields_of(Data::new(Kind::Values))
+}
+
+fn empty_delta() -> Fields<Bytes> {
+    fields_of(Data::delta(Kind::Values))
+}
 
 fn origin(actor: ActorId, seq: u64) -> Origin {
     Origin { stamp: Stamp { time: Hlc::from_bits(seq), actor, seq }, unbroken_since: 0 }
@@ -12,9 +25,9 @@ fn origin(actor: ActorId, seq: u64) -> Origin {
 
 /// Returns the deltas of a writer that adds the IDs from 1 to 5.
 fn additions() -> [Fields<Bytes>; 5] {
-    let mut fields = Fields::<Bytes>::default();
+    let mut fields = empty_state();
     [1, 2, 3, 4, 5].map(|ms| {
-        let (name, mut delta) = (StreamId { ms, seq: 0 }.name(WRITER), Fields::delta());
+        let (name, mut delta) = (StreamId { ms, seq: 0 }.name(WRITER), empty_delta());
         fields.put_position(&name, b"", origin(WRITER, 10 * ms), Some(&mut delta));
         delta
     })
@@ -38,7 +51,7 @@ fn consume(fields: &mut Fields<Bytes>) -> Vec<u64> {
 fn entries_of_one_writer_are_delivered_once_in_whatever_order_they_arrive() {
     let deltas = additions();
     for arrivals in [[1_u64, 3, 4, 2, 5], [5, 4, 3, 2, 1], [3, 5, 1, 4, 2]] {
-        let mut fields = Fields::<Bytes>::default();
+        let mut fields = empty_state();
         for ms in arrivals {
             Lattice::join(&mut fields, &deltas[ms as usize - 1]);
             assert_eq!(consume(&mut fields), [ms], "{arrivals:?}");
@@ -49,12 +62,12 @@ fn entries_of_one_writer_are_delivered_once_in_whatever_order_they_arrive() {
 
 #[test]
 fn a_copy_keeps_a_late_entry_undelivered() {
-    let ([first, late, third, ..], mut fields) = (additions(), Fields::<Bytes>::default());
+    let ([first, late, third, ..], mut fields) = (additions(), empty_state());
     Lattice::join(&mut fields, &first);
     Lattice::join(&mut fields, &third);
     assert_eq!(consume(&mut fields), [1, 3]);
     Lattice::join(&mut fields, &late);
-    let (source, mut copy) = (Stream::of(&fields).expect("there are entries"), Fields::<Bytes>::default());
+    let (source, mut copy) = (Stream::of(&fields).expect("there are entries"), empty_state());
     for entry in source.iter() {
         copy.put_position(entry.name, entry.value, origin(WRITER, 99), None);
     }
@@ -65,7 +78,7 @@ fn a_copy_keeps_a_late_entry_undelivered() {
 
 #[test]
 fn a_cursor_does_not_count_without_the_deliveries_before_it() {
-    let (mut primary, mut successor) = (Fields::<Bytes>::default(), Fields::<Bytes>::default());
+    let (mut primary, mut successor) = (empty_state(), empty_state());
     for delta in &additions() {
         Lattice::join(&mut primary, delta);
         Lattice::join(&mut successor, delta);
@@ -74,7 +87,7 @@ fn a_cursor_does_not_count_without_the_deliveries_before_it() {
     for ms in 1..=3 {
         let (stream, id) = (Stream::of(&primary).expect("there are entries"), StreamId { ms, seq: 0 });
         cursor.advance(Position::of(stream, stream.range(id..=id).next().expect("the entry exists")));
-        let (delivery, mut delta) = (Names::of(b"g").of_entry(Part::Delivery, id), Fields::delta());
+        let (delivery, mut delta) = (Names::of(b"g").of_entry(Part::Delivery, id), empty_delta());
         primary.put_position(&delivery, b"", origin(WRITER, 100 * ms), Some(&mut delta));
         let encoded = cursor.encode(Stream::of(&primary).expect("there are entries"), WRITER);
         primary.put_position(&Names::cursor(b"g"), &encoded, origin(WRITER, 100 * ms + 1), Some(&mut delta));
