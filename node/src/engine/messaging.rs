@@ -45,7 +45,7 @@ impl Engine {
     /// has every answered routed write, and the primary calls the waiter at once if it has more. Without that
     /// attempt, the timeout does not depend on a primary that may have crashed.
     pub(crate) fn may_trust_copy(&self, key: &[u8]) -> bool {
-        let is_plain = !self.asks_others() && !self.has_sources() && !self.is_strong(key);
+        let is_plain = !self.asks_others() && !self.has_sources() && !self.inner.strong.contains(key);
         is_plain && !self.lacks(key, Access::Write) && self.waiting().can_queue_for(key)
     }
 
