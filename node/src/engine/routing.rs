@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::Engine;
 use crate::base::execution_lock::ExecutionLock;
+#[cfg(feature = "redis")]
 use crate::base::partition::Partition;
 #[cfg(feature = "redis")]
 use crate::base::route::Route;

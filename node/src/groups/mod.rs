@@ -20,7 +20,9 @@ use std::collections::BTreeMap;
 
 use rumour_crdt::{Element, ElementRange, Stream, StreamId, varint};
 
-pub(crate) use self::cursor::{Cursor, Position};
+pub(crate) use self::cursor::Cursor;
+#[cfg(any(test, feature = "redis"))]
+pub(crate) use self::cursor::Position;
 pub(crate) use self::names::{ConsumerId, Names, Part, id_in};
 pub(crate) use self::records::{Consumer, Pending};
 

@@ -179,10 +179,23 @@ impl Replica {
     /// it, so all foreign copies are offered to their owners again.
     pub(crate) fn forget_peer(&self, peer: &NodeId) {
         self.with_all_stored(|| {
-            let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
-            self.departing.lock().unsent.extend(foreign_copies);
+            self.offer_foreign_again();
             self.fanout.forget(peer);
         });
+    }
+
+    /// Handles a peer that has joined. If it is an owner that had left, its new queue lacks the foreign copies, which
+    /// must not count as delivered to it.
+    pub(crate) fn add_peer(&self, peer: &NodeId) {
+        self.with_all_stored(|| {
+            self.offer_foreign_again();
+            self.fanout.queue(peer);
+        });
+    }
+
+    fn offer_foreign_again(&self) {
+        let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
+        self.departing.lock().unsent.extend(foreign_copies);
     }
 
     /// Records that a sync session with `peer` has succeeded. It has not delivered any foreign keys.

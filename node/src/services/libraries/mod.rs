@@ -20,7 +20,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::CacheError;
 use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4, unavailable};
-pub(crate) use catalog::{Catalog, Function, Library, Policy};
+#[cfg(feature = "scripts")]
+pub(crate) use catalog::Function;
+pub(crate) use catalog::{Catalog, Library, Policy};
 use catalog::{Refusal, Summary};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
