@@ -210,7 +210,7 @@ function showVerdict(overview) {
     ? [verdict.cause && html("p", {}, "Cause at that time: ", ...prose(sentence(verdict.cause)))]
     : [
         html("p", {}, margin(overview), overview.slots.moving && " Slots are moving."),
-        overview.routing && html("p", {}, leadership(overview.routing)),
+        overview.routing ? html("p", {}, leadership(overview.routing)) : null,
         verdict.action && html("p", {}, html("b", {}, "What to do: "), ...prose(sentence(verdict.action))),
       ];
   show(
