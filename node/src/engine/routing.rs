@@ -26,6 +26,7 @@ impl Engine {
     }
 
     /// Returns whether other nodes receive this node's writes.
+    #[cfg(feature = "redis")]
     pub(crate) fn has_peers(&self) -> bool {
         self.inner.fanout.has_peers()
     }
