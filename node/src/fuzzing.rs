@@ -58,6 +58,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<crate::services::routing::PassReceipts>(),
     rpc::<crate::services::scripts::ScriptRequest>(),
     rpc::<crate::services::libraries::LibraryExchange>(),
+    #[cfg(feature = "scripts")]
     rpc::<crate::services::long_scripts::Kill>(),
     rpc::<crate::services::pubsub::Broadcast>(),
     rpc::<crate::services::pubsub::Census>(),
@@ -86,6 +87,7 @@ pub const MESSAGES: &[Recode] = [
     rpc::<reads::Prompt>(),
     rpc::<reads::CompareRequest>(),
     rpc::<reads::PullRequest>(),
+    rpc::<reads::ExportRequest>(),
     [recode::<Traced>, recode::<Ack>],
 ]
 .as_flattened();

@@ -9,7 +9,7 @@ pub(crate) mod execution_lock;
 pub(crate) mod fault_points;
 pub(crate) mod glob;
 pub(crate) mod keyspace_events;
-#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node has no script to kill"))]
+#[cfg(feature = "scripts")]
 pub(crate) mod kill_switch;
 pub(crate) mod lock_order;
 #[cfg(feature = "objects")]

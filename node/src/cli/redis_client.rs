@@ -25,6 +25,16 @@ const SILENCE_LIMIT: Duration = Duration::from_secs(60);
 /// buffer limit per client.
 const WINDOW_BYTES: usize = 256 * 1024;
 
+/// The flags that select a node and log in to it.
+#[derive(Debug, clap::Args)]
+pub(crate) struct RedisNode {
+    /// The Redis port of any node
+    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_parser = host_and_port)]
+    pub(super) redis: String,
+    #[command(flatten)]
+    pub(super) access: RedisAccess,
+}
+
 /// The flags for authentication and TLS at a Redis port.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RedisAccess {
@@ -47,6 +57,12 @@ pub(super) struct Login {
     /// The `AUTH` command. Empty if there is no password.
     auth: Vec<Vec<u8>>,
     tls: Option<Arc<ClientConfig>>,
+}
+
+impl RedisNode {
+    pub(super) fn connect(&self) -> Result<Connection, Failure> {
+        Connection::to_node(&self.redis, &self.access.login()?)
+    }
 }
 
 impl RedisAccess {

@@ -1,11 +1,15 @@
 //! Scanning, counting and flushing all keys.
 
 use bytes::Bytes;
+#[cfg(feature = "redis")]
+use rumour_crdt::reconcile::Position;
 
 use super::Engine;
 #[cfg(feature = "redis")]
 use crate::base::database::DATABASES;
 use crate::error::CacheError;
+#[cfg(feature = "redis")]
+use crate::services::reads::KeyCopy;
 #[cfg(feature = "redis")]
 use crate::store::CURSORS_END;
 
@@ -21,6 +25,17 @@ impl Engine {
     /// Like `scan`, for the given database.
     pub(crate) fn scan_database(&self, database: u8, cursor: u64, count: usize) -> (u64, Vec<Bytes>) {
         self.inner.store.scan(database, cursor, count.max(1), self.now_ms())
+    }
+
+    /// Returns the first keys of the cluster from `start` on, in all databases, and the start of the next page. They
+    /// include those that only another owner or a disk still holds.
+    #[cfg(feature = "redis")]
+    pub(crate) async fn export_page(
+        &self,
+        start: Position,
+    ) -> Result<(Vec<KeyCopy>, Option<Position>), CacheError> {
+        self.check_serving()?;
+        self.services().reads.export_page(start).await
     }
 
     /// Returns a key that has a value, selected by the random number `chance`, or `None` if there is no such

@@ -79,6 +79,11 @@ impl Engine {
         self.services().scripts.usage()
     }
 
+    /// Returns the number of function libraries, and of the functions in them.
+    pub(crate) fn count_libraries(&self) -> (usize, usize) {
+        self.services().libraries.count()
+    }
+
     /// Returns the number that identifies this run of the node.
     pub(crate) fn incarnation(&self) -> u64 {
         self.inner.incarnation

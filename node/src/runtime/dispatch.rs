@@ -25,12 +25,13 @@ use crate::services::invalidation::Invalidated;
 use crate::services::libraries::LibraryExchange;
 use crate::services::loading::LoadRequest;
 use crate::services::locks::{GroupRequest, RaftRequest};
+#[cfg(feature = "scripts")]
 use crate::services::long_scripts::Kill;
 use crate::services::pubsub::{Broadcast, Census, EventSetting, Received};
 use crate::services::rate_limits::Counts;
 use crate::services::reads::{
-    CompareRequest, Forward, ForwardReply, ForwardUpdates, HasMerged, KeysRequest, PositionsRequest, Prompt,
-    PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
+    CompareRequest, ExportRequest, Forward, ForwardReply, ForwardUpdates, HasMerged, KeysRequest,
+    PositionsRequest, Prompt, PullRequest, QueryReply, QueryRequest, ReadRequest, Spread,
 };
 use crate::services::removal::MergedRequest;
 use crate::services::routing::{
@@ -97,6 +98,7 @@ impl Runtime {
             CompareRequest::KIND => request.serve::<CompareRequest>(reads).await,
             PullRequest::KIND => request.serve::<PullRequest>(reads).await,
             KeysRequest::KIND => request.serve::<KeysRequest>(reads).await,
+            ExportRequest::KIND => request.serve::<ExportRequest>(reads).await,
             Invalidated::KIND => request.serve::<Invalidated>(invalidation).await,
             LoadRequest::KIND => request.serve::<LoadRequest>(loading).await,
             Poll::KIND => request.serve::<Poll>(tracking).await,
@@ -132,6 +134,7 @@ impl Runtime {
             PausePops::KIND => request.serve::<PausePops>(self).await,
             Holders::KIND => request.serve::<Holders>(self).await,
             LibraryExchange::KIND => request.serve::<LibraryExchange>(&self.services.libraries).await,
+            #[cfg(feature = "scripts")]
             Kill::KIND => request.serve::<Kill>(&self.services.long_scripts).await,
             ScriptRequest::KIND => request.serve::<ScriptRequest>(scripts).await,
             RoutedRequest::KIND => request.serve::<RoutedRequest>(self).await,

@@ -5,11 +5,10 @@
 pub(crate) mod clients;
 pub(crate) mod eviction;
 pub(crate) mod invalidation;
-#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
 pub(crate) mod libraries;
 pub(crate) mod loading;
 pub(crate) mod locks;
-#[cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "such a node only answers its peers"))]
+#[cfg(feature = "scripts")]
 pub(crate) mod long_scripts;
 pub(crate) mod pubsub;
 pub(crate) mod rate_limits;
@@ -40,6 +39,7 @@ use crate::services::invalidation::InvalidationService;
 use crate::services::libraries::LibraryService;
 use crate::services::loading::LoadingService;
 use crate::services::locks::LockService;
+#[cfg(feature = "scripts")]
 use crate::services::long_scripts::LongScriptService;
 use crate::services::pubsub::PubSubService;
 use crate::services::rate_limits::RateLimitService;
@@ -68,6 +68,7 @@ pub(crate) struct Services {
     pub(crate) waiting: Arc<WaitingService>,
     pub(crate) scripts: Arc<ScriptService>,
     pub(crate) libraries: Arc<LibraryService>,
+    #[cfg(feature = "scripts")]
     pub(crate) long_scripts: Arc<LongScriptService>,
     pub(crate) clients: Arc<ClientService>,
     pub(crate) execution_lock: Arc<ExecutionLock>,
@@ -95,6 +96,7 @@ impl Services {
             waiting: Arc::new(WaitingService::new(&peers, routing.clone())),
             scripts: Arc::new(ScriptService::new(&peers)),
             libraries: Arc::new(LibraryService::new(&peers)),
+            #[cfg(feature = "scripts")]
             long_scripts: Arc::new(LongScriptService::new(&peers)),
             clients: Arc::new(ClientService::new(&peers)),
             routing,

@@ -1,10 +1,11 @@
 //! `rumour export`, with a real server that loads the file.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use crate::shared::server::Server;
 use crate::support::{
-    Client, Node, Reply, Spec, TempDir, assert_contains, cluster, local, one_line, printed_by, run,
+    Client, Node, Reply, Spec, TempDir, assert_contains, cluster, cluster_with, local, one_line, run,
+    wait_value,
 };
 
 const LIBRARY: &[u8] = b"#!lua name=library\nredis.register_function('one', function() return 1 end)";
@@ -47,6 +48,30 @@ const READS: &[&str] = &[
     "SELECT 0",
 ];
 
+/// The data that Redis 7.0 cannot load.
+const NEWER_WRITES: &[&str] = &[
+    "HSET expiring a 1 b 2",
+    "HPEXPIREAT expiring 4102444800002 FIELDS 1 a",
+    "XADD jobs 1-1 a 1",
+    "XADD jobs 2-1 b 2",
+    "XADD jobs 3-1 c 3",
+    "XADD jobs 4-1 d 4",
+    "XGROUP CREATE jobs workers 0",
+    "XGROUP CREATE jobs idle 4-1 ENTRIESREAD 4",
+    "XGROUP CREATECONSUMER jobs idle nobody",
+    "XREADGROUP GROUP workers ada COUNT 3 STREAMS jobs >",
+    "XACK jobs workers 1-1",
+    "XCLAIM jobs workers bob 0 3-1 RETRYCOUNT 5",
+];
+
+const NEWER_READS: &[&str] = &[
+    "HMGET expiring a b",
+    "HPEXPIRETIME expiring FIELDS 2 a b",
+    "XRANGE jobs - +",
+    "XINFO GROUPS jobs",
+    "XPENDING jobs workers",
+];
+
 fn run_at(node: &Node, words: &[&str]) -> Output {
     run(node.spec.dir.path(), &[words, &["--redis", &local(node.spec.redis()).to_string()]].concat())
 }
@@ -57,9 +82,9 @@ fn printed(output: Output) -> String {
     String::from_utf8(output.stdout).expect("text")
 }
 
-fn contents(client: &mut Client) -> Vec<Reply> {
+fn contents(client: &mut Client, reads: &[&str]) -> Vec<Reply> {
     let many = Vec::from_iter((0..MANY).map(|number| format!("GET key:{number}")));
-    let mut replies = client.say_all(READS);
+    let mut replies = client.say_all(reads);
     replies.extend(client.say_all(&many));
     replies
 }
@@ -69,36 +94,50 @@ fn drafts(dir: &TempDir) -> usize {
     files.filter(|file| file.path().extension().is_some_and(|end| end == "partial")).count()
 }
 
-#[test]
-#[ignore = "needs redis-server"]
-fn all_types_survive_an_export_to_redis_and_an_import_from_there() {
+/// Exports a cluster for the server `program`, which loads the file and saves it again, and imports that file.
+fn assert_round_trip(program: &'static str, writes: &[&str], reads: &[&str], summary: &str) {
     let dir = TempDir::new();
     // No node owns all keys.
     let nodes = cluster(&dir, 4);
     let mut client = nodes[0].client_with("RUMOUR.CONSISTENCY READ ALL WRITE ALL");
-    client.say_all(WRITES);
+    client.say_all(writes);
     client.say_all(&Vec::from_iter((0..MANY).map(|number| format!("SET key:{number} {number}"))));
     assert_eq!(client.call(&[b"FUNCTION", b"LOAD", LIBRARY]), Reply::bulk("library"));
-    let expected = contents(&mut client);
+    let expected = contents(&mut client, reads);
     assert!(!expected.iter().any(|reply| matches!(reply, Reply::Error(_) | Reply::Nil)), "{expected:?}");
 
-    let report = printed(run_at(&nodes[1], &["export", "out.rdb"]));
-    assert_contains(&report, &["exported 611 keys (RDB 10", "exported function libraries: 1"]);
+    let target = program.trim_end_matches("-server");
+    let report = printed(run_at(&nodes[1], &["export", "out.rdb", "--for", target]));
+    assert_contains(&report, &[summary, "exported function libraries: 1"]);
     assert!(!report.contains("left out"), "{report}");
 
-    let folder = dir.path().display().to_string();
-    let server =
-        Server::redis(&["--dir", &folder, "--dbfilename", "out.rdb", "--repl-diskless-sync-delay", "0"]);
-    let mut redis = Client::connect(server.addr);
-    redis.wait_reply("EXISTS text", &Reply::Number(1));
-    assert_eq!(contents(&mut redis), expected);
+    let (folder, path) = (dir.path().display().to_string(), dir.path().join("out.rdb"));
+    let server = Server::like_redis(program, &["--dir", &folder, "--dbfilename", "out.rdb"]);
+    let mut real = Client::connect(server.addr);
+    real.wait_reply("EXISTS text", &Reply::Number(1));
+    assert_eq!(contents(&mut real, reads), expected);
 
-    let other = TempDir::new();
-    let (port, path) = (server.addr.port().to_string(), other.path().join("back.rdb"));
-    printed_by(Command::new("redis-cli").args(["-p", &port, "--rdb"]).arg(&path));
-    let node = Spec::keyed(&other, "back").serve();
-    printed(run_at(&node, &["import", "back.rdb"]));
-    assert_eq!(contents(&mut node.client()), expected);
+    std::fs::remove_file(&path).expect("the export");
+    assert_eq!(real.say("SAVE"), Reply::ok());
+    let node = Spec::keyed(&TempDir::new(), "back").serve();
+    printed(run_at(&node, &["import", &path.display().to_string()]));
+    assert_eq!(contents(&mut node.client(), reads), expected);
+    // This shows the times and counts of deliveries. A real server adds figures about its own memory.
+    assert_eq!(node.say("XINFO STREAM jobs FULL"), client.say("XINFO STREAM jobs FULL"));
+}
+
+#[test]
+#[ignore = "needs redis-server"]
+fn all_types_survive_an_export_to_redis_and_an_import_from_there() {
+    assert_round_trip("redis-server", WRITES, READS, "exported 611 keys (RDB 10");
+}
+
+#[test]
+#[ignore = "needs valkey-server, and redis-server 7.4 or later"]
+fn release_only_valkey_and_newer_redis_return_groups_and_field_expiries() {
+    let (writes, reads) = ([WRITES, NEWER_WRITES].concat(), [READS, NEWER_READS].concat());
+    assert_round_trip("redis-server", &writes, &reads, "exported 613 keys (RDB 12");
+    assert_round_trip("valkey-server", &writes, &reads, "exported 613 keys (RDB 80");
 }
 
 #[test]
@@ -126,12 +165,29 @@ fn report_names_strong_namespaces() {
     assert_contains(&report, &["exported 0 keys", r#"strong keys that begin with "lock:""#]);
 }
 
-#[test]
-fn report_warns_once_keys_were_evicted() {
-    let node = Spec::keyed(&TempDir::new(), "a").with("--max-memory", "4mb").serve();
+/// Writes far more than 4 MB through `writer`, and checks that an export through `node` has all of it.
+fn assert_exports_evicted_keys(writer: &Node, node: &Node) {
     let value = "x".repeat(10_000);
-    node.client().say_all(&Vec::from_iter((0..1_000).map(|number| format!("SET key:{number} {value}"))));
-    assert_contains(&printed(run_at(&node, &["export", "out.rdb"])), &["nodes have evicted keys"]);
+    let mut client = writer.client_with("RUMOUR.CONSISTENCY WRITE ALL");
+    client.say_all(&Vec::from_iter((0..MANY).map(|number| format!("SET key:{number} {value}"))));
+    client.say("DEL key:0");
+    let held = || node.client().scan("COUNT 1000").0.len();
+    wait_value("evictions", held, |held| *held < MANY - 100);
+    assert_contains(&printed(run_at(node, &["export", "out.rdb"])), &["exported 599 keys"]);
+}
+
+#[test]
+fn keys_that_only_another_owner_holds_are_exported() {
+    let limit = |spec: Spec| if spec.name == "a" { spec.with("--max-memory", "4mb") } else { spec };
+    let nodes = cluster_with(&TempDir::new(), 2, limit);
+    assert_exports_evicted_keys(&nodes[1], &nodes[0]);
+}
+
+#[test]
+fn keys_on_disk_are_exported() {
+    let spec = Spec::keyed(&TempDir::new(), "a").with("--max-memory", "4mb");
+    let node = spec.with("--disk", "evicted").with("--max-disk", "100mb").serve();
+    assert_exports_evicted_keys(&node, &node);
 }
 
 #[test]
@@ -142,7 +198,7 @@ fn failed_export_leaves_no_file_and_keeps_an_earlier_one() {
     node.client().say_all(&["AUTH app sesame", "SET open:1 a", "SET secret b"]);
     let fails = |words: &[&str], why: &str| assert_contains(&one_line(&run_at(&node, words), 1), &[why]);
 
-    fails(&["export", "out.rdb"], r#"cannot read "secret""#);
+    fails(&["export", "out.rdb"], "NOPERM");
     assert!(!dir.path().join("out.rdb").exists());
     let earlier = dir.write("out.rdb", "earlier");
     fails(&["export", "out.rdb"], "replace it with --overwrite");
@@ -152,7 +208,12 @@ fn failed_export_leaves_no_file_and_keeps_an_earlier_one() {
 }
 
 #[test]
-fn node_that_lists_only_its_own_keys_is_refused() {
-    let node = Spec::keyed(&TempDir::new(), "a").with("--redis-keys", "node").serve();
-    assert_contains(&one_line(&run_at(&node, &["export", "out.rdb"]), 1), &["lists only its own keys"]);
+fn user_who_may_read_all_keys_gets_pages_and_a_bad_cursor_is_refused() {
+    let dir = TempDir::new();
+    dir.write("users.acl", "user default on nopass %R~* +@all\n");
+    let node = Spec::keyed(&dir, "a").with("--redis-users-file", "users.acl").serve();
+    assert_contains(&printed(run_at(&node, &["export", "out.rdb"])), &["exported 0 keys"]);
+    for cursor in ["x", "-1", "302231454903657293676544"] {
+        assert!(node.say(&format!("RUMOUR.EXPORT {cursor}")).is_error("ERR invalid cursor"), "{cursor}");
+    }
 }

@@ -103,7 +103,7 @@ fn info_identifies_the_run_and_shows_sizes_and_clients() {
     assert_ne!(fields["run_id"], info(&mut other.client(), "server")["run_id"]);
     assert_eq!(fields["maxmemory_human"], "1.50M");
     assert!(["used_memory_human", "used_memory_peak_human"].iter().all(|name| fields.contains_key(*name)));
-    for name in ["tracking_clients", "tracking_total_keys", "watching_clients"] {
+    for name in ["tracking_clients", "tracking_total_keys", "watching_clients", "total_watched_keys"] {
         assert_eq!(fields[name], "1", "{name}");
     }
 }

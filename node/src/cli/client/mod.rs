@@ -15,7 +15,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Failure;
-use super::redis_client::{RedisAccess, host_and_port};
+use super::redis_client::RedisNode;
 use format::Format;
 use session::Session;
 use words::Words;
@@ -26,17 +26,14 @@ const INPUT_BYTES_LIMIT: u64 = 128 * 1024 * 1024;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ClientArgs {
-    /// The Redis port of any node
-    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_parser = host_and_port)]
-    redis: String,
+    #[command(flatten)]
+    node: RedisNode,
     /// Use 127.0.0.1:PORT instead of --redis
     #[arg(long, short)]
     port: Option<u16>,
     /// The database to select
     #[arg(long, short = 'n', default_value_t = 0, value_name = "N")]
     database: u32,
-    #[command(flatten)]
-    access: RedisAccess,
     /// Print each reply as one line of JSON
     #[arg(long, group = "format")]
     json: bool,
@@ -63,7 +60,7 @@ pub(crate) struct ClientArgs {
 
 impl ClientArgs {
     fn addr(&self) -> String {
-        self.port.map_or_else(|| self.redis.clone(), |port| format!("127.0.0.1:{port}"))
+        self.port.map_or_else(|| self.node.redis.clone(), |port| format!("127.0.0.1:{port}"))
     }
 
     fn format(&self) -> Format {

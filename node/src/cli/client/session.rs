@@ -25,7 +25,7 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn open(args: &ClientArgs) -> Result<Self, Failure> {
-        let (addr, login) = (args.addr(), args.access.login()?);
+        let (addr, login) = (args.addr(), args.node.access.login()?);
         let mut connection = Connection::open(&addr, &login)?;
         let mut state = State::default();
         state.apply(Effect::of(login.auth()), &Value::Okay);

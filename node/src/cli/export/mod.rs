@@ -11,12 +11,9 @@ use rumour::rdb::{self, Target};
 
 use super::Failure;
 use super::output::{print_json, say};
-use super::redis_client::{Connection, RedisAccess, field, first_error, host_and_port, text};
+use super::redis_client::{Connection, RedisNode, field, first_error, text};
 use draft::Draft;
-use reader::Reader;
 use report::Report;
-
-const DATABASES: u64 = 16;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct ExportArgs {
@@ -25,11 +22,8 @@ pub(crate) struct ExportArgs {
     /// The server that will load the file; this matters only if hash fields have expiries
     #[arg(long = "for", value_enum, default_value = "redis", value_name = "SERVER")]
     target: Target,
-    /// The Redis port of any node
-    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_parser = host_and_port)]
-    redis: String,
     #[command(flatten)]
-    access: RedisAccess,
+    node: RedisNode,
     /// Replace the file if it exists
     #[arg(long)]
     overwrite: bool,
@@ -39,13 +33,7 @@ pub(crate) struct ExportArgs {
 }
 
 pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
-    let mut connection = Connection::to_node(&args.redis, &args.access.login()?)?;
-    if info(&mut connection, "redis_keys")?.is_some_and(|scope| scope == "node") {
-        return Err(Failure::failed(format!(
-            "the node at {} lists only its own keys; export through a node without --redis-keys node",
-            args.redis
-        )));
-    }
+    let mut connection = args.node.connect()?;
     let draft = Draft::create(&args.file, args.overwrite)?;
     let mut file = rdb::Writer::new(draft.file(), args.target).map_err(|error| draft.failure(error))?;
     let mut report = Report { strong_prefixes: strong_prefixes(&mut connection)?, ..Report::default() };
@@ -57,20 +45,12 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
         }
         other => report.functions_refused = first_error(&other),
     }
-    let mut reader = Reader::new(&mut connection, &mut report, |key: &rdb::Key, dumped: &[u8]| {
+    reader::read(&mut connection, &mut report, |key, dumped| {
         file.key(key, dumped).map_err(|error| draft.failure(error))
-    });
-    (0..DATABASES).try_for_each(|database| reader.read(database))?;
-    for name in ["cluster_has_evicted", "stubs"] {
-        report.has_evicted |= info(&mut connection, name)?.is_some_and(|count| count != "0");
-    }
+    })?;
     report.rdb_version = file.finish().map_err(|error| draft.failure(error))?;
     draft.publish()?;
     if args.json { print_json(&report) } else { say!("{report}") }
-}
-
-fn info(connection: &mut Connection, name: &str) -> Result<Option<String>, Failure> {
-    connection.info("rumour", name)?.map_err(|error| connection.refusal(&error))
 }
 
 /// Returns the names of the libraries that `FUNCTION DUMP` has left out.

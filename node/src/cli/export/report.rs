@@ -14,8 +14,6 @@ pub(super) struct Report {
     pub(super) function_libraries: usize,
     pub(super) left_out: BTreeMap<Reason, LeftOut>,
     pub(super) strong_prefixes: Vec<String>,
-    /// Whether any node has evicted keys. `SCAN` then misses those that only another owner or a disk holds.
-    pub(super) has_evicted: bool,
     /// The libraries that share the name of a function with a later library.
     pub(super) clashing_libraries: Vec<String>,
     /// The error that the node returned for `FUNCTION DUMP`.
@@ -56,12 +54,6 @@ impl Display for Report {
         }
         for name in &self.clashing_libraries {
             write!(out, "\nleft out the library {name:?} (a later library has one of its functions)")?;
-        }
-        if self.has_evicted {
-            write!(
-                out,
-                "\nnodes have evicted keys, so keys that only some owners or their disks hold may be missing"
-            )?;
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use rumour::rdb;
 
 use super::Failure;
 use super::output::{complain, print_json, say};
-use super::redis_client::{Connection, RedisAccess, first_error, host_and_port};
+use super::redis_client::{Connection, RedisNode, first_error};
 use super::sourced_keys::SourcedKeys;
 use entry::Entry;
 use report::{Report, Tally};
@@ -31,11 +31,8 @@ const PROGRESS_INTERVAL_MS: u64 = 5_000;
 pub(crate) struct ImportArgs {
     /// A Redis or Valkey RDB file, as written by BGSAVE
     file: PathBuf,
-    /// The Redis port of any node
-    #[arg(long, env = "RUMOUR_REDIS", default_value = "127.0.0.1:6379", value_name = "ADDR", value_parser = host_and_port)]
-    redis: String,
     #[command(flatten)]
-    access: RedisAccess,
+    node: RedisNode,
     /// Replace existing keys and function libraries instead of skipping them; keys with a source are always skipped
     #[arg(long)]
     overwrite: bool,
@@ -57,8 +54,7 @@ struct Dump<'a> {
 pub(super) fn run(args: &ImportArgs) -> Result<(), Failure> {
     let dump = Dump::open(&args.file)?;
     // Connect first, so that a wrong address or password is reported before the slow check.
-    let connection =
-        (!args.dry_run).then(|| Connection::to_node(&args.redis, &args.access.login()?)).transpose()?;
+    let connection = (!args.dry_run).then(|| args.node.connect()).transpose()?;
     let mut tally = Tally::default();
     let checked = dump.read("checked", |entry| {
         tally.count(&entry.key, entry.value.as_ref().map_err(|reason| *reason));

@@ -61,8 +61,8 @@ pub(crate) trait Request {
 
     fn keys(&self) -> impl Iterator<Item = (&[u8], KeyAccess)>;
 
-    /// Returns the prefix if the request changes all keys that start with it.
-    fn prefix(&self) -> Option<&[u8]>;
+    /// Returns the prefix if the request uses all keys that start with it.
+    fn prefix(&self) -> Option<(&[u8], KeyAccess)>;
 
     /// Returns the channels, each with whether it is a pattern.
     fn channels(&self) -> impl Iterator<Item = (&[u8], bool)>;
@@ -172,17 +172,15 @@ impl Permissions {
                 !patterns(*wanted).any(|pattern| glob::matches(pattern, key, false))
             };
             // A pattern that ends in a wildcard and matches a prefix also matches every key with that prefix.
-            let is_uncovered = |prefix: &&[u8]| {
-                let mut open = patterns(KeyAccess { reads: false, writes: true })
-                    .filter(|pattern| pattern.ends_with(b"*") && !pattern.ends_with(b"\\*"));
+            let is_uncovered = |&(prefix, wanted): &(&[u8], KeyAccess)| {
+                let mut open =
+                    patterns(wanted).filter(|pattern| pattern.ends_with(b"*") && !pattern.ends_with(b"\\*"));
                 !open.any(|pattern| {
                     glob::matches(pattern, prefix, false)
                         && glob::matches(pattern, &[prefix, &b"\0"[..]].concat(), false)
                 })
             };
-            if let Some(key) =
-                request.keys().find(is_denied).map(|(key, _)| key).or(request.prefix().filter(is_uncovered))
-            {
+            if let Some((key, _)) = request.keys().find(is_denied).or(request.prefix().filter(is_uncovered)) {
                 return Err(Refusal::Key(key.into()));
             }
         }

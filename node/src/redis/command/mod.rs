@@ -134,7 +134,7 @@ pub(crate) struct Command {
     pub(crate) source_use: Option<SourceUse>,
     pub(crate) target_database: Option<TargetDatabase>,
     pub(crate) channels: Option<Channels>,
-    /// Returns the prefix of the keys that a request changes without naming them, for access control.
+    /// Returns the prefix of the keys that a request reads or changes without naming them, for access control.
     pub(crate) key_prefix: Option<fn(Args<'_>) -> &[u8]>,
     /// Tests whether the argument of the given index is a credential, which monitors must not see.
     pub(crate) is_credential: fn(Args<'_>, usize) -> bool,

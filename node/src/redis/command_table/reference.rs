@@ -7,10 +7,11 @@ use super::COMMANDS;
 use super::unsupported::{UNSUPPORTED, Unsupported};
 
 /// The files with handlers of `RUMOUR.*` commands. A handler's doc comment begins with the syntax.
-const HANDLERS: [&str; 5] = [
+const HANDLERS: [&str; 6] = [
     include_str!("../commands/connection/consistency.rs"),
     include_str!("../commands/connection/route.rs"),
     include_str!("../commands/loading/mod.rs"),
+    include_str!("../commands/serialization/export.rs"),
     include_str!("../commands/server/namespace.rs"),
     include_str!("../commands/strings/fence.rs"),
 ];

@@ -3,16 +3,15 @@
 use super::common::UNSTABLE;
 use super::cost;
 use crate::redis::command::category::{DANGEROUS, KEYSPACE};
-use crate::redis::command::flag::{DENYOOM, READONLY, WRITE};
+use crate::redis::command::flag::{DENYOOM, NO_MULTI, NOSCRIPT, READONLY, WRITE};
 use crate::redis::command::{Command, Keys, StrongUse};
-use crate::redis::commands::serialization::{dump, restore};
+use crate::redis::commands::serialization::{dump, export, restore};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command::new("dump", 2, READONLY, KEYSPACE)
         .doc("generic", "2.6.0", cost::VALUE, "Encodes a value for RESTORE, in the format of Redis.")
         .keys(Keys::ONE)
         .tips(&[UNSTABLE])
-        .reads_all(true)
         .reads_all(true)
         .run(dump::dump),
     // The payload may hold a list or a stream, whose writes are always routed.
@@ -23,4 +22,14 @@ pub(super) static COMMANDS: &[Command] = &[
         // The payload may hold a type that the lock group cannot store.
         .strong_use(StrongUse::Refused)
         .run(restore::restore),
+    Command::new("rumour.export", 2, READONLY | NOSCRIPT | NO_MULTI, KEYSPACE | DANGEROUS)
+        .doc(
+            "server",
+            "7.4.0",
+            "O(L) for the L bytes of a page.",
+            "Returns a page of the cluster's keys with their values.",
+        )
+        .never_routed()
+        .key_prefix(|_| b"")
+        .run(export::export),
 ];

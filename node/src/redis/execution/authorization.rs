@@ -72,8 +72,9 @@ impl Request for Asked<'_> {
         })
     }
 
-    fn prefix(&self) -> Option<&[u8]> {
-        self.command.key_prefix.map(|find| find(self.args))
+    fn prefix(&self) -> Option<(&[u8], KeyAccess)> {
+        let (find, writes) = (self.command.key_prefix?, self.command.has(flag::WRITE));
+        Some((find(self.args), KeyAccess { reads: !writes, writes }))
     }
 
     fn channels(&self) -> impl Iterator<Item = (&[u8], bool)> {

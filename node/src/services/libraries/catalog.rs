@@ -37,6 +37,7 @@ pub(crate) struct Function {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Policy {
     /// A name that exists is an error.
+    #[cfg(feature = "scripts")]
     Append,
     Replace,
     /// All existing libraries are deleted.
@@ -50,6 +51,7 @@ pub(crate) enum Refusal {
     LibraryExists(String),
     #[error("Function {0} already exists")]
     FunctionExists(String),
+    #[cfg(feature = "scripts")]
     #[error("Library not found")]
     NotFound,
     #[error("the name of a library may have at most {NAME_BYTES_LIMIT} bytes")]
@@ -73,6 +75,7 @@ pub(crate) struct Summary {
     stamps: BTreeMap<String, Stamp>,
 }
 
+#[cfg(feature = "scripts")]
 impl Function {
     pub(crate) const FLAG_NAMES: [&str; 5] =
         ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
@@ -162,6 +165,7 @@ impl Catalog {
         Ok(())
     }
 
+    #[cfg(feature = "scripts")]
     pub(crate) fn delete(
         &mut self,
         name: &str,

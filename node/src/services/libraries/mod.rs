@@ -4,26 +4,25 @@
 //! all peers before it replies, and compares its copy with a peer that connects and with a random one now and then.
 //! A cluster that has never had a library sends nothing.
 
+#[cfg(feature = "scripts")]
+mod calls;
 mod catalog;
 mod stored;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use parking_lot::RwLock;
-use rumour_crdt::Stamp;
 use rumour_transport::{NodeId, Peer, PeerInfo, RequestRefused};
 use serde::{Deserialize, Serialize};
 
 use crate::error::CacheError;
 use crate::peers::{PeerError, Peers, Rpc, Serve, VERSION_4, unavailable};
-#[cfg(feature = "scripts")]
-pub(crate) use catalog::Function;
 pub(crate) use catalog::{Catalog, Library, Policy};
 use catalog::{Refusal, Summary};
+#[cfg(feature = "scripts")]
+pub(crate) use {calls::Callee, catalog::Function};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of requests in one comparison. Two suffice unless the differences exceed a message.
@@ -44,15 +43,6 @@ impl Rpc for LibraryExchange {
     type Reply = Self;
 }
 
-/// What is needed to call a function.
-#[derive(Debug, Clone)]
-pub(crate) struct Callee {
-    /// The stamp of the library's load, which identifies its source.
-    pub(crate) version: Stamp,
-    pub(crate) source: Bytes,
-    pub(crate) flags: u8,
-}
-
 /// The reason why functions cannot be used or changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LibraryError {
@@ -67,21 +57,15 @@ pub(crate) enum LibraryError {
 #[derive(Default)]
 struct State {
     catalog: Catalog,
-    /// The functions by their names in lower case.
-    callees: BTreeMap<Vec<u8>, Callee>,
+    #[cfg(feature = "scripts")]
+    callees: calls::Callees,
 }
 
 impl State {
-    /// If concurrent loads have registered one name twice, the later library wins.
     fn index(&mut self) {
-        let mut libraries = Vec::from_iter(self.catalog.libraries());
-        libraries.sort_unstable_by_key(|(stamp, _)| *stamp);
-        self.callees.clear();
-        for (version, Library { source, functions, .. }) in libraries {
-            for function in functions {
-                let callee = Callee { version, source: source.clone(), flags: function.flags };
-                self.callees.insert(function.name.as_bytes().to_ascii_lowercase(), callee);
-            }
+        #[cfg(feature = "scripts")]
+        {
+            self.callees = calls::index(&self.catalog);
         }
     }
 }
@@ -96,19 +80,11 @@ impl LibraryService {
         Self { peers: peers.clone(), state: RwLock::default() }
     }
 
-    /// Returns the function whose name is `name` in lower case.
-    pub(crate) fn callee(&self, name: &[u8]) -> Option<Callee> {
-        self.state.read().callees.get(name).cloned()
-    }
-
-    /// Returns the libraries in the order of their names.
-    pub(crate) fn list(&self) -> Vec<Library> {
-        self.state.read().catalog.libraries().map(|(_, library)| library.clone()).collect()
-    }
-
-    /// See [`Catalog::loadable`].
-    pub(crate) fn loadable(&self) -> Vec<Library> {
-        self.state.read().catalog.loadable()
+    /// Returns the number of libraries, and of the functions in them.
+    #[cfg(feature = "redis")]
+    pub(crate) fn count(&self) -> (usize, usize) {
+        let catalog = &self.state.read().catalog;
+        (catalog.libraries().count(), catalog.libraries().map(|(_, library)| library.functions.len()).sum())
     }
 
     /// Checks that all connected nodes know functions.
@@ -122,11 +98,6 @@ impl LibraryService {
     /// Adds libraries on this node. The caller must [`spread`](Self::spread) the change.
     pub(crate) fn add(&self, libraries: Vec<Library>, policy: Policy) -> Result<(), LibraryError> {
         self.change(|catalog| catalog.add(libraries, policy, |above| self.peers.replica.clock.mint(above)))
-    }
-
-    /// Deletes a library on this node. The caller must [`spread`](Self::spread) the change.
-    pub(crate) fn delete(&self, name: &str) -> Result<(), LibraryError> {
-        self.change(|catalog| catalog.delete(name, |above| self.peers.replica.clock.mint(above)))
     }
 
     fn change(&self, change: impl FnOnce(&mut Catalog) -> Result<(), Refusal>) -> Result<(), LibraryError> {

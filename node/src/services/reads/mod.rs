@@ -10,10 +10,11 @@
 //! - `positions`: waits for replication to deliver the changes of a large key, instead of fetching it.
 //!
 //! `forward` and `query` send whole commands to the owners of their keys: the first in shared batches, and the
-//! second for large keys. `scan` iterates over the keys of all owners.
+//! second for large keys. `scan` iterates over the keys of all owners, and `export` over their entries.
 
 mod batch;
 mod evicted;
+mod export;
 mod fetch;
 #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "such a node forwards nothing"))]
 mod forward;
@@ -49,6 +50,7 @@ use crate::base::lock_order::{Rank, Ranked, RankedMutex};
 use crate::peers::{Jobs, Peers};
 use crate::replica::Replica;
 
+pub(crate) use export::ExportRequest;
 pub(crate) use keys::{Key, Keys};
 pub(crate) use messages::{
     Forward, ForwardReply, ForwardUpdates, HasMerged, KeyState, KeysReply, KeysRequest, PositionsReply,
@@ -59,6 +61,7 @@ pub(crate) use outcome::{Fetched, Intent, Listed, QuorumRead};
 pub(crate) use positions::{CompareRequest, Prompt, PullRequest};
 #[cfg(feature = "redis")]
 pub(crate) use {
+    export::KeyCopy,
     forward::{Answer, COMMANDS_LIMIT, ForwardedCommands, UPDATE_AGE_LIMIT, UPDATE_WAIT_LIMIT},
     messages::Outcome,
     query::Query,

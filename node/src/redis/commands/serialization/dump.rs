@@ -13,7 +13,7 @@ pub(crate) fn dump(session: &mut Session, args: Args<'_>, reply: &mut Reply<'_>)
     Ok(())
 }
 
-fn payload_of(view: View<'_>) -> Result<Vec<u8>, SerializationError> {
+pub(super) fn payload_of(view: View<'_>) -> Result<Vec<u8>, SerializationError> {
     let now_ms = view.now_ms();
     if let Some(text) = view.text() {
         Ok(payload::string(&text))

@@ -2,5 +2,6 @@
 
 pub(crate) mod dump;
 mod error;
+pub(crate) mod export;
 mod groups;
 pub(crate) mod restore;

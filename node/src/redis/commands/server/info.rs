@@ -150,6 +150,9 @@ fn clients(Facts { session, .. }: &Facts<'_>, text: &mut Text) {
     count("tracking_clients", |details| details.tracking.is_some());
     count("pubsub_clients", Details::is_subscribed);
     count("watching_clients", |details| details.transaction.watched > 0);
+    // Unlike in Redis, a key counts once for each client that watches it.
+    let watched = clients.iter().map(|client| client.update(|details| details.transaction.watched));
+    text.field("total_watched_keys", watched.sum::<usize>());
 }
 
 fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
@@ -168,6 +171,9 @@ fn memory(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     let (scripts, script_bytes) = session.engine.script_usage();
     text.size("used_memory_scripts", script_bytes as u64);
     text.field("number_of_cached_scripts", scripts);
+    let (libraries, functions) = session.engine.count_libraries();
+    text.field("number_of_functions", functions);
+    text.field("number_of_libraries", libraries);
     text.size("maxmemory", status.memory.max_bytes);
     text.field("maxmemory_policy", status.memory.policy);
 }
@@ -299,7 +305,7 @@ fn namespaces(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
     }
 }
 
-fn rumour(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
+fn rumour(Facts { status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("node", &status.node);
     text.field("cluster", &status.cluster);
     text.field("members", status.members.len());
@@ -309,6 +315,4 @@ fn rumour(Facts { session, status, .. }: &Facts<'_>, text: &mut Text) {
     text.field("conflicts", status.conflicts);
     text.field("replication_queued", status.replication.queued);
     text.field("sync_sessions", status.sync.sessions);
-    text.field("cluster_has_evicted", u8::from(session.engine.has_evicted_keys()));
-    text.field("redis_keys", if session.server.lists_own_keys { "node" } else { "cluster" });
 }

@@ -1,0 +1,158 @@
+//! Collects the entries of the whole cluster, a page at a time.
+//!
+//! This node is asked first, and then one owner after another for the keys that are still missing. As long as no
+//! node has evicted anything, the first owner of a slot has all its keys.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+
+use rumour_crdt::reconcile::Position;
+use tokio::time::Instant;
+
+use super::{ExportReply, ExportRequest, KeyCopy, answer};
+use crate::cluster::membership::MemberState;
+use crate::cluster::slot::SLOTS;
+use crate::error::CacheError;
+use crate::peers::Rpc;
+use crate::services::reads::ReadService;
+
+/// The maximum number of slots in a page.
+const SLOTS_LIMIT: usize = 1024;
+/// It allows for a slow disk, and for an entry of the largest size over a slow link.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The answers about a range of positions. The range shrinks to what every answer covers.
+struct Page {
+    range: Range<Position>,
+    copies: Vec<KeyCopy>,
+    /// The slots of which another owner may have further keys.
+    open: BTreeSet<u16>,
+    /// The slots that some owner has covered.
+    covered: BTreeSet<u16>,
+    /// The slots of which some owner did not answer.
+    unanswered: BTreeSet<u16>,
+}
+
+impl Page {
+    fn new(start: Position) -> Self {
+        let end = Position { slot: SLOTS.min(usize::from(start.slot) + SLOTS_LIMIT) as u16, hash: 0 };
+        let (open, covered, unanswered) =
+            ((start.slot..end.slot).collect(), BTreeSet::new(), BTreeSet::new());
+        Self { range: start..end, copies: Vec::new(), open, covered, unanswered }
+    }
+
+    /// Returns the request for an owner of the slots that `holds` accepts.
+    fn request(&self, holds: impl Fn(u16) -> bool) -> ExportRequest {
+        let slots = BTreeSet::from_iter(self.open.iter().copied().filter(|slot| holds(*slot)));
+        let known = self.copies.iter().filter(|copy| slots.contains(&copy.at.slot)).map(|copy| copy.at.hash);
+        let known = known.collect();
+        ExportRequest { slots, range: self.range.clone(), known }
+    }
+
+    fn take(&mut self, reply: ExportReply) {
+        let end = self.range.end.min(reply.end);
+        self.range.end = end;
+        self.copies.extend(reply.copies);
+        self.copies.retain(|copy| copy.at < end);
+        self.open.retain(|slot| end > Position { slot: *slot, hash: 0 });
+        for slot in reply.served {
+            self.covered.insert(slot);
+            if !reply.has_evicted {
+                self.open.remove(&slot);
+            }
+        }
+    }
+
+    /// Returns the copies in order, and the start of the next page. Fails if keys may be missing.
+    fn finish(mut self) -> Result<(Vec<KeyCopy>, Option<Position>), CacheError> {
+        if self.open.iter().any(|slot| !self.covered.contains(slot) || self.unanswered.contains(slot)) {
+            return Err(CacheError::Unanswered);
+        }
+        self.copies.sort_unstable_by_key(|copy| copy.at);
+        let next = self.range.end;
+        Ok((self.copies, (usize::from(next.slot) < SLOTS).then_some(next)))
+    }
+}
+
+impl ReadService {
+    /// Returns the first keys from `start` on that any connected owner holds, and the start of the next page.
+    pub(crate) async fn export_page(
+        &self,
+        start: Position,
+    ) -> Result<(Vec<KeyCopy>, Option<Position>), CacheError> {
+        let mut page = Page::new(start);
+        let request = page.request(|_| true);
+        page.take(answer(&self.replica, &request).await);
+        let mut peers = self.peers.met();
+        peers.retain(|peer| {
+            ExportRequest::is_supported_by(peer)
+                && self.peers.view.lock().state(peer.node()) != Some(MemberState::Down)
+        });
+        self.sort_by_preference(&mut peers, |peer| peer);
+        for peer in &peers {
+            let request = {
+                let cluster = self.replica.cluster.lock();
+                let place = cluster.place_of(peer.info().incarnation);
+                page.request(|slot| cluster.is_held_by(slot, place))
+            };
+            if request.slots.is_empty() {
+                continue;
+            }
+            let reply = request.send(peer, ANSWER_TIMEOUT).await;
+            match reply {
+                Ok(reply) => page.take(reply),
+                Err(error) => {
+                    tracing::debug!(peer = %peer.node(), %error, "an owner did not send its keys");
+                    self.paces.lock().missed(peer.node(), Instant::now());
+                    page.unanswered.extend(request.slots);
+                }
+            }
+        }
+        page.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    const LAST: u16 = SLOTS as u16 - 1;
+
+    fn at(hash: u64) -> Position {
+        Position { slot: LAST, hash }
+    }
+
+    fn reply(hashes: &[u64], end: Position, has_evicted: bool) -> ExportReply {
+        let copies = hashes.iter().map(|hash| KeyCopy { at: at(*hash), key: Bytes::new(), entry: None });
+        ExportReply { copies: copies.collect(), end, served: vec![LAST], has_evicted }
+    }
+
+    #[test]
+    fn page_has_the_keys_of_all_owners_up_to_the_earliest_end() {
+        let mut page = Page::new(at(0));
+        page.take(reply(&[2, 7], at(9), true));
+        let request = page.request(|_| true);
+        assert_eq!((request.range, request.known), (at(0)..at(9), BTreeSet::from([2, 7])));
+        page.take(reply(&[1, 3], at(5), true));
+        let (copies, next) = page.finish().unwrap();
+        assert_eq!(
+            (Vec::from_iter(copies.iter().map(|copy| copy.at.hash)), next),
+            (vec![1, 2, 3], Some(at(5)))
+        );
+    }
+
+    #[test]
+    fn silent_owner_fails_a_page_unless_another_has_all_keys() {
+        assert!(Page::new(at(0)).finish().is_err(), "no owner has answered");
+        for has_evicted in [false, true] {
+            let mut page = Page::new(at(0));
+            page.unanswered.insert(LAST);
+            let end = page.range.end;
+            page.take(reply(&[1], end, has_evicted));
+            assert_eq!(page.finish().ok().map(|(_, next)| next), (!has_evicted).then_some(None));
+        }
+    }
+}
