@@ -331,6 +331,22 @@ fn deleted_data_returns_only_if_every_witness_crashed() {
 }
 
 #[test]
+fn a_renewal_revives_data_only_on_a_node_that_did_not_know_it() {
+    let added = set(None, b"a", stamp(5, 1, 1));
+    let (mut short, mut renewed) = (added.clone(), added.clone());
+    assert!(short.set_expiry(Some(100), stamp(6, 1, 2)));
+    assert!(renewed.set_expiry(Some(9_000), stamp(7, 2, 1)));
+    let mut history = history(&[&added, &short]);
+    assert_eq!(history.mint(at("other"), Some(&added), &renewed), Ok(()));
+    let deleted = Entry::tombstone(stamp(8, 2, 2), Some(&renewed));
+    assert_eq!(history.mint(at("other"), Some(&renewed), &deleted), Ok(()));
+    assert_eq!(history.remove(at("writer"), &short, Removal::Forced), Ok(()));
+    assert_eq!(history.merge(at("writer"), None, &renewed, &renewed), Ok(()));
+    assert_breaks(history.merge(at("other"), None, &renewed, &renewed), STAYS_REMOVED);
+    assert_breaks(outcome(&history, Some(&renewed), false), STAYS_REMOVED);
+}
+
+#[test]
 fn only_removed_data_may_be_taken_for_removed() {
     let one = value("one", None, stamp(5, 1, 1));
     let mut history = history(&[&one]);

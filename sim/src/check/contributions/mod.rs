@@ -82,14 +82,22 @@ enum Effect {
 /// The removal of a contribution.
 #[derive(Debug)]
 struct End {
-    /// The incarnations that dropped it, and whether each has been an owner with a record of that ever since.
-    witnesses: BTreeMap<String, bool>,
+    /// The incarnations that dropped it. Each that has been an owner with a record of that ever since is listed
+    /// with the latest expiry under which it did so.
+    witnesses: BTreeMap<String, Option<Stamp>>,
     /// The expiry that the first witness knew.
     expiry: Stamp,
     /// Whether a node has since stored it under another expiry.
     is_renewed: bool,
     /// Whether a witness removed its record because every member had it.
     is_collected: bool,
+}
+
+impl End {
+    /// Returns the expiry under which a node dropped the contribution, if it must still know of the removal.
+    fn known_expiry(&self, node: &str) -> Option<Stamp> {
+        self.witnesses.get(node).copied().flatten()
+    }
 }
 
 /// The contributions that a state holds.
@@ -202,7 +210,7 @@ impl History {
         self.was_forced |= why == Removal::Forced || site.is_alone;
         if why == Removal::Collected && !site.is_alone {
             let ends = self.made.values_mut().filter_map(|one| one.end.as_mut());
-            ends.for_each(|end| end.is_collected |= end.witnesses.get(site.node) == Some(&true));
+            ends.for_each(|end| end.is_collected |= end.known_expiry(site.node).is_some());
         }
         Ok(())
     }
@@ -210,7 +218,7 @@ impl History {
     /// Records that a node has evicted or released its record, and no longer knows what was removed.
     pub(crate) fn forget(&mut self, node: &str) {
         let witnesses = self.made.values_mut().filter_map(|one| one.end.as_mut()?.witnesses.get_mut(node));
-        witnesses.for_each(|remembers| *remembers = false);
+        witnesses.for_each(|known| *known = None);
     }
 
     /// Records that a node lost its memory while it held this state.
@@ -331,7 +339,9 @@ impl History {
         let expiry = from.expiry().stamp;
         self.update(dots, |one| {
             let first = || End { witnesses: BTreeMap::new(), expiry, is_renewed: false, is_collected: false };
-            one.end.get_or_insert_with(first).witnesses.insert(site.node.to_owned(), site.is_owner);
+            let end = one.end.get_or_insert_with(first);
+            let known = end.known_expiry(site.node).max(Some(expiry)).filter(|_| site.is_owner);
+            end.witnesses.insert(site.node.to_owned(), known);
         });
     }
 

@@ -123,10 +123,15 @@ impl History {
 
     /// Checks that a node shows nothing that it has seen removed, or that every member has.
     pub(super) fn check_not_revived(&self, site: Site<'_>, state: &Entry, held: &Held) -> Checked {
+        let expiry = state.expiry().stamp;
         held.iter().try_for_each(|dot| {
             let one = &self.made[dot];
-            let is_known =
-                |end: &End| end.is_collected || site.is_owner && end.witnesses.get(site.node) == Some(&true);
+            // An expiry that the first witness knew may still be new to this node.
+            let holds =
+                |known: Stamp| known == expiry || expiry == state.stamp() || !self.may_be_renewed(one);
+            let is_known = |end: &End| {
+                end.is_collected || site.is_owner && end.known_expiry(site.node).is_some_and(holds)
+            };
             require(self.lasting_end(one).is_none_or(|end| !is_known(end)), STAYS_REMOVED, || {
                 format!("{} shows again in {}", describe(*dot, one), State(state))
             })
@@ -155,8 +160,12 @@ impl History {
 
     /// Once a record has gone without an absent member, that member's concurrent `EXPIRE` keeps the key. So does
     /// that of a node whose clock has not reached the expiry yet.
+    fn may_be_renewed(&self, one: &Contribution) -> bool {
+        self.was_forced || one.has_expired
+    }
+
     fn is_renewed(&self, one: &Contribution, end: &End) -> bool {
-        (self.was_forced || one.has_expired) && end.is_renewed
+        self.may_be_renewed(one) && end.is_renewed
     }
 
     /// Whether the record of a concurrent write may have gone without waiting for the contribution's writer.
