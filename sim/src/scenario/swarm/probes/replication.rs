@@ -135,8 +135,10 @@ pub(super) async fn probe_short_outage(stage: &mut Stage) -> Checked {
     stage.cluster.stall(silent);
     let (cache, mut written) = (stage.cache(writer)?, Vec::new());
     let owed = stage.write(writer, keys[0].clone(), 100)?;
+    // An answer is late after three times the estimate of its delay, which exceeds the delay by up to a fifth.
+    let late_trips = if stage.has_slowed_reads { 8 } else { 4 };
     // A full node waits a while for every owner if a copy may be stale.
-    let bound = stage.trips(6) + Duration::from_millis(if stage.is_full() { 350 } else { 40 });
+    let bound = stage.trips(late_trips + 2) + Duration::from_millis(if stage.is_full() { 350 } else { 40 });
     for key in &keys[1..] {
         let (began, quorum) = (Instant::now(), cache.with(Consistency::Quorum));
         quorum.set(key.clone(), key.clone()).await?;
