@@ -13,7 +13,7 @@ use crate::caching::tracked_keys::Cause;
 use crate::cluster::placement::Configuration;
 use crate::cluster::slot::slot_of;
 use crate::cluster::slot_set::SlotSet;
-use crate::replica::outbox::{Change, Priority};
+use crate::replica::outbox::{Change, PeerQueue, Priority};
 use crate::report::conflicts::overwriter;
 use crate::report::status::SlotsStatus;
 
@@ -48,6 +48,11 @@ impl Departing {
 
     fn is_unsent(&self, key: &[u8]) -> bool {
         self.is_rerouting || self.unsent.contains(key)
+    }
+
+    /// Returns whether the node has yet to queue a key for its owners.
+    fn is_unqueued(&self, key: &[u8]) -> bool {
+        self.is_unsent(key) || self.undrained.as_ref().is_some_and(|slots| slots.contains(slot_of(key)))
     }
 
     /// Returns at most `limit` unsent keys, in round-robin order.
@@ -179,23 +184,24 @@ impl Replica {
     /// it, so all foreign copies are offered to their owners again.
     pub(crate) fn forget_peer(&self, peer: &NodeId) {
         self.with_all_stored(|| {
-            self.offer_foreign_again();
+            let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
+            self.departing.lock().unsent.extend(foreign_copies);
             self.fanout.forget(peer);
         });
     }
 
-    /// Handles a peer that has joined. If it is an owner that had left, its new queue lacks the foreign copies, which
-    /// must not count as delivered to it.
-    pub(crate) fn add_peer(&self, peer: &NodeId) {
-        self.with_all_stored(|| {
-            self.offer_foreign_again();
-            self.fanout.queue(peer);
-        });
-    }
-
-    fn offer_foreign_again(&self) {
-        let (foreign_copies, _) = self.store.foreign_copies(0, usize::MAX);
-        self.departing.lock().unsent.extend(foreign_copies);
+    /// Registers a new link of `queue` to `incarnation`, and returns its number. A queue that is new or has dropped
+    /// changes first gets the foreign copies that wait for other owners, or they would count as delivered to it.
+    pub(crate) fn link_queue(&self, queue: &PeerQueue, incarnation: u64) -> u64 {
+        let link = queue.outbox.lock().connected(incarnation);
+        if !queue.outbox.lock().has_all_waiting() {
+            self.store_unstored();
+            let (mut left_out, _) = self.store.foreign_copies(0, usize::MAX);
+            left_out.retain(|key| !self.fanout.share_waiting(queue, key));
+            self.departing.lock().unsent.extend(left_out);
+            queue.outbox.lock().mark_all_waiting();
+        }
+        link
     }
 
     /// Records that a sync session with `peer` has succeeded. It has not delivered any foreign keys.
@@ -240,7 +246,7 @@ impl Replica {
         let (evicts, removes) = (self.store.has_evicted_keys(), self.is_removing_without_absent());
         if (evicts || removes) && self.fanout.waits_only_for_absent(key) {
             self.fanout.give_up_on_absent(key);
-            let is_needed = |key: &[u8]| !self.fanout.waits_only_for_absent(key) || self.is_unqueued(key);
+            let is_needed = |key: &[u8]| self.is_unqueued_or(key, || !self.fanout.waits_only_for_absent(key));
             if evicts {
                 self.store.evict_foreign(key, is_needed);
             }
@@ -276,25 +282,25 @@ impl Replica {
     /// Returns whether every connected owner of a foreign key, and at least one, has this node's state of it. Does not
     /// block, and returns `false` if it cannot take a lock.
     pub(super) fn is_delivered(&self, key: &[u8]) -> bool {
-        self.fanout.waits_only_for_absent(key)
-            && self.departing.try_lock().is_some_and(|departing| !departing.is_unsent(key))
+        let departing = self.departing.try_lock();
+        departing.is_some_and(|departing| !departing.is_unsent(key) && self.fanout.waits_only_for_absent(key))
     }
 
     /// Returns whether an owner may lack this node's state of a key.
     fn owes(&self, key: &[u8]) -> bool {
-        self.fanout.holds(key) || self.is_unqueued(key)
+        self.is_unqueued_or(key, || self.fanout.holds(key))
     }
 
     /// Returns whether the owner `incarnation` has this node's state of a key once it has acknowledged its queue.
     pub(crate) fn queues_all_for(&self, key: &[u8], incarnation: u64) -> bool {
-        self.fanout.is_up_to_date(key, incarnation) && !self.is_unqueued(key)
+        self.fanout.is_up_to_date(key, incarnation) && !self.departing.lock().is_unqueued(key)
     }
 
-    /// Returns whether this node has yet to queue a key for its owners.
-    fn is_unqueued(&self, key: &[u8]) -> bool {
+    /// Returns whether this node has yet to queue a key for its owners, or `is_awaited` finds it in their queues. Both
+    /// are checked under one lock, because another thread may be moving the key. `is_awaited` must not block.
+    fn is_unqueued_or(&self, key: &[u8], is_awaited: impl FnOnce() -> bool) -> bool {
         let departing = self.departing.lock();
-        departing.is_unsent(key)
-            || departing.undrained.as_ref().is_some_and(|slots| slots.contains(slot_of(key)))
+        departing.is_unqueued(key) || is_awaited()
     }
 
     /// Returns the number of foreign keys whose local changes are not queued for their owners.
@@ -466,6 +472,20 @@ mod tests {
         here.restart_queue(&owner.node);
         carry(&here, &owner);
         assert!(owner.store.version(key.as_bytes()).is_some());
+    }
+
+    #[test]
+    fn new_queue_of_a_returning_owner_gets_the_copies_that_wait_for_others() {
+        let (here, owner, key) = (engine_at(1, 1_000_000), engine_at(2, 1_000_000), key_of_others());
+        learn_configuration(&here, &owner);
+        here.engine().set_plain(&key, "v");
+        here.forget_peer(&owner.node);
+        here.clear_foreign();
+        here.apply_configuration(false);
+        assert_eq!((here.unsent_foreign(), here.fanout.stranded(&[])), (0, 1), "no owner has the write");
+        carry(&here, &owner);
+        assert!(owner.store.version(key.as_bytes()).is_some());
+        assert_eq!(here.fanout.stranded(&[]), 0);
     }
 
     /// A node accepts writes before it knows its cluster and has connected to all owners.

@@ -75,7 +75,7 @@ impl Runtime {
                 ViewEvent::Joined { node, replaces } => {
                     tracing::info!(peer = %node, restarted = replaces.is_some(), "member joined");
                     self.mark_owner_reachable(&node, replaces);
-                    self.replica.add_peer(&node);
+                    self.replica.fanout.queue(&node);
                     if replaces.is_some() {
                         self.replica.restart_queue(&node);
                         self.serving_peers.lock().remove(&node);

@@ -91,7 +91,9 @@ impl Fanout {
         queues.of(key, |queue, is_owners| {
             match queue.outbox.try_lock().map(|mut outbox| (outbox.holds(key), outbox)) {
                 Some((holds, outbox)) if outbox.linked().is_none() => is_hinted |= holds,
-                Some((false, outbox)) => is_delivered |= is_owners && !outbox.overflowed(),
+                Some((false, outbox)) => {
+                    is_delivered |= is_owners && !outbox.overflowed() && outbox.has_all_waiting()
+                }
                 _ => is_awaited = true,
             }
         });
@@ -148,8 +150,12 @@ impl Fanout {
         };
         let waiting = queues.waiting();
         // Ignore the queues of nodes that no longer hold the key.
-        let is_nowhere =
-            |key: &&Bytes| routing.of(slot_of(key)).all(|(queue, _)| queue.outbox.lock().is_queued(key));
+        let is_nowhere = |key: &&Bytes| {
+            routing.of(slot_of(key)).all(|(queue, _)| {
+                let mut outbox = queue.outbox.lock();
+                !outbox.has_all_waiting() || outbox.is_queued(key)
+            })
+        };
         let stranded = waiting.iter().filter(is_nowhere).count();
         // The count misses keys that overflowed every queue.
         let has_overflowed = |slot| {

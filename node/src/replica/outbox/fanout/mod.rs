@@ -292,6 +292,16 @@ impl Fanout {
         self.counters.replication_overflowed.add(u64::from(has_overflowed));
     }
 
+    /// Logs a whole foreign key in `queue`, if its peer holds the key and any owner has yet to acknowledge it. Returns
+    /// `false` if there was no room for it.
+    pub(crate) fn share_waiting(&self, queue: &PeerQueue, key: &[u8]) -> bool {
+        let mut is_holder = false;
+        self.queues.read().of(key, |holder, _| is_holder |= holder.number == queue.number);
+        !is_holder
+            || !self.holds(key)
+            || queue.change(|outbox| outbox.push_key(key, Priority::Foreign)).is_some()
+    }
+
     /// Returns the incarnations that hold `key` and currently have a replication link.
     pub(crate) fn linked(&self, key: &[u8]) -> Vec<u64> {
         let mut linked = Vec::new();

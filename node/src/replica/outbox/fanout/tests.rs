@@ -56,3 +56,18 @@ fn in_flight_key_is_resent_only_when_awaited() {
     assert!(fanout.enqueue_for(&peer, &key, Some(&Arc::default())));
     assert!(queue.outbox.lock().begin_frame(0).is_some());
 }
+
+#[test]
+fn owner_whose_queue_overflowed_while_it_was_away_lacks_the_keys_that_wait_for_others() {
+    let owners = Arc::new(Owners::of(&founded(copies(2), members(1..=3))));
+    let key = key_where(|slot| owners.now(slot) == [0, 1]);
+    let (fanout, [_, b]) = routed(Routes { owners, former: vec![false; 3] });
+    b.outbox.lock().mark_all_waiting();
+    b.outbox.lock().push_key(b"other", Priority::Normal);
+    assert!(fanout.enqueue(key.as_bytes(), &Change::Whole, Priority::Normal, None));
+    b.outbox.lock().connected(2);
+    fanout.begin_repair(&name(2));
+    fanout.finish_repair(&name(2));
+    assert!(!fanout.waits_only_for_absent(key.as_bytes()));
+    assert!(fanout.share_waiting(&b, key.as_bytes()) && b.outbox.lock().holds(key.as_bytes()));
+}

@@ -34,6 +34,17 @@ impl Outbox {
         self.acquainted && !self.lacks_unlogged()
     }
 
+    /// Returns whether the log has had every foreign copy that waits for another owner, so that the peer has those
+    /// that are not in it.
+    pub(crate) fn has_all_waiting(&self) -> bool {
+        self.has_all_waiting
+    }
+
+    /// Records that every foreign copy that waits for another owner was logged, or will be offered again.
+    pub(crate) fn mark_all_waiting(&mut self) {
+        self.has_all_waiting = true;
+    }
+
     /// Returns whether writes have left the log without reaching the peer.
     pub(crate) fn lacks_unlogged(&self) -> bool {
         self.overflowed() || !self.refused.is_empty()

@@ -59,6 +59,8 @@ pub(crate) struct Outbox {
     units: Units,
     /// Whether a sync session has delivered the writes that the peer missed before this log tracked them.
     acquainted: bool,
+    /// Whether the log has had every foreign copy that waits for another owner. Sync does not deliver those.
+    has_all_waiting: bool,
     overflowed: bool,
     /// Whether a sync session that repairs an earlier overflow is running or was aborted.
     making_up: bool,
@@ -206,6 +208,8 @@ impl Outbox {
     }
 
     fn overflow(&mut self) {
+        // While the peer is connected, the writer keeps a foreign change that has no room, and offers it again.
+        self.has_all_waiting &= self.linked.is_some();
         self.overflowed = true;
         self.interrupt_marks();
     }
@@ -329,6 +333,7 @@ impl Outbox {
         self.interrupt_marks();
         self.confirm_delivered();
         (self.acquainted, self.overflowed, self.making_up) = (false, false, false);
+        self.has_all_waiting = false;
         for key in foreign {
             self.push_key(&key, Priority::Foreign);
         }

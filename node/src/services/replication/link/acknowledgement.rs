@@ -43,6 +43,10 @@ pub(super) fn acknowledge(
     if !ack.refused.is_empty() {
         replica.counters.replication_refused.add(refused as u64);
         tracing::warn!(refused, first = ?ack.refused.first(), "a peer refused writes whose timestamps are ahead of its clock: check both clocks");
+        if queue.outbox.lock().overflowed() {
+            // The log may have had no room for their retries, and sync does not deliver foreign keys.
+            retries.iter().for_each(|(key, _)| replica.keep_unsent(key));
+        }
     } else if !replica.store.holds_all() {
         release_copies(replica, peer, &frame.segments, wanted);
     }

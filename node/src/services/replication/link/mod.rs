@@ -47,7 +47,7 @@ pub(crate) async fn send(replica: &Replica, peer: &Peer) -> Result<(), ChannelEr
     let queue = replica.fanout.queue(&peer.info().node);
     let mut channel = peer.open_channel().await?;
     let incarnation = peer.info().incarnation;
-    let mut link = queue.outbox.lock().connected(incarnation);
+    let mut link = replica.link_queue(&queue, incarnation);
     let ended = loop {
         let (tx, rx) = channel;
         let answers = Answers {
